@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-const FOLDER: &str = "../../crates/edge/event_api/proto";
+const FOLDER: &str = "../../crates/protocol/event_api/proto";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={FOLDER}/umadb");

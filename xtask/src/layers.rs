@@ -4,7 +4,7 @@ use crate::finding::Finding;
 use crate::tree::{Crate, Tree};
 
 /// Earlier to later.
-pub const LAYERS: [&str; 7] = ["base", "log", "state", "serve", "edge", "app", "test"];
+pub const LAYERS: [&str; 9] = ["base", "log", "state", "serve", "sql", "service", "protocol", "app", "test"];
 
 /// The one state crate that knows the others.
 const APPLY: &str = "crates/state/apply";

@@ -32,10 +32,10 @@ const KEPT: [Kept; 4] = [
         crate_name: "kafka_protocol",
         home: "the wire modules of kafka_api and kafka_client",
         places: &[
-            "crates/edge/kafka_api/src/wire.rs",
-            "crates/edge/kafka_api/src/wire/",
-            "crates/edge/kafka_client/src/wire.rs",
-            "crates/edge/kafka_client/src/wire/",
+            "crates/protocol/kafka_api/src/wire.rs",
+            "crates/protocol/kafka_api/src/wire/",
+            "crates/protocol/kafka_client/src/wire.rs",
+            "crates/protocol/kafka_client/src/wire/",
         ],
     },
 ];

@@ -32,7 +32,7 @@ fn an_arrow_to_an_earlier_or_the_same_layer_passes() {
     let found = layers::check(&tree(&[
         ("crates/base/types/Cargo.toml", &manifest("daybook-types", "")),
         ("crates/base/world/Cargo.toml", &manifest("daybook-world", "daybook-types.workspace = true\n")),
-        ("crates/edge/kafka_api/Cargo.toml", &manifest("daybook-kafka-api", "daybook-types.workspace = true\n")),
+        ("crates/protocol/kafka_api/Cargo.toml", &manifest("daybook-kafka-api", "daybook-types.workspace = true\n")),
     ]));
     expect(&found, &[]);
 }
@@ -116,16 +116,16 @@ fn a_large_library_stands_behind_its_one_place() {
         ("crates/log/consensus/src/lib.rs", "//! x\nuse openraft::Raft;\n"),
         ("crates/log/shard/Cargo.toml", &manifest("daybook-shard", "openraft = \"1\"\n")),
         ("crates/log/shard/src/lib.rs", "//! openraft\n\nfn f(_: openraft::Raft) {}\nstruct NoOpenraft;\n"),
-        ("crates/edge/kafka_api/Cargo.toml", &manifest("daybook-kafka-api", "kafka-protocol = \"1\"\n")),
-        ("crates/edge/kafka_api/src/wire.rs", "//! x\nuse kafka_protocol::messages;\n"),
-        ("crates/edge/kafka_api/src/answer.rs", "//! x\nuse kafka_protocol::messages;\n"),
+        ("crates/protocol/kafka_api/Cargo.toml", &manifest("daybook-kafka-api", "kafka-protocol = \"1\"\n")),
+        ("crates/protocol/kafka_api/src/wire.rs", "//! x\nuse kafka_protocol::messages;\n"),
+        ("crates/protocol/kafka_api/src/answer.rs", "//! x\nuse kafka_protocol::messages;\n"),
         ("crates/base/kv/Cargo.toml", &manifest("daybook-kv", "fjall = \"3\"\n")),
         ("crates/base/kv/src/store.rs", "//! x\nuse fjall::Database;\n"),
     ]));
     expect(
         &found,
         &[
-            ("crates/edge/kafka_api/src/answer.rs", 2, "kept behind the wire modules"),
+            ("crates/protocol/kafka_api/src/answer.rs", 2, "kept behind the wire modules"),
             ("crates/log/shard/Cargo.toml", 5, "openraft is kept behind crates/log/consensus"),
             ("crates/log/shard/src/lib.rs", 3, "kept behind crates/log/consensus"),
         ],
@@ -230,7 +230,7 @@ fn every_format_has_a_page_that_names_its_file() {
         ("docs/formats/index.md", ""),
         ("docs/formats/segment.md", ""),
         ("crates/log/command/src/entry.rs", format),
-        ("crates/edge/kafka_client/src/wire.rs", of_the_wire),
+        ("crates/protocol/kafka_client/src/wire.rs", of_the_wire),
         ("crates/state/apply/src/checkpoint.rs", format),
     ]));
     expect(

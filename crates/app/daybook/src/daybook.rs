@@ -8,8 +8,8 @@ use daybook_event_store::{
     AllFrom, Append, AppendError, Appended, Delete, Direction, EventStore, Filter, FollowFrom, Page, ReadError,
     StreamFrom, StreamInfo, StreamName, StreamPage, Subscription, Target, keep_indexing,
 };
-use daybook_read::Reader;
 use daybook_shard::{Shard, StatusWatch, Storage};
+use daybook_shards::Reader;
 use daybook_types::Position;
 use daybook_world::{Disk, RealClock, RealDisk};
 use tokio::runtime::Handle;

@@ -1,10 +1,10 @@
 //! The event door: the protocols of the event store that the one HTTP port serves, a line each.
 
 use axum::Router;
-use daybook_competing::Subscriptions;
 use daybook_event_api::http::{self, HttpOptions};
 use daybook_event_api::{kurrent, umadb};
 use daybook_event_store::EventStore;
+use daybook_persistent_subscription::Subscriptions;
 use daybook_types::ShardId;
 use tokio::sync::watch;
 

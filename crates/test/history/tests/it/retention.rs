@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use daybook_command::{Command, Outcome, TrimPartition, TrimRefusal};
-use daybook_read::ReadError;
 use daybook_record::Compression;
+use daybook_shards::ReadError;
 use daybook_types::{Offset, TimestampMs};
 
 use crate::compaction::{Log, partition, propose};

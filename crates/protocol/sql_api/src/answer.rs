@@ -1,0 +1,70 @@
+//! The engine's answers as messages.
+
+use daybook_session::{Answer, RowsTag};
+use pgwire::messages::PgWireBackendMessage;
+use pgwire::messages::response::{CommandComplete, EmptyQueryResponse};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::connection::Connection;
+use crate::copy_out;
+use crate::encode::Zone;
+use crate::end::Failure;
+use crate::error_response::notice;
+use crate::portal::{Progress, Rows};
+use crate::row_description::row_description;
+
+/// Statements after which those prepared by the protocol are gone too.
+const FORGETTING: [&str; 2] = ["DEALLOCATE ALL", "DISCARD ALL"];
+
+impl<R, W> Connection<R, W>
+where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    /// The whole answer to a statement of a simple query: everything in text.
+    pub(crate) async fn answer_simple(&mut self, answer: Answer) -> Result<(), Failure> {
+        let (schema, stream, tag) = match answer {
+            Answer::Rows { schema, rows, tag } => (schema, rows, tag),
+            Answer::Changes { schema, rows } => (schema, rows, RowsTag::Select),
+            other => return self.answer_without_rows(other).await,
+        };
+        self.output.push(&row_description(&schema, &[]))?;
+        let zone = Zone::named(self.session.time_zone());
+        let mut rows = Rows::new(stream, tag);
+        match rows.send(&mut self.guard, &mut self.output, &[], zone, None).await? {
+            Progress::Complete(count) => {
+                self.meter.rows.increment(count as u64);
+                self.complete(tag.complete(count))
+            }
+            Progress::Suspended => Ok(()),
+        }
+    }
+
+    /// An answer that has no rows for a portal.
+    pub(crate) async fn answer_without_rows(&mut self, answer: Answer) -> Result<(), Failure> {
+        match answer {
+            Answer::CopyOut { schema, rows, format } => {
+                let zone = Zone::named(self.session.time_zone());
+                let count = copy_out::send(&mut self.guard, &mut self.output, &schema, rows, format, zone).await?;
+                self.meter.rows.increment(count as u64);
+                self.complete(format!("COPY {count}"))
+            }
+            Answer::Done { tag, notice: said } => {
+                if let Some(said) = said {
+                    self.output.push(&notice(&said))?;
+                }
+                if FORGETTING.contains(&tag.as_str()) {
+                    self.statements.clear();
+                }
+                self.complete(tag)
+            }
+            Answer::Empty | Answer::Rows { .. } | Answer::Changes { .. } => {
+                self.output.push(&PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new()))
+            }
+        }
+    }
+
+    pub(crate) fn complete(&mut self, tag: String) -> Result<(), Failure> {
+        self.output.push(&PgWireBackendMessage::CommandComplete(CommandComplete::new(tag)))
+    }
+}

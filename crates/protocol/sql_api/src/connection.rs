@@ -1,0 +1,258 @@
+//! One connection: message after message until its end.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_session::{Session, Sql, SqlError, TransactionState};
+use pgwire::messages::response::{ReadyForQuery, TransactionStatus};
+use pgwire::messages::startup::{Authentication, BackendKeyData, ParameterStatus, SecretKey};
+use pgwire::messages::{PgWireBackendMessage, PgWireFrontendMessage};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+
+use crate::cancel::{CancelKey, Cancels};
+use crate::end::{End, Failure};
+use crate::error_response;
+use crate::frame::Input;
+use crate::guard::Guard;
+use crate::meter::Meter;
+use crate::options::Options;
+use crate::output::Output;
+use crate::prepared::{Named, Portal, Prepared};
+use crate::startup::{self, Arrival, Client};
+
+/// How long a client has for the last words it is sent.
+const FAREWELL: Duration = Duration::from_secs(1);
+
+/// What connections share.
+#[derive(Clone)]
+pub struct Shared {
+    pub sql: Sql,
+    pub options: Arc<Options>,
+    pub cancels: Cancels,
+    pub meter: Meter,
+    pub stopping: watch::Receiver<bool>,
+}
+
+/// A client that has said who it is.
+pub struct Connection<R, W> {
+    pub(crate) guard: Guard<R>,
+    pub(crate) output: Output<W>,
+    pub(crate) session: Session,
+    pub(crate) statements: Named<Arc<Prepared>>,
+    pub(crate) portals: Named<Portal>,
+    pub(crate) meter: Meter,
+    key: CancelKey,
+    /// After an error in the extended protocol everything up to the next Sync is passed over.
+    is_skipping: bool,
+}
+
+/// Serves a socket until it ends.
+pub async fn serve<R, W>(shared: Shared, reading: R, writing: W) -> End
+where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    let mut input = Input::new(reading, shared.options.message_bytes_max);
+    let mut output = Output::new(writing);
+    let mut stopping = shared.stopping.clone();
+    let arrival = tokio::select! {
+        _ = stopping.wait_for(|stopping| *stopping) => Err(End::Stopping.into()),
+        arrival = tokio::time::timeout(shared.options.startup_timeout, startup::arrive(&mut input, &mut output)) => {
+            arrival.unwrap_or(Err(End::Idle.into()))
+        }
+    };
+    match arrival {
+        Ok(Arrival::Cancel { process, secret }) => {
+            shared.cancels.cancel(process, secret);
+            End::Terminated
+        }
+        Ok(Arrival::Client(client)) => Connection::new(&shared, &client, input, output).run(client).await,
+        Err(failure) => farewell(&mut output, ended(failure)).await,
+    }
+}
+
+/// A refusal before anything was read.
+pub async fn refuse<W: AsyncWrite + Unpin>(writing: W, error: SqlError) {
+    farewell(&mut Output::new(writing), End::Refused { error }).await;
+}
+
+fn ended(failure: Failure) -> End {
+    match failure {
+        Failure::End(end) => end,
+        Failure::Statement(error) => End::Refused { error },
+    }
+}
+
+async fn farewell<W: AsyncWrite + Unpin>(output: &mut Output<W>, end: End) -> End {
+    if let Some(words) = end.last_words() {
+        // The client may be gone, or not listen: then it isn't told.
+        if output.push(&error_response::fatal(&words)).is_ok() {
+            let _ = tokio::time::timeout(FAREWELL, output.flush()).await;
+        }
+    }
+    end
+}
+
+impl<R, W> Connection<R, W>
+where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    fn new(shared: &Shared, client: &Client, input: Input<R>, output: Output<W>) -> Self {
+        let session = shared.sql.session(&client.user, &client.database, &client.application);
+        let key = shared.cancels.register(session.process());
+        let options = &shared.options;
+        Self {
+            guard: Guard::new(input, key.cancelled.clone(), shared.stopping.clone(), options.idle_timeout),
+            output,
+            session,
+            statements: Named::statements(options.statements_max),
+            portals: Named::portals(options.portals_max),
+            meter: shared.meter.clone(),
+            key,
+            is_skipping: false,
+        }
+    }
+
+    async fn run(mut self, client: Client) -> End {
+        let end = match self.welcome(client).await {
+            Ok(()) => match self.converse().await {
+                Ok(never) => match never {},
+                Err(end) => end,
+            },
+            Err(failure) => ended(failure),
+        };
+        farewell(&mut self.output, end).await
+    }
+
+    async fn welcome(&mut self, client: Client) -> Result<(), Failure> {
+        for (name, value) in client.settings {
+            self.set(&name, &value).await?;
+        }
+        self.output.push(&PgWireBackendMessage::Authentication(Authentication::Ok))?;
+        self.report_settings()?;
+        let key = BackendKeyData::new(self.key.process, SecretKey::I32(self.key.secret));
+        self.output.push(&PgWireBackendMessage::BackendKeyData(key))?;
+        self.ready()
+    }
+
+    /// A setting the client begins with. One that is unknown here is no reason to refuse it; a value that is wrong is.
+    async fn set(&mut self, name: &str, value: &str) -> Result<(), Failure> {
+        const UNKNOWN_SETTING: &str = "42704";
+        let name =
+            name.split('.').map(|part| format!("\"{}\"", part.replace('"', "\"\""))).collect::<Vec<_>>().join(".");
+        let text = format!("SET {name} = '{}'", value.replace('\'', "''"));
+        for statement in self.session.parse(&text)? {
+            match self.guard.run(self.session.execute(&statement, Vec::new())).await? {
+                Err(error) if error.sqlstate == UNKNOWN_SETTING => {
+                    tracing::debug!(setting = name, "a client begins with a setting that is unknown here");
+                }
+                answer => drop(answer?),
+            }
+        }
+        Ok(())
+    }
+
+    async fn converse(&mut self) -> Result<Infallible, End> {
+        loop {
+            let message = self.next().await?;
+            match self.handle(message).await {
+                Ok(()) => {}
+                Err(Failure::End(end)) => return Err(end),
+                Err(Failure::Statement(error)) => self.failed(&error).map_err(ended)?,
+            }
+        }
+    }
+
+    /// The next message. Before it is waited for, everything is sent.
+    async fn next(&mut self) -> Result<PgWireFrontendMessage, End> {
+        loop {
+            if self.output.is_full() {
+                self.send().await?;
+            }
+            if let Some(message) = self.guard.input.take()? {
+                return Ok(message);
+            }
+            self.send().await?;
+            self.guard.receive().await?;
+        }
+    }
+
+    /// Sends everything. A cancel request meanwhile comes too late for the statement and too early for the next.
+    async fn send(&mut self) -> Result<(), End> {
+        while !self.output.is_empty() {
+            match self.guard.send(self.output.flush()).await {
+                Ok(()) | Err(Failure::Statement(_)) => {}
+                Err(Failure::End(end)) => return Err(end),
+            }
+        }
+        Ok(())
+    }
+
+    async fn handle(&mut self, message: PgWireFrontendMessage) -> Result<(), Failure> {
+        use PgWireFrontendMessage as Message;
+        match message {
+            Message::Terminate(_) => return Err(End::Terminated.into()),
+            Message::Sync(_) => {
+                self.is_skipping = false;
+                if self.session.transaction_state() == TransactionState::Idle {
+                    self.portals.clear();
+                }
+                return self.ready();
+            }
+            _ if self.is_skipping => return Ok(()),
+            Message::Query(query) => match self.query(&query.query).await {
+                Err(Failure::Statement(error)) => self.failed(&error)?,
+                done => done?,
+            },
+            other => {
+                let handled = self.handle_extended(other).await;
+                self.is_skipping = matches!(handled, Err(Failure::Statement(_)));
+                return handled;
+            }
+        }
+        self.ready()
+    }
+
+    async fn handle_extended(&mut self, message: PgWireFrontendMessage) -> Result<(), Failure> {
+        use PgWireFrontendMessage as Message;
+        match message {
+            Message::Parse(message) => self.parse(message).await,
+            Message::Bind(message) => self.bind(message),
+            Message::Describe(message) => self.describe(message),
+            Message::Execute(message) => self.execute(message).await,
+            Message::Close(message) => self.close(message),
+            Message::Flush(_) => Ok(self.send().await?),
+            // What is left of a copy that was refused.
+            Message::CopyData(_) | Message::CopyDone(_) | Message::CopyFail(_) => Ok(()),
+            _ => Err(End::protocol("a message that has no place here").into()),
+        }
+    }
+
+    fn failed(&mut self, error: &SqlError) -> Result<(), Failure> {
+        self.meter.errors.increment(1);
+        // Whatever failed: an open transaction has failed with it.
+        self.session.fail();
+        self.output.push(&error_response::error(error))
+    }
+
+    fn ready(&mut self) -> Result<(), Failure> {
+        self.report_settings()?;
+        let status = match self.session.transaction_state() {
+            TransactionState::Idle => TransactionStatus::Idle,
+            TransactionState::Open => TransactionStatus::Transaction,
+            TransactionState::Failed => TransactionStatus::Error,
+        };
+        self.output.push(&PgWireBackendMessage::ReadyForQuery(ReadyForQuery::new(status)))
+    }
+
+    /// Clients are told of settings that they read values by.
+    pub(crate) fn report_settings(&mut self) -> Result<(), Failure> {
+        for (name, value) in self.session.parameter_status() {
+            self.output.push(&PgWireBackendMessage::ParameterStatus(ParameterStatus::new(name, value)))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,121 @@
+//! `COPY … TO STDOUT`: rows as lines.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::execution::SendableRecordBatchStream;
+use daybook_session::CopyFormat;
+use pgwire::messages::PgWireBackendMessage;
+use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::encode::{Cells, EncodeError, RowEncoder, Zone, write_text};
+use crate::end::Failure;
+use crate::guard::Guard;
+use crate::output::Output;
+use crate::portal::next_batch;
+
+const TEXT: i8 = 0;
+
+/// Answers how many rows were sent.
+pub async fn send<R, W>(
+    guard: &mut Guard<R>,
+    output: &mut Output<W>,
+    schema: &SchemaRef,
+    mut stream: SendableRecordBatchStream,
+    format: CopyFormat,
+    zone: Zone,
+) -> Result<usize, Failure>
+where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    let columns = schema.fields().len();
+    let head = CopyOutResponse::new(TEXT, columns as i16, vec![0; columns]);
+    output.push(&PgWireBackendMessage::CopyOutResponse(head))?;
+    if let CopyFormat::Csv { header: true, delimiter } = format {
+        let mut line = BytesMut::new();
+        for (at, field) in schema.fields().iter().enumerate() {
+            if at > 0 {
+                line.put_u8(delimiter);
+            }
+            put_csv(&mut line, field.name().as_bytes(), delimiter);
+        }
+        push_line(output, line)?;
+    }
+    let mut count = 0;
+    while let Some(batch) = next_batch(&mut stream, guard, output).await? {
+        let rows = RowEncoder::new(&batch)?;
+        for row in 0..rows.rows() {
+            push_line(output, line(rows.columns(), row, format, zone)?)?;
+            count += 1;
+            if output.is_full() {
+                guard.send(output.flush()).await?;
+            }
+        }
+    }
+    output.push(&PgWireBackendMessage::CopyDone(CopyDone::new()))?;
+    Ok(count)
+}
+
+fn push_line<W: AsyncWrite + Unpin>(output: &mut Output<W>, mut line: BytesMut) -> Result<(), Failure> {
+    line.put_u8(b'\n');
+    output.push(&PgWireBackendMessage::CopyData(CopyData::new(Bytes::from(line))))
+}
+
+fn line(columns: &[Cells], row: usize, format: CopyFormat, zone: Zone) -> Result<BytesMut, EncodeError> {
+    let mut line = BytesMut::new();
+    let mut cell = BytesMut::new();
+    for (at, cells) in columns.iter().enumerate() {
+        if at > 0 {
+            line.put_u8(match format {
+                CopyFormat::Text => b'\t',
+                CopyFormat::Csv { delimiter, .. } => delimiter,
+            });
+        }
+        if cells.is_null(row) {
+            // In CSV a NULL is nothing, and an empty text is in quotes.
+            if format == CopyFormat::Text {
+                line.put_slice(b"\\N");
+            }
+            continue;
+        }
+        cell.clear();
+        write_text(&mut cell, cells, row, zone)?;
+        match format {
+            CopyFormat::Text => put_escaped(&mut line, &cell),
+            CopyFormat::Csv { delimiter, .. } => put_csv(&mut line, &cell, delimiter),
+        }
+    }
+    Ok(line)
+}
+
+pub(crate) fn put_escaped(line: &mut BytesMut, cell: &[u8]) {
+    for byte in cell {
+        match byte {
+            b'\\' => line.put_slice(b"\\\\"),
+            b'\n' => line.put_slice(b"\\n"),
+            b'\r' => line.put_slice(b"\\r"),
+            b'\t' => line.put_slice(b"\\t"),
+            0x08 => line.put_slice(b"\\b"),
+            0x0b => line.put_slice(b"\\v"),
+            0x0c => line.put_slice(b"\\f"),
+            byte => line.put_u8(*byte),
+        }
+    }
+}
+
+pub(crate) fn put_csv(line: &mut BytesMut, cell: &[u8], delimiter: u8) {
+    let is_special = |byte: &u8| *byte == delimiter || matches!(byte, b'"' | b'\n' | b'\r');
+    if !cell.is_empty() && cell != b"\\." && !cell.iter().any(is_special) {
+        line.put_slice(cell);
+        return;
+    }
+    line.put_u8(b'"');
+    for byte in cell {
+        if *byte == b'"' {
+            line.put_u8(b'"');
+        }
+        line.put_u8(*byte);
+    }
+    line.put_u8(b'"');
+}

@@ -1,0 +1,94 @@
+//! Why a connection ends, and what stops a statement short of that.
+
+use std::io;
+
+use daybook_session::SqlError;
+use thiserror::Error;
+
+use crate::encode::EncodeError;
+
+/// Why a connection ends.
+#[derive(Debug, Error)]
+pub enum End {
+    #[error("the client is done")]
+    Terminated,
+    #[error("the client left")]
+    Left,
+    #[error("the connection failed: {0}")]
+    Io(#[from] io::Error),
+    #[error("the client broke the protocol: {what}")]
+    Protocol { what: String },
+    #[error("refused: {}", .error.message)]
+    Refused { error: SqlError },
+    #[error("the client was idle for too long")]
+    Idle,
+    #[error("the server stops")]
+    Stopping,
+    #[error("a statement made the engine panic")]
+    Panicked,
+}
+
+impl End {
+    pub fn protocol(what: impl Into<String>) -> Self {
+        Self::Protocol { what: what.into() }
+    }
+
+    /// The last words to the client, if it listens.
+    pub fn last_words(&self) -> Option<SqlError> {
+        Some(match self {
+            Self::Terminated | Self::Left | Self::Io(_) => return None,
+            Self::Protocol { what } => SqlError::new("08P01", what.clone()),
+            Self::Refused { error } => error.clone(),
+            Self::Idle => SqlError::new("57P05", "terminating connection due to idle-session timeout"),
+            Self::Stopping => SqlError::new("57P01", "terminating connection due to administrator command"),
+            Self::Panicked => {
+                SqlError::internal("the statement failed in a way it must not; the server's log has the place")
+            }
+        })
+    }
+}
+
+/// What a step of a connection fails with.
+#[derive(Debug)]
+pub enum Failure {
+    /// The statement fails, the connection goes on.
+    Statement(SqlError),
+    End(End),
+}
+
+impl From<SqlError> for Failure {
+    fn from(error: SqlError) -> Self {
+        Self::Statement(error)
+    }
+}
+
+impl From<End> for Failure {
+    fn from(end: End) -> Self {
+        Self::End(end)
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::End(End::Io(error))
+    }
+}
+
+impl From<EncodeError> for Failure {
+    fn from(error: EncodeError) -> Self {
+        Self::Statement(sql_error(&error))
+    }
+}
+
+/// Which SQLSTATE a value has that can't be written.
+pub fn sql_error(error: &EncodeError) -> SqlError {
+    let sqlstate = match error {
+        EncodeError::OutOfRange { .. } => "22003",
+        EncodeError::Uuid { .. } => "22P02",
+        EncodeError::Ragged => "2202E",
+        EncodeError::Columns { .. } => "54011",
+        EncodeError::RowTooLarge => "54000",
+        EncodeError::Arrow(_) => "22000",
+    };
+    SqlError::new(sqlstate, error.to_string())
+}

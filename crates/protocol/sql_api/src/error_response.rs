@@ -1,0 +1,36 @@
+//! Errors and notices as messages.
+
+use daybook_session::SqlError;
+use pgwire::messages::PgWireBackendMessage;
+use pgwire::messages::response::{ErrorResponse, NoticeResponse};
+
+/// An error after which the connection goes on.
+pub fn error(error: &SqlError) -> PgWireBackendMessage {
+    PgWireBackendMessage::ErrorResponse(ErrorResponse::new(fields("ERROR", error)))
+}
+
+/// An error that ends the connection.
+pub fn fatal(error: &SqlError) -> PgWireBackendMessage {
+    PgWireBackendMessage::ErrorResponse(ErrorResponse::new(fields("FATAL", error)))
+}
+
+pub fn notice(message: &str) -> PgWireBackendMessage {
+    PgWireBackendMessage::NoticeResponse(NoticeResponse::new(fields("NOTICE", &SqlError::new("00000", message))))
+}
+
+fn fields(severity: &str, error: &SqlError) -> Vec<(u8, String)> {
+    let mut fields = vec![
+        (b'S', severity.to_owned()),
+        (b'V', severity.to_owned()),
+        (b'C', error.sqlstate.to_owned()),
+        (b'M', error.message.clone()),
+    ];
+    fields.extend(error.detail.clone().map(|detail| (b'D', detail)));
+    fields.extend(error.hint.clone().map(|hint| (b'H', hint)));
+    fields.extend(error.position.map(|position| (b'P', position.to_string())));
+    // A zero byte would end the field early, and what stands after it would be read as another.
+    for (_, text) in &mut fields {
+        text.retain(|c| c != '\0');
+    }
+    fields
+}

@@ -1,0 +1,208 @@
+//! The extended protocol: parse, bind, describe, execute, close.
+
+use std::sync::Arc;
+
+use daybook_session::{Answer, Described, RowsTag, SqlError};
+use pgwire::messages::PgWireBackendMessage;
+use pgwire::messages::data::{NoData, ParameterDescription};
+use pgwire::messages::extendedquery::{
+    Bind, BindComplete, Close, CloseComplete, Describe, Execute, Parse, ParseComplete, PortalSuspended,
+    TARGET_TYPE_BYTE_PORTAL, TARGET_TYPE_BYTE_STATEMENT,
+};
+use pgwire::messages::response::EmptyQueryResponse;
+use postgres_types::Type;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::connection::Connection;
+use crate::encode::{Format, Zone, data_type_of, type_of_field};
+use crate::end::{End, Failure};
+use crate::parameter::{self, Bound};
+use crate::portal::{Progress, Rows};
+use crate::prepared::{Parameter, Portal, PortalState, Prepared};
+use crate::row_description::{row_description, types};
+
+impl<R, W> Connection<R, W>
+where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    pub(crate) async fn parse(&mut self, message: Parse) -> Result<(), Failure> {
+        let name = message.name.unwrap_or_default();
+        self.statements.check_free(&name)?;
+        let prepared = self.prepare(&message.query, &message.type_oids).await?;
+        self.statements.insert(name, Arc::new(prepared));
+        self.output.push(&PgWireBackendMessage::ParseComplete(ParseComplete::new()))
+    }
+
+    async fn prepare(&mut self, text: &str, oids: &[u32]) -> Result<Prepared, Failure> {
+        let mut statements = self.session.parse(text)?;
+        let Some(statement) = statements.pop() else {
+            return Ok(Prepared { statement: None, parameters: Vec::new(), schema: None });
+        };
+        if !statements.is_empty() {
+            return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement").into());
+        }
+        // What the client left open, or calls by a type that is no value's here, is inferred.
+        let given: Vec<Option<Type>> =
+            oids.iter().map(|oid| Type::from_oid(*oid).filter(|pg_type| *pg_type != Type::UNKNOWN)).collect();
+        let time_zone = self.session.time_zone().to_owned();
+        let wanted: Vec<_> = given
+            .iter()
+            .map(|pg_type| pg_type.as_ref().and_then(|pg_type| data_type_of(pg_type, &time_zone)))
+            .collect();
+        self.guard.begin();
+        let described = self.guard.run(self.session.describe(&statement, &wanted)).await??;
+        let Described { parameters, schema } = described;
+        let parameters = parameters.into_iter().enumerate().map(|(at, field)| {
+            let given = given.get(at).cloned().flatten();
+            Parameter { pg_type: given.unwrap_or_else(|| type_of_field(&field)), data_type: field.data_type().clone() }
+        });
+        Ok(Prepared { statement: Some(statement), parameters: parameters.collect(), schema })
+    }
+
+    pub(crate) fn bind(&mut self, message: Bind) -> Result<(), Failure> {
+        let statement_name = message.statement_name.as_deref().unwrap_or_default();
+        let portal_name = message.portal_name.clone().unwrap_or_default();
+        self.portals.check_free(&portal_name)?;
+        let prepared = Arc::clone(self.statements.get(statement_name)?);
+        let (has, needs) = (message.parameters.len(), prepared.parameters.len());
+        if has != needs {
+            let text = format!(
+                "bind message supplies {has} parameters, but prepared statement \"{statement_name}\" requires {needs}"
+            );
+            return Err(SqlError::new("08P01", text).into());
+        }
+        let parameter_formats = formats(&message.parameter_format_codes, needs, "parameter")?;
+        let columns = prepared.schema.as_ref().map_or(0, |schema| schema.fields().len());
+        let formats = match prepared.schema {
+            Some(_) => formats(&message.result_column_format_codes, columns, "result")?,
+            None => Vec::new(),
+        };
+        let time_zone = self.session.time_zone();
+        let parameters = prepared.parameters.iter().enumerate().map(|(at, wanted)| {
+            let bytes = message.parameters[at].as_deref();
+            let bound = Bound { pg_type: &wanted.pg_type, format: parameter_formats[at], bytes };
+            parameter::decode(bound, &wanted.data_type, time_zone)
+        });
+        let parameters = parameters.collect::<Result<Vec<_>, _>>()?;
+        self.portals.insert(portal_name, Portal { prepared, parameters, formats, state: PortalState::Ready });
+        self.output.push(&PgWireBackendMessage::BindComplete(BindComplete::new()))
+    }
+
+    pub(crate) fn describe(&mut self, message: Describe) -> Result<(), Failure> {
+        let name = message.name.as_deref().unwrap_or_default();
+        let (prepared, formats) = match message.target_type {
+            TARGET_TYPE_BYTE_STATEMENT => {
+                let prepared = Arc::clone(self.statements.get(name)?);
+                let oids = prepared.parameters.iter().map(|parameter| parameter.pg_type.oid()).collect();
+                self.output.push(&PgWireBackendMessage::ParameterDescription(ParameterDescription::new(oids)))?;
+                (prepared, Vec::new())
+            }
+            TARGET_TYPE_BYTE_PORTAL => {
+                // A cursor that DECLARE opened is a portal too.
+                if let Some(schema) = self.session.cursor_schema(name) {
+                    return self.output.push(&row_description(&schema, &[]));
+                }
+                let portal = self.portals.get(name)?;
+                (Arc::clone(&portal.prepared), portal.formats.clone())
+            }
+            other => return Err(End::protocol(format!("invalid DESCRIBE message subtype {other}")).into()),
+        };
+        self.output.push(&match &prepared.schema {
+            Some(schema) => row_description(schema, &formats),
+            None => PgWireBackendMessage::NoData(NoData::new()),
+        })
+    }
+
+    pub(crate) async fn execute(&mut self, message: Execute) -> Result<(), Failure> {
+        let name = message.name.unwrap_or_default();
+        let portal = self.portals.get(&name)?;
+        let Some(statement) = &portal.prepared.statement else {
+            return self.output.push(&PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new()));
+        };
+        self.guard.begin();
+        match portal.state {
+            PortalState::Running(_) => {}
+            PortalState::Exhausted(ref rows) => {
+                let tag = rows.tag().complete(0);
+                return self.complete(tag);
+            }
+            PortalState::Done => {
+                return Err(SqlError::new("55000", format!("portal \"{name}\" cannot be run")).into());
+            }
+            PortalState::Ready => {
+                self.meter.statements.increment(1);
+                portal.state = PortalState::Done;
+                let parameters = std::mem::take(&mut portal.parameters);
+                let answer = self.guard.run(self.session.execute(statement, parameters)).await??;
+                let (schema, stream, tag) = match answer {
+                    Answer::Rows { schema, rows, tag } => (schema, rows, tag),
+                    Answer::Changes { schema, rows } => (schema, rows, RowsTag::Select),
+                    other => {
+                        self.answer_without_rows(other).await?;
+                        return self.report_settings();
+                    }
+                };
+                if portal.prepared.schema.as_ref().map(types) != Some(types(&schema)) {
+                    return Err(SqlError::unsupported("cached plan must not change result type")
+                        .with_hint("Prepare the statement again.")
+                        .into());
+                }
+                portal.state = PortalState::Running(Rows::new(stream, tag));
+            }
+        }
+        self.fetch(&name, usize::try_from(message.max_rows).ok().filter(|max| *max > 0)).await
+    }
+
+    async fn fetch(&mut self, name: &str, max: Option<usize>) -> Result<(), Failure> {
+        let zone = Zone::named(self.session.time_zone());
+        let portal = self.portals.get(name)?;
+        // A portal whose rows fail is done with.
+        let PortalState::Running(mut rows) = std::mem::replace(&mut portal.state, PortalState::Done) else {
+            return Ok(());
+        };
+        let progress = rows.send(&mut self.guard, &mut self.output, &portal.formats, zone, max).await?;
+        match progress {
+            Progress::Suspended => {
+                portal.state = PortalState::Running(rows);
+                self.output.push(&PgWireBackendMessage::PortalSuspended(PortalSuspended::new()))
+            }
+            Progress::Complete(count) => {
+                let tag = rows.tag().complete(count);
+                portal.state = PortalState::Exhausted(rows);
+                self.meter.rows.increment(count as u64);
+                self.complete(tag)?;
+                self.report_settings()
+            }
+        }
+    }
+
+    /// Closing what isn't there is no error.
+    pub(crate) fn close(&mut self, message: Close) -> Result<(), Failure> {
+        let name = message.name.as_deref().unwrap_or_default();
+        match message.target_type {
+            TARGET_TYPE_BYTE_STATEMENT => self.statements.remove(name),
+            TARGET_TYPE_BYTE_PORTAL => self.portals.remove(name),
+            other => return Err(End::protocol(format!("invalid CLOSE message subtype {other}")).into()),
+        }
+        self.output.push(&PgWireBackendMessage::CloseComplete(CloseComplete::new()))
+    }
+}
+
+/// None: all text. One: for all. Otherwise one for each.
+fn formats(codes: &[i16], count: usize, what: &str) -> Result<Vec<Format>, SqlError> {
+    let format = |code: &i16| match code {
+        0 => Ok(Format::Text),
+        1 => Ok(Format::Binary),
+        code => Err(SqlError::new("22023", format!("unsupported format code: {code}"))),
+    };
+    match codes {
+        [] => Ok(vec![Format::Text; count]),
+        [one] => Ok(vec![format(one)?; count]),
+        each if each.len() == count => each.iter().map(format).collect(),
+        _ => {
+            let has = codes.len();
+            Err(SqlError::new("08P01", format!("bind message has {has} {what} formats but there are {count} of them")))
+        }
+    }
+}

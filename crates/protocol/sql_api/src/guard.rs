@@ -1,0 +1,73 @@
+//! Waiting under a guard: a wait of a statement ends when the client cancels, leaves or doesn't listen, or the node stops.
+
+use std::future::Future;
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use daybook_session::SqlError;
+use futures::FutureExt;
+use tokio::io::AsyncRead;
+use tokio::sync::watch;
+
+use crate::end::{End, Failure};
+use crate::frame::Input;
+
+/// What can end a wait.
+#[derive(Debug)]
+pub struct Guard<R> {
+    pub input: Input<R>,
+    cancelled: watch::Receiver<()>,
+    stopping: watch::Receiver<bool>,
+    idle_timeout: Duration,
+}
+
+impl<R: AsyncRead + Unpin> Guard<R> {
+    pub fn new(
+        input: Input<R>,
+        cancelled: watch::Receiver<()>,
+        stopping: watch::Receiver<bool>,
+        idle_timeout: Duration,
+    ) -> Self {
+        Self { input, cancelled, stopping, idle_timeout }
+    }
+
+    /// A statement begins: a cancel request that came before is not meant for it.
+    pub fn begin(&mut self) {
+        self.cancelled.mark_unchanged();
+    }
+
+    /// Waits for the engine. It may take as long as it likes.
+    pub async fn run<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
+        let Self { input, cancelled, stopping, .. } = self;
+        tokio::select! {
+            biased;
+            Ok(()) = cancelled.changed() => Err(canceled().into()),
+            _ = stopping.wait_for(|stopping| *stopping) => Err(End::Stopping.into()),
+            done = AssertUnwindSafe(work).catch_unwind() => done.map_err(|_| End::Panicked.into()),
+            end = input.gone() => Err(end.into()),
+        }
+    }
+
+    /// Waits for the client to take what it is sent.
+    pub async fn send(&mut self, flush: impl Future<Output = Result<(), End>>) -> Result<(), Failure> {
+        let idle_timeout = self.idle_timeout;
+        match self.run(tokio::time::timeout(idle_timeout, flush)).await? {
+            Ok(sent) => Ok(sent?),
+            Err(_) => Err(End::Idle.into()),
+        }
+    }
+
+    /// Waits for more from the client between statements.
+    pub async fn receive(&mut self) -> Result<(), End> {
+        let Self { input, stopping, idle_timeout, .. } = self;
+        tokio::select! {
+            biased;
+            _ = stopping.wait_for(|stopping| *stopping) => Err(End::Stopping),
+            filled = tokio::time::timeout(*idle_timeout, input.fill()) => filled.unwrap_or(Err(End::Idle)),
+        }
+    }
+}
+
+fn canceled() -> SqlError {
+    SqlError::new("57014", "canceling statement due to user request")
+}

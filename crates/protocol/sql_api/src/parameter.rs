@@ -1,0 +1,73 @@
+//! Parameters as clients bind them: text or binary of a PostgreSQL type, to the value the engine is given.
+
+mod array;
+mod binary;
+mod decimal;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::scalar::ScalarValue;
+use daybook_session::SqlError;
+use postgres_types::Type;
+
+use crate::encode::Format;
+
+pub use decimal::fit_decimal;
+
+/// SQLSTATE for a text that is no value of its type.
+const INVALID_TEXT: &str = "22P02";
+/// SQLSTATE for binary bytes that are none.
+const INVALID_BINARY: &str = "22P03";
+/// SQLSTATE for a value that a type has no room for.
+const OUT_OF_RANGE: &str = "22003";
+
+/// What a client says of one parameter.
+#[derive(Clone, Copy, Debug)]
+pub struct Bound<'a> {
+    pub pg_type: &'a Type,
+    pub format: Format,
+    /// `None` is NULL.
+    pub bytes: Option<&'a [u8]>,
+}
+
+/// `wanted` is what the engine said it takes the parameter for.
+pub fn decode(bound: Bound<'_>, wanted: &DataType, time_zone: &str) -> Result<ScalarValue, SqlError> {
+    let Some(bytes) = bound.bytes else {
+        return Ok(ScalarValue::try_from(wanted).unwrap_or(ScalarValue::Null));
+    };
+    let value = match bound.format {
+        Format::Text => text::decode(bound.pg_type, utf8(bytes)?, time_zone)?,
+        Format::Binary => binary::decode(bound.pg_type, bytes, time_zone)?,
+    };
+    if value.data_type() == *wanted {
+        return Ok(value);
+    }
+    match fit_decimal(&value, wanted) {
+        Some(fitted) => Ok(fitted),
+        None => Ok(value.cast_to(wanted).map_err(|_| {
+            SqlError::new(OUT_OF_RANGE, format!("the value {value} of a parameter can't be taken for {wanted}"))
+        })?),
+    }
+}
+
+fn utf8(bytes: &[u8]) -> Result<&str, SqlError> {
+    std::str::from_utf8(bytes)
+        .ok()
+        .filter(|text| !text.contains('\0'))
+        .ok_or_else(|| SqlError::new("22021", "invalid byte sequence for encoding \"UTF8\" in a parameter"))
+}
+
+fn invalid_text(pg_type: &Type, text: &str) -> SqlError {
+    SqlError::new(INVALID_TEXT, format!("invalid input syntax for type {}: \"{text}\"", pg_type.name()))
+}
+
+fn invalid_binary(pg_type: &Type) -> SqlError {
+    SqlError::new(INVALID_BINARY, format!("incorrect binary data format for type {} in a parameter", pg_type.name()))
+}
+
+fn unsupported(pg_type: &Type) -> SqlError {
+    SqlError::unsupported(format!("parameters of type {} are not supported", pg_type.name()))
+        .with_hint("Cast the parameter in the statement, as in $1::text.")
+}

@@ -1,0 +1,130 @@
+//! Arrays as parameters, of one dimension.
+
+use datafusion::scalar::ScalarValue;
+use daybook_session::SqlError;
+use postgres_types::Type;
+
+use super::{decimal::fit_decimal, invalid_binary, invalid_text, text, unsupported};
+use crate::encode::data_type_of;
+
+pub(super) fn array_of_text(
+    pg_type: &Type,
+    element: &Type,
+    input: &str,
+    time_zone: &str,
+) -> Result<ScalarValue, SqlError> {
+    let items = split(input).ok_or_else(|| invalid_text(pg_type, input))?;
+    let items = items.iter().map(|item| match item {
+        None => Ok(None),
+        Some(item) => text::decode(element, item, time_zone).map(Some),
+    });
+    list(element, items.collect::<Result<_, _>>()?, time_zone)
+}
+
+/// The items between the braces; `None` in it is NULL. `None`: not an array of one dimension.
+fn split(input: &str) -> Option<Vec<Option<String>>> {
+    let inner = input.trim().strip_prefix('{')?.strip_suffix('}')?;
+    let mut items = Vec::new();
+    if inner.trim().is_empty() {
+        return Some(items);
+    }
+    let mut rest = inner.chars().peekable();
+    loop {
+        let mut item = String::new();
+        let mut was_quoted = false;
+        loop {
+            match rest.next() {
+                None | Some(',') if !was_quoted => {
+                    let plain = item.trim();
+                    if plain.is_empty() {
+                        return None;
+                    }
+                    items.push((!plain.eq_ignore_ascii_case("null")).then(|| plain.to_owned()));
+                    break;
+                }
+                None | Some(',') => {
+                    items.push(Some(std::mem::take(&mut item)));
+                    break;
+                }
+                Some('"') if item.trim().is_empty() && !was_quoted => {
+                    item.clear();
+                    was_quoted = true;
+                    quoted(&mut rest, &mut item)?;
+                }
+                Some(c) if was_quoted && c.is_whitespace() => {}
+                Some('{' | '}' | '"') => return None,
+                Some(_) if was_quoted => return None,
+                Some('\\') => item.push(rest.next()?),
+                Some(c) => item.push(c),
+            }
+        }
+        // Every item but the last ends at a comma, which is gone; at the end nothing is left to look at.
+        if rest.peek().is_none() {
+            return (!inner.trim_end().ends_with(',')).then_some(items);
+        }
+    }
+}
+
+fn quoted(rest: &mut impl Iterator<Item = char>, item: &mut String) -> Option<()> {
+    loop {
+        match rest.next()? {
+            '"' => return Some(()),
+            '\\' => item.push(rest.next()?),
+            c => item.push(c),
+        }
+    }
+}
+
+pub(super) fn array_of_binary(
+    pg_type: &Type,
+    element: &Type,
+    bytes: &[u8],
+    time_zone: &str,
+) -> Result<ScalarValue, SqlError> {
+    let invalid = || invalid_binary(pg_type);
+    let mut rest = bytes;
+    let mut word = || -> Option<i32> {
+        let (word, after) = rest.split_first_chunk::<4>()?;
+        rest = after;
+        Some(i32::from_be_bytes(*word))
+    };
+    let dimensions = word().ok_or_else(invalid)?;
+    let (_has_null, _element_oid) = (word().ok_or_else(invalid)?, word().ok_or_else(invalid)?);
+    if dimensions == 0 {
+        return list(element, Vec::new(), time_zone);
+    }
+    if dimensions != 1 {
+        return Err(unsupported(pg_type));
+    }
+    let (length, _first_index) = (word().ok_or_else(invalid)?, word().ok_or_else(invalid)?);
+    // Each item has a length of four bytes, so that a claim of more can't be true.
+    let length = usize::try_from(length).ok().filter(|length| *length <= bytes.len() / 4).ok_or_else(invalid)?;
+    let mut items = Vec::with_capacity(length);
+    for _ in 0..length {
+        let (size, after) = rest.split_first_chunk::<4>().ok_or_else(invalid)?;
+        rest = after;
+        items.push(match usize::try_from(i32::from_be_bytes(*size)) {
+            Err(_) => None,
+            Ok(size) => {
+                let (item, after) = rest.split_at_checked(size).ok_or_else(invalid)?;
+                rest = after;
+                Some(super::binary::decode(element, item, time_zone)?)
+            }
+        });
+    }
+    if rest.is_empty() { list(element, items, time_zone) } else { Err(invalid()) }
+}
+
+fn list(element: &Type, items: Vec<Option<ScalarValue>>, time_zone: &str) -> Result<ScalarValue, SqlError> {
+    let data_type = data_type_of(element, time_zone).ok_or_else(|| unsupported(element))?;
+    let items = items.into_iter().map(|item| match item {
+        None => ScalarValue::try_from(&data_type).map_err(SqlError::from),
+        Some(item) => match fit_decimal(&item, &data_type) {
+            Some(fitted) if fitted.data_type() == data_type => Ok(fitted),
+            Some(_) => Err(SqlError::new("22003", format!("{item} has too many digits for an array of numeric"))),
+            None => Ok(item),
+        },
+    });
+    let items = items.collect::<Result<Vec<_>, _>>()?;
+    Ok(ScalarValue::List(ScalarValue::new_list(&items, &data_type, true)))
+}

@@ -1,0 +1,105 @@
+//! Rows on their way to a client, as many at a time as it asks for.
+
+use std::fmt;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::common::DataFusionError;
+use datafusion::execution::SendableRecordBatchStream;
+use daybook_session::{RowsTag, SqlError};
+use futures::{FutureExt, StreamExt};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::encode::{Format, RowEncoder, Zone};
+use crate::end::Failure;
+use crate::guard::Guard;
+use crate::output::Output;
+
+/// A running statement's rows.
+pub struct Rows {
+    stream: SendableRecordBatchStream,
+    /// The batch that is being sent, and the next row of it.
+    batch: Option<(RowEncoder, usize)>,
+    tag: RowsTag,
+}
+
+/// How far a portal came.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// As many rows as were asked for; there may be more.
+    Suspended,
+    /// That many rows, and no more come.
+    Complete(usize),
+}
+
+impl Rows {
+    pub fn new(stream: SendableRecordBatchStream, tag: RowsTag) -> Self {
+        Self { stream, batch: None, tag }
+    }
+
+    pub fn tag(&self) -> RowsTag {
+        self.tag
+    }
+
+    /// Sends at most `max` rows. Before it waits for more it sends what it has.
+    pub async fn send<R, W>(
+        &mut self,
+        guard: &mut Guard<R>,
+        output: &mut Output<W>,
+        formats: &[Format],
+        zone: Zone,
+        max: Option<usize>,
+    ) -> Result<Progress, Failure>
+    where
+        R: AsyncRead + Unpin,
+        W: AsyncWrite + Unpin,
+    {
+        let mut sent = 0;
+        while max != Some(sent) {
+            if self.batch.is_none() {
+                match next_batch(&mut self.stream, guard, output).await? {
+                    Some(batch) => self.batch = Some((RowEncoder::new(&batch)?, 0)),
+                    None => return Ok(Progress::Complete(sent)),
+                }
+            }
+            let Some((encoder, next)) = &mut self.batch else { continue };
+            while *next < encoder.rows() && max != Some(sent) && !output.is_full() {
+                encoder.write(output.buffer(), *next, formats, zone)?;
+                *next += 1;
+                sent += 1;
+            }
+            if *next == encoder.rows() {
+                self.batch = None;
+            }
+            if output.is_full() {
+                guard.send(output.flush()).await?;
+            }
+        }
+        Ok(Progress::Suspended)
+    }
+}
+
+/// The next batch; `None` at the end.
+pub async fn next_batch<R, W>(
+    stream: &mut SendableRecordBatchStream,
+    guard: &mut Guard<R>,
+    output: &mut Output<W>,
+) -> Result<Option<RecordBatch>, Failure>
+where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    let next = match guard.run(async { stream.next().now_or_never() }).await? {
+        Some(next) => next,
+        None => {
+            guard.send(output.flush()).await?;
+            guard.run(stream.next()).await?
+        }
+    };
+    next.transpose().map_err(|error: DataFusionError| SqlError::from(error).into())
+}
+
+impl fmt::Debug for Rows {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rows").field("tag", &self.tag).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,112 @@
+//! Prepared statements and portals of a connection.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, SchemaRef};
+use datafusion::scalar::ScalarValue;
+use daybook_session::{SqlError, Statement};
+use postgres_types::Type;
+
+use crate::encode::Format;
+use crate::portal::Rows;
+
+/// A statement, parsed and described.
+#[derive(Debug)]
+pub struct Prepared {
+    /// `None`: nothing but spaces and comments.
+    pub statement: Option<Statement>,
+    pub parameters: Vec<Parameter>,
+    /// `None`: it returns no rows.
+    pub schema: Option<SchemaRef>,
+}
+
+/// What a parameter is for the client and for the engine.
+#[derive(Clone, Debug)]
+pub struct Parameter {
+    pub pg_type: Type,
+    pub data_type: DataType,
+}
+
+/// A prepared statement with its parameters bound.
+#[derive(Debug)]
+pub struct Portal {
+    pub prepared: Arc<Prepared>,
+    pub parameters: Vec<ScalarValue>,
+    pub formats: Vec<Format>,
+    pub state: PortalState,
+}
+
+#[derive(Debug)]
+pub enum PortalState {
+    Ready,
+    /// Some rows were fetched.
+    Running(Rows),
+    /// All rows were fetched.
+    Exhausted(Rows),
+    /// It was a statement without rows.
+    Done,
+}
+
+/// By name; the unnamed one has the empty name and is replaced without being closed.
+#[derive(Debug)]
+pub struct Named<T> {
+    entries: HashMap<String, T>,
+    max: usize,
+    words: Words,
+}
+
+/// How errors call it.
+#[derive(Clone, Copy, Debug)]
+struct Words {
+    noun: &'static str,
+    missing: &'static str,
+    duplicate: &'static str,
+}
+
+impl Named<Arc<Prepared>> {
+    pub fn statements(max: usize) -> Self {
+        let words = Words { noun: "prepared statement", missing: "26000", duplicate: "42P05" };
+        Self { entries: HashMap::new(), max, words }
+    }
+}
+
+impl Named<Portal> {
+    pub fn portals(max: usize) -> Self {
+        let words = Words { noun: "portal", missing: "34000", duplicate: "42P03" };
+        Self { entries: HashMap::new(), max, words }
+    }
+}
+
+impl<T> Named<T> {
+    /// Whether one more of that name may be added; looked at before the work of making it.
+    pub fn check_free(&self, name: &str) -> Result<(), SqlError> {
+        let Words { noun, duplicate, .. } = self.words;
+        if !name.is_empty() && self.entries.contains_key(name) {
+            return Err(SqlError::new(duplicate, format!("{noun} \"{name}\" already exists")));
+        }
+        if self.entries.len() >= self.max {
+            let max = self.max;
+            return Err(SqlError::new("53400", format!("this connection has {max} open, which is the most: {noun}"))
+                .with_hint("Close what is no longer used."));
+        }
+        Ok(())
+    }
+
+    pub fn insert(&mut self, name: String, entry: T) {
+        self.entries.insert(name, entry);
+    }
+
+    pub fn get(&mut self, name: &str) -> Result<&mut T, SqlError> {
+        let Words { noun, missing, .. } = self.words;
+        self.entries.get_mut(name).ok_or_else(|| SqlError::new(missing, format!("{noun} \"{name}\" does not exist")))
+    }
+
+    pub fn remove(&mut self, name: &str) {
+        self.entries.remove(name);
+    }
+
+    pub fn clear(&mut self) {
+        self.entries.clear();
+    }
+}

@@ -1,0 +1,160 @@
+//! How a connection begins: refusing encryption, cancel requests, and who the client is.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, BufMut, BytesMut};
+use daybook_session::SqlError;
+use pgwire::messages::PgWireBackendMessage;
+use pgwire::messages::startup::NegotiateProtocolVersion;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::end::{End, Failure};
+use crate::frame::Input;
+use crate::output::Output;
+
+/// PostgreSQL's own limit on what comes before a client is known.
+const PACKET_BYTES_MAX: usize = 10_000;
+/// Requests for encryption before the startup packet; a client asks once for each kind.
+const NEGOTIATIONS_MAX: usize = 3;
+const CANCEL_REQUEST: u32 = 80_877_102;
+const SSL_REQUEST: u32 = 80_877_103;
+const GSSENC_REQUEST: u32 = 80_877_104;
+const MAJOR: u32 = 3;
+/// 3.0, as the whole number that clients read.
+const NEWEST: i32 = 3 << 16;
+/// Options of the protocol itself begin so; there are none that this door knows.
+const PROTOCOL_OPTION: &str = "_pq_.";
+
+/// What a new connection is.
+#[derive(Debug)]
+pub enum Arrival {
+    Cancel { process: i32, secret: i32 },
+    Client(Client),
+}
+
+/// Who connects, and what it wants set.
+#[derive(Debug, Default)]
+pub struct Client {
+    pub user: String,
+    pub database: String,
+    pub application: String,
+    /// Settings, in the order of their names.
+    pub settings: Vec<(String, String)>,
+}
+
+pub async fn arrive<R, W>(input: &mut Input<R>, output: &mut Output<W>) -> Result<Arrival, Failure>
+where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    for _ in 0..=NEGOTIATIONS_MAX {
+        let mut packet = loop {
+            match input.take_packet(PACKET_BYTES_MAX)? {
+                Some(packet) => break packet,
+                None => input.fill().await?,
+            }
+        };
+        let code = packet.try_get_u32().map_err(|_| End::protocol("a startup packet without a version"))?;
+        match code {
+            // Encryption comes with the security of the other doors; until then clients go on without.
+            SSL_REQUEST | GSSENC_REQUEST => {
+                output.buffer().put_u8(b'N');
+                output.flush().await?;
+            }
+            CANCEL_REQUEST => {
+                let short = |_| End::protocol("a cancel request without a key");
+                let process = packet.try_get_i32().map_err(short)?;
+                let secret = packet.try_get_i32().map_err(short)?;
+                return Ok(Arrival::Cancel { process, secret });
+            }
+            version if version >> 16 == MAJOR => {
+                let parameters = parameters(&packet)?;
+                negotiate(version & 0xFFFF, &parameters, output)?;
+                return Ok(Arrival::Client(client(parameters)?));
+            }
+            version => {
+                let (major, minor) = (version >> 16, version & 0xFFFF);
+                return Err(End::protocol(format!(
+                    "unsupported frontend protocol {major}.{minor}: server supports 3.0"
+                ))
+                .into());
+            }
+        }
+    }
+    Err(End::protocol("too many requests for encryption").into())
+}
+
+/// Names and values, each ended by a zero byte, and one more at the end.
+fn parameters(packet: &BytesMut) -> Result<BTreeMap<String, String>, End> {
+    let invalid = || End::protocol("invalid startup packet layout: expected terminator as last byte");
+    let texts = packet.strip_suffix(b"\0").ok_or_else(invalid)?;
+    let texts = std::str::from_utf8(texts).map_err(|_| End::protocol("a startup packet that is not UTF-8"))?;
+    let mut parts = texts.split('\0');
+    let mut parameters = BTreeMap::new();
+    while let Some(name) = parts.next() {
+        if name.is_empty() {
+            break;
+        }
+        parameters.insert(name.to_owned(), parts.next().ok_or_else(invalid)?.to_owned());
+    }
+    Ok(parameters)
+}
+
+/// A client that wants a newer version or options is told which there are, and goes on with 3.0.
+fn negotiate<W: AsyncWrite + Unpin>(
+    minor: u32,
+    parameters: &BTreeMap<String, String>,
+    output: &mut Output<W>,
+) -> Result<(), Failure> {
+    let unknown: Vec<String> = parameters.keys().filter(|name| name.starts_with(PROTOCOL_OPTION)).cloned().collect();
+    if minor == 0 && unknown.is_empty() {
+        return Ok(());
+    }
+    output.push(&PgWireBackendMessage::NegotiateProtocolVersion(NegotiateProtocolVersion::new(NEWEST, unknown)))
+}
+
+fn client(mut parameters: BTreeMap<String, String>) -> Result<Client, Failure> {
+    let refuse = |sqlstate, message: String| Failure::End(End::Refused { error: SqlError::new(sqlstate, message) });
+    let Some(user) = parameters.remove("user").filter(|user| !user.is_empty()) else {
+        return Err(refuse("28000", "no PostgreSQL user name specified in startup packet".to_owned()));
+    };
+    let database = parameters.remove("database").filter(|name| !name.is_empty()).unwrap_or_else(|| user.clone());
+    if parameters
+        .remove("replication")
+        .is_some_and(|value| !matches!(value.as_str(), "" | "false" | "off" | "0" | "no"))
+    {
+        return Err(refuse("0A000", "this server is no source of PostgreSQL's replication".to_owned()));
+    }
+    let application = parameters.get("application_name").cloned().unwrap_or_default();
+    let options = parameters.remove("options").unwrap_or_default();
+    let mut settings: Vec<(String, String)> =
+        parameters.into_iter().filter(|(name, _)| !name.starts_with(PROTOCOL_OPTION)).collect();
+    settings.extend(command_line_settings(&options));
+    Ok(Client { user, database, application, settings })
+}
+
+/// `-c name=value` and `--name=value`, as libpq's `options` has them; a backslash keeps a blank.
+fn command_line_settings(options: &str) -> Vec<(String, String)> {
+    let mut words = vec![String::new()];
+    let mut chars = options.chars();
+    while let Some(c) = chars.next() {
+        let last = words.len() - 1;
+        match c {
+            '\\' => words[last].extend(chars.next()),
+            c if c.is_whitespace() => words.push(String::new()),
+            c => words[last].push(c),
+        }
+    }
+    let mut settings = Vec::new();
+    let mut words = words.into_iter().filter(|word| !word.is_empty());
+    while let Some(word) = words.next() {
+        let setting = match word.as_str() {
+            "-c" => words.next().unwrap_or_default(),
+            word => word.strip_prefix("-c").or_else(|| word.strip_prefix("--")).unwrap_or_default().to_owned(),
+        };
+        if let Some((name, value)) = setting.split_once('=') {
+            settings.push((name.replace('-', "_"), value.to_owned()));
+        }
+    }
+    settings
+}

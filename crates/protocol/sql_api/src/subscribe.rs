@@ -1,0 +1,249 @@
+//! `GET /sql/subscribe?query=…`: the changes of a query's answer as server-sent events.
+//!
+//! A change is a message `{"lsn": 7, "diff": 1, "row": {…}}`. When all changes up to an LSN have been told, a message `progress` says so,
+//! and only that has an id, so that who comes again with `last-event-id` goes on where nothing is missed and nothing is told twice.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::{Body, Bytes};
+use axum::extract::{Query, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use bytes::{BufMut, BytesMut};
+use datafusion::arrow::array::{Array, AsArray};
+use datafusion::arrow::datatypes::Int64Type;
+use datafusion::execution::SendableRecordBatchStream;
+use daybook_session::{Answer, Session, Sql, SqlError};
+use futures::{StreamExt, stream};
+use serde_json::json;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+use crate::encode::{Cells, RowEncoder, Zone, push_row_object};
+use crate::end::sql_error;
+use crate::meter::Meter;
+use crate::options::Options;
+
+/// The columns before the result's own: `daybook_lsn`, `daybook_diff`, `daybook_progress`.
+const OWN_COLUMNS: usize = 3;
+const APPLICATION: &str = "http";
+const ANYONE: &str = "daybook";
+
+#[derive(Clone)]
+struct Api {
+    sql: Sql,
+    options: Arc<Options>,
+    subscribers: Arc<Semaphore>,
+    meter: Meter,
+    stopping: watch::Receiver<bool>,
+}
+
+/// Without a fallback, so that others can be merged with it.
+pub fn routes(sql: Sql, options: Options, stopping: watch::Receiver<bool>) -> Router {
+    let subscribers = Arc::new(Semaphore::new(options.subscribers_max));
+    let api = Api { sql, options: Arc::new(options), subscribers, meter: Meter::new(), stopping };
+    Router::new().route("/sql/subscribe", get(subscribe)).with_state(api)
+}
+
+async fn subscribe(
+    State(api): State<Api>,
+    Query(parameters): Query<HashMap<String, String>>,
+    headers: HeaderMap,
+) -> Response {
+    match open(&api, &parameters, &headers).await {
+        Ok(subscriber) => respond(subscriber),
+        Err(error) => refusal(&error),
+    }
+}
+
+async fn open(api: &Api, parameters: &HashMap<String, String>, headers: &HeaderMap) -> Result<Subscriber, SqlError> {
+    let Ok(permit) = Arc::clone(&api.subscribers).try_acquire_owned() else {
+        let max = api.options.subscribers_max;
+        return Err(SqlError::new("53300", format!("{max} subscriptions are open, which is the most")));
+    };
+    let statement = statement(parameters, headers)?;
+    let mut session = api.sql.session(ANYONE, ANYONE, APPLICATION);
+    for (parameter, setting) in [("token", "daybook.token"), ("time_zone", "TimeZone")] {
+        if let Some(value) = parameters.get(parameter) {
+            run(&mut session, &format!("SET {setting} = '{}'", value.replace('\'', "''"))).await?;
+        }
+    }
+    let (schema, rows) = match run(&mut session, &statement).await? {
+        Answer::Changes { schema, rows } => (schema, rows),
+        _ => return Err(SqlError::syntax("the query is no SUBSCRIBE and no SELECT")),
+    };
+    api.meter.subscribers.increment(1.0);
+    Ok(Subscriber {
+        names: schema.fields().iter().skip(OWN_COLUMNS).map(|field| field.name().clone()).collect(),
+        zone: Zone::named(session.time_zone()),
+        rows,
+        stopping: api.stopping.clone(),
+        keep_alive: api.options.keep_alive,
+        is_over: false,
+        meter: api.meter.clone(),
+        _session: session,
+        _permit: permit,
+    })
+}
+
+/// A query may come as it would be typed into a shell, SUBSCRIBE and all, or as the SELECT alone.
+fn statement(parameters: &HashMap<String, String>, headers: &HeaderMap) -> Result<String, SqlError> {
+    const KNOWN: [&str; 4] = ["query", "from", "token", "time_zone"];
+    if let Some(unknown) = parameters.keys().find(|name| !KNOWN.contains(&name.as_str())) {
+        return Err(SqlError::invalid_parameter(format!("there is no parameter {unknown}"))
+            .with_hint(format!("There are {}.", KNOWN.join(", "))));
+    }
+    let query = parameters.get("query").map(|query| query.trim().trim_end_matches(';')).unwrap_or_default();
+    if query.is_empty() {
+        return Err(SqlError::invalid_parameter("the parameter query is missing")
+            .with_hint("For example /sql/subscribe?query=SELECT%20*%20FROM%20spend"));
+    }
+    let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()).filter(|id| !id.is_empty());
+    let from = match last_id.or(parameters.get("from").map(String::as_str)) {
+        None => String::new(),
+        Some(lsn) => {
+            let lsn: u64 = lsn.parse().map_err(|_| SqlError::invalid_parameter(format!("{lsn} is no LSN")))?;
+            format!(" AS OF LSN {lsn}")
+        }
+    };
+    let begins_with = |word: &str| query.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word));
+    Ok(match begins_with("subscribe") {
+        true => format!("{query}{from}"),
+        // The line end ends a comment that the query may end with.
+        false => format!("SUBSCRIBE ({query}\n) WITH (SNAPSHOT, PROGRESS){from}"),
+    })
+}
+
+async fn run(session: &mut Session, text: &str) -> Result<Answer, SqlError> {
+    let mut statements = session.parse(text)?;
+    match (statements.pop(), statements.is_empty()) {
+        (Some(statement), true) => session.execute(&statement, Vec::new()).await,
+        _ => Err(SqlError::syntax("one statement is expected")),
+    }
+}
+
+fn respond(subscriber: Subscriber) -> Response {
+    let chunks = stream::unfold(subscriber, |mut subscriber| async move {
+        let chunk = subscriber.next_chunk().await?;
+        Some((Ok::<_, Infallible>(chunk), subscriber))
+    });
+    let head = [
+        (header::CONTENT_TYPE.as_str(), "text/event-stream"),
+        (header::CACHE_CONTROL.as_str(), "no-store"),
+        // Proxies that gather answers would hold back what is live.
+        ("x-accel-buffering", "no"),
+    ];
+    (head, Body::from_stream(chunks)).into_response()
+}
+
+fn refusal(error: &SqlError) -> Response {
+    let status = match error.sqlstate {
+        "53300" => StatusCode::SERVICE_UNAVAILABLE,
+        "57014" => StatusCode::REQUEST_TIMEOUT,
+        "42P01" => StatusCode::NOT_FOUND,
+        state if state.starts_with("XX") => StatusCode::INTERNAL_SERVER_ERROR,
+        _ => StatusCode::BAD_REQUEST,
+    };
+    let head = [(header::CONTENT_TYPE, "application/problem+json")];
+    (status, head, problem(error, Some(status.as_u16())).to_string()).into_response()
+}
+
+/// A problem document (RFC 9457).
+fn problem(error: &SqlError, status: Option<u16>) -> serde_json::Value {
+    json!({
+        "type": "urn:daybook:problem:sql",
+        "title": "the query can't be answered",
+        "status": status,
+        "detail": error.message,
+        "sqlstate": error.sqlstate,
+        "hint": error.hint,
+        "position": error.position,
+    })
+}
+
+struct Subscriber {
+    rows: SendableRecordBatchStream,
+    names: Vec<String>,
+    zone: Zone,
+    stopping: watch::Receiver<bool>,
+    keep_alive: std::time::Duration,
+    is_over: bool,
+    meter: Meter,
+    _session: Session,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Subscriber {
+    /// What comes next; waits for it. `None` at the end.
+    async fn next_chunk(&mut self) -> Option<Bytes> {
+        if self.is_over {
+            return None;
+        }
+        let mut out = BytesMut::new();
+        let batch = tokio::select! {
+            // An error means that the node is gone.
+            _ = self.stopping.wait_for(|stopping| *stopping) => return None,
+            batch = self.rows.next() => batch?,
+            () = tokio::time::sleep(self.keep_alive) => {
+                out.put_slice(b": nothing new\n\n");
+                return Some(out.freeze());
+            }
+        };
+        let pushed = batch.map_err(SqlError::from).and_then(|batch| {
+            let rows = RowEncoder::new(&batch).map_err(|error| sql_error(&error))?;
+            let numbers = |column: usize| batch.column(column).as_primitive_opt::<Int64Type>();
+            let (Some(lsns), Some(diffs), Some(progress)) = (numbers(0), numbers(1), batch.column(2).as_boolean_opt())
+            else {
+                return Err(SqlError::internal("a subscription's own columns are not what they must be"));
+            };
+            for row in 0..rows.rows() {
+                let diff = (!diffs.is_null(row)).then(|| diffs.value(row));
+                let is_progress = progress.is_valid(row) && progress.value(row);
+                self.push(
+                    &mut out,
+                    lsns.value(row),
+                    diff.filter(|_| !is_progress),
+                    &rows.columns()[OWN_COLUMNS..],
+                    row,
+                )?;
+            }
+            Ok(())
+        });
+        if let Err(error) = pushed {
+            self.is_over = true;
+            out.put_slice(format!("event: problem\ndata: {}\n\n", problem(&error, None)).as_bytes());
+        }
+        Some(out.freeze())
+    }
+
+    /// Without a difference it is progress.
+    fn push(
+        &self,
+        out: &mut BytesMut,
+        lsn: i64,
+        diff: Option<i64>,
+        columns: &[Cells],
+        row: usize,
+    ) -> Result<(), SqlError> {
+        let Some(diff) = diff else {
+            out.put_slice(format!("event: progress\nid: {lsn}\ndata: {{\"lsn\":{lsn}}}\n\n").as_bytes());
+            return Ok(());
+        };
+        out.put_slice(format!("data: {{\"lsn\":{lsn},\"diff\":{diff},\"row\":").as_bytes());
+        // JSON as it is stored may have line ends between its tokens, which would end the field.
+        let mut object = BytesMut::new();
+        push_row_object(&mut object, &self.names, columns, row, self.zone).map_err(|error| sql_error(&error))?;
+        out.extend(object.into_iter().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));
+        out.put_slice(b"}\n\n");
+        Ok(())
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        self.meter.subscribers.decrement(1.0);
+    }
+}

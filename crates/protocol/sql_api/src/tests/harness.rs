@@ -1,0 +1,221 @@
+//! The door over an engine in a directory of its own, and a client of raw messages.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_apply::ShardState;
+use daybook_session::{Sql, SqlOptions, SqlParts};
+use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
+use daybook_shards::Reader;
+use daybook_types::{NodeId, ShardId};
+use daybook_view::{ViewOptions, Views};
+use daybook_world::{Disk, RealClock, RealDisk};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::cancel::Cancels;
+use crate::connection::{Shared, serve};
+use crate::end::End;
+use crate::meter::Meter;
+use crate::options::Options;
+
+/// No test waits longer for anything; it is no measure of anything.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+/// Less than most answers, so that writes have to wait for reads.
+const PIPE_BYTES: usize = 4096;
+
+pub struct Door {
+    pub stop: watch::Sender<bool>,
+    shared: Shared,
+    _shard: Shard,
+    _dir: TempDir,
+}
+
+/// A message from the server.
+pub type Answer = (u8, Vec<u8>);
+
+pub struct Client {
+    pipe: DuplexStream,
+    served: JoinHandle<End>,
+}
+
+impl Door {
+    pub async fn open() -> Self {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).expect("the directory opens"));
+        let wal = daybook_wal::Options { segment_bytes: 4 * 1024 * 1024, ..daybook_wal::Options::default() };
+        let storage_options = StorageOptions { wal, kv: daybook_kv::Options::default() };
+        let storage = Storage::open(&disk, dir.path(), Path::new("shard-0"), storage_options).expect("it is sound");
+        let state = ShardState::restore(&storage.kv).expect("it is sound");
+        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
+        let shard_options = ShardOptions {
+            node: NodeId(0),
+            shard: ShardId(0),
+            in_flight_bytes_max: 64 * 1024 * 1024,
+            checkpoint_wal_bytes: 64 * 1024 * 1024,
+            checkpoint_interval: Duration::from_secs(3600),
+        };
+        let shard = Shard::start(storage, state, Arc::new(RealClock), shard_options).await.expect("it starts");
+        let door = shard.door();
+        let views = Views::start(reader.clone(), door.clone(), dir.path().join("views"), ViewOptions::default());
+        let views = views.await.expect("they start");
+        let sql = Sql::new(SqlParts { reader, door, views, sources: None, options: SqlOptions::default() });
+        let (stop, stopping) = watch::channel(false);
+        let options = Arc::new(Options { message_bytes_max: 1024 * 1024, ..Options::default() });
+        let shared = Shared { sql, options, cancels: Cancels::default(), meter: Meter::new(), stopping };
+        Self { stop, shared, _shard: shard, _dir: dir }
+    }
+
+    /// The part of the HTTP port.
+    pub fn router(&self) -> axum::Router {
+        let Shared { sql, options, stopping, .. } = &self.shared;
+        crate::subscribe::routes(sql.clone(), Options::clone(options), stopping.clone())
+    }
+
+    /// A connection on which nothing was said yet.
+    pub async fn connect(&self) -> Client {
+        let (pipe, served) = tokio::io::duplex(PIPE_BYTES);
+        let (reading, writing) = tokio::io::split(served);
+        let served = tokio::spawn(serve(self.shared.clone(), reading, writing));
+        Client { pipe, served }
+    }
+
+    /// A connection that is ready for queries.
+    pub async fn client(&self) -> Client {
+        let mut client = self.connect().await;
+        client.send(&startup(&[("user", "ann")])).await;
+        client.until_ready().await;
+        client
+    }
+}
+
+impl Client {
+    pub async fn send(&mut self, bytes: &[u8]) {
+        timeout(PATIENCE, self.pipe.write_all(bytes)).await.expect("the door reads").expect("the door is open");
+    }
+
+    /// As much as the door takes; it may have closed.
+    pub async fn send_all(&mut self, bytes: &[u8]) {
+        let _ = timeout(PATIENCE, self.pipe.write_all(bytes)).await.expect("the door reads or closes");
+    }
+
+    pub async fn byte(&mut self) -> u8 {
+        timeout(PATIENCE, self.pipe.read_u8()).await.expect("an answer").expect("the door is open")
+    }
+
+    /// `None` at the end.
+    pub async fn next(&mut self) -> Option<Answer> {
+        timeout(PATIENCE, async {
+            let kind = self.pipe.read_u8().await.ok()?;
+            let length = self.pipe.read_i32().await.ok()?;
+            let mut body = vec![0; usize::try_from(length - 4).expect("a length counts itself")];
+            self.pipe.read_exact(&mut body).await.ok()?;
+            Some((kind, body))
+        })
+        .await
+        .expect("an answer or the end")
+    }
+
+    pub async fn until_ready(&mut self) -> Vec<Answer> {
+        let mut answers = Vec::new();
+        loop {
+            let answer = self.next().await.unwrap_or_else(|| panic!("ready, not the end after {answers:?}"));
+            let is_ready = answer.0 == b'Z';
+            answers.push(answer);
+            if is_ready {
+                return answers;
+            }
+        }
+    }
+
+    /// Without settings and notices, which may come at any time.
+    pub async fn kinds_until_ready(&mut self) -> String {
+        let answers = self.until_ready().await;
+        answers.iter().map(|(kind, _)| char::from(*kind)).filter(|kind| !matches!(kind, 'S' | 'N')).collect()
+    }
+
+    pub async fn until_end(&mut self) -> Vec<Answer> {
+        let mut answers = Vec::new();
+        while let Some(answer) = self.next().await {
+            answers.push(answer);
+        }
+        let end = timeout(PATIENCE, &mut self.served).await.expect("the connection ends").expect("it does not panic");
+        assert!(!matches!(end, End::Panicked), "{end}");
+        answers
+    }
+
+    /// Sends no more.
+    pub async fn hang_up(&mut self) {
+        let _ = self.pipe.shutdown().await;
+    }
+}
+
+pub fn text(body: &[u8]) -> String {
+    String::from_utf8_lossy(body).into_owned()
+}
+
+pub fn startup(parameters: &[(&str, &str)]) -> Vec<u8> {
+    startup_packet(3 << 16, parameters)
+}
+
+pub fn startup_packet(code: u32, parameters: &[(&str, &str)]) -> Vec<u8> {
+    let mut body = code.to_be_bytes().to_vec();
+    for (name, value) in parameters {
+        body.extend(format!("{name}\0{value}\0").as_bytes());
+    }
+    if !parameters.is_empty() {
+        body.push(0);
+    }
+    [&(body.len() as u32 + 4).to_be_bytes()[..], &body].concat()
+}
+
+pub fn message(kind: u8, body: &[u8]) -> Vec<u8> {
+    [&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat()
+}
+
+pub fn query(text: &str) -> Vec<u8> {
+    message(b'Q', format!("{text}\0").as_bytes())
+}
+
+pub fn parse(name: &str, text: &str, oids: &[u32]) -> Vec<u8> {
+    let mut body = format!("{name}\0{text}\0").into_bytes();
+    body.extend((oids.len() as u16).to_be_bytes());
+    body.extend(oids.iter().flat_map(|oid| oid.to_be_bytes()));
+    message(b'P', &body)
+}
+
+pub fn bind(
+    portal: &str,
+    statement: &str,
+    formats: &[i16],
+    parameters: &[Option<&[u8]>],
+    result_formats: &[i16],
+) -> Vec<u8> {
+    let codes = |codes: &[i16]| {
+        let mut bytes = (codes.len() as u16).to_be_bytes().to_vec();
+        bytes.extend(codes.iter().flat_map(|code| code.to_be_bytes()));
+        bytes
+    };
+    let mut body = format!("{portal}\0{statement}\0").into_bytes();
+    body.extend(codes(formats));
+    body.extend((parameters.len() as u16).to_be_bytes());
+    for parameter in parameters {
+        match parameter {
+            Some(bytes) => {
+                body.extend((bytes.len() as i32).to_be_bytes());
+                body.extend(*bytes);
+            }
+            None => body.extend((-1i32).to_be_bytes()),
+        }
+    }
+    body.extend(codes(result_formats));
+    message(b'B', &body)
+}
+
+pub fn execute(portal: &str, rows: i32) -> Vec<u8> {
+    message(b'E', &[format!("{portal}\0").as_bytes(), &rows.to_be_bytes()].concat())
+}

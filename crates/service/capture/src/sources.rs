@@ -1,0 +1,255 @@
+//! All sources of a shard: a task each, as the log defines them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use daybook_command::{AlterDefinition, Command, CreateDefinition, Outcome};
+use daybook_event_store::EventStore;
+use daybook_postgres::CaptureError;
+use daybook_shards::{Definition, DefinitionKind};
+use daybook_source::{SourceColumn, SourceControl, SourceDefinition, SourceError, SourceStatus, TableName};
+use daybook_types::Lsn;
+use parking_lot::Mutex;
+use tokio::runtime::{Handle, Runtime};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tracing::error;
+
+use crate::task::Task;
+use crate::writer::topic;
+
+/// A query can block a thread for as long as upstream transactions take; others must go on.
+const THREADS: usize = 4;
+/// How long a source may take to end.
+const ENDS_WITHIN: Duration = Duration::from_secs(10);
+
+/// Clones are cheap; all are one.
+#[derive(Clone)]
+pub struct Sources {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    store: EventStore,
+    running: watch::Sender<BTreeMap<String, Running>>,
+    stop: watch::Sender<bool>,
+    handle: Handle,
+    /// `None` once it was told to end.
+    runtime: Mutex<Option<Runtime>>,
+    supervisor: Mutex<Option<JoinHandle<()>>>,
+}
+
+/// A source's task.
+struct Running {
+    altered: Lsn,
+    status: watch::Receiver<SourceStatus>,
+    stop: watch::Sender<bool>,
+    task: JoinHandle<()>,
+}
+
+impl fmt::Debug for Sources {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sources").finish_non_exhaustive()
+    }
+}
+
+impl Sources {
+    /// Takes up all that the log defines, and follows it. Sources have threads of their own.
+    pub fn start(store: EventStore) -> std::io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(THREADS)
+            .enable_all()
+            .thread_name("source")
+            .build()?;
+        let inner = Inner {
+            store,
+            running: watch::Sender::default(),
+            stop: watch::Sender::new(false),
+            handle: runtime.handle().clone(),
+            runtime: Mutex::new(Some(runtime)),
+            supervisor: Mutex::default(),
+        };
+        let sources = Self { inner: Arc::new(inner) };
+        let supervised = Arc::clone(&sources.inner);
+        *sources.inner.supervisor.lock() =
+            Some(sources.inner.handle.spawn(async move { supervised.supervise().await }));
+        Ok(sources)
+    }
+
+    /// Makes the log define these sources as they are given, if it doesn't.
+    pub async fn declare(&self, sources: Vec<SourceDefinition>) -> Result<(), SourceError> {
+        for source in sources {
+            let (kind, name, text, uses) = (DefinitionKind::Source, source.name.clone(), source.text(), Vec::new());
+            let definitions = self.inner.store.reader().definitions();
+            let command = match definitions.get(&name) {
+                Some(known) if known.kind == kind && known.text == text => continue,
+                Some(_) => Command::AlterDefinition(AlterDefinition { kind, name, text, uses }),
+                None => Command::CreateDefinition(CreateDefinition { kind, name, text, uses }),
+            };
+            let refused = |what: String| error_of(format!("source {}: {what}", source.name), None);
+            let pending = self.inner.store.door().propose(vec![command]).await;
+            let pending = pending.map_err(|error| refused(error.to_string()))?;
+            let applied = pending.await.map_err(|error| refused(error.to_string()))?;
+            if let Some(Outcome::CreateDefinition(Err(error)) | Outcome::AlterDefinition(Err(error))) =
+                applied.outcomes.into_iter().next()
+            {
+                return Err(refused(error.to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends all of them. What they had proposed is decided then.
+    pub async fn close(&self) {
+        self.inner.stop.send_replace(true);
+        let supervisor = self.inner.supervisor.lock().take();
+        if let Some(supervisor) = supervisor
+            && tokio::time::timeout(ENDS_WITHIN, supervisor).await.is_err()
+        {
+            error!("a source did not end in time; it goes on from what is kept at the next start");
+        }
+        if let Some(runtime) = self.inner.runtime.lock().take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// A runtime can't be waited for where others run; what is left of it ends by itself.
+impl Drop for Inner {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.lock().take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl Inner {
+    async fn supervise(self: Arc<Self>) {
+        let mut definitions = self.store.reader().watch_definitions();
+        let mut stop = self.stop.subscribe();
+        loop {
+            let defined = Arc::clone(&definitions.borrow_and_update());
+            let wanted: BTreeMap<&str, &Arc<Definition>> =
+                defined.of_kind(DefinitionKind::Source).map(|source| (source.name.as_str(), source)).collect();
+            let is_right = |name: &str, running: &Running| {
+                wanted.get(name).is_some_and(|definition| definition.altered == running.altered)
+            };
+            let wrong: Vec<String> = {
+                let running = self.running.borrow();
+                running
+                    .iter()
+                    .filter(|(name, running)| !is_right(name, running))
+                    .map(|(name, _)| name.clone())
+                    .collect()
+            };
+            for name in wrong {
+                self.end(&name).await;
+            }
+            for (name, definition) in wanted {
+                if !self.running.borrow().contains_key(name) {
+                    self.begin(definition);
+                }
+            }
+            tokio::select! {
+                changed = definitions.changed() => if changed.is_err() { break },
+                _ = stop.wait_for(|stops| *stops) => break,
+            }
+        }
+        let all: Vec<String> = self.running.borrow().keys().cloned().collect();
+        for running in all.iter() {
+            self.running.borrow().get(running).inspect(|running| {
+                running.stop.send_replace(true);
+            });
+        }
+        for name in all {
+            self.end(&name).await;
+        }
+    }
+
+    fn begin(&self, definition: &Definition) {
+        let source = match SourceDefinition::parse(&definition.text) {
+            Ok(source) => Arc::new(source),
+            Err(error) => {
+                error!(source = definition.name, %error, "the kept definition can't be read");
+                return;
+            }
+        };
+        let (stop, stopped) = watch::channel(false);
+        let status = watch::Sender::default();
+        let watched = status.subscribe();
+        let task = Task { store: self.store.clone(), source, status, stop: stopped };
+        let task = self.handle.spawn(task.run());
+        let running = Running { altered: definition.altered, status: watched, stop, task };
+        self.running.send_modify(|all| {
+            all.insert(definition.name.clone(), running);
+        });
+    }
+
+    /// Ends a source's task; only then it is no longer known.
+    async fn end(&self, name: &str) {
+        let mut ending = None;
+        self.running.send_if_modified(|all| {
+            if let Some(running) = all.get_mut(name) {
+                running.stop.send_replace(true);
+                let done = self.handle.spawn(async {});
+                ending = Some(std::mem::replace(&mut running.task, done));
+            }
+            false
+        });
+        let Some(mut task) = ending else { return };
+        if tokio::time::timeout(ENDS_WITHIN, &mut task).await.is_err() {
+            error!(source = name, "the source did not end in time");
+            task.abort();
+        }
+        self.running.send_modify(|all| {
+            all.remove(name);
+        });
+    }
+
+    /// Runs what blocks its thread where that holds up nobody.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, CaptureError> + Send + 'static,
+    ) -> Result<T, SourceError> {
+        let done = self.handle.spawn(async move { work() }).await;
+        let done = done.map_err(|error| error_of(error.to_string(), None))?;
+        done.map_err(|error| error_of(error.what, error.remedy))
+    }
+}
+
+#[async_trait]
+impl SourceControl for Sources {
+    async fn examine(&self, source: &SourceDefinition, is_new: bool) -> Result<Vec<String>, SourceError> {
+        let source = source.clone();
+        Ok(self.inner.blocking(move || daybook_postgres::examine(&source, is_new)).await?.warnings)
+    }
+
+    async fn columns(&self, source: &SourceDefinition, table: &TableName) -> Result<Vec<SourceColumn>, SourceError> {
+        let name = source.topic_of(table);
+        topic(&self.inner.store, source, &name).await.map_err(|error| error_of(error.to_string(), None))?;
+        let (source, table) = (source.clone(), table.clone());
+        self.inner.blocking(move || daybook_postgres::columns(&source, &table)).await
+    }
+
+    async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SourceError> {
+        // It still reads from its slot until it has ended.
+        let mut running = self.inner.running.subscribe();
+        let ended = running.wait_for(|all| !all.contains_key(&source.name));
+        let _ = tokio::time::timeout(ENDS_WITHIN, ended).await;
+        let source = source.clone();
+        self.inner.blocking(move || daybook_postgres::drop_upstream(&source)).await
+    }
+
+    fn status(&self, name: &str) -> Option<SourceStatus> {
+        let running = self.inner.running.borrow();
+        let status = running.get(name)?.status.borrow().clone();
+        Some(status)
+    }
+}
+
+fn error_of(what: String, hint: Option<String>) -> SourceError {
+    SourceError { what, hint, at: None }
+}

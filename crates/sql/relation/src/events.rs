@@ -1,0 +1,200 @@
+//! The records of event topics as events: what they say, and where they stand in their streams and in the store.
+//!
+//! What was recorded stays: a deleted or truncated stream's events are here until a scavenge removes them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use datafusion::arrow::array::{
+    ArrayRef, Int64Builder, ListBuilder, RecordBatch, StringBuilder, TimestampMicrosecondBuilder,
+};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
+use daybook_event::{Event, METADATA_PREFIX};
+use daybook_record::Record;
+use daybook_shards::{Order, Reader};
+use daybook_types::{Offset, PartitionId, Position, StreamVersion};
+
+use crate::decode::{Decoded, Rejected, Remembered};
+use crate::definition::PG_TYPE_KEY;
+use crate::error::DefinitionError;
+use crate::json;
+use crate::relation::RelationError;
+
+/// Places looked up in the index at a time.
+const BLOCK: usize = 4096;
+
+pub(crate) fn schema() -> SchemaRef {
+    let jsonb = |name: &str| {
+        Field::new(name, DataType::Utf8, true).with_metadata([(PG_TYPE_KEY.to_owned(), "jsonb".to_owned())].into())
+    };
+    let text = |name: &str, nullable: bool| Field::new(name, DataType::Utf8, nullable);
+    let number = |name: &str| Field::new(name, DataType::Int64, true);
+    Arc::new(Schema::new(vec![
+        text("stream", true),
+        number("version"),
+        text("type", false),
+        jsonb("data"),
+        jsonb("metadata"),
+        Field::new("time", DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())), true),
+        number("position"),
+        text("id", true),
+        text("category", true),
+        Field::new("tags", DataType::List(Arc::new(tag_field())), true),
+    ]))
+}
+
+fn tag_field() -> Field {
+    Field::new("item", DataType::Utf8, true)
+}
+
+#[derive(Debug)]
+pub(crate) struct EventsDecoder {
+    reader: Reader,
+    schema: SchemaRef,
+    /// For each partition the position after its last event that was decoded: where those that follow are looked for.
+    next: BTreeMap<PartitionId, Position>,
+}
+
+type Places = Vec<Option<(Position, Option<StreamVersion>)>>;
+
+impl EventsDecoder {
+    pub fn new(reader: Reader) -> Self {
+        Self { reader, schema: schema(), next: BTreeMap::new() }
+    }
+
+    pub fn remembered(&self) -> Remembered {
+        self.next.iter().map(|(partition, position)| (*partition, position.0 as i64)).collect()
+    }
+
+    pub fn remember(&mut self, remembered: Remembered) {
+        self.next = remembered.into_iter().map(|(partition, next)| (partition, Position(next as u64))).collect();
+    }
+
+    pub fn decode(&mut self, records: &[Record], partition: PartitionId) -> Result<Decoded, RelationError> {
+        let places = self.places(records, partition)?;
+        let mut columns = EventColumns::default();
+        let (mut offsets, mut rejected) = (Vec::with_capacity(records.len()), Vec::new());
+        for (record, place) in records.iter().zip(places) {
+            match columns.push(Event::of(record.clone()), place) {
+                Ok(()) => offsets.push(record.offset),
+                Err(reason) => rejected.push(Rejected::new(record, partition, reason)),
+            }
+        }
+        let rows = RecordBatch::try_new(Arc::clone(&self.schema), columns.finish())
+            .map_err(|error| DefinitionError::new(error.to_string()))?;
+        Ok(Decoded { rows, offsets, changes: None, rejected })
+    }
+
+    /// Where the records stand in the store. Their positions ascend with their offsets, so one walk finds them all.
+    fn places(&mut self, records: &[Record], partition: PartitionId) -> Result<Places, RelationError> {
+        let mut found = vec![None; records.len()];
+        let mut at = 0;
+        let mut position = self.next.get(&partition).copied().unwrap_or(Position(0));
+        let last = records.last().map_or(Offset(-1), |record| record.offset);
+        'walk: while at < records.len() {
+            let block = self.reader.streams().located(position, Order::Ascending, BLOCK);
+            let block = block.map_err(|error| RelationError::Index { cause: error.to_string() })?;
+            let Some(end) = block.last().map(|located| Position(located.position.0 + 1)) else { break };
+            for located in &block {
+                if located.topic != Some(partition.topic) || located.partition != partition.index {
+                    continue;
+                }
+                if located.offset > last {
+                    // The rest of the records have no place: they weren't taken into the index.
+                    break 'walk;
+                }
+                while records.get(at).is_some_and(|record| record.offset < located.offset) {
+                    at += 1;
+                }
+                if records.get(at).is_some_and(|record| record.offset == located.offset) {
+                    found[at] = Some((located.position, located.version));
+                    at += 1;
+                    self.next.insert(partition, Position(located.position.0 + 1));
+                    if at == records.len() {
+                        break 'walk;
+                    }
+                }
+            }
+            position = end;
+        }
+        Ok(found)
+    }
+}
+
+#[derive(Default)]
+struct EventColumns {
+    stream: StringBuilder,
+    version: Int64Builder,
+    event_type: StringBuilder,
+    data: StringBuilder,
+    metadata: StringBuilder,
+    time: TimestampMicrosecondBuilder,
+    position: Int64Builder,
+    id: StringBuilder,
+    category: StringBuilder,
+    tags: ListBuilder<StringBuilder>,
+}
+
+impl EventColumns {
+    fn push(&mut self, event: Event, place: Option<(Position, Option<StreamVersion>)>) -> Result<(), String> {
+        let stream = match &event.stream {
+            Some(name) => Some(std::str::from_utf8(name).map_err(|_| "the stream's name is no UTF-8")?),
+            None => None,
+        };
+        let texts = stream.iter().copied().chain([event.event_type.as_str()]).chain(event.id.as_deref());
+        if texts.chain(event.tags.iter().map(String::as_str)).any(|text| text.contains('\0')) {
+            return Err("a text can't hold the character U+0000".to_owned());
+        }
+        self.stream.append_option(stream);
+        self.version.append_option(place.and_then(|(_, version)| Some(version?.0 as i64)));
+        self.event_type.append_value(&event.event_type);
+        self.data.append_option(event.data.as_deref().map(as_json));
+        self.metadata.append_option(event.metadata.as_deref().map(as_json));
+        self.time.append_option(event.recorded.0.checked_mul(1000));
+        self.position.append_option(place.map(|(position, _)| position.0 as i64));
+        self.id.append_option(event.id.as_deref());
+        self.category.append_option(stream.map(category));
+        event.tags.iter().for_each(|tag| self.tags.values().append_value(tag));
+        self.tags.append(true);
+        Ok(())
+    }
+
+    fn finish(mut self) -> Vec<ArrayRef> {
+        vec![
+            Arc::new(self.stream.finish()),
+            Arc::new(self.version.finish()),
+            Arc::new(self.event_type.finish()),
+            Arc::new(self.data.finish()),
+            Arc::new(self.metadata.finish()),
+            Arc::new(self.time.finish().with_timezone("UTC")),
+            Arc::new(self.position.finish()),
+            Arc::new(self.id.finish()),
+            Arc::new(self.category.finish()),
+            Arc::new(self.tags.finish()),
+        ]
+    }
+}
+
+/// Bytes as JSON: what is JSON as such, other text as a string, anything else as a string of base64.
+fn as_json(bytes: &[u8]) -> String {
+    let text = match std::str::from_utf8(bytes) {
+        Ok(text) => text.to_owned(),
+        Err(_) => STANDARD.encode(bytes),
+    };
+    json::whole(&text).map_or_else(
+        || {
+            let mut quoted = String::new();
+            json::write_string(&text, &mut quoted);
+            quoted
+        },
+        |slot| json::normalised(&text, slot),
+    )
+}
+
+/// The part of a stream's name before the first `-`; a metadata stream has its stream's.
+fn category(stream: &str) -> &str {
+    let base = stream.strip_prefix(METADATA_PREFIX).filter(|base| !base.is_empty()).unwrap_or(stream);
+    base.split_once('-').map_or(base, |(category, _)| category)
+}

@@ -1,0 +1,126 @@
+//! What can be read as rows.
+
+use std::fmt;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::SchemaRef;
+use daybook_catalog::Catalog;
+use daybook_shards::{ReadError, Reader, VisibleError};
+use daybook_types::TopicId;
+use thiserror::Error;
+
+use crate::decode::{Decoder, StoredDecoderError};
+use crate::definition::TableDefinition;
+use crate::error::DefinitionError;
+use crate::events;
+
+/// A table over a topic, or the events of event topics.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Relation {
+    Table {
+        definition: TableDefinition,
+        schema: SchemaRef,
+    },
+    /// Of one event topic, or of all.
+    Events {
+        topic: Option<String>,
+        schema: SchemaRef,
+    },
+}
+
+/// Names a relation; the same for two that have the same rows.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RelationId(pub Arc<str>);
+
+/// Why a relation can't be read.
+#[derive(Debug, Error)]
+pub enum RelationError {
+    #[error("the topic \"{topic}\" does not exist; make it: daybook topic create {topic}")]
+    UnknownTopic { topic: String },
+    #[error("the topic \"{topic}\" has no streams; set its config daybook.streams=true, or declare a table over it")]
+    NotEventTopic { topic: String },
+    #[error("the streams of topic \"{topic}\" are being indexed; try again in a while")]
+    Indexing { topic: String },
+    #[error(transparent)]
+    Visible(#[from] VisibleError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("the index of streams can't be read: {cause}")]
+    Index { cause: String },
+    #[error(transparent)]
+    Definition(#[from] DefinitionError),
+    #[error(transparent)]
+    Decoder(#[from] StoredDecoderError),
+}
+
+impl Relation {
+    pub fn table(definition: TableDefinition) -> Self {
+        let schema = definition.schema();
+        Self::Table { definition, schema }
+    }
+
+    /// The events of one event topic (`events('order')`), or of all (`events()`).
+    pub fn events(topic: Option<&str>) -> Self {
+        Self::Events { topic: topic.map(str::to_owned), schema: events::schema() }
+    }
+
+    pub fn id(&self) -> RelationId {
+        RelationId(match self {
+            Self::Table { definition, .. } => format!("table {}", definition.name).into(),
+            Self::Events { topic: Some(topic), .. } => format!("events {topic}").into(),
+            Self::Events { topic: None, .. } => "events".into(),
+        })
+    }
+
+    pub fn schema(&self) -> &SchemaRef {
+        match self {
+            Self::Table { schema, .. } | Self::Events { schema, .. } => schema,
+        }
+    }
+
+    /// Whether its rows are the last ones of each key, so that a record changes or deletes a row; else each record adds one.
+    pub fn is_keyed(&self) -> bool {
+        matches!(self, Self::Table { definition, .. } if definition.is_keyed())
+    }
+
+    /// The columns that identify a row, if known.
+    pub fn key_columns(&self) -> Option<&[usize]> {
+        match self {
+            Self::Table { definition, .. } => definition.key_columns(),
+            Self::Events { .. } => None,
+        }
+    }
+
+    /// The topics it is made of, as they are now.
+    pub fn topics(&self, catalog: &Catalog) -> Result<Vec<TopicId>, RelationError> {
+        let find =
+            |name: &str| catalog.topic(name).ok_or_else(|| RelationError::UnknownTopic { topic: name.to_owned() });
+        match self {
+            Self::Table { definition, .. } => Ok(vec![find(&definition.topic)?.id]),
+            Self::Events { topic: Some(topic), .. } => {
+                let found = find(topic)?;
+                if !found.settings.streams {
+                    return Err(RelationError::NotEventTopic { topic: topic.clone() });
+                }
+                Ok(vec![found.id])
+            }
+            Self::Events { topic: None, .. } => {
+                Ok(catalog.topics().filter(|topic| topic.settings.streams).map(|topic| topic.id).collect())
+            }
+        }
+    }
+
+    /// What makes its rows from records. The reader is asked where events stand.
+    pub fn decoder(&self, reader: &Reader) -> Result<Decoder, RelationError> {
+        match self {
+            Self::Table { definition, schema } => Ok(Decoder::table(definition, Arc::clone(schema))?),
+            Self::Events { .. } => Ok(Decoder::events(reader.clone())),
+        }
+    }
+}
+
+impl fmt::Display for RelationId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}

@@ -1,0 +1,63 @@
+//! `daybook.consumer_groups`: what groups have committed, and how far behind that is.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use datafusion::scalar::ScalarValue;
+use daybook_shards::PartitionCut;
+use daybook_types::{Offset, PartitionId};
+
+use super::system_table::{SystemTable, bigint, float, integer, moment, number, text, texts, time};
+use crate::engine::Shared;
+
+pub(super) fn consumer_groups(shared: &Arc<Shared>) -> SystemTable {
+    let fields = vec![
+        text("group"),
+        text("protocol"),
+        text("topic"),
+        integer("partition"),
+        bigint("committed_offset"),
+        bigint("end_offset"),
+        bigint("lag_records"),
+        float("lag_seconds"),
+        time("committed_at"),
+    ];
+    let shared = Arc::clone(shared);
+    SystemTable::new(fields, move || {
+        let catalog = shared.reader.catalog();
+        let mut rows = Vec::new();
+        for (group, protocol) in shared.reader.groups() {
+            let Some(offsets) = shared.reader.group_offsets(&group) else { continue };
+            for (partition, committed) in &offsets.offsets {
+                let Some(topic) = catalog.topic_by_id(partition.topic) else { continue };
+                let end = shared.reader.partition(*partition).map_or(Offset(0), |ends| ends.end_offset);
+                let lag = (end.0 - committed.offset.0).max(0);
+                rows.push(vec![
+                    texts(group.as_str()),
+                    texts(protocol.clone()),
+                    texts(topic.name.as_str()),
+                    ScalarValue::Int32(Some(partition.index.0)),
+                    number(committed.offset.0),
+                    number(end.0),
+                    number(lag),
+                    ScalarValue::Float64(lag_seconds(&shared, *partition, committed.offset, end)),
+                    moment(committed.committed_at.0),
+                ]);
+            }
+        }
+        Ok(rows)
+    })
+}
+
+/// The age of the first record that the group has not committed; 0 if it has all.
+fn lag_seconds(shared: &Shared, partition: PartitionId, committed: Offset, end: Offset) -> Option<f64> {
+    if committed >= end {
+        return Some(0.0);
+    }
+    let cut = |end| PartitionCut { end, open: vec![] };
+    let next = shared.reader.visible(partition, &cut(committed), &cut(end)).next()?.ok()?;
+    let written = next.first()?.timestamp.0;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_millis();
+    let now = i64::try_from(now).ok()?;
+    Some((now - written).max(0) as f64 / 1000.0)
+}

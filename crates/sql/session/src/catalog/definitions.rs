@@ -1,0 +1,47 @@
+//! `daybook.definitions`: what is defined, as it was written.
+
+use std::sync::Arc;
+
+use daybook_shards::{Definition, DefinitionKind};
+use daybook_source::SourceDefinition;
+
+use super::system_table::{SystemTable, bigint, moment, number, text, texts, time};
+use crate::engine::Shared;
+
+/// A source's text may hold a password.
+fn shown(definition: &Definition) -> String {
+    match definition.kind {
+        DefinitionKind::Source => {
+            SourceDefinition::parse(&definition.text).map(|source| source.shown()).unwrap_or_default()
+        }
+        _ => definition.text.clone(),
+    }
+}
+
+pub(super) fn definitions(shared: &Arc<Shared>) -> SystemTable {
+    let fields = vec![
+        text("name"),
+        text("kind"),
+        text("definition"),
+        text("uses"),
+        bigint("created_lsn"),
+        time("created_at"),
+        bigint("altered_lsn"),
+    ];
+    let shared = Arc::clone(shared);
+    SystemTable::new(fields, move || {
+        let definitions = shared.reader.definitions();
+        let rows = definitions.all().map(|definition| {
+            vec![
+                texts(definition.name.clone()),
+                texts(definition.kind.to_string()),
+                texts(shown(definition)),
+                texts(definition.uses.join(", ")),
+                number(definition.created.0),
+                moment(definition.created_at.0),
+                number(definition.altered.0),
+            ]
+        });
+        Ok(rows.collect())
+    })
+}

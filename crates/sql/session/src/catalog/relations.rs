@@ -1,0 +1,92 @@
+//! Every relation with its columns: what information_schema and pg_catalog show.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use daybook_query::{CreateView, Named, Names, QueryContext, SqlError};
+use daybook_shards::{Definition, DefinitionKind};
+
+use super::{DAYBOOK, daybook_schema};
+use crate::names::SessionNames;
+use crate::output;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RelationKind {
+    Table,
+    View,
+    MaterializedView,
+    System,
+}
+
+/// A relation as the catalogs show it.
+#[derive(Clone, Debug)]
+pub(crate) struct RelationInfo {
+    pub schema_name: &'static str,
+    pub name: String,
+    pub kind: RelationKind,
+    pub columns: SchemaRef,
+    /// Columns that identify a row, if known.
+    pub key: Vec<usize>,
+    /// The SELECT of a view.
+    pub select: Option<String>,
+}
+
+/// Those of the schemas `public` and `daybook`. One whose columns can't be told (its topic's table is gone) has none.
+pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
+    let public = names.definitions.all().filter_map(|definition| defined(names, definition));
+    let daybook = DAYBOOK.iter().map(|name| RelationInfo {
+        schema_name: "daybook",
+        name: (*name).to_owned(),
+        kind: RelationKind::System,
+        columns: daybook_schema(names, name).ok().flatten().unwrap_or_else(|| Arc::new(Schema::empty())),
+        key: vec![],
+        select: None,
+    });
+    public.chain(daybook).collect()
+}
+
+/// A source is no relation.
+fn defined(names: &SessionNames, definition: &Definition) -> Option<RelationInfo> {
+    let kind = match definition.kind {
+        DefinitionKind::Table => RelationKind::Table,
+        DefinitionKind::View => RelationKind::View,
+        DefinitionKind::MaterializedView => RelationKind::MaterializedView,
+        DefinitionKind::Source => return None,
+    };
+    let select = match definition.kind {
+        DefinitionKind::Table => None,
+        _ => CreateView::parse(&definition.text).ok().map(|view| view.select),
+    };
+    let key = match definition.kind {
+        DefinitionKind::Table => names
+            .shared
+            .relation(definition)
+            .ok()
+            .and_then(|relation| relation.key_columns().map(<[usize]>::to_vec))
+            .unwrap_or_default(),
+        DefinitionKind::MaterializedView => {
+            names.shared.views.view(&definition.name).and_then(|view| view.key()).unwrap_or_default()
+        }
+        DefinitionKind::View | DefinitionKind::Source => vec![],
+    };
+    let columns = columns(names, definition).unwrap_or_else(|_| Arc::new(Schema::empty()));
+    Some(RelationInfo { schema_name: "public", name: definition.name.clone(), kind, columns, key, select })
+}
+
+fn columns(names: &SessionNames, definition: &Definition) -> Result<SchemaRef, SqlError> {
+    let fresh = SessionNames::new(
+        Arc::clone(&names.shared),
+        Arc::clone(&names.definitions),
+        Arc::clone(&names.at),
+        Arc::clone(&names.settings),
+    );
+    let planned = match fresh.relation(Some("public"), &definition.name)? {
+        Some(Named::Table(table)) => table.schema(),
+        Some(Named::View { select }) => {
+            let plan = QueryContext::new(Arc::new(fresh)).plan(&select)?;
+            Arc::clone(plan.schema().inner())
+        }
+        None => Arc::new(Schema::empty()),
+    };
+    Ok(output::schema(&planned))
+}

@@ -1,0 +1,118 @@
+//! `daybook.views` and `daybook.errors`.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, Field};
+use datafusion::scalar::ScalarValue;
+use daybook_shards::DefinitionKind;
+use daybook_view::{RejectedRecord, ViewState};
+
+use super::system_table::{Row, SystemTable, bigint, float, integer, moment, number, text, texts, time};
+use crate::engine::Shared;
+
+pub(super) fn views(shared: &Arc<Shared>) -> SystemTable {
+    let fields = vec![
+        text("name"),
+        text("state"),
+        text("reason"),
+        bigint("lsn"),
+        bigint("oldest_lsn"),
+        bigint("lag_records"),
+        float("lag_seconds"),
+        bigint("rows"),
+        bigint("state_bytes"),
+        bigint("memory_bytes"),
+        float("backfill_progress"),
+        bigint("rejected"),
+        bigint("checkpoint_lsn"),
+        time("checkpoint_at"),
+        text("topic"),
+    ];
+    let shared = Arc::clone(shared);
+    SystemTable::new(fields, move || {
+        let definitions = shared.reader.definitions();
+        Ok(definitions.of_kind(DefinitionKind::MaterializedView).map(|view| row(&shared, &view.name)).collect())
+    })
+}
+
+fn row(shared: &Shared, name: &str) -> Row {
+    let Some(view) = shared.views.view(name) else {
+        let mut row = vec![texts(name), texts("starting"), ScalarValue::Utf8(None)];
+        row.extend([(); 3].map(|()| ScalarValue::Int64(None)));
+        row.push(ScalarValue::Float64(None));
+        row.extend([(); 3].map(|()| ScalarValue::Int64(None)));
+        row.push(ScalarValue::Float64(None));
+        row.extend([(); 2].map(|()| ScalarValue::Int64(None)));
+        row.extend([moment(-1), ScalarValue::Utf8(None)]);
+        return row;
+    };
+    let status = view.status();
+    let (state, progress, reason) = match &status.state {
+        ViewState::Opening => ("opening", Some(0.0), None),
+        ViewState::Backfilling { done, of } => ("backfilling", Some(share(*done, *of)), None),
+        ViewState::CatchingUp { done, of } => ("catching up", Some(share(*done, *of)), None),
+        ViewState::Live => ("live", Some(1.0), None),
+        ViewState::Stalled { reason } => ("stalled", None, Some(reason.clone())),
+        ViewState::Closed => ("closed", None, None),
+        ViewState::Dropped => ("dropped", None, None),
+    };
+    vec![
+        texts(name),
+        texts(state),
+        ScalarValue::Utf8(reason),
+        number(status.lsn.0),
+        number(status.oldest.0),
+        number(status.lag_records),
+        ScalarValue::Float64(Some(status.lag_ms as f64 / 1000.0)),
+        number(status.rows),
+        number(status.state_bytes),
+        number(status.memory_bytes),
+        ScalarValue::Float64(progress),
+        number(status.rejected),
+        status.checkpoint.map_or(ScalarValue::Int64(None), |(lsn, _)| number(lsn.0)),
+        moment(status.checkpoint.map_or(-1, |(_, time)| time.0)),
+        ScalarValue::Utf8(status.topic.clone()),
+    ]
+}
+
+fn share(done: u64, of: u64) -> f64 {
+    if of == 0 { 1.0 } else { (done as f64 / of as f64).min(1.0) }
+}
+
+/// Records that didn't fit the table they were read for, as the views met them; the latest of each view.
+pub(super) fn errors(shared: &Arc<Shared>) -> SystemTable {
+    let fields = vec![
+        text("view"),
+        text("relation"),
+        text("topic"),
+        integer("partition"),
+        bigint("offset"),
+        time("time"),
+        text("reason"),
+        Field::new("value", DataType::Binary, true),
+    ];
+    let shared = Arc::clone(shared);
+    SystemTable::new(fields, move || {
+        let definitions = shared.reader.definitions();
+        let mut rows = Vec::new();
+        for definition in definitions.of_kind(DefinitionKind::MaterializedView) {
+            let Some(view) = shared.views.view(&definition.name) else { continue };
+            rows.extend(view.rejected().iter().map(|record| error_row(&shared, &definition.name, record)));
+        }
+        Ok(rows)
+    })
+}
+
+fn error_row(shared: &Shared, view: &str, record: &RejectedRecord) -> Row {
+    let topic = shared.reader.catalog().topic_by_id(record.partition.topic).map(|topic| topic.name.as_str().to_owned());
+    vec![
+        texts(view),
+        texts(record.table.clone()),
+        ScalarValue::Utf8(topic),
+        ScalarValue::Int32(Some(record.partition.index.0)),
+        number(record.offset.0),
+        moment(record.time.0),
+        texts(record.reason.clone()),
+        ScalarValue::Binary(record.value.as_ref().map(|value| value.to_vec())),
+    ]
+}

@@ -1,0 +1,130 @@
+//! The engine of a node: what its sessions share.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::time::Duration;
+
+use datafusion::execution::memory_pool::FairSpillPool;
+use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
+use daybook_command::Door;
+use daybook_query::SqlError;
+use daybook_relation::{Relation, TableDefinition};
+use daybook_shards::{Definition, Reader};
+use daybook_source::SourceControl;
+use daybook_types::Lsn;
+use daybook_view::Views;
+use parking_lot::Mutex;
+
+use crate::Session;
+use crate::define_error::table_error;
+
+/// What the engine works with.
+#[derive(Clone)]
+pub struct SqlParts {
+    pub reader: Reader,
+    pub door: Door,
+    pub views: Views,
+    /// Whoever runs the sources, if anybody does.
+    pub sources: Option<Arc<dyn SourceControl>>,
+    pub options: SqlOptions,
+}
+
+/// Bounds of the engine.
+#[derive(Clone, Debug)]
+pub struct SqlOptions {
+    /// Memory that all queries together may use for sorting, grouping and joining.
+    pub memory_bytes_max: usize,
+    /// The longest text of one message.
+    pub statement_bytes_max: usize,
+    /// How long a statement waits for its token before it fails, unless the session says otherwise.
+    pub wait_max: Duration,
+    /// Threads that one query may use.
+    pub query_threads: usize,
+}
+
+impl Default for SqlOptions {
+    fn default() -> Self {
+        Self {
+            memory_bytes_max: 1 << 30,
+            statement_bytes_max: 1 << 20,
+            wait_max: Duration::from_secs(10),
+            query_threads: std::thread::available_parallelism().map_or(1, usize::from).min(8),
+        }
+    }
+}
+
+/// The SQL engine. Cheap to clone.
+#[derive(Clone)]
+pub struct Sql {
+    pub(crate) shared: Arc<Shared>,
+}
+
+/// What all sessions look at.
+pub(crate) struct Shared {
+    pub reader: Reader,
+    pub door: Door,
+    pub views: Views,
+    pub sources: Option<Arc<dyn SourceControl>>,
+    pub options: SqlOptions,
+    pub runtime: Arc<RuntimeEnv>,
+    /// Parsed tables by name, each with the entry that last changed it.
+    relations: Mutex<HashMap<String, (Lsn, Arc<Relation>)>>,
+    next_process: AtomicI32,
+}
+
+impl Sql {
+    pub fn new(parts: SqlParts) -> Self {
+        let SqlParts { reader, door, views, sources, options } = parts;
+        let runtime = RuntimeEnvBuilder::new()
+            .with_memory_pool(Arc::new(FairSpillPool::new(options.memory_bytes_max)))
+            .build_arc()
+            .expect("a runtime without caches can be made");
+        let shared = Shared {
+            reader,
+            door,
+            views,
+            sources,
+            options,
+            runtime,
+            relations: Mutex::default(),
+            next_process: AtomicI32::new(1),
+        };
+        Self { shared: Arc::new(shared) }
+    }
+
+    pub fn session(&self, user: &str, database: &str, application: &str) -> Session {
+        let process = self.shared.next_process.fetch_add(1, Ordering::Relaxed);
+        Session::new(Arc::clone(&self.shared), user, database, application, process)
+    }
+}
+
+impl std::fmt::Debug for Sql {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sql").field("options", &self.shared.options).finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for Shared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Shared").field("options", &self.options).finish_non_exhaustive()
+    }
+}
+
+impl Shared {
+    /// The relation that a table's definition describes.
+    pub fn relation(&self, definition: &Definition) -> Result<Arc<Relation>, SqlError> {
+        let mut relations = self.relations.lock();
+        if let Some((altered, relation)) = relations.get(&definition.name)
+            && *altered == definition.altered
+        {
+            return Ok(Arc::clone(relation));
+        }
+        let table = TableDefinition::parse(&definition.text).map_err(|error| table_error(&error))?;
+        let relation = Arc::new(Relation::table(table));
+        relations.insert(definition.name.clone(), (definition.altered, Arc::clone(&relation)));
+        let definitions = self.reader.definitions();
+        relations.retain(|name, _| definitions.get(name).is_some());
+        Ok(relation)
+    }
+}

@@ -1,0 +1,233 @@
+//! SELECT and COPY: a plan, a position, rows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit};
+use datafusion::datasource::memory::MemorySourceConfig;
+use datafusion::execution::SendableRecordBatchStream;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::{ExecutionPlan, execute_stream};
+use datafusion::scalar::ScalarValue;
+use daybook_query::{AsOf, QueryContext, SqlError};
+use daybook_shards::Cut;
+use daybook_types::{Lsn, TimestampMs};
+use futures::TryStreamExt;
+
+use crate::plan::{Planned, bind, plan};
+use crate::position::{Patience, Wanted, find, reach, token_lsn};
+use crate::relations::{NOT_YET, PASSED};
+use crate::session::Session;
+use crate::statement::{CopyOut, Kind, QueryStatement};
+use crate::{Answer, RowsTag, TransactionState, by_key, output};
+
+/// Between two looks for a position that all views can be read as of.
+const LOOK_AGAIN: Duration = Duration::from_millis(2);
+
+/// What was asked for can't be had any more.
+const GONE: &str = "22023";
+
+/// Rows, and what they look like.
+pub(crate) type Rows = (SchemaRef, SendableRecordBatchStream);
+
+impl Session {
+    pub(super) async fn select(
+        &mut self,
+        kind: &Arc<Kind>,
+        query: &QueryStatement,
+        parameters: &[ScalarValue],
+    ) -> Result<Answer, SqlError> {
+        let (schema, rows) = self.rows(kind, query, parameters).await?;
+        Ok(Answer::Rows { schema, rows, tag: RowsTag::Select })
+    }
+
+    pub(super) async fn copy(
+        &mut self,
+        kind: &Arc<Kind>,
+        copy: &CopyOut,
+        parameters: &[ScalarValue],
+    ) -> Result<Answer, SqlError> {
+        let (schema, rows) = self.rows(kind, &copy.query, parameters).await?;
+        Ok(Answer::CopyOut { schema, rows, format: copy.format })
+    }
+
+    /// The plan of `query`, which is (a part of) the statement `kind`.
+    pub(crate) fn planned(
+        &mut self,
+        kind: &Arc<Kind>,
+        query: &QueryStatement,
+        given: &[Option<DataType>],
+    ) -> Result<Arc<Planned>, SqlError> {
+        let definitions = self.shared.reader.definitions();
+        if let Some(planned) = self.plans.get(kind, given, &definitions) {
+            return Ok(planned);
+        }
+        let context = self.context();
+        let names = Arc::new(self.names());
+        let planned = Arc::new(plan(&context, &names, query, given)?);
+        if planned.keep {
+            self.plans.put(kind, given, &names.definitions, &planned);
+        }
+        Ok(planned)
+    }
+
+    /// Runs `query` and returns its rows as clients see them.
+    pub(crate) async fn rows(
+        &mut self,
+        kind: &Arc<Kind>,
+        query: &QueryStatement,
+        parameters: &[ScalarValue],
+    ) -> Result<Rows, SqlError> {
+        // A decimal may have more digits than the parameter was described with; the plan is then made for its own type.
+        let given: Vec<_> =
+            parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect();
+        let mut planned = self.planned(kind, query, &given)?;
+        let context = self.context();
+        let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
+        let timeout = self.settings.statement_timeout();
+        let mut physical = self.physical_in_time(&context, &planned, parameters, wanted).await;
+        if physical.as_ref().is_err_and(|error| error.sqlstate == GONE) && self.settings.rebuild() {
+            let names = Arc::new(self.names().rebuilt());
+            planned = Arc::new(plan(&context, &names, query, &given)?);
+            physical = self.physical_in_time(&context, &planned, parameters, wanted).await;
+        }
+        let rows = execute_stream(physical?, context.task())?;
+        Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout)))
+    }
+
+    async fn physical_in_time(
+        &mut self,
+        context: &QueryContext,
+        planned: &Planned,
+        parameters: &[ScalarValue],
+        wanted: Wanted,
+    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        let bound = bind(planned, parameters)?;
+        let timeout = self.settings.statement_timeout();
+        let physical = self.physical(context, planned, &bound, wanted);
+        match timeout {
+            Some(timeout) => tokio::time::timeout(timeout, physical).await.map_err(|_| output::timed_out())?,
+            None => physical.await,
+        }
+    }
+
+    /// The physical plan at a position where everything it reads can be read.
+    pub(super) async fn physical(
+        &mut self,
+        context: &QueryContext,
+        planned: &Planned,
+        bound: &LogicalPlan,
+        wanted: Wanted,
+    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        let patience = Patience::new(self.settings.wait());
+        let snapshot =
+            self.transaction.snapshot.clone().filter(|_| !matches!(wanted, Wanted::Exactly(_) | Wanted::Time(_)));
+        let is_fixed = snapshot.is_some() || matches!(wanted, Wanted::Exactly(_) | Wanted::Time(_));
+        for attempt in 0.. {
+            let cut = match &snapshot {
+                Some(cut) => {
+                    reach(&self.shared.reader, &planned.uses, cut.lsn, patience).await?;
+                    cut.clone()
+                }
+                None => find(&self.shared.reader, &planned.uses, wanted, patience, attempt).await?,
+            };
+            self.at.set(cut.clone());
+            let physical = match by_key::rows(bound, context.state()) {
+                Some(rows) => {
+                    let schema = rows.schema();
+                    Ok(MemorySourceConfig::try_new_exec(&[vec![rows]], schema, None)? as Arc<dyn ExecutionPlan>)
+                }
+                None => context.physical(bound).await,
+            };
+            match physical {
+                Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
+                    if is_fixed || patience.is_over() {
+                        return Err(final_error(error));
+                    }
+                    tokio::time::sleep(LOOK_AGAIN).await;
+                }
+                physical => {
+                    self.has_read(&cut);
+                    return physical;
+                }
+            }
+        }
+        unreachable!("attempts end by returning")
+    }
+
+    fn has_read(&mut self, cut: &Cut) {
+        self.last_lsn = Some(cut.lsn);
+        if self.transaction.state == TransactionState::Open {
+            self.transaction.snapshot.get_or_insert_with(|| cut.clone());
+        }
+    }
+
+    /// Where a statement wants to read.
+    pub(crate) async fn wanted(
+        &mut self,
+        as_of: Option<&AsOf>,
+        parameters: &[ScalarValue],
+    ) -> Result<Wanted, SqlError> {
+        match as_of {
+            Some(AsOf::Lsn(text)) => match self.evaluate(text, DataType::Int64, parameters).await? {
+                ScalarValue::Int64(Some(lsn @ 0..)) => Ok(Wanted::Exactly(Lsn(lsn.unsigned_abs()))),
+                _ => Err(SqlError::invalid_parameter("AS OF LSN needs a whole number that isn't negative")),
+            },
+            Some(AsOf::Timestamp(text)) => {
+                let kind = DataType::Timestamp(TimeUnit::Microsecond, Some(self.time_zone().into()));
+                match self.evaluate(text, kind, parameters).await? {
+                    ScalarValue::TimestampMicrosecond(Some(micros), _) => {
+                        Ok(Wanted::Time(TimestampMs(micros.div_euclid(1000))))
+                    }
+                    _ => Err(SqlError::invalid_parameter("AS OF TIMESTAMP needs a time")),
+                }
+            }
+            None => {
+                let token = Some(self.settings.token()).filter(|token| !token.is_empty()).map(token_lsn).transpose()?;
+                match token {
+                    None if self.settings.stale_reads() => Ok(Wanted::AtHand),
+                    Some(token) if self.settings.stale_reads() => Ok(Wanted::AtLeast(token)),
+                    token => Ok(Wanted::AtLeast(token.unwrap_or(Lsn(0)).max(self.shared.reader.applied()))),
+                }
+            }
+        }
+    }
+
+    /// The value of an expression that reads nothing: a whole number, or a time.
+    async fn evaluate(
+        &mut self,
+        text: &str,
+        kind: DataType,
+        parameters: &[ScalarValue],
+    ) -> Result<ScalarValue, SqlError> {
+        if let Some(number) = text.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) {
+            let value = parameters.get(number.wrapping_sub(1));
+            let value = value.ok_or_else(|| SqlError::new("42P02", format!("there is no parameter ${number}")))?;
+            return Ok(value.cast_to(&kind)?);
+        }
+        let sql_type = if kind == DataType::Int64 { "BIGINT" } else { "TIMESTAMPTZ" };
+        let query = QueryStatement::from_text(&format!("SELECT CAST({text} AS {sql_type})"))?;
+        let row = self.row_of(&query).await?;
+        let value = row.into_iter().next().unwrap_or(ScalarValue::Null);
+        Ok(value.cast_to(&kind)?)
+    }
+
+    /// The first row of a query that reads nothing.
+    pub(super) async fn row_of(&mut self, query: &QueryStatement) -> Result<Vec<ScalarValue>, SqlError> {
+        let context = self.context();
+        let names = Arc::new(self.names());
+        let planned = plan(&context, &names, query, &[])?;
+        let physical = context.physical(&planned.plan).await?;
+        let rows = output::rows(&planned.schema, execute_stream(physical, context.task())?, None);
+        let batches: Vec<_> = rows.try_collect().await?;
+        let first = batches.iter().find(|batch| batch.num_rows() > 0);
+        let Some(first) = first else { return Ok(vec![]) };
+        Ok(first.columns().iter().map(|column| ScalarValue::try_from_array(column, 0)).collect::<Result<_, _>>()?)
+    }
+}
+
+/// The error of a position that nobody looks for any more.
+fn final_error(mut error: SqlError) -> SqlError {
+    error.sqlstate = if error.sqlstate == NOT_YET { "57014" } else { GONE };
+    error
+}

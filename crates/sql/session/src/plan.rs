@@ -1,0 +1,286 @@
+//! A query's plan, kept as long as it holds.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
+use datafusion::common::ParamValues;
+use datafusion::common::metadata::ScalarAndMetadata;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::logical_expr::{Cast, Expr, ExprSchemable, Limit, LogicalPlan};
+use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast::Query;
+use daybook_query::{AsOf, QueryContext, SqlError, cast_parameters};
+use daybook_shards::Definitions;
+
+use crate::catalog::pg::{fill, nothing};
+use crate::names::{SessionNames, Uses};
+use crate::output;
+use crate::statement::{Kind, QueryStatement};
+
+/// As many as the protocol can count.
+const PARAMETERS_MAX: usize = 65_535;
+
+/// Plans a session keeps.
+const PLANS_MAX: usize = 256;
+
+/// An optimized plan that may have parameters.
+#[derive(Clone, Debug)]
+pub(crate) struct Planned {
+    pub plan: LogicalPlan,
+    /// What clients are told of its rows.
+    pub schema: SchemaRef,
+    pub parameters: Vec<FieldRef>,
+    pub uses: Uses,
+    /// Whether it holds for a later execution too.
+    pub keep: bool,
+}
+
+/// Plans by statement.
+#[derive(Debug, Default)]
+pub(crate) struct Plans {
+    kept: HashMap<usize, Kept>,
+    clock: u64,
+}
+
+#[derive(Debug)]
+struct Kept {
+    /// Holds the statement, so that its address stays its own.
+    _statement: Arc<Kind>,
+    given: Vec<Option<DataType>>,
+    definitions: Arc<Definitions>,
+    planned: Arc<Planned>,
+    used: u64,
+}
+
+impl Plans {
+    pub fn clear(&mut self) {
+        self.kept.clear();
+    }
+
+    pub fn get(
+        &mut self,
+        statement: &Arc<Kind>,
+        given: &[Option<DataType>],
+        definitions: &Arc<Definitions>,
+    ) -> Option<Arc<Planned>> {
+        self.clock += 1;
+        let kept = self.kept.get_mut(&address(statement))?;
+        let fits = kept.planned.parameters.len() == given.len()
+            && given
+                .iter()
+                .zip(&kept.planned.parameters)
+                .all(|(given, planned)| given.as_ref().is_none_or(|given| given == planned.data_type()));
+        if !(kept.given == given || fits) || !Arc::ptr_eq(&kept.definitions, definitions) {
+            return None;
+        }
+        kept.used = self.clock;
+        Some(Arc::clone(&kept.planned))
+    }
+
+    pub fn put(
+        &mut self,
+        statement: &Arc<Kind>,
+        given: &[Option<DataType>],
+        definitions: &Arc<Definitions>,
+        planned: &Arc<Planned>,
+    ) {
+        if self.kept.len() >= PLANS_MAX
+            && let Some(oldest) = self.kept.iter().min_by_key(|(_, kept)| kept.used).map(|(address, _)| *address)
+        {
+            self.kept.remove(&oldest);
+        }
+        let kept = Kept {
+            _statement: Arc::clone(statement),
+            given: given.to_vec(),
+            definitions: Arc::clone(definitions),
+            planned: Arc::clone(planned),
+            used: self.clock,
+        };
+        self.kept.insert(address(statement), kept);
+    }
+}
+
+fn address(statement: &Arc<Kind>) -> usize {
+    Arc::as_ptr(statement).addr()
+}
+
+/// Plans `query`; `given` are the types of parameters as far as the client says.
+pub(crate) fn plan(
+    context: &QueryContext,
+    names: &Arc<SessionNames>,
+    query: &QueryStatement,
+    given: &[Option<DataType>],
+) -> Result<Planned, SqlError> {
+    if given.len() > PARAMETERS_MAX {
+        return Err(SqlError::new("54023", format!("there are more than {PARAMETERS_MAX} parameters")));
+    }
+    let locate = |error: SqlError| error.located_in(&query.text);
+    let context = context.with_names(Arc::clone(names) as _);
+    let mut given = given.to_vec();
+    give_position(query.as_of.as_ref(), &mut given);
+    let mut parsed = (*query.query).clone();
+    fill(&mut parsed);
+    let known = known(&context, &query.query, &given);
+    // What can't be planned over relations that never have rows needs no plan.
+    let without_rows = |error: SqlError| match nothing(&query.query) {
+        Some(select) => context.plan(&select),
+        None => Err(locate(error)),
+    };
+    let plan = context.plan_query(parsed.clone(), &known).or_else(without_rows)?;
+    let (plan, parameters) = match types(&plan, known)? {
+        (parameters, true) => (plan, parameters),
+        // Some were left open: they are texts, as PostgreSQL has it, and may be so where others now follow.
+        (parameters, false) => {
+            let known: Vec<_> = parameters.iter().cloned().map(Some).collect();
+            (context.plan_query(parsed, &known).map_err(locate)?, parameters)
+        }
+    };
+    let uses = names.uses();
+    let keep = context.is_immutable(&plan) && !uses.system;
+    let (plan, schema) = match context.optimize(&plan) {
+        Ok(optimized) => {
+            let schema = output::schema(&with_types(plan.schema().as_arrow(), optimized.schema().as_arrow()));
+            (optimized, schema)
+        }
+        Err(error) => {
+            let plan = without_rows(error)?;
+            (context.optimize(&plan)?, output::schema(plan.schema().as_arrow()))
+        }
+    };
+    Ok(Planned { plan, schema, parameters, uses, keep })
+}
+
+/// The columns as they were planned, with the types that they have once those of all branches are known.
+fn with_types(planned: &Schema, optimized: &Schema) -> Schema {
+    let typed = planned.fields().iter().zip(optimized.fields()).map(|(planned, optimized)| match planned.data_type() {
+        kind if kind == optimized.data_type() => Arc::clone(planned),
+        _ => Arc::new((**planned).clone().with_data_type(optimized.data_type().clone())),
+    });
+    Schema::new(typed.collect::<Vec<_>>())
+}
+
+/// What is known of parameters before the query is planned: what the client says, and what they are cast to.
+fn known(context: &QueryContext, query: &Query, given: &[Option<DataType>]) -> Vec<Option<FieldRef>> {
+    let mut known: Vec<_> =
+        given.iter().map(|kind| kind.clone().map(|kind| Arc::new(Field::new("", kind, true)))).collect();
+    for (number, sql_type) in cast_parameters(query) {
+        if (1..=PARAMETERS_MAX).contains(&number) {
+            known.resize(known.len().max(number), None);
+            if known[number - 1].is_none() {
+                // A type that isn't known is told when the cast itself is planned.
+                known[number - 1] = context.field_of(&sql_type).ok();
+            }
+        }
+    }
+    known
+}
+
+/// A parameter that stands as the whole of AS OF has the type that belongs there.
+fn give_position(as_of: Option<&AsOf>, given: &mut Vec<Option<DataType>>) {
+    let Some(as_of) = as_of else { return };
+    let Some(number) = as_of.expression().strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) else {
+        return;
+    };
+    let kind = match as_of {
+        AsOf::Lsn(_) => DataType::Int64,
+        AsOf::Timestamp(_) => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
+    };
+    if (1..=PARAMETERS_MAX).contains(&number) {
+        given.resize(given.len().max(number), None);
+        given[number - 1].get_or_insert(kind);
+    }
+}
+
+/// The types of all parameters, and whether each was given or inferred.
+fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldRef>, bool), SqlError> {
+    let found = plan.get_parameter_fields()?;
+    let mut types = known;
+    for (name, field) in &found {
+        let number = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
+        let Some(number) = number.filter(|number| (1..=PARAMETERS_MAX).contains(number)) else {
+            return Err(SqlError::new("42P02", format!("there is no parameter {name}"))
+                .with_hint("parameters are called $1, $2, …"));
+        };
+        types.resize(types.len().max(number), None);
+        if types[number - 1].is_none() {
+            types[number - 1].clone_from(field);
+        }
+    }
+    let all_known = types.iter().all(Option::is_some);
+    for (number, array) in arrays(plan)? {
+        if let Some(open @ None) = types.get_mut(number - 1) {
+            *open = Some(array);
+        }
+    }
+    let plain = |kind: DataType| Arc::new(Field::new("", kind, true));
+    let settled = |field: Option<FieldRef>| match field.as_ref().map(|field| field.data_type()) {
+        None | Some(DataType::Null | DataType::Utf8View | DataType::LargeUtf8) => plain(DataType::Utf8),
+        Some(DataType::UInt64 | DataType::UInt32) => plain(DataType::Int64),
+        Some(_) => field.unwrap_or_else(|| plain(DataType::Utf8)),
+    };
+    Ok((types.into_iter().map(settled).collect(), all_known))
+}
+
+/// What parameters are that stand as the array of `x = ANY($1)`: arrays of what `x` is.
+fn arrays(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
+    let mut found = Vec::new();
+    plan.apply_with_subqueries(|node| {
+        let Some(input) = node.inputs().first().map(|input| input.schema()) else {
+            return Ok(TreeNodeRecursion::Continue);
+        };
+        node.apply_expressions(|expr| {
+            expr.apply(|expr| {
+                if let Expr::ScalarFunction(call) = expr
+                    && call.name() == "array_has"
+                    && let [Expr::Placeholder(array), element] = &call.args[..]
+                    && let Some(number) = array.id.strip_prefix('$').and_then(|number| number.parse().ok())
+                    && let Ok(element) = element.get_type(input)
+                {
+                    let array = DataType::List(Arc::new(Field::new_list_field(element, true)));
+                    found.push((number, Arc::new(Field::new("", array, true))));
+                }
+                Ok(TreeNodeRecursion::Continue)
+            })
+        })
+    })?;
+    Ok(found)
+}
+
+/// The plan with its parameters' values.
+pub(crate) fn bind(planned: &Planned, parameters: &[ScalarValue]) -> Result<LogicalPlan, SqlError> {
+    if parameters.len() < planned.parameters.len() {
+        let (wanted, got) = (planned.parameters.len(), parameters.len());
+        return Err(SqlError::new("08P01", format!("the statement has {wanted} parameters, {got} came")));
+    }
+    if planned.parameters.is_empty() {
+        return Ok(planned.plan.clone());
+    }
+    let values = parameters.iter().zip(&planned.parameters).map(|(value, field)| {
+        let kind = field.data_type();
+        let value = if value.data_type() == *kind { value.clone() } else { value.cast_to(kind)? };
+        Ok(ScalarAndMetadata::new(value, None))
+    });
+    let values = values.collect::<Result<Vec<_>, SqlError>>()?;
+    let plan = planned.plan.clone().with_param_values(ParamValues::List(values))?;
+    let plain = plan.transform_down_with_subqueries(|node| match node {
+        LogicalPlan::Limit(Limit { skip, fetch, input }) => {
+            let limit = Limit { skip: skip.map(number), fetch: fetch.map(number), input };
+            Ok(Transformed::yes(LogicalPlan::Limit(limit)))
+        }
+        other => Ok(Transformed::no(other)),
+    })?;
+    Ok(plain.data)
+}
+
+/// LIMIT and OFFSET are plain numbers once their parameters have values, whatever these were cast to.
+fn number(expr: Box<Expr>) -> Box<Expr> {
+    let Expr::Cast(cast) = *expr else { return expr };
+    match *number(cast.expr) {
+        Expr::Literal(value, metadata) => match value.cast_to(cast.field.data_type()) {
+            Ok(value) => Box::new(Expr::Literal(value, metadata)),
+            Err(_) => Box::new(Expr::Cast(Cast { expr: Box::new(Expr::Literal(value, metadata)), field: cast.field })),
+        },
+        inner => Box::new(Expr::Cast(Cast { expr: Box::new(inner), field: cast.field })),
+    }
+}

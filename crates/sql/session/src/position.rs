@@ -1,0 +1,149 @@
+//! Which LSN a statement reads at, and waiting until it can.
+
+use std::time::Duration;
+
+use daybook_query::SqlError;
+use daybook_shards::{Cut, Reader};
+use daybook_types::{Lsn, TimestampMs};
+use daybook_view::SnapshotError;
+use tokio::time::Instant;
+
+use crate::names::Uses;
+use crate::relations::snapshot_error;
+
+/// Where a statement asks to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    /// Everything up to this, or later.
+    AtLeast(Lsn),
+    /// What views have at once.
+    AtHand,
+    Exactly(Lsn),
+    /// The state at this time.
+    Time(TimestampMs),
+}
+
+/// Until when a statement may wait.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Patience {
+    pub deadline: Instant,
+    pub wait: Duration,
+}
+
+impl Patience {
+    pub fn new(wait: Duration) -> Self {
+        Self { deadline: Instant::now() + wait, wait }
+    }
+
+    pub fn is_over(self) -> bool {
+        Instant::now() >= self.deadline
+    }
+}
+
+/// The LSN in a token, as every write returns it: `shard:lsn`.
+pub(crate) fn token_lsn(token: &str) -> Result<Lsn, SqlError> {
+    let invalid = || {
+        SqlError::invalid_parameter(format!("\"{token}\" is no token"))
+            .with_hint("a token is the text that a write returned in its answer, like 0:1042")
+    };
+    let (shard, lsn) = token.trim().split_once(':').ok_or_else(invalid)?;
+    match (shard.parse::<u32>(), lsn.parse()) {
+        (Ok(0), Ok(lsn)) => Ok(Lsn(lsn)),
+        (Ok(shard), Ok(_)) => {
+            Err(SqlError::invalid_parameter(format!("the token is of shard {shard}, this is shard 0")))
+        }
+        _ => Err(invalid()),
+    }
+}
+
+/// The position for a statement that reads `uses`. `attempt` counts from 0: the first takes the LSN that all views have at once,
+/// later ones the latest that any has, because what lies between can be gone.
+pub(crate) async fn find(
+    reader: &Reader,
+    uses: &Uses,
+    wanted: Wanted,
+    patience: Patience,
+    attempt: usize,
+) -> Result<Cut, SqlError> {
+    match wanted {
+        Wanted::Exactly(lsn) => {
+            reach(reader, uses, lsn, patience).await?;
+            at(reader, uses, lsn)
+        }
+        Wanted::Time(time) => {
+            let cut = reader.cut_at_time(time).ok_or_else(|| gone("that time", reader))?;
+            reach(reader, uses, cut.lsn, patience).await?;
+            Ok(cut)
+        }
+        Wanted::AtHand if uses.views.is_empty() => Ok(reader.cut()),
+        Wanted::AtHand => at(reader, uses, common(uses, false)),
+        Wanted::AtLeast(lsn) => {
+            reach(reader, uses, lsn, patience).await?;
+            if uses.views.is_empty() {
+                return Ok(reader.cut());
+            }
+            let lsn = common(uses, attempt > 0);
+            reach(reader, uses, lsn, patience).await?;
+            at(reader, uses, lsn)
+        }
+    }
+}
+
+fn common(uses: &Uses, latest: bool) -> Lsn {
+    let lsns = uses.views.iter().map(|(_, view)| *view.lsn().borrow());
+    let found = if latest { lsns.max() } else { lsns.min() };
+    found.unwrap_or(Lsn(0))
+}
+
+fn at(reader: &Reader, uses: &Uses, lsn: Lsn) -> Result<Cut, SqlError> {
+    match reader.cut_at(lsn) {
+        Some(cut) => Ok(cut),
+        // Views answer for themselves.
+        None if !uses.topics => Ok(Cut::new(lsn, TimestampMs::NONE, Default::default())),
+        None => Err(gone(&format!("LSN {lsn}"), reader)),
+    }
+}
+
+fn gone(what: &str, reader: &Reader) -> SqlError {
+    let (oldest, latest) = reader.cut_range();
+    SqlError::new("22023", format!("topics can't be read as of {what}"))
+        .with_detail(format!("what is remembered goes from LSN {oldest} to LSN {latest}"))
+        .with_hint("read them as of one of these")
+}
+
+/// Waits until the log and every view have come to `lsn`.
+pub(crate) async fn reach(reader: &Reader, uses: &Uses, lsn: Lsn, patience: Patience) -> Result<(), SqlError> {
+    if tokio::time::timeout_at(patience.deadline, reader.wait_applied(lsn)).await.is_err() {
+        let applied = reader.applied();
+        return Err(late(format!("the log has not come to LSN {lsn} after {}", seconds(patience.wait)))
+            .with_detail(format!("it is at LSN {applied}"))
+            .with_hint("is the token, or the LSN, of this server? SET daybook.wait_ms to wait longer"));
+    }
+    for (name, view) in &uses.views {
+        match view.wait(lsn, patience.deadline.saturating_duration_since(Instant::now())).await {
+            Ok(()) => {}
+            Err(SnapshotError::NotYet { lsn: at, .. }) => {
+                let behind = lsn.0.saturating_sub(at.0);
+                return Err(late(format!(
+                    "view \"{name}\" has not come to LSN {lsn} after {}",
+                    seconds(patience.wait)
+                ))
+                .with_detail(format!("it is at LSN {at}, {behind} entries behind"))
+                .with_hint(
+                    "SET daybook.wait_ms to wait longer, or SET daybook.stale_reads = on to read what it has; \
+                         SELECT * FROM daybook.views shows how it comes along",
+                ));
+            }
+            Err(error) => return Err(snapshot_error(&error)),
+        }
+    }
+    Ok(())
+}
+
+fn late(message: String) -> SqlError {
+    SqlError::new("57014", message)
+}
+
+fn seconds(wait: Duration) -> String {
+    if wait < Duration::from_secs(1) { format!("{} ms", wait.as_millis()) } else { format!("{} s", wait.as_secs_f64()) }
+}

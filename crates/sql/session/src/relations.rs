@@ -1,0 +1,190 @@
+//! Tables over topics, events and materialized views as what a plan scans. They hold no position: a scan reads at the session's.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::{DataFusionError, Result, ScalarValue};
+use datafusion::datasource::TableType;
+use datafusion::datasource::memory::MemorySourceConfig;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPushDown};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use daybook_query::SqlError;
+use daybook_relation::{Relation, RelationTable};
+use daybook_shards::Reader;
+use daybook_types::Lsn;
+use daybook_view::{Snapshot, SnapshotError, ViewHandle};
+use parking_lot::Mutex;
+
+use crate::read_at::ReadAt;
+
+/// A table over a topic, or events.
+#[derive(Debug)]
+pub(crate) struct TopicScan {
+    pub relation: Arc<Relation>,
+    pub reader: Reader,
+    pub at: Arc<ReadAt>,
+}
+
+impl TopicScan {
+    fn table(&self) -> RelationTable {
+        RelationTable::new(Arc::clone(&self.relation), self.reader.clone(), self.at.cut())
+    }
+}
+
+#[async_trait]
+impl TableProvider for TopicScan {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(self.relation.schema())
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        self.table().supports_filters_pushdown(filters)
+    }
+
+    async fn scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        self.table().scan(state, projection, filters, limit).await
+    }
+}
+
+/// A materialized view's rows.
+#[derive(Debug)]
+pub(crate) struct ViewScan {
+    pub view: ViewHandle,
+    pub at: Arc<ReadAt>,
+}
+
+impl ViewScan {
+    /// The rows of the key that the filters fix, if they fix all of it.
+    pub fn lookup(&self, filters: &[Expr]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
+        self.key(filters).map_or(Ok(None), |key| self.view.lookup(self.at.lsn(), &key))
+    }
+
+    /// The key that the filters fix, if they fix all of it.
+    fn key(&self, filters: &[Expr]) -> Option<Vec<ScalarValue>> {
+        let schema = self.view.schema();
+        let columns = self.view.key()?;
+        let value = |column: &usize| {
+            let field = schema.field(*column);
+            let found = filters.iter().find_map(|filter| fixed(filter, field.name()))?;
+            found.cast_to(field.data_type()).ok().filter(|value| !value.is_null())
+        };
+        (!columns.is_empty()).then(|| columns.iter().map(value).collect()).flatten()
+    }
+}
+
+/// The value that the filter says a column has.
+fn fixed(filter: &Expr, name: &str) -> Option<ScalarValue> {
+    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = filter else { return None };
+    match (&**left, &**right) {
+        (Expr::Column(column), Expr::Literal(value, _)) | (Expr::Literal(value, _), Expr::Column(column)) => {
+            (column.name == name).then(|| value.clone())
+        }
+        _ => None,
+    }
+}
+
+#[async_trait]
+impl TableProvider for ViewScan {
+    fn schema(&self) -> SchemaRef {
+        self.view.schema()
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::View
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        // A key's filter shortens the scan; the plan filters again.
+        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
+    }
+
+    async fn scan(
+        &self,
+        _state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        _limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let at = self.at.lsn();
+        let failed = |error: SnapshotError| DataFusionError::External(Box::new(snapshot_error(&error)));
+        let schema = self.view.schema();
+        if let Some(rows) = self.lookup(filters).map_err(failed)? {
+            return Ok(MemorySourceConfig::try_new_exec(&[rows], schema, projection.cloned())?);
+        }
+        let first = Mutex::new(Some(self.view.scan(at).map_err(failed)?));
+        let rows = Arc::new(ViewRows { schema: Arc::clone(&schema), view: self.view.clone(), at, first });
+        Ok(Arc::new(StreamingTableExec::try_new(schema, vec![rows], projection, [], false, None)?))
+    }
+}
+
+/// A view's rows as of an LSN, batch by batch.
+struct ViewRows {
+    schema: SchemaRef,
+    view: ViewHandle,
+    at: Lsn,
+    /// Opened when the statement was planned, so that what can't be read is known then.
+    first: Mutex<Option<Snapshot>>,
+}
+
+impl std::fmt::Debug for ViewRows {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ViewRows").field("view", &self.view.name()).field("at", &self.at).finish_non_exhaustive()
+    }
+}
+
+impl PartitionStream for ViewRows {
+    fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    fn execute(&self, _context: Arc<TaskContext>) -> SendableRecordBatchStream {
+        let failed = |error: SnapshotError| DataFusionError::External(Box::new(snapshot_error(&error)));
+        let opened = self.first.lock().take();
+        let rows: SendableRecordBatchStream = match opened.map_or_else(|| self.view.scan(self.at), Ok) {
+            Ok(rows) => {
+                let rows = futures::stream::iter(rows.map(move |batch| batch.map_err(failed)));
+                Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), rows))
+            }
+            Err(error) => {
+                let error = futures::stream::iter([Err(failed(error))]);
+                Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), error))
+            }
+        };
+        rows
+    }
+}
+
+/// Codes of our own (class DB): they tell the engine to look for another position.
+pub(crate) const NOT_YET: &str = "DB001";
+pub(crate) const PASSED: &str = "DB002";
+
+pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
+    let message = error.to_string();
+    match error {
+        SnapshotError::NotYet { .. } => SqlError::new(NOT_YET, message),
+        SnapshotError::TooOld { .. } => SqlError::new(PASSED, message)
+            .with_hint("SET daybook.rebuild = on computes it from the log; WITH (retain = '…') keeps more"),
+        SnapshotError::Leapt { .. } => SqlError::new(PASSED, message)
+            .with_hint("read it as of one of these LSNs, or SET daybook.rebuild = on to compute it from the log"),
+        SnapshotError::Stalled { .. } => SqlError::new("58000", message)
+            .with_hint("daybook.views shows its state; DROP and CREATE it anew to build it again from the log"),
+        SnapshotError::Dropped { .. } => SqlError::new("42P01", message),
+        SnapshotError::Unreadable { .. } => SqlError::new("58030", message),
+    }
+}

@@ -1,0 +1,164 @@
+//! One connection's session.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::scalar::ScalarValue;
+use daybook_query::{Extras, QueryContext};
+use daybook_shards::Cut;
+use daybook_types::Lsn;
+
+use crate::cursor::Cursor;
+use crate::engine::Shared;
+use crate::names::SessionNames;
+use crate::plan::Plans;
+use crate::read_at::ReadAt;
+use crate::settings::Settings;
+use crate::statement::Kind;
+use crate::{Answer, Described, SqlError, Statement, TransactionState};
+
+/// What one connection has set, prepared and opened.
+pub struct Session {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) user: String,
+    pub(crate) database: String,
+    pub(crate) process: i32,
+    pub(crate) settings: Settings,
+    pub(crate) at: Arc<ReadAt>,
+    context: Option<QueryContext>,
+    pub(crate) plans: Plans,
+    pub(crate) prepared: BTreeMap<String, Statement>,
+    pub(crate) cursors: BTreeMap<String, Cursor>,
+    pub(crate) transaction: Transaction,
+    /// As of which the last answer held.
+    pub(crate) last_lsn: Option<Lsn>,
+}
+
+/// Between BEGIN and its end.
+#[derive(Debug)]
+pub(crate) struct Transaction {
+    pub state: TransactionState,
+    /// What every statement reads, from the first that read anything on.
+    pub snapshot: Option<Cut>,
+    /// Settings as they were before SET LOCAL.
+    pub outer_settings: Option<Settings>,
+    pub savepoints: Vec<String>,
+}
+
+impl Transaction {
+    pub fn idle() -> Self {
+        Self { state: TransactionState::Idle, snapshot: None, outer_settings: None, savepoints: vec![] }
+    }
+}
+
+impl Session {
+    pub(crate) fn new(shared: Arc<Shared>, user: &str, database: &str, application: &str, process: i32) -> Self {
+        let settings = Settings::new(user, application, shared.options.wait_max);
+        Self {
+            shared,
+            user: user.to_owned(),
+            database: database.to_owned(),
+            process,
+            settings,
+            at: Arc::default(),
+            context: None,
+            plans: Plans::default(),
+            prepared: BTreeMap::new(),
+            cursors: BTreeMap::new(),
+            transaction: Transaction::idle(),
+            last_lsn: None,
+        }
+    }
+
+    /// Splits a text into its statements.
+    pub fn parse(&self, text: &str) -> Result<Vec<Statement>, SqlError> {
+        let max = self.shared.options.statement_bytes_max;
+        if text.len() > max {
+            let error = SqlError::new("54000", format!("the text has {} bytes, at most {max} are read", text.len()));
+            return Err(error.with_hint("pass large values as parameters; load data by writing to the topic"));
+        }
+        Statement::split(text)
+    }
+
+    /// The types of a statement's parameters, as far as `given` or inferred, and what its rows look like.
+    pub async fn describe(&mut self, statement: &Statement, given: &[Option<DataType>]) -> Result<Described, SqlError> {
+        let described = self.describe_kind(&statement.kind, given).await;
+        described.map_err(|error| error.moved_by(statement.offset))
+    }
+
+    /// Runs a statement. An error inside of a transaction makes it a failed one.
+    pub async fn execute(&mut self, statement: &Statement, parameters: Vec<ScalarValue>) -> Result<Answer, SqlError> {
+        let ends = matches!(&*statement.kind, Kind::Transaction(end) if end.ends()) || statement.is_empty();
+        if self.transaction.state == TransactionState::Failed && !ends {
+            return Err(SqlError::new(
+                "25P02",
+                "current transaction is aborted, commands ignored until end of transaction block",
+            )
+            .with_hint("ROLLBACK ends it"));
+        }
+        let answer = self.execute_kind(statement, &parameters).await;
+        answer.map_err(|error| {
+            self.fail();
+            error.moved_by(statement.offset)
+        })
+    }
+
+    /// Tells the session that an answer's rows failed after it was given.
+    pub fn fail(&mut self) {
+        if self.transaction.state == TransactionState::Open {
+            self.transaction.state = TransactionState::Failed;
+        }
+    }
+
+    /// Settings whose change the client must be told of, as name and value; each change once. The first call tells all.
+    pub fn parameter_status(&mut self) -> Vec<(String, String)> {
+        self.settings.take_changes()
+    }
+
+    pub fn transaction_state(&self) -> TransactionState {
+        self.transaction.state
+    }
+
+    /// The session's time zone: in it timestamps with time zone are written as text.
+    pub fn time_zone(&self) -> &str {
+        self.settings.time_zone()
+    }
+
+    /// The number by which the session is known to clients.
+    pub fn process(&self) -> i32 {
+        self.process
+    }
+
+    /// Plans the session's queries, as its settings are.
+    pub(crate) fn context(&mut self) -> QueryContext {
+        if let Some(context) = &self.context {
+            return context.clone();
+        }
+        let mut settings = self.settings.query(&self.user, &self.database);
+        settings.partitions = self.shared.options.query_threads;
+        let names = Arc::new(self.names());
+        let extras = Extras { functions: crate::functions::of_session(self.process, &names), types: None };
+        let context = QueryContext::with_settings(names, settings, Arc::clone(&self.shared.runtime), extras);
+        self.context.insert(context).clone()
+    }
+
+    /// What names stand for, for one plan.
+    pub(crate) fn names(&self) -> SessionNames {
+        let definitions = self.shared.reader.definitions();
+        let settings = Arc::new(self.settings.clone());
+        SessionNames::new(Arc::clone(&self.shared), definitions, Arc::clone(&self.at), settings)
+    }
+
+    /// To be called when a setting has changed.
+    pub(crate) fn settings_changed(&mut self) {
+        self.context = None;
+        self.plans.clear();
+    }
+}
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Session").field("process", &self.process).field("user", &self.user).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,185 @@
+//! An engine over a shard in a directory of its own, and a session that is asked in texts.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use datafusion::arrow::array::{Array, RecordBatch};
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::util::display::array_value_to_string;
+use datafusion::scalar::ScalarValue;
+use daybook_apply::ShardState;
+use daybook_command::{AppendBatch, Command, CreateTopic, Outcome};
+use daybook_record::{BatchBuilder, Compression, Record};
+use daybook_session::{Answer, Session, Sql, SqlError, SqlOptions, SqlParts};
+use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
+use daybook_shards::Reader;
+use daybook_types::{Lsn, NodeId, Offset, PartitionId, PartitionIndex, ShardId, TimestampMs, TopicId, TopicName};
+use daybook_view::{ViewOptions, Views};
+use daybook_world::{Disk, RealClock, RealDisk};
+use futures::TryStreamExt;
+use tempfile::TempDir;
+
+pub const ORDERS: &str = "CREATE TABLE orders (id BIGINT, customer TEXT, amount DECIMAL(18,2), PRIMARY KEY (id)) \
+                          FROM TOPIC orders FORMAT JSON ENVELOPE UPSERT";
+pub const SPEND: &str = "CREATE MATERIALIZED VIEW spend AS \
+                         SELECT customer, count(*) AS n, sum(amount) AS total FROM orders GROUP BY customer";
+
+pub struct Node {
+    shard: Shard,
+    pub reader: Reader,
+    pub sql: Sql,
+    _dir: TempDir,
+}
+
+/// A session, and what it was answered last.
+pub struct Client {
+    pub session: Session,
+}
+
+impl Node {
+    pub async fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
+        let wal = daybook_wal::Options { segment_bytes: 4 * 1024 * 1024, ..daybook_wal::Options::default() };
+        let storage_options = StorageOptions { wal, kv: daybook_kv::Options::default() };
+        let storage = Storage::open(&disk, dir.path(), Path::new("shard-0"), storage_options).unwrap();
+        let state = ShardState::restore(&storage.kv).unwrap();
+        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
+        let options = ShardOptions {
+            node: NodeId(0),
+            shard: ShardId(0),
+            in_flight_bytes_max: 64 * 1024 * 1024,
+            checkpoint_wal_bytes: 64 * 1024 * 1024,
+            checkpoint_interval: Duration::from_secs(3600),
+        };
+        let shard = Shard::start(storage, state, Arc::new(RealClock), options).await.unwrap();
+        let views = ViewOptions { steps_behind_max: 1_000_000, ..ViewOptions::default() };
+        let views = Views::start(reader.clone(), shard.door(), dir.path().join("views"), views).await.unwrap();
+        let options = SqlOptions { wait_max: Duration::from_secs(60), query_threads: 1, ..SqlOptions::default() };
+        let sql = Sql::new(SqlParts { reader: reader.clone(), door: shard.door(), views, sources: None, options });
+        Self { shard, reader, sql, _dir: dir }
+    }
+
+    /// One with the topic `orders`, the table over it and the view `spend`, and three orders.
+    pub async fn with_orders() -> (Self, TopicId, Client) {
+        let node = Self::start().await;
+        let topic = node.topic("orders").await;
+        let mut client = node.client();
+        client.done(ORDERS).await;
+        client.done(SPEND).await;
+        for (id, customer, amount) in [(1, "ann", "10.50"), (2, "bob", "3.00"), (3, "ann", "0.25")] {
+            node.order(topic, id, customer, amount).await;
+        }
+        (node, topic, client)
+    }
+
+    pub fn client(&self) -> Client {
+        Client { session: self.sql.session("tester", "daybook", "tests") }
+    }
+
+    pub async fn propose(&self, command: Command) -> (Lsn, Outcome) {
+        let applied = self.shard.door().propose(vec![command]).await.unwrap().await.unwrap();
+        self.reader.wait_applied(applied.lsn).await;
+        (applied.lsn, applied.outcomes.into_iter().next().unwrap())
+    }
+
+    pub async fn topic(&self, name: &str) -> TopicId {
+        let id = TopicId(uuid::Uuid::new_v4());
+        let create = CreateTopic { id, name: TopicName::new(name).unwrap(), partitions: 1, configs: vec![] };
+        let (_, outcome) = self.propose(Command::CreateTopic(create)).await;
+        assert!(matches!(outcome, Outcome::CreateTopic(Ok(()))));
+        id
+    }
+
+    pub async fn append(&self, topic: TopicId, key: &str, value: Option<&str>) -> Lsn {
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.push_record(&Record {
+            offset: Offset(0),
+            timestamp: TimestampMs(1_700_000_000_000),
+            key: Some(Bytes::copy_from_slice(key.as_bytes())),
+            value: value.map(|value| Bytes::copy_from_slice(value.as_bytes())),
+            headers: vec![],
+        });
+        let partition = PartitionId { topic, index: PartitionIndex(0) };
+        let append = AppendBatch { partition, batch: batch.build().unwrap() };
+        let (lsn, outcome) = self.propose(Command::AppendBatch(append)).await;
+        assert!(matches!(outcome, Outcome::AppendBatch(Ok(_))));
+        lsn
+    }
+
+    pub async fn order(&self, topic: TopicId, id: i64, customer: &str, amount: &str) -> Lsn {
+        let value = format!(r#"{{"id": {id}, "customer": "{customer}", "amount": {amount}}}"#);
+        self.append(topic, &id.to_string(), Some(&value)).await
+    }
+}
+
+impl Client {
+    /// The answer to the text's last statement.
+    pub async fn answer(&mut self, text: &str, parameters: &[ScalarValue]) -> Result<Answer, SqlError> {
+        let mut last = None;
+        for statement in self.session.parse(text)? {
+            last = Some(self.session.execute(&statement, parameters.to_vec()).await?);
+        }
+        Ok(last.unwrap())
+    }
+
+    pub async fn rows_of(&mut self, text: &str, parameters: &[ScalarValue]) -> Result<Vec<String>, SqlError> {
+        match self.answer(text, parameters).await? {
+            Answer::Rows { rows, .. } | Answer::CopyOut { rows, .. } => Ok(lines(&rows.try_collect::<Vec<_>>().await?)),
+            other => panic!("{text}: {other:?}"),
+        }
+    }
+
+    pub async fn rows(&mut self, text: &str) -> Vec<String> {
+        self.rows_of(text, &[]).await.unwrap_or_else(|error| panic!("{text}: {error:?}"))
+    }
+
+    /// The rows in the order of their texts.
+    pub async fn sorted(&mut self, text: &str) -> Vec<String> {
+        let mut rows = self.rows(text).await;
+        rows.sort();
+        rows
+    }
+
+    pub async fn done(&mut self, text: &str) -> String {
+        match self.answer(text, &[]).await.unwrap_or_else(|error| panic!("{text}: {error:?}")) {
+            Answer::Done { tag, .. } => tag,
+            other => panic!("{text}: {other:?}"),
+        }
+    }
+
+    pub async fn error(&mut self, text: &str) -> SqlError {
+        match self.rows_or_done(text).await {
+            Err(error) => error,
+            Ok(answer) => panic!("{text}: {answer:?}"),
+        }
+    }
+
+    async fn rows_or_done(&mut self, text: &str) -> Result<Vec<String>, SqlError> {
+        match self.answer(text, &[]).await? {
+            Answer::Rows { rows, .. } => Ok(lines(&rows.try_collect::<Vec<_>>().await?)),
+            other => Ok(vec![format!("{other:?}")]),
+        }
+    }
+
+    pub async fn schema(&mut self, text: &str) -> SchemaRef {
+        match self.answer(text, &[]).await.unwrap_or_else(|error| panic!("{text}: {error:?}")) {
+            Answer::Rows { schema, .. } => schema,
+            other => panic!("{text}: {other:?}"),
+        }
+    }
+}
+
+/// Rows as texts, columns by `|`.
+pub fn lines(batches: &[RecordBatch]) -> Vec<String> {
+    let cell = |batch: &RecordBatch, column: usize, row| {
+        let column = batch.column(column);
+        if column.is_null(row) { "NULL".to_owned() } else { array_value_to_string(column, row).unwrap() }
+    };
+    let line = |batch: &RecordBatch, row| {
+        (0..batch.num_columns()).map(|column| cell(batch, column, row)).collect::<Vec<_>>().join("|")
+    };
+    batches.iter().flat_map(|batch| (0..batch.num_rows()).map(|row| line(batch, row)).collect::<Vec<_>>()).collect()
+}

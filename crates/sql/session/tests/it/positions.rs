@@ -1,0 +1,95 @@
+//! At which LSN statements read: tokens, AS OF, transactions.
+
+use std::time::Duration;
+
+use daybook_session::TransactionState;
+
+use crate::harness::Node;
+
+#[tokio::test]
+async fn every_answer_tells_its_lsn_and_a_token_is_waited_for() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    let lsn = node.order(topic, 4, "cyd", "5").await;
+    client.done(&format!("SET daybook.token = '0:{lsn}'")).await;
+    assert_eq!(client.rows("SELECT n FROM spend WHERE customer = 'cyd'").await, ["1"]);
+    let told: u64 = client.rows("SHOW daybook.lsn").await[0].parse().unwrap();
+    assert!(told >= lsn.0);
+    let writing = async {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        // The entry that the token below names is this one, or a later one of the log's own.
+        node.order(topic, 5, "dan", "1").await
+    };
+    client.done(&format!("SET daybook.token = '0:{}'", node.reader.applied().0 + 1)).await;
+    let (rows, _) = tokio::join!(client.rows("SELECT n FROM spend WHERE customer = 'dan'"), writing);
+    assert_eq!(rows, ["1"]);
+    client.done("SET daybook.token = '0:999999'; SET daybook.wait_ms = 20").await;
+    let error = client.error("SELECT * FROM spend").await;
+    assert_eq!(error.sqlstate, "57014");
+    assert!(error.hint.is_some(), "{error:?}");
+    for wrong in ["7", "x:1", "1:1"] {
+        assert_eq!(client.error(&format!("SET daybook.token = '{wrong}'")).await.sqlstate, "22023", "{wrong}");
+    }
+}
+
+#[tokio::test]
+async fn the_past_is_read_as_of_an_lsn() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    client.sorted("SELECT * FROM spend").await;
+    let before = node.reader.applied();
+    node.order(topic, 1, "bob", "1").await;
+    assert_eq!(client.sorted("SELECT * FROM spend").await, ["ann|1|0.25", "bob|2|4.00"]);
+    let as_of = format!("SELECT * FROM spend AS OF LSN {before}");
+    assert_eq!(client.sorted(&as_of).await, ["ann|2|10.75", "bob|1|3.00"]);
+    let joined = format!(
+        "SELECT s.customer, s.total, o.amount FROM spend s JOIN orders o USING (customer) AS OF LSN {before} WHERE o.id = 1"
+    );
+    assert_eq!(client.rows(&joined).await, ["ann|10.75|10.50"]);
+    assert_eq!(client.rows("SHOW daybook.lsn").await, [before.to_string()]);
+    assert_eq!(client.rows("SELECT count(*) FROM orders AS OF TIMESTAMP '2100-01-01 10:00'").await, ["3"]);
+    client.done("SET daybook.wait_ms = 20").await;
+    assert_eq!(client.error("SELECT * FROM spend AS OF LSN 999999").await.sqlstate, "57014");
+}
+
+#[tokio::test]
+async fn before_what_a_view_keeps_it_is_computed_from_the_log() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    let before = node.reader.applied();
+    node.order(topic, 4, "ann", "1").await;
+    client
+        .done(
+            "CREATE MATERIALIZED VIEW counts (who, orders) AS SELECT customer, count(*) FROM orders GROUP BY customer",
+        )
+        .await;
+    assert_eq!(client.sorted("SELECT * FROM counts").await, ["ann|3", "bob|1"]);
+    let as_of = format!("SELECT who, orders FROM counts AS OF LSN {before}");
+    let error = client.error(&as_of).await;
+    assert_eq!(error.sqlstate, "22023", "{error:?}");
+    assert!(error.hint.is_some_and(|hint| hint.contains("daybook.rebuild")));
+    client.done("SET daybook.rebuild = on").await;
+    assert_eq!(client.sorted(&as_of).await, ["ann|2", "bob|1"]);
+    assert_eq!(client.sorted("SELECT * FROM counts").await, ["ann|3", "bob|1"]);
+}
+
+#[tokio::test]
+async fn a_transaction_reads_one_lsn() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    // Built before, so that it can be read as of what the transaction then fixes.
+    assert_eq!(client.rows("SELECT sum(n) FROM spend").await, ["3"]);
+    client.done("BEGIN").await;
+    assert_eq!(client.rows("SELECT count(*) FROM orders").await, ["3"]);
+    node.order(topic, 9, "zoe", "1").await;
+    assert_eq!(client.rows("SELECT count(*) FROM orders").await, ["3"]);
+    assert_eq!(client.rows("SELECT sum(n) FROM spend").await, ["3"]);
+    assert_eq!(client.session.transaction_state(), TransactionState::Open);
+    assert_eq!(client.error("SELECT nothing").await.sqlstate, "42703");
+    assert_eq!(client.session.transaction_state(), TransactionState::Failed);
+    assert_eq!(client.error("SELECT 1").await.sqlstate, "25P02");
+    assert_eq!(client.done("COMMIT").await, "ROLLBACK");
+    assert_eq!(client.rows("SELECT count(*) FROM orders").await, ["4"]);
+    client.done("BEGIN; SAVEPOINT a").await;
+    client.error("SELECT nothing").await;
+    client.done("ROLLBACK TO a").await;
+    assert_eq!(client.rows("SELECT 1").await, ["1"]);
+    assert_eq!(client.error("DROP TABLE orders").await.sqlstate, "25001");
+    client.done("ROLLBACK").await;
+}

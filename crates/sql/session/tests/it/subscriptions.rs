@@ -1,0 +1,57 @@
+//! SUBSCRIBE: a snapshot, then what changes.
+
+use std::time::Duration;
+
+use datafusion::execution::SendableRecordBatchStream;
+use daybook_session::Answer;
+use futures::StreamExt;
+
+use crate::harness::{Client, Node, lines};
+
+async fn stream(client: &mut Client, text: &str) -> SendableRecordBatchStream {
+    match client.answer(text, &[]).await.unwrap_or_else(|error| panic!("{text}: {error:?}")) {
+        Answer::Changes { rows, .. } => rows,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The next rows, at least `count`, without the LSN in front of each; sorted.
+async fn take(stream: &mut SendableRecordBatchStream, count: usize) -> Vec<String> {
+    let mut found = Vec::new();
+    while found.len() < count {
+        let next = tokio::time::timeout(Duration::from_secs(60), stream.next()).await.unwrap().unwrap().unwrap();
+        found.extend(lines(&[next]).into_iter().map(|line| line.split_once('|').unwrap().1.to_owned()));
+    }
+    found.sort();
+    found
+}
+
+#[tokio::test]
+async fn a_view_is_followed_from_a_snapshot() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    let mut changes = stream(&mut client, "SUBSCRIBE spend").await;
+    assert_eq!(take(&mut changes, 2).await, ["1|false|ann|2|10.75", "1|false|bob|1|3.00"]);
+    node.order(topic, 2, "bob", "4").await;
+    assert_eq!(take(&mut changes, 2).await, ["-1|false|bob|1|3.00", "1|false|bob|1|4.00"]);
+}
+
+#[tokio::test]
+async fn a_query_is_followed_as_a_view_of_its_own() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    let mut changes = stream(&mut client, "SUBSCRIBE (SELECT customer FROM spend WHERE total > 5)").await;
+    assert_eq!(take(&mut changes, 1).await, ["1|false|ann"]);
+    node.order(topic, 2, "bob", "40").await;
+    assert_eq!(take(&mut changes, 1).await, ["1|false|bob"]);
+    assert_eq!(client.error("SUBSCRIBE (SELECT random() AS r FROM orders)").await.sqlstate, "42P17");
+}
+
+#[tokio::test]
+async fn changes_after_an_lsn_come_with_progress() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    client.sorted("SELECT * FROM spend").await;
+    let from = node.reader.applied();
+    node.order(topic, 7, "eve", "1").await;
+    let mut changes = stream(&mut client, &format!("SUBSCRIBE spend WITH (PROGRESS) AS OF LSN {from}")).await;
+    let found = take(&mut changes, 2).await;
+    assert_eq!(found, ["1|false|eve|1|1.00", "NULL|true|NULL|NULL|NULL"]);
+}

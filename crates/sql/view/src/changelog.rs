@@ -1,0 +1,305 @@
+//! A view's changes as records of a compacted topic: the last record of each key says what its row is, one without a value that there
+//! is none.
+//!
+//! Exactly once: what a step changes goes out as one proposal, hence as one entry, whole or not at all; and it bears the position it
+//! brings the view to. A runner that opens an older checkpoint finds the topic's last position, goes there without writing, since
+//! what lies between was written, and writes from there on. See docs/decisions.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use daybook_command::{AppendBatch, Command, CreateTopic, Outcome, TopicRefusal};
+use daybook_dataflow::ZBatch;
+use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, partition_of_key, records};
+use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId, TopicName};
+
+use crate::json;
+use crate::position::Position;
+use crate::runner::{RunError, Runner};
+use crate::step::{Goal, Live, cannot_encode, state_failed};
+
+/// On every record: the LSN as of which it holds; none while the view is between two.
+const LSN_HEADER: &[u8] = b"daybook-lsn";
+/// On records whose row stands in the view more than once: how often.
+const COUNT_HEADER: &[u8] = b"daybook-count";
+/// On the first record of each batch: which view wrote it, and where it brings the view.
+const VIEW_HEADER: &[u8] = b"daybook-view";
+const HEADER_VERSION: u8 = 1;
+
+/// How many of a partition's last offsets are searched for a position, one try after the other.
+const SEARCHED: [i64; 4] = [1, 100, 10_000, i64::MAX];
+const READ_BYTES: usize = 1024 * 1024;
+
+/// The topic, and how much of the changes is in it.
+pub(crate) struct Changelog {
+    topic: TopicId,
+    name: String,
+    partitions: i32,
+    version: Lsn,
+    /// Entries written.
+    emitted: u64,
+    /// The last one that is in the topic, if it is ahead of the checkpoint.
+    ahead: Option<Emitted>,
+}
+
+/// What an entry says of its view.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Emitted {
+    version: Lsn,
+    sequence: u64,
+    is_exact: bool,
+    position: Position,
+}
+
+impl Changelog {
+    /// Makes the topic if it is missing, and finds what is in it.
+    pub fn open(runner: &Runner, name: &str, partitions: i32, emitted: u64) -> Result<Self, RunError> {
+        let topic = make_topic(runner, name, partitions)?;
+        let mut changelog =
+            Self { topic, name: name.to_owned(), partitions, version: runner.version, emitted, ahead: None };
+        let catalog = runner.reader.catalog();
+        let known = catalog.topic_by_id(topic).ok_or_else(|| changelog.gone())?;
+        changelog.partitions = known.partitions;
+        for partition in known.partition_ids() {
+            let found = last_emitted(runner, partition, runner.version)?;
+            let ahead = changelog.ahead.as_ref().map_or(emitted, |ahead| ahead.sequence);
+            if let Some(found) = found.filter(|found| found.sequence > ahead) {
+                changelog.ahead = Some(found);
+            }
+        }
+        Ok(changelog)
+    }
+
+    pub fn emitted(&self) -> u64 {
+        self.emitted
+    }
+
+    fn gone(&self) -> RunError {
+        RunError::Stalled(format!(
+            "its changelog topic \"{}\" was deleted; drop the view and create it anew to have it written again",
+            self.name
+        ))
+    }
+
+    fn header(&self, position: &Position, is_exact: bool) -> Bytes {
+        let mut out = BytesMut::new();
+        out.put_u8(HEADER_VERSION);
+        out.put_u64(self.version.0);
+        out.put_u64(self.emitted);
+        out.put_u8(is_exact.into());
+        out.put_slice(&position.encode());
+        out.freeze()
+    }
+}
+
+impl Emitted {
+    fn of(record: &Record) -> Option<Self> {
+        let header = record.headers.iter().find(|(name, _)| name == VIEW_HEADER)?;
+        let mut bytes = header.1.clone()?;
+        if bytes.try_get_u8().ok()? != HEADER_VERSION {
+            return None;
+        }
+        Some(Self {
+            version: Lsn(bytes.try_get_u64().ok()?),
+            sequence: bytes.try_get_u64().ok()?,
+            is_exact: bytes.try_get_u8().ok()? != 0,
+            position: Position::decode(bytes).ok()?,
+        })
+    }
+}
+
+impl Live<'_> {
+    /// Goes to where the topic has come to already, without writing.
+    pub fn resume_changelog(&mut self) -> Result<(), RunError> {
+        let Some(ahead) = self.changelog.as_mut().and_then(|changelog| changelog.ahead.take()) else { return Ok(()) };
+        tracing::info!(view = %self.runner.shared.name, from = %self.position.lsn, to = %ahead.position.lsn,
+            "view goes to where its changelog topic is");
+        self.find_topics()?;
+        let cut = ahead.position.to_cut();
+        let changelog = self.changelog.take();
+        let went = self.advance(Goal { cut: &cut, is_exact: ahead.is_exact, is_leap: true });
+        self.changelog = changelog;
+        went.map_err(|error| match error {
+            RunError::OpenAgain(reason) => RunError::Stalled(format!(
+                "what its changelog topic shows can't be told any more ({reason}); drop the view and create it anew with another topic"
+            )),
+            error => error,
+        })?;
+        if let Some(changelog) = &mut self.changelog {
+            changelog.emitted = ahead.sequence;
+        }
+        Ok(())
+    }
+
+    /// Writes what a step changed, if the view has a topic.
+    pub fn emit(&mut self, changes: &ZBatch, is_exact: bool) -> Result<(), RunError> {
+        if changes.is_empty() || self.changelog.is_none() {
+            return Ok(());
+        }
+        let rows = self.last_rows(changes)?;
+        let changelog = self.changelog.as_mut().expect("it was there above");
+        changelog.emitted += 1;
+        let position = changelog.header(&self.position, is_exact);
+        let time = if self.position.time > TimestampMs(0) { self.position.time } else { self.runner.now() };
+        let lsn = is_exact.then(|| Bytes::from(self.position.lsn.to_string()));
+        let mut out: BTreeMap<PartitionId, BatchBuilder> = BTreeMap::new();
+        for row in rows {
+            let index = partition_of_key(row.key.as_bytes(), changelog.partitions);
+            let partition = PartitionId { topic: changelog.topic, index };
+            let batch = out.entry(partition).or_insert_with(|| BatchBuilder::new(Compression::None));
+            let mut headers: Vec<RecordHeader> = Vec::new();
+            if let Some(lsn) = &lsn {
+                headers.push((Bytes::from_static(LSN_HEADER), Some(lsn.clone())));
+            }
+            if row.count > 1 {
+                headers.push((Bytes::from_static(COUNT_HEADER), Some(row.count.to_string().into())));
+            }
+            if batch.is_empty() {
+                headers.push((Bytes::from_static(VIEW_HEADER), Some(position.clone())));
+            }
+            let value = (row.count > 0).then_some(row.value.as_bytes());
+            batch.push(time, Some(row.key.as_bytes()), value, &headers);
+        }
+        let mut commands = Vec::with_capacity(out.len());
+        for (partition, batch) in out {
+            let batch = batch.build().map_err(|error| {
+                RunError::Stalled(format!(
+                    "a change is too large for a record batch: {error}; drop the view and create it without topic"
+                ))
+            })?;
+            commands.push(Command::AppendBatch(AppendBatch { partition, batch }));
+        }
+        append(self.runner, changelog, commands)
+    }
+
+    /// What became of each key that `changes` touch.
+    fn last_rows(&self, changes: &ZBatch) -> Result<Vec<LastRow>, RunError> {
+        let codec = &self.codec;
+        let all: Vec<usize> = (0..codec.schema().fields().len()).collect();
+        let encoded = codec.encode(&changes.rows).map_err(cannot_encode)?;
+        let kept = self.runner.shared.kept.read();
+        let kept = kept.as_ref().expect("the view is open while it is followed");
+        let mut rows: BTreeMap<Vec<u8>, LastRow> = BTreeMap::new();
+        for (index, weight) in changes.weights.iter().enumerate() {
+            let place = encoded.place(index);
+            let is_last = *weight > 0 || !rows.contains_key(&place);
+            if !is_last {
+                continue;
+            }
+            let standing = kept.result.get(&place).map_err(state_failed)?;
+            let own = standing.iter().find(|(row, _)| **row == *encoded.row(index));
+            if own.is_none() && !standing.is_empty() {
+                // The row that stands there now comes by itself.
+                continue;
+            }
+            let count = own.map_or(0, |(_, count)| *count);
+            let object = |columns: &[usize]| json::object(&changes.rows, columns, index).map_err(cannot_encode);
+            let key = object(codec.key_columns().unwrap_or(&all))?;
+            let value = if count > 0 { object(&all)? } else { String::new() };
+            rows.insert(place, LastRow { key, value, count });
+        }
+        Ok(rows.into_values().collect())
+    }
+}
+
+struct LastRow {
+    key: String,
+    value: String,
+    /// How often the row stands there; 0: it is gone.
+    count: i64,
+}
+
+fn append(runner: &Runner, changelog: &Changelog, commands: Vec<Command>) -> Result<(), RunError> {
+    let door = &runner.door;
+    let applied = futures::executor::block_on(async { door.propose(commands).await?.await });
+    let applied = applied.map_err(|error| {
+        RunError::Stalled(format!(
+            "its changelog topic can't be written: {error}; the view goes on when the server is restarted"
+        ))
+    })?;
+    for outcome in applied.outcomes {
+        match outcome {
+            Outcome::AppendBatch(Ok(_)) => {}
+            Outcome::AppendBatch(Err(daybook_command::AppendRefusal::UnknownPartition { .. })) => {
+                return Err(changelog.gone());
+            }
+            refused => {
+                return Err(RunError::Stalled(format!(
+                    "its changelog topic can't be written: {refused:?}; drop the view and create it anew with another topic"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The topic. The command also stands behind everything that was ever proposed before it, so that what is found in the topic
+/// afterwards is all there will be.
+fn make_topic(runner: &Runner, name: &str, partitions: i32) -> Result<TopicId, RunError> {
+    let legal = TopicName::new(name).map_err(|error| {
+        RunError::Stalled(format!(
+            "\"{name}\" is no name for a changelog topic: {error}; drop the view and create it with another"
+        ))
+    })?;
+    let id = TopicId(uuid::Uuid::new_v4());
+    let configs = vec![("cleanup.policy".to_owned(), "compact".to_owned())];
+    let create = CreateTopic { id, name: legal, partitions, configs };
+    let door = &runner.door;
+    let applied = futures::executor::block_on(async { door.propose(vec![Command::CreateTopic(create)]).await?.await });
+    let applied = applied.map_err(|error| {
+        RunError::Stalled(format!(
+            "its changelog topic can't be made: {error}; the view goes on when the server is restarted"
+        ))
+    })?;
+    futures::executor::block_on(runner.reader.wait_applied(applied.lsn));
+    match applied.outcomes.into_iter().next() {
+        Some(Outcome::CreateTopic(Ok(()))) => Ok(id),
+        Some(Outcome::CreateTopic(Err(TopicRefusal::Exists { id, .. }))) => Ok(id),
+        refused => Err(RunError::Stalled(format!(
+            "its changelog topic \"{name}\" can't be made: {refused:?}; drop the view and create it with another topic"
+        ))),
+    }
+}
+
+/// The last thing that this version of the view has written to a partition.
+fn last_emitted(runner: &Runner, partition: PartitionId, version: Lsn) -> Result<Option<Emitted>, RunError> {
+    let Some(ends) = runner.reader.partition(partition) else { return Ok(None) };
+    for searched in SEARCHED {
+        let from = ends.start_offset.max(Offset(ends.end_offset.0.saturating_sub(searched)));
+        let found = latest_from(runner, partition, from, ends.end_offset, version)
+            .map_err(|cause| RunError::Hindered(format!("its changelog topic can't be read: {cause}")))?;
+        if found.is_some() || from == ends.start_offset {
+            return Ok(found);
+        }
+    }
+    Ok(None)
+}
+
+fn latest_from(
+    runner: &Runner,
+    partition: PartitionId,
+    from: Offset,
+    end: Offset,
+    version: Lsn,
+) -> Result<Option<Emitted>, daybook_shards::ReadError> {
+    let (mut next, mut latest) = (from, None::<Emitted>);
+    while next < end {
+        let fetched = runner.reader.read(partition, next, READ_BYTES, true)?;
+        let after = fetched.next_offset;
+        for batch in batches(fetched.to_bytes()?) {
+            for record in records(&batch?.1)? {
+                let found = Emitted::of(&record?).filter(|found| found.version == version);
+                if let Some(found) =
+                    found.filter(|found| latest.as_ref().is_none_or(|last| found.sequence > last.sequence))
+                {
+                    latest = Some(found);
+                }
+            }
+        }
+        if after <= next {
+            break;
+        }
+        next = after;
+    }
+    Ok(latest)
+}

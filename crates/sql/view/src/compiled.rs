@@ -1,0 +1,91 @@
+//! A view's query as something that can be kept up: its plan, its inputs, its dataflow.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::logical_expr::{LogicalPlan, TableScan};
+use daybook_dataflow::{
+    CompileError, Dataflow, OperatorStatus, Source, SourceId, StateTables, compile, optimize_for_maintenance,
+};
+use daybook_query::{QueryContext, SqlError};
+use daybook_relation::Relation;
+use daybook_shards::Definitions;
+
+use crate::names::{DefinedNames, Input};
+
+/// Of everything below: state that another version left is not used.
+const STATE_VERSION: u32 = 1;
+
+/// A planned query.
+pub(crate) struct Compiled {
+    plan: LogicalPlan,
+    context: QueryContext,
+    /// What it reads, by source id.
+    pub inputs: Vec<Arc<Relation>>,
+    /// The definitions it is made of, directly or not.
+    pub uses: Vec<String>,
+}
+
+/// What is known of a result before there is one.
+pub(crate) struct Shape {
+    pub schema: SchemaRef,
+    /// The columns that identify a row, if known.
+    pub key: Option<Vec<usize>>,
+    pub operators: Vec<OperatorStatus>,
+}
+
+impl Compiled {
+    /// Plans a SELECT over what is defined. Refuses what can't be kept up, naming it.
+    pub fn plan(select: &str, definitions: Arc<Definitions>) -> Result<Self, SqlError> {
+        let names = Arc::new(DefinedNames::new(definitions));
+        let context = QueryContext::new(Arc::clone(&names) as Arc<dyn daybook_query::Names>);
+        let plan = optimize_for_maintenance(context.maintainable(select)?, context.state()).map_err(refused)?;
+        let (uses, inputs) = (names.used(), names.relations().into_values().collect());
+        Ok(Self { plan, context, inputs, uses })
+    }
+
+    /// The result's columns, and those that identify a row. Refuses what can't be kept up, naming it.
+    pub fn shape(&self) -> Result<Shape, SqlError> {
+        let dataflow = self.dataflow(StateTables::in_memory()).map_err(refused)?;
+        Ok(Shape { schema: output_schema(&dataflow), key: dataflow.key(), operators: dataflow.operators() })
+    }
+
+    /// Makes the dataflow, which goes on from the state in `tables`.
+    pub fn dataflow(&self, tables: StateTables) -> Result<Dataflow, CompileError> {
+        let source = |scan: &TableScan| {
+            let relation = Input::of(scan)?;
+            let id = self.inputs.iter().position(|input| input.id() == relation.id())?;
+            let key = relation.key_columns().filter(|_| relation.is_keyed()).map(<[usize]>::to_vec);
+            Some(Source { id: SourceId(id), keyed: relation.is_keyed(), key })
+        };
+        compile(&self.plan, self.context.state(), &source, tables)
+    }
+
+    /// Equal for two that keep the same state. What was kept under another is of no use.
+    pub fn fingerprint(&self) -> String {
+        let inputs: Vec<_> = self.inputs.iter().map(|input| format!("{input:?}")).collect();
+        let plan = self.plan.display_indent_schema();
+        format!(
+            "{STATE_VERSION}\n{}\n{}\n{plan}\n{}",
+            daybook_query::VERSION,
+            env!("CARGO_PKG_VERSION"),
+            inputs.join("\n")
+        )
+    }
+}
+
+/// Why a query can't be kept up, as an SQL error.
+pub(crate) fn refused(error: CompileError) -> SqlError {
+    match error {
+        CompileError::Plan(error) => error.into(),
+        CompileError::State(error) => SqlError::internal(error.to_string()),
+        error => SqlError::unsupported(error.to_string()),
+    }
+}
+
+/// The result's columns, with PostgreSQL's names.
+pub(crate) fn output_schema(dataflow: &Dataflow) -> SchemaRef {
+    let schema = dataflow.schema();
+    let named = |field: &Arc<Field>| field.as_ref().clone().with_name(daybook_query::output_name(field.name()));
+    Arc::new(Schema::new(schema.fields().iter().map(named).collect::<Vec<_>>()))
+}

@@ -1,0 +1,49 @@
+//! Materialized views: kept up with the log, read at an LSN, followed.
+//!
+//! [`Views`] runs every materialized view that is defined, each on a thread of its own, so that no view slows an append or another
+//! view. A view goes from cut to cut of the log ([`daybook_shards::Cut`]): it reads what became visible, decodes it
+//! ([`daybook_relation`]), steps its dataflow ([`daybook_dataflow`]) and keeps the result as rows with their multiplicity. A
+//! [`ViewHandle`] reads the result as of an LSN and follows its changes.
+//!
+//! Invariants: what is read as of an LSN is what the query gives as a batch over the log at that LSN; state, result and the cut they
+//! are of reach the disk in one batch; what can't be kept right stops in a named state and answers nothing.
+
+mod changelog;
+mod checkpoint;
+mod compiled;
+mod definition;
+mod error;
+mod handle;
+mod json;
+mod metrics;
+mod names;
+mod options;
+mod position;
+mod rejected;
+mod result;
+mod retain;
+mod row_codec;
+mod runner;
+mod shared;
+mod snapshot;
+mod status;
+mod step;
+mod subscription;
+mod views;
+mod window;
+
+pub use definition::ViewDefinition;
+pub use error::{SnapshotError, SubscriptionError, ViewsError};
+pub use handle::{TemporaryView, ViewHandle};
+pub use names::DefinedNames;
+pub use options::ViewOptions;
+pub use rejected::RejectedRecord;
+pub use retain::Retain;
+pub use snapshot::Snapshot;
+pub use status::{ViewState, ViewStatus};
+pub use subscription::{Subscription, SubscriptionEvent};
+pub use views::{Checked, Views};
+pub use window::Change;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,218 @@
+//! The thread of one view: opens what was kept, follows the log, ends.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use daybook_command::Door;
+use daybook_shards::Reader;
+use daybook_types::{Lsn, TimestampMs};
+use thiserror::Error;
+use tokio::sync::watch;
+
+use crate::compiled::Compiled;
+use crate::definition::ViewDefinition;
+use crate::options::ViewOptions;
+use crate::shared::{Shared, Stop};
+use crate::status::ViewState;
+use crate::step::Live;
+
+/// How often a view looks after its window and what is said of it.
+pub(crate) const TICK: Duration = Duration::from_secs(1);
+/// How many times as long as after other failures a view waits that somebody must help.
+const HINDERED_PAUSES: u32 = 10;
+/// How often a view may begin anew from the beginning of its topics because these changed under its reading.
+const STARTS_MAX: usize = 10;
+/// A view wakes at most this often when there is nothing in it for it.
+const IDLE_PAUSE: Duration = Duration::from_millis(1);
+
+/// What a view is run with.
+pub(crate) struct Runner {
+    pub shared: Arc<Shared>,
+    pub compiled: Compiled,
+    pub definition: ViewDefinition,
+    /// Tells this definition from an earlier or later one of the same name.
+    pub version: Lsn,
+    pub reader: Reader,
+    pub door: Door,
+    pub dir: PathBuf,
+    pub options: ViewOptions,
+}
+
+/// Why a view stops going on.
+#[derive(Debug, Error)]
+pub(crate) enum RunError {
+    /// For good; the reason says what to do.
+    #[error("{0}")]
+    Stalled(String),
+    /// What was kept is of no use: from the beginning again.
+    #[error("{0}")]
+    StartOver(String),
+    /// What is in memory is of no use: from the last checkpoint again.
+    #[error("{0}")]
+    OpenAgain(String),
+    /// A disk, say, does not do what it should: the same, until that is mended.
+    #[error("{0}")]
+    Hindered(String),
+    /// It was told to.
+    #[error("stopped")]
+    Stopped,
+}
+
+impl Runner {
+    /// Runs until it is told to stop, or stalls.
+    pub fn run(self) {
+        let name = &self.shared.name;
+        let ended = catch_unwind(AssertUnwindSafe(|| self.work()));
+        // Handles may live on; they need nothing of it, and it keeps the tables open.
+        *self.shared.kept.write() = None;
+        let reason = match ended {
+            Ok(Ok(()) | Err(RunError::Stopped)) => {
+                let stop = *self.shared.stop.borrow();
+                tracing::debug!(view = %name, ?stop, "view closed");
+                self.shared.set_state(if stop == Stop::Drop { ViewState::Dropped } else { ViewState::Closed });
+                return;
+            }
+            Ok(Err(error)) => error.to_string(),
+            Err(panic) => {
+                let text = panic.downcast_ref::<String>().map(String::as_str);
+                let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given");
+                format!("a fault of this program: {text}. Restart the server; if it happens again, report it")
+            }
+        };
+        tracing::error!(view = %name, %reason, "view stalled");
+        self.shared.set_state(ViewState::Stalled { reason });
+    }
+
+    fn work(&self) -> Result<(), RunError> {
+        let mut starts = 0;
+        loop {
+            let ended = Live::open(self).and_then(|mut live| self.follow(&mut live));
+            // What readers see of the result reads the tables that are about to be opened again.
+            match ended {
+                Err(RunError::StartOver(reason)) if starts < STARTS_MAX => {
+                    starts += 1;
+                    tracing::warn!(view = %self.shared.name, %reason, "building the view anew from the log");
+                    self.forget()?;
+                }
+                Err(RunError::OpenAgain(reason)) => {
+                    tracing::warn!(view = %self.shared.name, %reason, "going on from the view's last checkpoint");
+                    if self.rest(ViewState::Opening, self.options.retry_pause) {
+                        return Err(RunError::Stopped);
+                    }
+                }
+                Err(RunError::Hindered(reason)) => {
+                    tracing::error!(view = %self.shared.name, %reason, "view stalled; it is tried again");
+                    let reason = format!("{reason}; it goes on by itself once that is mended");
+                    if self.rest(ViewState::Stalled { reason }, self.options.retry_pause * HINDERED_PAUSES) {
+                        return Err(RunError::Stopped);
+                    }
+                }
+                Err(RunError::StartOver(reason)) => {
+                    return Err(RunError::Stalled(format!(
+                        "{reason}; it was built anew {STARTS_MAX} times, and each time this came in between. Restart the server, or drop \
+                         the view and create it anew"
+                    )));
+                }
+                ended => return ended,
+            }
+        }
+    }
+
+    fn follow(&self, live: &mut Live<'_>) -> Result<(), RunError> {
+        let mut applied = self.reader.watch_applied();
+        let mut stop = self.shared.stop.subscribe();
+        live.resume_changelog()?;
+        loop {
+            match *stop.borrow_and_update() {
+                Stop::Not => {}
+                Stop::Close => return live.checkpoint(),
+                Stop::Abandon | Stop::Drop => return Err(RunError::Stopped),
+            }
+            applied.borrow_and_update();
+            let began = Instant::now();
+            let has_moved = live.pass()?;
+            if self.shared.wants_checkpoint.swap(false, Ordering::AcqRel) || live.is_checkpoint_due() {
+                live.checkpoint()?;
+            }
+            if live.ticked.elapsed() >= TICK {
+                live.tick();
+            }
+            if !has_moved {
+                wait(&mut applied, &mut stop, TICK);
+                thread::sleep(IDLE_PAUSE.saturating_sub(began.elapsed()));
+            }
+        }
+    }
+
+    /// Removes what was kept.
+    fn forget(&self) -> Result<(), RunError> {
+        *self.shared.kept.write() = None;
+        match std::fs::remove_dir_all(&self.dir) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(RunError::Stalled(format!(
+                "can't remove {}: {error}. Remove it and restart the server; the view is then built from the log",
+                self.dir.display()
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Shows `state` for a while. True: it is to stop.
+    fn rest(&self, state: ViewState, pause: Duration) -> bool {
+        *self.shared.kept.write() = None;
+        self.shared.set_state(state);
+        let mut stop = self.shared.stop.subscribe();
+        let until = Instant::now() + pause;
+        while *stop.borrow_and_update() == Stop::Not && Instant::now() < until {
+            park_on(std::pin::pin!(stop.changed()), until);
+        }
+        *self.shared.stop.borrow() != Stop::Not
+    }
+
+    pub fn now(&self) -> TimestampMs {
+        TimestampMs(self.shared.clock.now_ms())
+    }
+
+    /// Whether nobody has defined the view.
+    pub fn is_temporary(&self) -> bool {
+        self.version == Lsn(0)
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        *self.shared.stop.borrow() != Stop::Not
+    }
+}
+
+fn wait(applied: &mut watch::Receiver<Lsn>, stop: &mut watch::Receiver<Stop>, time_max: Duration) {
+    let until = Instant::now() + time_max;
+    let changed = futures::future::select(Box::pin(applied.changed()), Box::pin(stop.changed()));
+    park_on(std::pin::pin!(changed), until);
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// Waits on this thread, without a runtime, which may be gone already while a view ends.
+fn park_on<T>(mut future: std::pin::Pin<&mut impl Future<Output = T>>, until: Instant) -> Option<T> {
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let mut context = Context::from_waker(&waker);
+    loop {
+        if let Poll::Ready(ready) = future.as_mut().poll(&mut context) {
+            return Some(ready);
+        }
+        let left = until.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return None;
+        }
+        thread::park_timeout(left);
+    }
+}

@@ -1,0 +1,457 @@
+//! From cut to cut: reads what became visible, decodes it, steps the dataflow, shows the change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
+use datafusion::arrow::error::ArrowError;
+use daybook_catalog::Catalog;
+use daybook_dataflow::{Dataflow, DataflowError, Input, KeyedChange, SourceId, ZBatch};
+use daybook_kv::{Tables, TablesError};
+use daybook_record::Record;
+use daybook_relation::{Decoded, Decoder, Relation, RelationError};
+use daybook_shards::{Cut, PartitionCut, ReadError, VisibleError};
+use daybook_types::{Lsn, Offset, PartitionId, TopicId};
+
+use crate::changelog::Changelog;
+use crate::metrics::Gauges;
+use crate::position::Position;
+use crate::rejected::RejectedRecord;
+use crate::row_codec::RowCodec;
+use crate::runner::{RunError, Runner, TICK};
+use crate::status::ViewState;
+use crate::window::Change;
+
+/// Changes of one step that are gathered in memory. A step that makes more is shown in parts, in between which the view can't be read.
+const CHANGES_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// A view that is open.
+pub(crate) struct Live<'a> {
+    pub runner: &'a Runner,
+    pub tables: Tables,
+    pub dataflow: Dataflow,
+    pub codec: Arc<RowCodec>,
+    pub inputs: Vec<InputRelation>,
+    pub catalog: Arc<Catalog>,
+    /// What the inputs are made of, ascending; and which inputs each topic is read for.
+    pub topics: BTreeMap<TopicId, Vec<usize>>,
+    /// What the dataflow and the result have taken in.
+    pub position: Position,
+    /// Whether that is the log at `position.lsn`.
+    pub is_exact: bool,
+    /// Whether it ever was: then somebody may have read it.
+    pub was_exact: bool,
+    /// Whether the dataflow has made a step since it was without state.
+    pub has_stepped: bool,
+    pub changelog: Option<Changelog>,
+    pub is_dirty: bool,
+    pub checkpointed: Instant,
+    pub ticked: Instant,
+}
+
+pub(crate) struct InputRelation {
+    pub relation: Arc<Relation>,
+    pub decoder: Decoder,
+}
+
+/// Where a step goes to.
+#[derive(Clone, Copy)]
+pub(crate) struct Goal<'c> {
+    pub cut: &'c Cut,
+    /// Whether the cut is one of the log.
+    pub is_exact: bool,
+    /// Whether LSNs at which inputs changed lie between.
+    pub is_leap: bool,
+}
+
+/// What was read and isn't shown yet.
+#[derive(Default)]
+struct Step {
+    inputs: Vec<(SourceId, Input)>,
+    records: usize,
+    changes: Vec<ZBatch>,
+    changes_bytes: usize,
+    /// For the progress: records to read and read.
+    done: u64,
+    of: u64,
+}
+
+impl Live<'_> {
+    /// Goes on to where the log is. False: there was nothing to do.
+    pub fn pass(&mut self) -> Result<bool, RunError> {
+        let applied = self.runner.reader.applied();
+        self.find_topics()?;
+        let topics: Vec<TopicId> = self.topics.keys().copied().collect();
+        let steps_max = self.runner.options.steps_behind_max;
+        let reader = &self.runner.reader;
+        let cuts = if self.is_exact { reader.cuts_after(self.position.lsn, &topics, steps_max + 1) } else { None };
+        match cuts.filter(|cuts| cuts.len() <= steps_max) {
+            Some(cuts) => {
+                for cut in &cuts {
+                    if self.runner.is_stopping() {
+                        return Ok(true);
+                    }
+                    self.advance(Goal { cut, is_exact: true, is_leap: false })?;
+                    if self.is_checkpoint_due() {
+                        self.checkpoint()?;
+                    }
+                }
+                self.show_nothing_new(applied);
+                Ok(!cuts.is_empty())
+            }
+            None => {
+                let cut = self.runner.reader.cut_of(&topics);
+                if self.was_exact {
+                    tracing::info!(view = %self.runner.shared.name, from = %self.position.lsn, to = %cut.lsn, "view leaps");
+                }
+                self.advance(Goal { cut: &cut, is_exact: true, is_leap: true })?;
+                Ok(true)
+            }
+        }
+    }
+
+    /// Takes in everything that is visible at the goal and wasn't yet.
+    pub fn advance(&mut self, goal: Goal<'_>) -> Result<(), RunError> {
+        let mut step = Step::default();
+        let changed: Vec<(PartitionId, PartitionCut, PartitionCut)> = goal
+            .cut
+            .partitions()
+            .filter(|(id, _)| self.topics.contains_key(&id.topic))
+            .map(|(id, to)| (id, self.position.partition(id), to.clone()))
+            .filter(|(_, from, to)| from != to)
+            .collect();
+        if !self.is_exact || goal.is_leap {
+            self.measure(goal.cut, &mut step);
+        }
+        for (partition, from, to) in &changed {
+            self.read_partition(goal, *partition, from, to, &mut step)?;
+            self.position.partitions.insert(*partition, to.clone());
+            self.is_dirty = true;
+        }
+        if !step.inputs.is_empty() || !self.has_stepped {
+            self.step_dataflow(&mut step)?;
+        }
+        self.note_ends(changed.iter().map(|(partition, _, to)| (*partition, to.end)));
+        if goal.is_exact { self.show_step(goal, step) } else { self.show_part(goal, &mut step) }
+    }
+
+    fn read_partition(
+        &mut self,
+        goal: Goal<'_>,
+        partition: PartitionId,
+        from: &PartitionCut,
+        to: &PartitionCut,
+        step: &mut Step,
+    ) -> Result<(), RunError> {
+        let runner = self.runner;
+        for records in runner.reader.visible(partition, from, to) {
+            let records = records.map_err(|error| self.unreadable(error))?;
+            let Some(last) = records.last() else { continue };
+            let next = last.offset.next();
+            self.decode(partition, &records, step)?;
+            step.done += records.len() as u64;
+            if step.records < runner.options.chunk_records {
+                continue;
+            }
+            self.step_dataflow(step)?;
+            // Before that, some of what is visible at the goal lies behind and some ahead: no position says so.
+            if next >= from.end {
+                self.position.read_up_to(partition, next, to);
+                self.note_ends(std::iter::once((partition, next)));
+                let is_much = step.changes_bytes > CHANGES_BYTES_MAX
+                    || self.dataflow.dirty_bytes() > runner.options.dirty_bytes_max;
+                if !self.is_exact || is_much {
+                    self.show_part(goal, step)?;
+                    if self.is_checkpoint_due() {
+                        self.checkpoint()?;
+                    }
+                }
+            }
+            if runner.is_stopping() {
+                return Err(self.stop_in_between());
+            }
+        }
+        Ok(())
+    }
+
+    /// What was taken in since the last checkpoint is kept if it can be.
+    fn stop_in_between(&mut self) -> RunError {
+        let is_closing = *self.runner.shared.stop.borrow() == crate::shared::Stop::Close;
+        if is_closing
+            && !self.is_exact
+            && let Err(error) = self.checkpoint()
+        {
+            return error;
+        }
+        RunError::Stopped
+    }
+
+    fn decode(&mut self, partition: PartitionId, records: &[Record], step: &mut Step) -> Result<(), RunError> {
+        let Some(inputs) = self.topics.get(&partition.topic) else { return Ok(()) };
+        for index in inputs {
+            let input = &mut self.inputs[*index];
+            let decoded = input.decoder.decode(records, partition).map_err(relation_failed)?;
+            step.records += records.len();
+            if !decoded.rejected.is_empty() {
+                reject(self.runner, &input.relation, &decoded);
+            }
+            let changed = match decoded.changes {
+                Some(changes) => {
+                    let keyed = |change: daybook_relation::Change| KeyedChange {
+                        key: change.key,
+                        row: change.row,
+                        offset: change.offset.0,
+                        kept: change.kept,
+                        clears: change.clears,
+                    };
+                    let keys = changes.into_iter().map(keyed).collect();
+                    Input::Keyed { rows: decoded.rows, keys }
+                }
+                None => Input::Changes(ZBatch::inserts(decoded.rows)),
+            };
+            step.inputs.push((SourceId(*index), changed));
+        }
+        Ok(())
+    }
+
+    fn step_dataflow(&mut self, step: &mut Step) -> Result<(), RunError> {
+        step.records = 0;
+        let changes = self.dataflow.step(std::mem::take(&mut step.inputs)).map_err(step_failed)?;
+        self.has_stepped = true;
+        if !changes.is_empty() {
+            step.changes_bytes += changes.rows.get_array_memory_size();
+            let rows = with_schema(&changes.rows, &self.codec).map_err(cannot_encode)?;
+            step.changes.push(ZBatch { rows, weights: changes.weights });
+        }
+        Ok(())
+    }
+
+    /// The step is whole: from now on the view is read as of its goal.
+    fn show_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
+        let (before, lsn) = (self.position.lsn, goal.cut.lsn.max(self.position.lsn));
+        self.position.lsn = lsn;
+        self.position.time = goal.cut.time;
+        let batch = concat(step.changes, &self.codec).map_err(cannot_encode)?;
+        let was_exact = std::mem::replace(&mut self.is_exact, true);
+        self.was_exact = true;
+        if !batch.is_empty() || !was_exact {
+            self.is_dirty = true;
+        }
+        let change = Arc::new(Change { lsn, time: goal.cut.time, after: before, is_leap: goal.is_leap, batch });
+        {
+            let mut kept = self.runner.shared.kept.write();
+            let kept = kept.as_mut().expect("the view is open while it is followed");
+            let rows = kept.codec.encode(&change.batch.rows).map_err(cannot_encode)?;
+            kept.result.apply(&rows, &change.batch.weights).map_err(state_failed)?;
+            if !was_exact {
+                kept.window.restart(lsn);
+            } else if !change.batch.is_empty() || goal.is_leap {
+                kept.window.push(Arc::clone(&change));
+            }
+            (kept.lsn, kept.is_exact) = (lsn, true);
+        }
+        // Before the position is told: who waited for that finds a view that is live, and says so.
+        if *self.runner.shared.state.lock() != ViewState::Live {
+            *self.runner.shared.state.lock() = ViewState::Live;
+            self.tick();
+        }
+        self.runner.shared.lsn.send_replace(lsn);
+        self.emit(&change.batch, true)
+    }
+
+    /// A part of a step: until the step is whole, the view can't be read.
+    fn show_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+        let batch = concat(std::mem::take(&mut step.changes), &self.codec).map_err(cannot_encode)?;
+        step.changes_bytes = 0;
+        self.is_exact = false;
+        self.is_dirty = true;
+        let (done, of) = (step.done.min(step.of), step.of);
+        let state =
+            if self.was_exact { ViewState::CatchingUp { done, of } } else { ViewState::Backfilling { done, of } };
+        {
+            let mut kept = self.runner.shared.kept.write();
+            let kept = kept.as_mut().expect("the view is open while it is followed");
+            let rows = kept.codec.encode(&batch.rows).map_err(cannot_encode)?;
+            kept.result.apply(&rows, &batch.weights).map_err(state_failed)?;
+            kept.window.restart(goal.cut.lsn);
+            kept.is_exact = false;
+        }
+        self.runner.shared.set_state(state);
+        if self.ticked.elapsed() >= TICK {
+            self.tick();
+        }
+        self.emit(&batch, false)
+    }
+
+    /// Up to `lsn` there is nothing more of the view's inputs.
+    fn show_nothing_new(&mut self, lsn: Lsn) {
+        if lsn <= self.position.lsn || !self.is_exact {
+            return;
+        }
+        self.position.lsn = lsn;
+        if let Some(kept) = self.runner.shared.kept.write().as_mut() {
+            kept.lsn = lsn;
+        }
+        self.runner.shared.lsn.send_replace(lsn);
+    }
+
+    /// Finds out what the inputs are made of. What has been read must still be there.
+    pub fn find_topics(&mut self) -> Result<(), RunError> {
+        let catalog = self.runner.reader.catalog();
+        if Arc::ptr_eq(&catalog, &self.catalog) && !self.topics.is_empty() {
+            return Ok(());
+        }
+        let mut topics: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+        for (index, input) in self.inputs.iter().enumerate() {
+            for topic in input.relation.topics(&catalog).map_err(relation_failed)? {
+                topics.entry(topic).or_default().push(index);
+            }
+        }
+        if let Some(gone) = self.position.topics().find(|topic| !topics.contains_key(topic)) {
+            let known = self.runner.shared.about.lock().names.get(&gone).cloned();
+            let name = known.unwrap_or_else(|| gone.to_string());
+            return Err(RunError::Stalled(format!(
+                "topic \"{name}\", whose records are in the view, was deleted; drop the view and create it anew over what there is now"
+            )));
+        }
+        self.topics = topics;
+        let mut about = self.runner.shared.about.lock();
+        about.topics = self.topics.keys().copied().collect();
+        for topic in self.topics.keys().filter_map(|id| catalog.topic_by_id(*id)) {
+            about.names.insert(topic.id, topic.name.to_string());
+        }
+        drop(about);
+        self.catalog = catalog;
+        Ok(())
+    }
+
+    /// How many records there are to be read, about, and how many of them have been.
+    fn measure(&self, to: &Cut, step: &mut Step) {
+        for (partition, cut) in to.partitions() {
+            let read = self.position.partition(partition).end;
+            // What a view that is behind has to catch up with, or all that a new one has to read.
+            let start = if self.is_exact {
+                read
+            } else {
+                self.runner.reader.partition(partition).map_or(Offset(0), |ends| ends.start_offset)
+            };
+            let read = read.max(start);
+            step.of += u64::try_from(cut.end.0 - start.0).unwrap_or(0);
+            step.done += u64::try_from(read.0 - start.0).unwrap_or(0);
+        }
+    }
+
+    fn note_ends(&self, ends: impl Iterator<Item = (PartitionId, Offset)>) {
+        let mut about = self.runner.shared.about.lock();
+        about.ends.extend(ends.map(|(partition, end)| (partition, end.0)));
+    }
+
+    /// What it means that records can't be read: to begin anew if nobody has relied on what there is, else to stop.
+    fn unreadable(&self, error: VisibleError) -> RunError {
+        match error {
+            // A later cut will do.
+            VisibleError::Compacted { .. } => RunError::OpenAgain(error.to_string()),
+            VisibleError::Trimmed { .. } | VisibleError::DeletionsGone { .. } if !self.was_exact => {
+                RunError::StartOver(error.to_string())
+            }
+            VisibleError::Trimmed { partition, wanted, start } => RunError::Stalled(format!(
+                "topic \"{}\" was trimmed below what the view has read: partition {} begins at offset {start} now, and the view needs \
+                 offset {wanted}; drop the view and create it anew over what there is now",
+                self.topic_name(partition.topic),
+                partition.index,
+            )),
+            VisibleError::DeletionsGone { partition, from } => RunError::Stalled(format!(
+                "topic \"{}\" was compacted, and deletions in partition {} after offset {from}, which the view hasn't seen, are gone; \
+                 drop the view and create it anew",
+                self.topic_name(partition.topic),
+                partition.index,
+            )),
+            VisibleError::Read(ReadError::UnknownPartition { .. }) => RunError::OpenAgain(error.to_string()),
+            VisibleError::Read(error) => RunError::Hindered(format!("the log can't be read: {error}")),
+        }
+    }
+
+    fn topic_name(&self, topic: TopicId) -> String {
+        self.catalog.topic_by_id(topic).map_or_else(|| topic.to_string(), |topic| topic.name.to_string())
+    }
+}
+
+fn reject(runner: &Runner, relation: &Relation, decoded: &Decoded) {
+    let table = match relation {
+        Relation::Table { definition, .. } => definition.name.clone(),
+        Relation::Events { .. } => relation.id().to_string(),
+    };
+    let mut rejected = runner.shared.rejected.lock();
+    for record in &decoded.rejected {
+        rejected.push(RejectedRecord {
+            table: table.clone(),
+            partition: record.partition,
+            offset: record.offset,
+            time: record.time,
+            reason: record.reason.clone(),
+            value: record.value.clone(),
+        });
+    }
+    drop(rejected);
+    if !runner.is_temporary() {
+        Gauges::new(&runner.shared.name).rejected(decoded.rejected.len());
+    }
+}
+
+/// The same rows under the view's own names.
+fn with_schema(rows: &RecordBatch, codec: &RowCodec) -> Result<RecordBatch, ArrowError> {
+    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+    RecordBatch::try_new_with_options(Arc::clone(codec.schema()), rows.columns().to_vec(), &options)
+}
+
+/// Several changes as one, in which no row stands twice.
+fn concat(mut changes: Vec<ZBatch>, codec: &RowCodec) -> Result<ZBatch, ArrowError> {
+    match changes.len() {
+        0 => Ok(ZBatch::empty(Arc::clone(codec.schema()))),
+        1 => Ok(changes.remove(0)),
+        _ => {
+            let mut sums: hashbrown::HashMap<Box<[u8]>, i64> = hashbrown::HashMap::new();
+            for change in &changes {
+                let rows = codec.encode(&change.rows)?;
+                for (index, weight) in change.weights.iter().enumerate() {
+                    *sums.entry_ref(rows.row(index)).or_default() += weight;
+                }
+            }
+            sums.retain(|_, weight| *weight != 0);
+            let rows = codec.decode(sums.keys().map(|row| &row[..]))?;
+            Ok(ZBatch { rows, weights: sums.values().copied().collect() })
+        }
+    }
+}
+
+fn step_failed(error: DataflowError) -> RunError {
+    match error {
+        DataflowError::State(error) => state_failed(error),
+        DataflowError::Malformed => RunError::StartOver(error.to_string()),
+        error => RunError::Stalled(format!(
+            "{error}; drop the view and create it with an expression that takes every row, such as NULLIF or CASE"
+        )),
+    }
+}
+
+pub(crate) fn relation_failed(error: RelationError) -> RunError {
+    match error {
+        RelationError::Indexing { .. } | RelationError::Index { .. } => RunError::OpenAgain(error.to_string()),
+        RelationError::Decoder(_) => RunError::StartOver(error.to_string()),
+        RelationError::UnknownTopic { .. } | RelationError::NotEventTopic { .. } => {
+            RunError::Stalled(format!("{error}; drop the view and create it anew over what there is now"))
+        }
+        error => RunError::Hindered(error.to_string()),
+    }
+}
+
+pub(crate) fn state_failed(error: TablesError) -> RunError {
+    RunError::Hindered(error.to_string())
+}
+
+pub(crate) fn cannot_encode(error: ArrowError) -> RunError {
+    RunError::Stalled(format!(
+        "the result can't be kept: {error}; drop the view and create it without columns of that type"
+    ))
+}

@@ -1,0 +1,417 @@
+//! All views of a shard: runs those that are defined, ends those that are no more.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::thread::JoinHandle;
+
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use daybook_catalog::Catalog;
+use daybook_command::Door;
+use daybook_dataflow::OperatorStatus;
+use daybook_query::{CreateView, STACK_BYTES, SqlError};
+use daybook_shards::{Definition, DefinitionKind, Definitions, Reader};
+use daybook_types::{Lsn, TopicId, TopicName};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::compiled::{Compiled, Shape};
+use crate::definition::ViewDefinition;
+use crate::error::ViewsError;
+use crate::handle::{TemporaryView, ViewHandle};
+use crate::metrics::Gauges;
+use crate::options::ViewOptions;
+use crate::rejected::RejectedRecords;
+use crate::runner::{Runner, TICK};
+use crate::shared::{About, Shared, Stop};
+use crate::status::ViewState;
+
+/// Views nobody has defined stand below this directory, which begins empty.
+const TEMPORARY: &str = "temporary";
+
+/// The views of a shard. Clones are cheap.
+#[derive(Clone)]
+pub struct Views {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    reader: Reader,
+    door: Door,
+    dir: PathBuf,
+    options: ViewOptions,
+    running: Mutex<Set>,
+    temporary: AtomicU64,
+    follower: Mutex<Option<tokio::task::JoinHandle<()>>>,
+}
+
+/// What runs, and what it was made of.
+#[derive(Default)]
+struct Set {
+    definitions: Option<Arc<Definitions>>,
+    views: BTreeMap<String, Running>,
+    /// Views that are ending, and temporary ones.
+    ending: Vec<JoinHandle<()>>,
+    temporary: Vec<Weak<Shared>>,
+    is_closed: bool,
+}
+
+struct Running {
+    version: Lsn,
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+    dir: PathBuf,
+}
+
+/// A view that can be kept up.
+#[derive(Clone, Debug)]
+pub struct Checked {
+    pub schema: SchemaRef,
+    /// The columns that identify a row, if known.
+    pub key: Option<Vec<usize>>,
+    /// The definitions it is made of, directly or not.
+    pub uses: Vec<String>,
+    /// The one that gives the result first, each before its inputs.
+    pub operators: Vec<OperatorStatus>,
+}
+
+impl Views {
+    /// Runs what is defined, and from now on follows what becomes defined. State is kept in `dir`. When this returns, every view that
+    /// is defined can be asked for.
+    pub async fn start(reader: Reader, door: Door, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
+        let inner = Arc::new(Inner {
+            reader,
+            door,
+            dir,
+            options,
+            running: Mutex::default(),
+            temporary: AtomicU64::new(0),
+            follower: Mutex::new(None),
+        });
+        let starting = Arc::clone(&inner);
+        let started = tokio::task::spawn_blocking(move || {
+            starting.prepare_dir()?;
+            starting.follow_definitions();
+            starting.remove_strangers()
+        });
+        started.await.expect("starting views does not panic, and is not cancelled")?;
+        let follower = tokio::spawn(follow(Arc::downgrade(&inner), inner.reader.watch_definitions()));
+        *inner.follower.lock() = Some(follower);
+        Ok(Self { inner })
+    }
+
+    /// Plans a view without running it. What can't be kept up is refused, with its name and its place in the text of the SELECT.
+    pub fn check(&self, create: &CreateView) -> Result<Checked, SqlError> {
+        let view = ViewDefinition::of(create, self.inner.options.retain)?;
+        let definitions = self.inner.reader.definitions();
+        let compiled = Compiled::plan(&view.select, definitions)?;
+        let Shape { schema, key, operators } = compiled.shape()?;
+        let catalog = self.inner.reader.catalog();
+        let mut topics = Vec::new();
+        for input in &compiled.inputs {
+            topics.extend(input.topics(&catalog).map_err(|error| SqlError::new("55000", error.to_string()))?);
+        }
+        if let Some((topic, _)) = &view.topic {
+            check_topic(topic, &topics, &catalog)?;
+        }
+        Ok(Checked { schema, key, uses: compiled.uses, operators })
+    }
+
+    /// `None`: no materialized view has that name.
+    pub fn view(&self, name: &str) -> Option<ViewHandle> {
+        self.inner.follow_definitions();
+        let running = self.inner.running.lock();
+        running.views.get(name).map(|running| ViewHandle { shared: Arc::clone(&running.shared) })
+    }
+
+    /// By name, ascending.
+    pub fn all(&self) -> Vec<ViewHandle> {
+        self.inner.follow_definitions();
+        let running = self.inner.running.lock();
+        running.views.values().map(|running| ViewHandle { shared: Arc::clone(&running.shared) }).collect()
+    }
+
+    /// Runs a SELECT as a view until the answer is dropped. It is built from the log first.
+    pub fn temporary(&self, select: &str) -> Result<TemporaryView, SqlError> {
+        let compiled = Compiled::plan(select, self.inner.reader.definitions())?;
+        let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
+        let name = format!("{TEMPORARY} {number}");
+        let dir = self.inner.dir.join(TEMPORARY).join(number.to_string());
+        let definition =
+            ViewDefinition { name, select: select.to_owned(), retain: self.inner.options.retain, topic: None };
+        let shape = compiled.shape()?;
+        let shared = self.inner.shared(&definition, shape.schema, shape.key);
+        let running = self.inner.run(Lsn(0), definition, compiled, Arc::clone(&shared), dir.clone());
+        let thread = running.thread;
+        let ending = std::thread::Builder::new().name("view-end".to_owned()).spawn(move || {
+            let _ = thread.map(JoinHandle::join);
+            remove_dir(&dir);
+        });
+        let mut set = self.inner.running.lock();
+        set.ending.extend(ending.ok());
+        set.temporary.retain(|shared| shared.strong_count() > 0);
+        set.temporary.push(Arc::downgrade(&shared));
+        drop(set);
+        Ok(TemporaryView { handle: ViewHandle { shared } })
+    }
+
+    /// Keeps what every view has come to, and ends all.
+    pub async fn close(self) {
+        self.end(Stop::Close).await;
+    }
+
+    /// Ends all as a power cut would: what is not in a checkpoint has to be made again. For tests.
+    pub async fn abandon(self) {
+        self.end(Stop::Abandon).await;
+    }
+
+    async fn end(self, stop: Stop) {
+        if let Some(follower) = self.inner.follower.lock().take() {
+            follower.abort();
+        }
+        let inner = Arc::clone(&self.inner);
+        let ended = tokio::task::spawn_blocking(move || {
+            let mut set = inner.running.lock();
+            set.is_closed = true;
+            let views = std::mem::take(&mut set.views);
+            let (ending, temporary) = (std::mem::take(&mut set.ending), std::mem::take(&mut set.temporary));
+            drop(set);
+            for shared in temporary.iter().filter_map(Weak::upgrade) {
+                shared.stop.send_replace(Stop::Drop);
+            }
+            for running in views.values() {
+                running.shared.stop.send_replace(stop);
+            }
+            let threads = views.into_values().filter_map(|running| running.thread);
+            threads.chain(ending).for_each(|thread| drop(thread.join()));
+        });
+        let _ = ended.await;
+    }
+}
+
+/// Whether a view over `inputs` may write its changes to a topic.
+fn check_topic(topic: &str, inputs: &[TopicId], catalog: &Catalog) -> Result<(), SqlError> {
+    TopicName::new(topic).map_err(|error| SqlError::invalid_parameter(format!("topic: {error}")))?;
+    let refused = match catalog.topic(topic) {
+        Some(own) if inputs.contains(&own.id) => format!("topic: the view is made of \"{topic}\" itself"),
+        Some(own) if own.settings.streams => {
+            format!("topic: \"{topic}\" is an event topic, whose records are events of streams")
+        }
+        _ => return Ok(()),
+    };
+    Err(SqlError::invalid_parameter(refused).with_hint("write its changes to another topic"))
+}
+
+/// Follows what is defined, and tells now and then how the views are doing.
+async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definitions>>) {
+    let mut tick = tokio::time::interval(TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            changed = definitions.changed() => if changed.is_err() { return },
+            _ = tick.tick() => {}
+        }
+        let Some(inner) = inner.upgrade() else { return };
+        let followed = tokio::task::spawn_blocking(move || {
+            inner.follow_definitions();
+            inner.measure();
+        });
+        if followed.await.is_err() {
+            return;
+        }
+    }
+}
+
+impl Drop for Inner {
+    /// Nobody waits for it, so what isn't kept in time is made again.
+    fn drop(&mut self) {
+        for running in self.running.get_mut().views.values() {
+            running.shared.stop.send_replace(Stop::Close);
+        }
+    }
+}
+
+impl Inner {
+    fn measure(&self) {
+        let views: Vec<_> = self.running.lock().views.values().map(|running| Arc::clone(&running.shared)).collect();
+        for shared in views {
+            let gauges = Gauges::new(&shared.name);
+            gauges.set(&ViewHandle { shared }.status());
+        }
+    }
+
+    fn prepare_dir(&self) -> Result<(), ViewsError> {
+        let temporary = self.dir.join(TEMPORARY);
+        let fail = |verb, path: &Path| {
+            let path = path.to_owned();
+            move |source| ViewsError::Io { verb, path, source }
+        };
+        if temporary.exists() {
+            std::fs::remove_dir_all(&temporary).map_err(fail("remove", &temporary))?;
+        }
+        std::fs::create_dir_all(&self.dir).map_err(fail("make", &self.dir))
+    }
+
+    /// State of views that were dropped while this process wasn't there.
+    fn remove_strangers(&self) -> Result<(), ViewsError> {
+        let fail = |source| ViewsError::Io { verb: "list", path: self.dir.clone(), source };
+        let running = self.running.lock();
+        for entry in std::fs::read_dir(&self.dir).map_err(fail)? {
+            let path = entry.map_err(fail)?.path();
+            if path.is_dir() && !running.views.values().any(|running| running.dir == path) {
+                tracing::info!(dir = %path.display(), "removing the state of a view that is defined no more");
+                remove_dir(&path);
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts and ends views so that those run that are defined now.
+    fn follow_definitions(&self) {
+        let mut set = self.running.lock();
+        let definitions = self.reader.definitions();
+        let is_known = set.definitions.as_ref().is_some_and(|known| Arc::ptr_eq(known, &definitions));
+        if is_known || set.is_closed {
+            return;
+        }
+        let wanted: BTreeMap<&str, Lsn> = definitions
+            .of_kind(DefinitionKind::MaterializedView)
+            .map(|definition| (&definition.name[..], version(definition, &definitions)))
+            .collect();
+        let is_wanted = |name: &str, running: &Running| wanted.get(name) == Some(&running.version);
+        let gone: Vec<String> = set
+            .views
+            .iter()
+            .filter(|(name, running)| !is_wanted(name, running))
+            .map(|(name, _)| name.clone())
+            .collect();
+        for name in gone {
+            Gauges::new(&name).clear();
+            let ending = set.views.remove(&name).and_then(end);
+            set.ending.extend(ending);
+        }
+        set.ending.retain(|thread| !thread.is_finished());
+        for (name, version) in wanted {
+            if !set.views.contains_key(name) {
+                let definition = definitions.get(name).expect("it is one of the definitions");
+                let running = self.start_view(definition, version, &definitions);
+                set.views.insert(name.to_owned(), running);
+            }
+        }
+        set.definitions = Some(definitions);
+    }
+
+    fn start_view(&self, definition: &Definition, version: Lsn, definitions: &Arc<Definitions>) -> Running {
+        let dir = self.dir.join(format!("{}-{version}", file_name(&definition.name)));
+        let planned = ViewDefinition::parse(&definition.text, self.options.retain).and_then(|view| {
+            let compiled = Compiled::plan(&view.select, Arc::clone(definitions))?;
+            let shape = compiled.shape()?;
+            Ok((view, compiled, shape))
+        });
+        match planned {
+            Ok((view, compiled, shape)) => {
+                let shared = self.shared(&view, shape.schema, shape.key);
+                self.run(version, view, compiled, shared, dir)
+            }
+            Err(error) => {
+                let name = definition.name.clone();
+                let reason = format!("its query can't be planned: {error}; drop the view and create it anew");
+                tracing::error!(view = %name, %reason, "view stalled");
+                let view = ViewDefinition { name, select: String::new(), retain: self.options.retain, topic: None };
+                let shared = self.shared(&view, Arc::new(Schema::empty()), None);
+                shared.set_state(ViewState::Stalled { reason });
+                Running { version, shared, thread: None, dir }
+            }
+        }
+    }
+
+    fn shared(&self, view: &ViewDefinition, schema: SchemaRef, key: Option<Vec<usize>>) -> Arc<Shared> {
+        Arc::new(Shared {
+            name: view.name.clone(),
+            schema,
+            key,
+            topic: view.topic.as_ref().map(|(topic, _)| topic.clone()),
+            kept: parking_lot::RwLock::new(None),
+            rejected: Mutex::new(RejectedRecords::new(self.options.rejected_max)),
+            about: Mutex::new(About::default()),
+            state: Mutex::new(ViewState::Opening),
+            lsn: watch::Sender::new(Lsn(0)),
+            stop: watch::Sender::new(Stop::Not),
+            wants_checkpoint: false.into(),
+            checkpoints: watch::Sender::new(0),
+            reader: self.reader.clone(),
+            clock: Arc::clone(&self.options.clock),
+        })
+    }
+
+    fn run(
+        &self,
+        version: Lsn,
+        definition: ViewDefinition,
+        compiled: Compiled,
+        shared: Arc<Shared>,
+        dir: PathBuf,
+    ) -> Running {
+        let runner = Runner {
+            shared: Arc::clone(&shared),
+            compiled,
+            definition,
+            version,
+            reader: self.reader.clone(),
+            door: self.door.clone(),
+            dir: dir.clone(),
+            options: self.options.clone(),
+        };
+        let name = format!("view {}", shared.name);
+        let thread = std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || runner.run());
+        let thread = match thread {
+            Ok(thread) => Some(thread),
+            Err(error) => {
+                let reason = format!("no thread can be started for it: {error}; free some, then restart the server");
+                shared.set_state(ViewState::Stalled { reason });
+                None
+            }
+        };
+        Running { version, shared, thread, dir }
+    }
+}
+
+/// Ends a view that is defined no more and removes its state, on a thread of its own.
+fn end(running: Running) -> Option<JoinHandle<()>> {
+    running.shared.stop.send_replace(Stop::Drop);
+    running.shared.set_state(ViewState::Dropped);
+    let ending = std::thread::Builder::new().name("view-end".to_owned()).spawn(move || {
+        let _ = running.thread.map(JoinHandle::join);
+        *running.shared.kept.write() = None;
+        remove_dir(&running.dir);
+    });
+    ending.ok()
+}
+
+fn remove_dir(dir: &Path) {
+    match std::fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            tracing::warn!(dir = %dir.display(), %error, "the state of a dropped view can't be removed; it is tried again at the next start");
+        }
+        _ => {}
+    }
+}
+
+/// The last change of a definition or of one it is made of: tells its state from that of an earlier meaning.
+fn version(definition: &Definition, definitions: &Definitions) -> Lsn {
+    let mut version = definition.altered;
+    let (mut ahead, mut seen) = (definition.uses.clone(), std::collections::BTreeSet::new());
+    while let Some(name) = ahead.pop() {
+        if let Some(used) = definitions.get(&name).filter(|_| seen.insert(name.clone())) {
+            version = version.max(used.altered);
+            ahead.extend(used.uses.iter().cloned());
+        }
+    }
+    version
+}
+
+/// A name as part of a file's name.
+fn file_name(name: &str) -> String {
+    name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).take(64).collect()
+}

@@ -1,0 +1,67 @@
+//! The oracle: the same query, run once over the log as of an LSN.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
+use datafusion::catalog::TableProvider;
+use datafusion::physical_plan::collect;
+use daybook_query::{CreateView, Named, Names, QueryContext, SqlError};
+use daybook_relation::{Relation, RelationTable, TableDefinition};
+use daybook_shards::{Cut, DefinitionKind, Reader};
+
+#[derive(Debug)]
+struct AsOf {
+    reader: Reader,
+    cut: Cut,
+}
+
+impl AsOf {
+    fn table(&self, relation: Relation) -> Arc<dyn TableProvider> {
+        Arc::new(RelationTable::new(Arc::new(relation), self.reader.clone(), self.cut.clone()))
+    }
+}
+
+impl Names for AsOf {
+    fn relation(&self, _schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError> {
+        let definitions = self.reader.definitions();
+        Ok(definitions.get(name).map(|definition| match definition.kind {
+            DefinitionKind::Table => {
+                Named::Table(self.table(Relation::table(TableDefinition::parse(&definition.text).unwrap())))
+            }
+            _ => Named::View { select: CreateView::parse(&definition.text).unwrap().select },
+        }))
+    }
+
+    fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {
+        Ok(self.table(Relation::events(topic)))
+    }
+
+    fn known(&self) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+/// The rows of `select` over the log at `cut`, as sorted texts.
+pub async fn batch(reader: &Reader, select: &str, cut: Cut) -> Vec<String> {
+    let context = QueryContext::new(Arc::new(AsOf { reader: reader.clone(), cut }));
+    let plan = context.optimized(select).unwrap();
+    let plan = context.state().query_planner().create_physical_plan(&plan, context.state()).await.unwrap();
+    texts(&collect(plan, context.state().task_ctx()).await.unwrap())
+}
+
+/// Rows as texts, sorted.
+pub fn texts(batches: &[RecordBatch]) -> Vec<String> {
+    let mut rows: Vec<String> = batches.iter().flat_map(texts_of).collect();
+    rows.sort();
+    rows
+}
+
+/// Rows as texts, in their order.
+pub fn texts_of(batch: &RecordBatch) -> Vec<String> {
+    let options = FormatOptions::default().with_null("NULL");
+    let columns: Vec<_> =
+        batch.columns().iter().map(|column| ArrayFormatter::try_new(column.as_ref(), &options).unwrap()).collect();
+    let row = |row| columns.iter().map(|column| column.value(row).to_string()).collect::<Vec<_>>().join("|");
+    (0..batch.num_rows()).map(row).collect()
+}

@@ -1,0 +1,299 @@
+//! A shard with views, in a directory that stays while they come and go.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_apply::ShardState;
+use daybook_command::{
+    AppendBatch, AppendToTransaction, Applied, Command, CreateDefinition, CreateTopic, DefinitionKind, DropDefinition,
+    EndTransaction, InitProducer, Outcome, TransactionalProducer,
+};
+use daybook_query::CreateView;
+use daybook_record::{BatchBuilder, Compression, Record, batches, records};
+use daybook_relation::TableDefinition;
+use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
+use daybook_shards::Reader;
+use daybook_types::{
+    Lsn, NodeId, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, ShardId, TimestampMs, TopicId,
+    TopicName, TransactionalId,
+};
+use daybook_view::{ViewHandle, ViewOptions, ViewState, Views};
+use daybook_world::{Disk, RealClock, RealDisk};
+use tempfile::TempDir;
+
+use crate::batch::{batch, texts};
+
+/// No test waits longer for anything; it is no measure of anything.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Key and value of a record.
+pub type Pair<'a> = (&'a str, Option<&'a str>);
+
+pub struct Node {
+    shard: Shard,
+    pub reader: Reader,
+    pub views: Views,
+    pub options: ViewOptions,
+    dir: TempDir,
+}
+
+/// A producer with a transactional id.
+pub struct Transactional {
+    producer: TransactionalProducer,
+    sequence: i32,
+}
+
+/// Nothing is durable unless a test says so, and nothing leaps.
+pub fn options() -> ViewOptions {
+    ViewOptions {
+        checkpoint_interval: Duration::from_secs(3600),
+        steps_behind_max: 1_000_000,
+        ..ViewOptions::default()
+    }
+}
+
+impl Node {
+    pub async fn start(options: ViewOptions) -> Self {
+        Self::start_in(tempfile::tempdir().unwrap(), options).await
+    }
+
+    async fn start_in(dir: TempDir, options: ViewOptions) -> Self {
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
+        let wal = daybook_wal::Options { segment_bytes: 4 * 1024 * 1024, ..daybook_wal::Options::default() };
+        let storage_options = StorageOptions { wal, kv: daybook_kv::Options::default() };
+        let storage = Storage::open(&disk, dir.path(), Path::new("shard-0"), storage_options).unwrap();
+        let state = ShardState::restore(&storage.kv).unwrap();
+        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
+        let shard_options = ShardOptions {
+            node: NodeId(0),
+            shard: ShardId(0),
+            in_flight_bytes_max: 64 * 1024 * 1024,
+            checkpoint_wal_bytes: 64 * 1024 * 1024,
+            checkpoint_interval: Duration::from_secs(3600),
+        };
+        let shard = Shard::start(storage, state, Arc::new(RealClock), shard_options).await.unwrap();
+        let views = Self::start_views(&reader, &shard, &dir, &options).await;
+        Self { shard, reader, views, options, dir }
+    }
+
+    async fn start_views(reader: &Reader, shard: &Shard, dir: &TempDir, options: &ViewOptions) -> Views {
+        Views::start(reader.clone(), shard.door(), dir.path().join("views"), options.clone()).await.unwrap()
+    }
+
+    /// The whole node again, as after a kill: no view keeps anything in the end.
+    pub async fn kill(self) -> Self {
+        self.views.abandon().await;
+        drop(self.reader);
+        self.shard.stop().await;
+        Self::start_in(self.dir, self.options).await
+    }
+
+    /// The views again, with these options, after they ended in order and `meanwhile` was done.
+    pub async fn without_views(mut self, options: ViewOptions, meanwhile: impl AsyncFnOnce(&Self)) -> Self {
+        self.views.clone().close().await;
+        meanwhile(&self).await;
+        self.views = Self::start_views(&self.reader, &self.shard, &self.dir, &options).await;
+        self.options = options;
+        self
+    }
+
+    /// The views again, as after a kill, with the options they had.
+    pub async fn kill_views(mut self, meanwhile: impl AsyncFnOnce(&Self)) -> Self {
+        self.views.clone().abandon().await;
+        meanwhile(&self).await;
+        self.views = Self::start_views(&self.reader, &self.shard, &self.dir, &self.options).await;
+        self
+    }
+
+    pub fn views_dir(&self) -> PathBuf {
+        self.dir.path().join("views")
+    }
+
+    pub async fn propose(&self, command: Command) -> Applied {
+        let applied = self.shard.door().propose(vec![command]).await.unwrap().await.unwrap();
+        self.reader.wait_applied(applied.lsn).await;
+        applied
+    }
+
+    pub async fn topic(&self, name: &str, partitions: i32) -> TopicId {
+        let id = TopicId(uuid::Uuid::new_v4());
+        let create = CreateTopic { id, name: TopicName::new(name).unwrap(), partitions, configs: vec![] };
+        let applied = self.propose(Command::CreateTopic(create)).await;
+        assert!(matches!(applied.outcomes[0], Outcome::CreateTopic(Ok(()))));
+        id
+    }
+
+    /// Appends records to a partition as one batch.
+    pub async fn append(&self, topic: TopicId, partition: i32, pairs: &[Pair<'_>]) -> Lsn {
+        let batch = build(pairs, |batch| batch);
+        let applied = self.propose(Command::AppendBatch(AppendBatch { partition: id(topic, partition), batch })).await;
+        assert!(matches!(applied.outcomes[0], Outcome::AppendBatch(Ok(_))));
+        applied.lsn
+    }
+
+    pub async fn transactional(&self, name: &str) -> Transactional {
+        let transactional_id = TransactionalId::new(name);
+        let init = InitProducer { transactional_id: transactional_id.clone(), timeout_ms: 600_000, expected: None };
+        let applied = self.propose(Command::InitProducer(init)).await;
+        let Outcome::InitProducer(Ok(allocated)) = &applied.outcomes[0] else { panic!("{applied:?}") };
+        let producer = TransactionalProducer { transactional_id, id: allocated.id, epoch: allocated.epoch };
+        Transactional { producer, sequence: 0 }
+    }
+
+    pub async fn append_in(
+        &self,
+        transactional: &mut Transactional,
+        topic: TopicId,
+        partition: i32,
+        pairs: &[Pair<'_>],
+    ) -> Lsn {
+        let (id_, epoch): (ProducerId, ProducerEpoch) = (transactional.producer.id, transactional.producer.epoch);
+        let sequence = transactional.sequence;
+        let batch = build(pairs, |batch| batch.producer(id_, epoch, sequence).transactional(true));
+        let append = AppendToTransaction {
+            transactional_id: transactional.producer.transactional_id.clone(),
+            partition: id(topic, partition),
+            joins: true,
+            batch,
+        };
+        let applied = self.propose(Command::AppendToTransaction(append)).await;
+        assert!(matches!(applied.outcomes[0], Outcome::AppendToTransaction(Ok(_))), "{applied:?}");
+        applied.lsn
+    }
+
+    pub async fn end(&self, transactional: &Transactional, commits: bool) -> Lsn {
+        let end = EndTransaction { producer: transactional.producer.clone(), commits, bumps_epoch: false };
+        let applied = self.propose(Command::EndTransaction(end)).await;
+        assert!(matches!(applied.outcomes[0], Outcome::EndTransaction(Ok(_))), "{applied:?}");
+        applied.lsn
+    }
+
+    pub async fn table(&self, text: &str) -> Lsn {
+        let name = TableDefinition::parse(text).unwrap().name;
+        self.define(DefinitionKind::Table, name, text, vec![]).await
+    }
+
+    /// A view that is there, and can be read from now on.
+    pub async fn view(&self, text: &str) -> ViewHandle {
+        self.create_view(text, true).await
+    }
+
+    /// A view that has still to be built.
+    pub async fn new_view(&self, text: &str) -> ViewHandle {
+        self.create_view(text, false).await
+    }
+
+    async fn create_view(&self, text: &str, wait: bool) -> ViewHandle {
+        let create = CreateView::parse(text).unwrap();
+        let uses = self.views.check(&create).unwrap().uses;
+        let kind = DefinitionKind::MaterializedView;
+        let lsn = self.define(kind, create.name.clone(), text, uses).await;
+        let view = self.views.view(&create.name).unwrap();
+        if wait {
+            view.wait(lsn, PATIENCE).await.unwrap();
+        }
+        view
+    }
+
+    async fn define(&self, kind: DefinitionKind, name: String, text: &str, uses: Vec<String>) -> Lsn {
+        let create = CreateDefinition { kind, name, text: text.to_owned(), uses };
+        let applied = self.propose(Command::CreateDefinition(create)).await;
+        assert!(matches!(applied.outcomes[0], Outcome::CreateDefinition(Ok(()))), "{applied:?}");
+        applied.lsn
+    }
+
+    pub async fn drop_view(&self, name: &str) {
+        let drop = DropDefinition { kind: DefinitionKind::MaterializedView, name: name.to_owned(), cascade: false };
+        let applied = self.propose(Command::DropDefinition(drop)).await;
+        assert!(matches!(applied.outcomes[0], Outcome::DropDefinition(Ok(_))), "{applied:?}");
+    }
+
+    /// What the view shows as of now, once it has come to now.
+    pub async fn rows(&self, view: &str) -> Vec<String> {
+        let view = self.views.view(view).unwrap();
+        let lsn = self.reader.applied();
+        view.wait(lsn, PATIENCE).await.unwrap();
+        texts(&view.snapshot_and_subscribe().unwrap().0.collect::<Result<Vec<_>, _>>().unwrap())
+    }
+
+    /// What the view should show as of `lsn`.
+    pub async fn batch(&self, view: &str, lsn: Lsn) -> Vec<String> {
+        let select = format!("SELECT * FROM {view}");
+        batch(&self.reader, &select, self.reader.cut_at(lsn).unwrap()).await
+    }
+
+    /// The view is what it should be as of every LSN from `from` up to now. Returns how many of them differ from the one before.
+    pub async fn assert_equal(&self, view: &str, from: Lsn) -> usize {
+        let handle = self.views.view(view).unwrap();
+        let now = self.reader.applied();
+        handle.wait(now, PATIENCE).await.unwrap();
+        let (mut last, mut changes) = (None, 0);
+        for lsn in from.0..=now.0 {
+            let expected = self.batch(view, Lsn(lsn)).await;
+            assert_eq!(texts(&handle.snapshot(Lsn(lsn)).unwrap()), expected, "{view} at LSN {lsn}");
+            changes += usize::from(last.as_ref() != Some(&expected));
+            last = Some(expected);
+        }
+        changes
+    }
+
+    /// Waits until the view is stalled, and says why.
+    pub async fn stalled(&self, view: &str) -> String {
+        let view = self.views.view(view).unwrap();
+        let mut seen = view.lsn();
+        let stalled = async {
+            loop {
+                if let ViewState::Stalled { reason } = view.status().state {
+                    return reason;
+                }
+                seen.changed().await.unwrap();
+            }
+        };
+        tokio::time::timeout(PATIENCE, stalled).await.unwrap()
+    }
+
+    /// Every record of a topic's partition.
+    pub fn records(&self, topic: TopicId, partition: i32) -> Vec<Record> {
+        let partition = id(topic, partition);
+        let (mut next, mut found) = (Offset(0), Vec::new());
+        let end = self.reader.partition(partition).unwrap().end_offset;
+        while next < end {
+            let fetched = self.reader.read(partition, next, 1 << 20, true).unwrap();
+            next = fetched.next_offset;
+            for batch in batches(fetched.to_bytes().unwrap()) {
+                found.extend(records(&batch.unwrap().1).unwrap().map(Result::unwrap));
+            }
+        }
+        found
+    }
+
+    pub fn topic_id(&self, name: &str) -> TopicId {
+        self.reader.catalog().topic(name).unwrap().id
+    }
+}
+
+fn build(pairs: &[Pair<'_>], with: impl FnOnce(BatchBuilder) -> BatchBuilder) -> Bytes {
+    let mut batch = with(BatchBuilder::new(Compression::None));
+    for (key, value) in pairs {
+        batch.push(TimestampMs(1), Some(key.as_bytes()), value.map(str::as_bytes), &[]);
+    }
+    batch.build().unwrap()
+}
+
+pub fn id(topic: TopicId, partition: i32) -> PartitionId {
+    PartitionId { topic, index: PartitionIndex(partition) }
+}
+
+pub const ORDERS: &str = "CREATE TABLE orders (id BIGINT FROM KEY, customer TEXT, amount BIGINT) \
+    FROM TOPIC orders FORMAT JSON ENVELOPE UPSERT";
+pub const CLICKS: &str = "CREATE TABLE clicks (customer TEXT, page TEXT) FROM TOPIC clicks FORMAT JSON ENVELOPE APPEND";
+
+pub const SPEND: &str = "CREATE MATERIALIZED VIEW spend AS \
+    SELECT customer, count(*) AS n, sum(amount) AS total FROM orders GROUP BY customer";
+
+/// An order's value.
+pub fn order(customer: &str, amount: i64) -> String {
+    format!(r#"{{"customer": "{customer}", "amount": {amount}}}"#)
+}
