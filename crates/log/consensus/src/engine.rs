@@ -13,16 +13,16 @@ use openraft::impls::BasicNode;
 use openraft::{Config, Raft, ServerState, SnapshotPolicy};
 use thiserror::Error;
 
+use crate::apply_committed::{ApplyTarget, Machine};
 use crate::config::{Answering, Commands, LogId, Types, lsn_of};
 use crate::log_store::LogStore;
-use crate::machine::{Machine, StateMachine};
 use crate::network::NoPeers;
 
 /// Entries that openraft hands to the WAL in one append at most.
 const APPEND_ENTRIES_MAX: u64 = 256;
 
 /// One shard's consensus. Lives on the shard's thread.
-pub struct Consensus<M: StateMachine> {
+pub struct Consensus<M: ApplyTarget> {
     raft: Raft<Types, Machine<M>>,
     wal: Arc<Wal>,
 }
@@ -54,7 +54,7 @@ pub struct Status {
     pub checkpoint: Lsn,
 }
 
-impl<M: StateMachine> Consensus<M> {
+impl<M: ApplyTarget> Consensus<M> {
     /// Starts the group's only voter and waits until it leads and everything in the WAL is applied.
     ///
     /// `meta` is what the last checkpoint kept for consensus, if there was one.

@@ -4,19 +4,19 @@
 //! openraft hears that it is; the state machine sees every committed entry once, in order; a node alone is a group with
 //! one voter on the same path.
 //!
-//! `Consensus` is the engine, `StateMachine` what the shard brings.
+//! `Consensus` is the engine, `ApplyTarget` what the shard brings.
 
+mod apply_committed;
 mod config;
 mod engine;
 mod log_store;
-mod machine;
 mod membership;
 mod network;
 #[cfg(test)]
 mod tests;
 
+pub use apply_committed::{ApplyTarget, Checkpoint, CheckpointError, RaftMeta};
 pub use engine::{Consensus, Done, ProposalFailure, StartError, Status, Stopped};
-pub use machine::{At, Checkpoint, CheckpointError, RaftMeta, StateMachine};
 
 /// How a WAL record's kind byte is read. Disk format.
 pub mod record_kind {

@@ -4,26 +4,27 @@ use std::path::Path;
 use std::sync::Arc;
 
 use daybook_command::{Entry, Outcome};
+use daybook_state_machine::EntryId;
 use daybook_wal::{Options, Wal};
 use daybook_world::RealDisk;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
+use crate::apply_committed::{ApplyTarget, Checkpoint, Machine};
 use crate::config::Types;
 use crate::log_store::LogStore;
-use crate::machine::{At, Checkpoint, Machine, StateMachine};
 
 /// Posts nothing: the suite is about log ids and members.
 struct Nothing;
 
-impl StateMachine for Nothing {
-    fn apply(&mut self, _at: At, entry: &Entry) -> std::io::Result<Vec<Outcome>> {
+impl ApplyTarget for Nothing {
+    fn apply(&mut self, _at: EntryId, entry: &Entry) -> std::io::Result<Vec<Outcome>> {
         assert!(entry.commands.is_empty(), "the suite can't make commands");
         Ok(Vec::new())
     }
 
-    fn pass(&mut self, _at: At) {}
+    fn apply_empty(&mut self, _at: EntryId) {}
 
     fn begin_checkpoint(&mut self) -> Checkpoint {
         Box::new(|_| Ok(()))

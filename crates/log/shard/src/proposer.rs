@@ -6,15 +6,15 @@ use std::time::Duration;
 use daybook_command::{Applied, Command, Entry, Inbox, Proposal, ProposeError, Stage, Waiter};
 use daybook_consensus::{Consensus, Stopped};
 use daybook_segment::PartitionStore;
+use daybook_state_machine::StateMachine;
 use daybook_types::{ENTRY_BYTES_MAX, Lsn, TimestampMs};
 use daybook_wal::Wal;
 use daybook_world::Clock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use crate::checkpoint::Poster;
+use crate::apply::Applier;
 use crate::flight::Flight;
-use crate::posting::Posting;
 use crate::shard::ShardOptions;
 use crate::status::ShardStatus;
 
@@ -25,8 +25,8 @@ const REWRITTEN_INTERVAL: Duration = Duration::from_secs(1);
 /// While a checkpoint runs, the WAL may grow to this many times the size that asks for one; then writers wait.
 const WAL_GROWTH_MAX: u64 = 3;
 
-pub(crate) struct Proposer<P: Posting> {
-    pub consensus: Consensus<Poster<P>>,
+pub(crate) struct Proposer<M: StateMachine> {
+    pub consensus: Consensus<Applier<M>>,
     pub wal: Arc<Wal>,
     pub files: Arc<PartitionStore>,
     pub inbox: Inbox,
@@ -54,7 +54,7 @@ struct CheckpointClock {
     last: Instant,
 }
 
-impl<P: Posting> Proposer<P> {
+impl<M: StateMachine> Proposer<M> {
     /// Runs until told to stop or until storage fails; then refuses proposals until the door is closed.
     pub async fn run(mut self) {
         let served = match self.serve().await {
@@ -204,7 +204,10 @@ impl<P: Posting> Proposer<P> {
 }
 
 /// Waits for the running checkpoint; for ever if there is none.
-async fn checkpointed<P: Posting>(consensus: &Consensus<Poster<P>>, running_to: Option<Lsn>) -> Result<(), Stopped> {
+async fn checkpointed<M: StateMachine>(
+    consensus: &Consensus<Applier<M>>,
+    running_to: Option<Lsn>,
+) -> Result<(), Stopped> {
     match running_to {
         Some(lsn) => consensus.checkpointed(lsn).await,
         None => std::future::pending().await,

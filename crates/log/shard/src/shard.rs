@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use daybook_command::{Door, Inbox};
 use daybook_consensus::{Consensus, StartError};
+use daybook_state_machine::StateMachine;
 use daybook_types::{Lsn, NodeId, ShardId, Term};
 use daybook_world::Clock;
 use thiserror::Error;
 use tokio::sync::{oneshot, watch};
 
-use crate::checkpoint::Poster;
-use crate::posting::Posting;
+use crate::apply::Applier;
 use crate::proposer::{Proposer, Stop};
 use crate::status::{ShardStatus, StatusWatch};
 use crate::storage::Storage;
@@ -53,7 +53,7 @@ impl Shard {
     /// Starts the shard over its files and waits until its whole log is applied.
     pub async fn start(
         storage: Storage,
-        posting: impl Posting,
+        machine: impl StateMachine,
         clock: Arc<dyn Clock>,
         options: ShardOptions,
     ) -> Result<Self, StartShardError> {
@@ -73,7 +73,7 @@ impl Shard {
                     }
                 };
                 runtime.block_on(async move {
-                    match begin(storage, posting, clock, options, inbox, status_sender, stop).await {
+                    match begin(storage, machine, clock, options, inbox, status_sender, stop).await {
                         Ok(proposer) => {
                             let _ = ready_sender.send(Ok(()));
                             proposer.run().await;
@@ -109,19 +109,19 @@ impl Shard {
     }
 }
 
-async fn begin<P: Posting>(
+async fn begin<M: StateMachine>(
     storage: Storage,
-    posting: P,
+    machine: M,
     clock: Arc<dyn Clock>,
     options: ShardOptions,
     inbox: Inbox,
     status: watch::Sender<ShardStatus>,
     stop: watch::Receiver<bool>,
-) -> Result<Proposer<P>, StartShardError> {
+) -> Result<Proposer<M>, StartShardError> {
     let Storage { kv, files, wal, raft_meta } = storage;
     let wal = Arc::new(wal);
-    let poster = Poster { posting, kv, files: Arc::clone(&files) };
-    let consensus = Consensus::start(options.node, Arc::clone(&wal), poster, raft_meta).await?;
+    let applier = Applier { machine, kv, files: Arc::clone(&files) };
+    let consensus = Consensus::start(options.node, Arc::clone(&wal), applier, raft_meta).await?;
     let now = consensus.status();
     status.send_modify(|shown| {
         shown.serving = true;

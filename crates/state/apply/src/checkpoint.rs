@@ -26,8 +26,8 @@ use daybook_partition::{
 use daybook_progress::{Progress, SourceProgress, StoredProgressError};
 use daybook_record::BatchHeader;
 use daybook_segment::{Roll, StampedBatch};
-use daybook_shard::{Content, PartitionAppend};
 use daybook_share_group::{ShareGroups, StoredShareError, decode_state, encode_state};
+use daybook_state_machine::{CheckpointContent, PartitionAppend};
 use daybook_subscription::Subscriptions;
 use daybook_transaction::{StoredTransactionError, Transactional, Transactions};
 use daybook_types::{
@@ -132,7 +132,7 @@ impl ShardState {
         Ok(Self { posted: Arc::new(posted), partitions, streams, counters, applied, changed: Changed::default() })
     }
 
-    pub(crate) fn take_checkpoint_content(&mut self) -> Content {
+    pub(crate) fn take_checkpoint_content(&mut self) -> CheckpointContent {
         let Changed { topics, configs, partitions, removed, definitions, step: _ } = std::mem::take(&mut self.changed);
         let catalog = self.posted.catalog();
         let mut ops = Vec::new();
@@ -222,10 +222,10 @@ impl ShardState {
         ops.push(Op::Put { space: Space::Meta, key: Bytes::from_static(STATE_KEY), value: state });
         let frozen = self.streams.freeze();
         let mut written = frozen.clone();
-        Content {
+        CheckpointContent {
             appends,
             ops,
-            more_ops: Box::new(move |kv| written.ops(kv)),
+            deferred_ops: Box::new(move |kv| written.ops(kv)),
             removed: removed.into_keys().collect(),
             trims,
             published: Box::new(move || {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionRefusal, DropDefinition};
 use daybook_definition::Definitions;
-use daybook_shard::At;
+use daybook_state_machine::EntryId;
 use daybook_types::TimestampMs;
 
 use crate::state::ShardState;
@@ -12,7 +12,7 @@ use crate::state::ShardState;
 impl ShardState {
     pub(crate) fn create_definition(
         &mut self,
-        at: At,
+        at: EntryId,
         time: TimestampMs,
         create: &CreateDefinition,
     ) -> Result<(), DefinitionRefusal> {
@@ -21,7 +21,7 @@ impl ShardState {
         Ok(())
     }
 
-    pub(crate) fn alter_definition(&mut self, at: At, alter: &AlterDefinition) -> Result<(), DefinitionRefusal> {
+    pub(crate) fn alter_definition(&mut self, at: EntryId, alter: &AlterDefinition) -> Result<(), DefinitionRefusal> {
         self.change_definitions(|definitions| definitions.alter(alter, at.lsn))?;
         self.changed.definitions.insert(alter.name.clone());
         Ok(())

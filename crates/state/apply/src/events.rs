@@ -7,7 +7,7 @@ use daybook_event_stream::{Decision, EventStreams, PostedBatch};
 use daybook_kv::KvError;
 use daybook_partition::{Circumstances, Fate, Partition};
 use daybook_record::BatchHeader;
-use daybook_shard::At;
+use daybook_state_machine::EntryId;
 use daybook_types::{Offset, TimestampMs};
 
 use crate::posted::leader_epoch;
@@ -20,7 +20,7 @@ fn counts(partition: &Partition, header: &BatchHeader) -> bool {
     !(header.is_control() || header.is_transactional() && is_aborted())
 }
 
-pub(crate) fn circumstances(at: At, time: TimestampMs, topic: &Topic) -> Circumstances {
+pub(crate) fn circumstances(at: EntryId, time: TimestampMs, topic: &Topic) -> Circumstances {
     let log_append_time = topic.settings.timestamp_kind == TimestampKind::LogAppendTime;
     Circumstances { leader_epoch: leader_epoch(at.term), time, log_append_time }
 }
@@ -28,7 +28,7 @@ pub(crate) fn circumstances(at: At, time: TimestampMs, topic: &Topic) -> Circums
 impl ShardState {
     pub(crate) fn append_events(
         &mut self,
-        at: At,
+        at: EntryId,
         time: TimestampMs,
         append: &AppendEvents,
     ) -> Result<Result<EventsAppended, EventsRefusal>, KvError> {

@@ -2,7 +2,7 @@
 
 use daybook_command::{AdvanceRefusal, AdvanceSource, Advanced, DefinitionKind};
 use daybook_kv::KvError;
-use daybook_shard::At;
+use daybook_state_machine::EntryId;
 use daybook_types::TimestampMs;
 
 use crate::state::ShardState;
@@ -11,7 +11,7 @@ impl ShardState {
     /// Everything that could refuse a record is looked at first: after that nothing but a stream can refuse, and only its own events.
     pub(crate) fn advance_source(
         &mut self,
-        at: At,
+        at: EntryId,
         time: TimestampMs,
         advance: &AdvanceSource,
     ) -> Result<Result<Advanced, AdvanceRefusal>, KvError> {

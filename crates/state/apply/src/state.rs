@@ -12,7 +12,7 @@ use daybook_event::Facts;
 use daybook_event_stream::{EventStreams, PostedBatch};
 use daybook_kv::KvError;
 use daybook_partition::Partition;
-use daybook_shard::{At, Content, Posting};
+use daybook_state_machine::{CheckpointContent, EntryId, StateMachine};
 use daybook_types::{Lsn, Offset, PartitionId, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 
 use crate::events::circumstances;
@@ -65,8 +65,8 @@ impl Changed {
     }
 }
 
-impl Posting for ShardState {
-    fn apply(&mut self, at: At, entry: &Entry) -> Result<Vec<Outcome>, KvError> {
+impl StateMachine for ShardState {
+    fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, KvError> {
         self.posted.set_term(at.term);
         let outcomes: Result<_, _> =
             entry.commands.iter().map(|command| self.apply_command(at, entry.time, command)).collect();
@@ -77,14 +77,14 @@ impl Posting for ShardState {
         Ok(outcomes)
     }
 
-    fn pass(&mut self, at: At) {
+    fn apply_empty(&mut self, at: EntryId) {
         self.posted.set_term(at.term);
         self.posted.steps.write().note(at.lsn, TimestampMs::NONE, std::iter::empty());
         self.applied = at.lsn;
         self.posted.set_applied(at.lsn);
     }
 
-    fn take_content(&mut self) -> Content {
+    fn take_checkpoint(&mut self) -> CheckpointContent {
         self.take_checkpoint_content()
     }
 }
@@ -116,7 +116,7 @@ impl ShardState {
         Arc::clone(&self.posted)
     }
 
-    fn apply_command(&mut self, at: At, time: TimestampMs, command: &Command) -> Result<Outcome, KvError> {
+    fn apply_command(&mut self, at: EntryId, time: TimestampMs, command: &Command) -> Result<Outcome, KvError> {
         Ok(match command {
             Command::AppendBatch(append) => Outcome::AppendBatch(self.append(at, time, append)?),
             Command::AppendEvents(append) => Outcome::AppendEvents(self.append_events(at, time, append)?),
@@ -215,7 +215,7 @@ impl ShardState {
 
     pub(crate) fn append(
         &mut self,
-        at: At,
+        at: EntryId,
         time: TimestampMs,
         append: &AppendBatch,
     ) -> Result<Result<Appended, AppendRefusal>, KvError> {

@@ -6,7 +6,7 @@ use daybook_command::{
 };
 use daybook_partition::show;
 use daybook_record::BatchHeader;
-use daybook_shard::At;
+use daybook_state_machine::EntryId;
 use daybook_transaction::Ending;
 use daybook_types::{PartitionId, ProducerEpoch, ProducerId, TimestampMs};
 
@@ -16,7 +16,7 @@ use crate::state::{Counters, ShardState};
 impl ShardState {
     pub(crate) fn init_producer(
         &mut self,
-        at: At,
+        at: EntryId,
         time: TimestampMs,
         init: &InitProducer,
     ) -> Result<ProducerIdAllocated, TransactionRefusal> {
@@ -29,7 +29,7 @@ impl ShardState {
 
     pub(crate) fn append_to_transaction(
         &mut self,
-        at: At,
+        at: EntryId,
         time: TimestampMs,
         append: &AppendToTransaction,
     ) -> Result<Appended, AppendRefusal> {
@@ -68,7 +68,7 @@ impl ShardState {
 
     pub(crate) fn commit_offsets_in_transaction(
         &mut self,
-        at: At,
+        at: EntryId,
         time: TimestampMs,
         commit: &CommitOffsetsInTransaction,
     ) -> Result<(), TransactionRefusal> {
@@ -82,7 +82,7 @@ impl ShardState {
 
     pub(crate) fn end_transaction(
         &mut self,
-        at: At,
+        at: EntryId,
         time: TimestampMs,
         end: &EndTransaction,
     ) -> Result<ProducerIdAllocated, TransactionRefusal> {
@@ -95,7 +95,7 @@ impl ShardState {
 
     pub(crate) fn sweep_transaction(
         &mut self,
-        at: At,
+        at: EntryId,
         time: TimestampMs,
         sweep: &SweepTransaction,
     ) -> Result<(), TransactionRefusal> {
@@ -116,7 +116,7 @@ impl ShardState {
 
     fn abort_hanging(
         &mut self,
-        at: At,
+        at: EntryId,
         time: TimestampMs,
         partition: PartitionId,
         producer: ProducerId,
@@ -140,7 +140,7 @@ impl ShardState {
     }
 
     /// Markers into all partitions, offsets into all groups, seen at one moment; then whoever waits is woken.
-    fn end_if(&mut self, at: At, time: TimestampMs, ending: Option<Ending>) {
+    fn end_if(&mut self, at: EntryId, time: TimestampMs, ending: Option<Ending>) {
         let Some(Ending { producer, epoch, commits, partitions, groups }) = ending else { return };
         let mut ends = Vec::with_capacity(partitions.len());
         for id in &partitions {

@@ -1,7 +1,7 @@
 //! Apply, checkpoint, recovery and fetch of a whole shard: `cargo bench -p daybook-bench`.
 
 use daybook_bench::{BATCH_RECORDS, PARTITIONS, RECORD_BYTES, Running, copy, partition, state_and_entry};
-use daybook_shard::{At, Posting};
+use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::{Lsn, Offset, Term};
 use divan::Bencher;
 use divan::counter::{BytesCount, ItemsCount};
@@ -22,9 +22,9 @@ fn apply(bencher: Bencher<'_, '_>) {
         lsn = lsn.next();
         if lsn.0.is_multiple_of(512) {
             // As a checkpoint does, or memory fills; its cost is spread over the entries.
-            (state.take_content().published)();
+            (state.take_checkpoint().published)();
         }
-        state.apply(At { term: Term(1), lsn }, &entry)
+        state.apply(EntryId { term: Term(1), lsn }, &entry)
     });
 }
 

@@ -12,8 +12,9 @@ use bytes::Bytes;
 use daybook_apply::ShardState;
 use daybook_command::{AppendBatch, Command, CreateTopic, Door, Entry};
 use daybook_record::{BatchBuilder, Compression};
-use daybook_shard::{At, Posting, Shard, ShardOptions, Storage, StorageOptions};
+use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
 use daybook_shards::Reader;
+use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::{Lsn, NodeId, PartitionId, PartitionIndex, ShardId, Term, TimestampMs, TopicId, TopicName};
 use daybook_wal::{Options as WalOptions, SyncPolicy};
 use daybook_world::{Disk, RealClock, RealDisk};
@@ -57,7 +58,7 @@ pub fn batch() -> Bytes {
 pub fn state_and_entry() -> (ShardState, Entry) {
     let mut state = ShardState::empty();
     let create = Entry { time: TimestampMs(1), commands: vec![create_topic()] };
-    state.apply(At { term: Term(1), lsn: Lsn(1) }, &create).expect("a state without files reads none");
+    state.apply(EntryId { term: Term(1), lsn: Lsn(1) }, &create).expect("a state without files reads none");
     let batch = batch();
     let commands = (0..PARTITIONS).map(|index| append(index, &batch)).collect();
     (state, Entry { time: TimestampMs(2), commands })

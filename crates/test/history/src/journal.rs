@@ -6,7 +6,7 @@ use std::sync::Arc;
 use daybook_apply::{Digest, ShardState};
 use daybook_command::{Entry, Outcome};
 use daybook_kv::KvError;
-use daybook_shard::{At, Content, Posting};
+use daybook_state_machine::{CheckpointContent, EntryId, StateMachine};
 use daybook_types::{Lsn, Term};
 use parking_lot::Mutex;
 
@@ -42,16 +42,16 @@ impl Journal {
     pub fn replay(&self) -> Digest {
         let mut state = ShardState::empty();
         for (lsn, (term, entry)) in self.entries.lock().iter() {
-            let at = At { term: *term, lsn: *lsn };
+            let at = EntryId { term: *term, lsn: *lsn };
             match entry {
                 Some(entry) => drop(state.apply(at, entry).expect("a state without files reads none")),
-                None => state.pass(at),
+                None => state.apply_empty(at),
             }
         }
         state.digest()
     }
 
-    fn note(&self, at: At, entry: Option<&Entry>) {
+    fn note(&self, at: EntryId, entry: Option<&Entry>) {
         let mut entries = self.entries.lock();
         let entry = entry.cloned();
         match entries.get(&at.lsn) {
@@ -66,18 +66,18 @@ impl Journal {
     }
 }
 
-impl Posting for Journaled {
-    fn apply(&mut self, at: At, entry: &Entry) -> Result<Vec<Outcome>, KvError> {
+impl StateMachine for Journaled {
+    fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, KvError> {
         self.journal.note(at, Some(entry));
         self.state.lock().apply(at, entry)
     }
 
-    fn pass(&mut self, at: At) {
+    fn apply_empty(&mut self, at: EntryId) {
         self.journal.note(at, None);
-        self.state.lock().pass(at);
+        self.state.lock().apply_empty(at);
     }
 
-    fn take_content(&mut self) -> Content {
-        self.state.lock().take_content()
+    fn take_checkpoint(&mut self) -> CheckpointContent {
+        self.state.lock().take_checkpoint()
     }
 }

@@ -11,7 +11,7 @@ use daybook_command::{
 };
 use daybook_record::{BatchBuilder, Compression};
 use daybook_segment::PartitionStore;
-use daybook_shard::{At, Posting};
+use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, Term, TimestampMs, TopicId, TopicName, TransactionalId};
 use daybook_world::RealDisk;
 use tempfile::TempDir;
@@ -127,7 +127,7 @@ impl Log {
     fn entry(&mut self, command: Command) -> Outcome {
         self.lsn = Lsn(self.lsn.0 + 1);
         let entry = Entry { time: TimestampMs(self.lsn.0 as i64 * 10), commands: vec![command] };
-        self.state.apply(At { term: Term(1), lsn: self.lsn }, &entry).unwrap().remove(0)
+        self.state.apply(EntryId { term: Term(1), lsn: self.lsn }, &entry).unwrap().remove(0)
     }
 }
 

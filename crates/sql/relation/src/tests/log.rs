@@ -9,8 +9,8 @@ use daybook_apply::ShardState;
 use daybook_command::{AppendBatch, Command, CreateTopic, Entry, Outcome};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_segment::PartitionStore;
-use daybook_shard::{At, Posting};
 use daybook_shards::{Cut, Reader};
+use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::{Lsn, PartitionId, PartitionIndex, Term, TimestampMs, TopicId, TopicName};
 use daybook_world::RealDisk;
 use tempfile::TempDir;
@@ -84,7 +84,7 @@ impl Log {
     fn apply(&mut self, command: Command) -> Outcome {
         self.lsn += 1;
         let entry = Entry { time: TimestampMs(self.lsn as i64), commands: vec![command] };
-        self.state.apply(At { term: Term(1), lsn: Lsn(self.lsn) }, &entry).unwrap().remove(0)
+        self.state.apply(EntryId { term: Term(1), lsn: Lsn(self.lsn) }, &entry).unwrap().remove(0)
     }
 }
 

@@ -1,11 +1,12 @@
-//! openraft's state machine over whatever is posted from the log.
+//! openraft's state machine: passes each committed entry to the shard's `ApplyTarget`, once and in order.
 
 use std::io::{self, Cursor};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_command::{Entry, Outcome};
-use daybook_types::{Lsn, Term};
+use daybook_state_machine::EntryId;
+use daybook_types::Lsn;
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, SnapshotMeta};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
@@ -15,19 +16,12 @@ use crate::config::{LogId, Snapshot, SnapshotData, StoredMembership, Types, lsn_
 use crate::log_store::LogStore;
 use crate::membership::{decode_meta, encode_meta};
 
-/// Where an entry stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct At {
-    pub term: Term,
-    pub lsn: Lsn,
-}
-
-/// What the shard posts from its log. Called on the shard's thread only; a pure function of what it is told.
-pub trait StateMachine: Send + Sync + 'static {
+/// Receives committed entries and writes checkpoints. Called on the shard's thread only.
+pub trait ApplyTarget: Send + Sync + 'static {
     /// One outcome a command, in the commands' order.
-    fn apply(&mut self, at: At, entry: &Entry) -> io::Result<Vec<Outcome>>;
+    fn apply(&mut self, at: EntryId, entry: &Entry) -> io::Result<Vec<Outcome>>;
     /// An entry without commands: a new leader's first, or a change of members.
-    fn pass(&mut self, at: At);
+    fn apply_empty(&mut self, at: EntryId);
     /// Everything applied so far and not yet on disk, to be written while apply goes on. `None`: nothing new.
     fn begin_checkpoint(&mut self) -> Checkpoint;
 }
@@ -47,7 +41,7 @@ pub struct CheckpointError {
 }
 
 pub(crate) struct Machine<M> {
-    posted: M,
+    target: M,
     applied: Option<LogId>,
     membership: StoredMembership,
     /// What the last checkpoint holds.
@@ -61,12 +55,12 @@ pub(crate) struct Builder {
     membership: StoredMembership,
 }
 
-impl<M: StateMachine> Machine<M> {
+impl<M: ApplyTarget> Machine<M> {
     /// `meta`: what the last checkpoint kept, if there was one.
-    pub fn new(posted: M, meta: Option<Bytes>, log: LogStore) -> io::Result<Self> {
+    pub fn new(target: M, meta: Option<Bytes>, log: LogStore) -> io::Result<Self> {
         let (applied, membership) = meta.map(decode_meta).transpose()?.unwrap_or_default();
         let checkpoint = applied.map(|applied| (applied, membership.clone()));
-        Ok(Self { posted, applied, membership, checkpoint, log })
+        Ok(Self { target, applied, membership, checkpoint, log })
     }
 
     /// The last entry that the checkpoint holds.
@@ -75,7 +69,7 @@ impl<M: StateMachine> Machine<M> {
     }
 }
 
-impl<M: StateMachine> RaftStateMachine<Types> for Machine<M> {
+impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
     type SnapshotData = SnapshotData;
     type SnapshotBuilder = Builder;
 
@@ -89,16 +83,16 @@ impl<M: StateMachine> RaftStateMachine<Types> for Machine<M> {
     {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
-            let at = At { term: term_of(&entry.log_id), lsn: lsn_of(&entry.log_id) };
+            let at = EntryId { term: term_of(&entry.log_id), lsn: lsn_of(&entry.log_id) };
             let outcomes = match entry.payload {
-                EntryPayload::Normal(commands) => self.posted.apply(at, &commands.0)?,
+                EntryPayload::Normal(commands) => self.target.apply(at, &commands.0)?,
                 EntryPayload::Blank => {
-                    self.posted.pass(at);
+                    self.target.apply_empty(at);
                     Vec::new()
                 }
                 EntryPayload::Membership(membership) => {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    self.posted.pass(at);
+                    self.target.apply_empty(at);
                     Vec::new()
                 }
             };
@@ -116,7 +110,7 @@ impl<M: StateMachine> RaftStateMachine<Types> for Machine<M> {
         // for only after the builder is done.
         self.checkpoint = self.applied.map(|applied| (applied, self.membership.clone()));
         Builder {
-            checkpoint: Some(self.posted.begin_checkpoint()),
+            checkpoint: Some(self.target.begin_checkpoint()),
             applied: self.applied,
             membership: self.membership.clone(),
         }

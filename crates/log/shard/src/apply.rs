@@ -1,0 +1,34 @@
+//! The caller of apply: consensus delivers each committed entry here, on the shard's thread.
+
+use std::io;
+use std::sync::Arc;
+
+use daybook_command::{Entry, Outcome};
+use daybook_consensus::{ApplyTarget, Checkpoint};
+use daybook_kv::Store;
+use daybook_segment::PartitionStore;
+use daybook_state_machine::{EntryId, StateMachine};
+
+use crate::checkpoint;
+
+/// The state machine, and the stores that receive its checkpoints.
+pub(crate) struct Applier<M> {
+    pub machine: M,
+    pub kv: Arc<Store>,
+    pub files: Arc<PartitionStore>,
+}
+
+impl<M: StateMachine> ApplyTarget for Applier<M> {
+    fn apply(&mut self, at: EntryId, entry: &Entry) -> io::Result<Vec<Outcome>> {
+        self.machine.apply(at, entry).map_err(io::Error::other)
+    }
+
+    fn apply_empty(&mut self, at: EntryId) {
+        self.machine.apply_empty(at);
+    }
+
+    fn begin_checkpoint(&mut self) -> Checkpoint {
+        let content = self.machine.take_checkpoint();
+        checkpoint::begin(content, Arc::clone(&self.kv), Arc::clone(&self.files))
+    }
+}

@@ -1,0 +1,66 @@
+//! The contract between a shard and the state that is derived from its log.
+//!
+//! `daybook-apply` implements [`StateMachine`]; `daybook-shard` calls it, in its file `apply.rs`. The contract is a crate
+//! of its own so that the state and its readers depend on neither the WAL nor consensus.
+
+use std::fmt;
+
+use daybook_command::{Entry, Outcome};
+use daybook_kv::{KvError, Op, Store};
+use daybook_segment::{Roll, StampedBatch};
+use daybook_types::{Lsn, Offset, PartitionId, Term};
+
+/// State derived from the log. It is called on the shard's thread only, and is a pure function of the entries.
+pub trait StateMachine: Send + Sync + 'static {
+    /// Applies a committed entry and returns one outcome per command, in the order of the commands.
+    /// After an error the shard applies no more entries.
+    fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, KvError>;
+    /// Applies an entry without commands: the first entry of a new leader, or a membership change.
+    fn apply_empty(&mut self, at: EntryId);
+    /// Everything that changed since the last call, as of the last entry.
+    fn take_checkpoint(&mut self) -> CheckpointContent;
+}
+
+/// Identifies an entry: the term of the leader that appended it, and its index in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EntryId {
+    pub term: Term,
+    pub lsn: Lsn,
+}
+
+/// Computes changes of the index store on the checkpoint's thread.
+pub type DeferredOps = Box<dyn FnOnce(&Store) -> Result<Vec<Op>, KvError> + Send + Sync>;
+
+/// What a checkpoint writes.
+pub struct CheckpointContent {
+    /// Records for partition files, in offset order.
+    pub appends: Vec<PartitionAppend>,
+    /// Changes of the index store.
+    pub ops: Vec<Op>,
+    /// Further changes, which would take too long to encode on the shard's thread.
+    pub deferred_ops: DeferredOps,
+    /// Partitions that exist no more.
+    pub removed: Vec<PartitionId>,
+    /// Partitions that begin later than before, and where: files wholly below are removed.
+    pub trims: Vec<(PartitionId, Offset)>,
+    /// Called when files and index store hold all this and readers can find it there.
+    pub published: Box<dyn FnOnce() + Send + Sync>,
+}
+
+/// New batches of one partition.
+#[derive(Debug)]
+pub struct PartitionAppend {
+    pub partition: PartitionId,
+    pub batches: Vec<StampedBatch>,
+    pub roll: Roll,
+}
+
+impl fmt::Debug for CheckpointContent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CheckpointContent")
+            .field("appends", &self.appends.len())
+            .field("ops", &self.ops.len())
+            .field("removed", &self.removed.len())
+            .finish_non_exhaustive()
+    }
+}
