@@ -30,7 +30,7 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
         }
         if cause.is::<Unreachable>() {
             return Some(
-                "is a server running there? start one with `daybook serve`, or name another with --sql HOST:PORT",
+                "is a server running there? start one with `daybook serve`, or set the address with --sql HOST:PORT",
             );
         }
         if let Some(error) = cause.downcast_ref::<ClientError>() {
@@ -46,15 +46,15 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
 fn for_http(error: &HttpError) -> Option<&'static str> {
     match error {
         HttpError::Unreachable { .. } => {
-            Some("is a server running there? start one with `daybook serve`, or name another with --http HOST:PORT")
+            Some("is a server running there? start one with `daybook serve`, or set the address with --http HOST:PORT")
         }
-        HttpError::Foreign { .. } => Some("check that --http names the HTTP port of a Daybook server"),
+        HttpError::Foreign { .. } => Some("check that --http is the HTTP address of a Daybook server"),
         HttpError::Problem { kind, detail, .. } => match kind.as_str() {
-            "no-stream" => Some("`daybook stream list` shows the streams there are"),
+            "no-stream" => Some("`daybook stream list` shows the existing streams"),
             "conflict" if detail.ends_with("does not exist") => {
-                Some("`daybook stream list` shows the streams there are")
+                Some("`daybook stream list` shows the existing streams")
             }
-            "conflict" => Some("`daybook stream read` shows what the stream has; decide again, or use --expected any"),
+            "conflict" => Some("`daybook stream read` shows the current version; retry with it, or use --expected any"),
             "too-large" => Some("append fewer lines at once"),
             _ => None,
         },
@@ -64,12 +64,12 @@ fn for_http(error: &HttpError) -> Option<&'static str> {
 fn for_wire(error: &WireError) -> Option<&'static str> {
     match error {
         WireError::Connect { .. } | WireError::ConnectTimeout { .. } => Some(
-            "is a server running there? start one with `daybook serve`, or name another with --bootstrap HOST:PORT",
+            "is a server running there? start one with `daybook serve`, or set the address with --bootstrap HOST:PORT",
         ),
         WireError::FrameLength { .. } | WireError::Malformed { .. } => {
-            Some("check that --bootstrap names a Kafka listener without TLS")
+            Some("check that --bootstrap is the address of a Kafka listener without TLS")
         }
-        WireError::AnswerTimeout { .. } => Some("the server may be overloaded or stalled; its log says more"),
+        WireError::AnswerTimeout { .. } => Some("the server may be overloaded or stalled; check its log"),
         WireError::Unsupported { .. } => Some("the server is older or newer than this command; Kafka 4.x is expected"),
         _ => None,
     }
@@ -78,12 +78,12 @@ fn for_wire(error: &WireError) -> Option<&'static str> {
 fn for_code(code: KafkaCode) -> Option<&'static str> {
     match code {
         KafkaCode::UNKNOWN_TOPIC_OR_PARTITION => {
-            Some("`daybook topic list` shows the topics there are, `daybook topic create` makes one")
+            Some("`daybook topic list` shows the existing topics, `daybook topic create` creates one")
         }
         // COORDINATOR_NOT_AVAILABLE, KAFKA_STORAGE_ERROR.
-        KafkaCode(15 | 56) => Some("the server may take no writes: its log and GET /readyz on its HTTP port say why"),
-        KafkaCode::TOPIC_ALREADY_EXISTS => Some("--if-not-exists accepts that"),
-        KafkaCode::GROUP_ID_NOT_FOUND => Some("`daybook group list` shows the groups there are"),
+        KafkaCode(15 | 56) => Some("the server may be refusing writes; check its log and GET /readyz on its HTTP port"),
+        KafkaCode::TOPIC_ALREADY_EXISTS => Some("use --if-not-exists to accept an existing topic"),
+        KafkaCode::GROUP_ID_NOT_FOUND => Some("`daybook group list` shows the existing groups"),
         // NON_EMPTY_GROUP, UNKNOWN_MEMBER_ID, REBALANCE_IN_PROGRESS, ILLEGAL_GENERATION.
         KafkaCode(68 | 25 | 27 | 22) => Some("stop the group's members first: `daybook group describe` shows them"),
         // MESSAGE_TOO_LARGE.

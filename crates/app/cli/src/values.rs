@@ -31,14 +31,14 @@ impl FromStr for Pair {
 pub fn timestamp(text: &str) -> anyhow::Result<TimestampMs> {
     if let Ok(ms) = text.parse::<i64>() {
         if ms < 0 {
-            bail!("a time before 1970 can't be asked for");
+            bail!("times before 1970 are not supported");
         }
         return Ok(TimestampMs(ms));
     }
     let time = DateTime::parse_from_rfc3339(text)
         .map_err(|_| anyhow!("a time is expected as 2026-01-31T12:00:00Z, or as milliseconds since 1970"))?;
     if time.timestamp_millis() < 0 {
-        bail!("a time before 1970 can't be asked for");
+        bail!("times before 1970 are not supported");
     }
     Ok(TimestampMs(time.timestamp_millis()))
 }
@@ -95,7 +95,7 @@ pub fn unescaped(text: &str) -> anyhow::Result<Bytes> {
             bytes.push(*first);
             continue;
         }
-        let Some((name, after)) = rest.split_first() else { bail!("a backslash stands at the end") };
+        let Some((name, after)) = rest.split_first() else { bail!("the text ends with a single backslash") };
         rest = after;
         bytes.push(match name {
             b'n' => b'\n',
@@ -108,7 +108,7 @@ pub fn unescaped(text: &str) -> anyhow::Result<Bytes> {
                 let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
                 byte.ok_or_else(|| anyhow!("two hexadecimal digits are expected after \\x"))?
             }
-            _ => bail!("\\{} means nothing; \\n, \\t, \\r, \\0, \\\\ and \\xHH do", *name as char),
+            _ => bail!("unknown escape \\{}; use \\n, \\t, \\r, \\0, \\\\ or \\xHH", *name as char),
         });
     }
     Ok(bytes.into())

@@ -72,7 +72,7 @@ async fn add(store: &daybook::EventStore, order: &StreamName, pieces: u64) -> an
             Err(error) => return Err(error.into()),
         }
     }
-    bail!("{order} is written too often at the same time")
+    bail!("{order} has too many concurrent writes")
 }
 
 async fn ship(daybook: &Daybook, order: &StreamName) -> anyhow::Result<()> {

@@ -35,21 +35,22 @@ pub enum DataDirError {
     #[error("can't {verb} {}: {source}", path.display())]
     Io { verb: &'static str, path: PathBuf, source: io::Error },
     #[error(
-        "{} is in use by another daybook process{}; stop that one, or give this one another --data",
+        "{} is in use by another daybook process{}; stop that process, or use a different --data",
         path.display(),
         holder.as_ref().map(|pid| format!(" (pid {pid})")).unwrap_or_default()
     )]
     InUse { path: PathBuf, holder: Option<String> },
     #[error(
-        "{} has format version {found}, this program knows up to {FORMAT_VERSION}; run the version of daybook that wrote it, or a newer one",
+        "{} has format version {found}, this program supports up to {FORMAT_VERSION}; run the version of daybook that \
+         wrote it, or a newer one",
         path.display()
     )]
     NewerFormat { path: PathBuf, found: i64 },
-    #[error("{} belongs to node {found}, the configuration says node.id = {configured}", path.display())]
+    #[error("{} belongs to node {found}, but the configuration has node.id = {configured}", path.display())]
     OtherNode { path: PathBuf, found: i64, configured: u32 },
     #[error("{} is not a node file: {cause}; restore it from a backup", path.display())]
     Malformed { path: PathBuf, cause: String },
-    #[error("{} holds files but no {NODE_FILE}: it is no data directory; give an empty one", path.display())]
+    #[error("{} is not a data directory: it contains files but no {NODE_FILE}; use an empty directory", path.display())]
     Foreign { path: PathBuf },
 }
 
@@ -81,7 +82,10 @@ impl DataDir {
         let table: toml::Table =
             text.parse().map_err(|error: toml::de::Error| malformed(error.message().to_owned()))?;
         let number = |key: &str| {
-            table.get(key).and_then(toml::Value::as_integer).ok_or_else(|| malformed(format!("it has no number {key}")))
+            table
+                .get(key)
+                .and_then(toml::Value::as_integer)
+                .ok_or_else(|| malformed(format!("{key} is missing or not a number")))
         };
         let found = number("format_version")?;
         if found > i64::from(FORMAT_VERSION) {
@@ -94,7 +98,7 @@ impl DataDir {
         let cluster_id = table
             .get("cluster_id")
             .and_then(toml::Value::as_str)
-            .ok_or_else(|| malformed("it has no text cluster_id".to_owned()))?;
+            .ok_or_else(|| malformed("cluster_id is missing or not a string".to_owned()))?;
         Ok(Self { path: path.to_owned(), node_id, cluster_id: cluster_id.to_owned(), lock })
     }
 
@@ -111,7 +115,10 @@ impl DataDir {
             .ok()
             .and_then(|table| table.get("node_id").and_then(toml::Value::as_integer))
             .and_then(|id| u32::try_from(id).ok())
-            .ok_or_else(|| DataDirError::Malformed { path: node_file, cause: "it has no number node_id".to_owned() })?;
+            .ok_or_else(|| DataDirError::Malformed {
+                path: node_file,
+                cause: "node_id is missing or not a number".to_owned(),
+            })?;
         Self::open(path, node_id)
     }
 

@@ -333,7 +333,7 @@ impl Daybook {
     }
 
     fn running(&self) -> &Running {
-        self.running.as_ref().expect("only close and drop take it, and they take the whole")
+        self.running.as_ref().expect("only close and drop take it, and both consume the handle")
     }
 }
 
@@ -363,7 +363,7 @@ impl Drop for Daybook {
             drop(data);
         };
         if let Err(error) = std::thread::Builder::new().name("daybook-end".to_owned()).spawn(end) {
-            tracing::error!(%error, "can't start the thread that ends the engine; recovery will replay its log");
+            tracing::error!(%error, "can't start the thread that stops the engine; recovery will replay its log");
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::data_dir::DataDirError;
 
 #[derive(Debug, Error)]
 pub enum OpenError {
-    #[error("there is no tokio runtime here; open from within one that has its timer enabled")]
+    #[error("no tokio runtime is running; call open inside a runtime with its timer enabled")]
     NoRuntime,
     #[error(transparent)]
     Directory(#[from] DataDirError),
@@ -23,6 +23,6 @@ pub enum OpenError {
     Checkpoint { path: PathBuf, source: RestoreError },
     #[error(transparent)]
     Start(#[from] StartShardError),
-    #[error("opening was broken off: {cause}; open again")]
+    #[error("opening was interrupted: {cause}; try again")]
     BrokenOff { cause: String },
 }

@@ -68,7 +68,7 @@ pub fn verify(path: &Path, mut progress: impl FnMut(u64)) -> anyhow::Result<Veri
     if let Some(first) = verified.first_lsn {
         ensure!(
             first <= verified.checkpoint.next(),
-            "the log begins at LSN {first}, but the last checkpoint holds only what is up to {}: entries between are missing",
+            "the log begins at LSN {first}, but the last checkpoint ends at {}: entries between are missing",
             verified.checkpoint
         );
     }
@@ -132,7 +132,12 @@ fn verify_posted(
             let log = posted.log(id).context("a partition of a topic has no state")?;
             let (start, end, compaction) = log.look(|tail| (tail.start, tail.end, tail.compaction));
             let Some(partition) = files.get(id) else {
-                ensure!(start == end, "{} partition {}: its files are missing, it ends at {end}", topic.name, id.index);
+                ensure!(
+                    start == end,
+                    "{} partition {}: its files are missing, but its end offset is {end}",
+                    topic.name,
+                    id.index
+                );
                 continue;
             };
             let found = partition.verify(&mut *progress)?;
@@ -140,14 +145,14 @@ fn verify_posted(
             let file_end = partition.next_offset().unwrap_or(start);
             ensure!(
                 file_end == end,
-                "{} partition {}: its files end at offset {file_end}, the checkpoint says {end}",
+                "{} partition {}: its files end at offset {file_end}, but the checkpoint records {end}",
                 topic.name,
                 id.index
             );
             let compacted_to = partition.compacted_to();
             ensure!(
                 compacted_to <= compaction.to,
-                "{} partition {}: its files are compacted up to offset {compacted_to}, the log says {}",
+                "{} partition {}: its files are compacted up to offset {compacted_to}, but the log records {}",
                 topic.name,
                 id.index,
                 compaction.to
@@ -174,10 +179,10 @@ fn verify_streams(posted: &Posted, verified: &mut Verified) -> anyhow::Result<()
             break;
         }
         for located in found {
-            ensure!(located.position == next, "the index of streams has no event at position {next}");
+            ensure!(located.position == next, "the stream index has no event at position {next}");
             next = next.next();
             let Some(id) = located.partition_id() else { continue };
-            let end = posted.log(id).context("the index of streams names an unknown partition")?.look(|tail| tail.end);
+            let end = posted.log(id).context("the stream index refers to an unknown partition")?.look(|tail| tail.end);
             ensure!(
                 located.offset < end,
                 "position {}: partition {id} ends before offset {}",
@@ -187,7 +192,7 @@ fn verify_streams(posted: &Posted, verified: &mut Verified) -> anyhow::Result<()
         }
     }
     let end = *index.end().borrow();
-    ensure!(next == end, "the index of streams ends at position {next}, the checkpoint says {end}");
+    ensure!(next == end, "the stream index ends at position {next}, but the checkpoint records {end}");
     verified.events = end.0;
     for topic in index.topics().into_keys() {
         let mut after = Vec::new();
@@ -200,7 +205,10 @@ fn verify_streams(posted: &Posted, verified: &mut Verified) -> anyhow::Result<()
                 let places = index.places(topic, &name, StreamVersion(0), stream.next)?;
                 let name = String::from_utf8_lossy(&name);
                 let (found, versions) = (places.len() as u64, stream.next.0);
-                ensure!(found == versions, "stream {name} has {versions} versions, and places of {found} in the index");
+                ensure!(
+                    found == versions,
+                    "stream {name} has {versions} versions, but the index has locations for {found}"
+                );
             }
         }
     }
@@ -226,6 +234,6 @@ fn decode(record: Record) -> anyhow::Result<Said> {
         }
         record_kind::BLANK => Said::Blank,
         record_kind::MEMBERSHIP => Said::Members,
-        kind => anyhow::bail!("the entry is of kind {kind}, which this version of daybook does not know"),
+        kind => anyhow::bail!("the entry is of kind {kind}, which this version of daybook does not support"),
     })
 }

@@ -111,7 +111,7 @@ impl Node {
         self.coordinator.close();
         for door in self.doors {
             if let Err(error) = door.await {
-                tracing::error!(%error, "a door's task failed");
+                tracing::error!(%error, "a listener task failed");
             }
         }
         self.sql_door.close().await;
@@ -195,7 +195,7 @@ pub(crate) fn resolve(address: &Address) -> anyhow::Result<SocketAddr> {
         .to_socket_addrs()
         .ok()
         .and_then(|mut found| found.next())
-        .with_context(|| format!("{address} is no address of this machine; give HOST:PORT"))
+        .with_context(|| format!("{address} is not an address of this machine; use HOST:PORT"))
 }
 
 /// The sources that the configuration file names.

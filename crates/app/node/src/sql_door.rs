@@ -124,8 +124,8 @@ impl SqlDoor {
     pub async fn close(mut self) {
         match timeout(GRACE, &mut self.server).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(%error, "the SQL door's task failed"),
-            Err(_) => tracing::warn!("leaving queries behind that don't end"),
+            Ok(Err(error)) => tracing::error!(%error, "the SQL listener task failed"),
+            Err(_) => tracing::warn!("shutting down with queries still running"),
         }
         self.views.clone().close().await;
     }

@@ -17,7 +17,7 @@ pub enum SettingsError {
     UnknownKey { key: String, from: Source, nearest: &'static str },
     #[error("unknown variable {variable}; the nearest known one is {nearest}, `daybook config --keys` lists all")]
     UnknownVariable { variable: String, nearest: String },
-    #[error("{key} = {value:?} ({from}) is not accepted; it takes {accepted}")]
+    #[error("{key} = {value:?} ({from}) is invalid; expected {accepted}")]
     BadValue { key: &'static str, value: String, from: Source, accepted: String },
     #[error("the variable {variable} is not valid UTF-8")]
     NotText { variable: String },

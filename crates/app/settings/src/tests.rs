@@ -110,7 +110,7 @@ fn variables_of_others_are_left_alone() {
 #[test]
 fn a_bad_value_names_key_value_source_and_what_is_accepted() {
     let text = message(with_file("[wal]\nsync = \"never\"").settle());
-    assert_eq!(text, "wal.sync = \"never\" (daybook.toml:2) is not accepted; it takes \"always\" or \"os\"");
+    assert_eq!(text, "wal.sync = \"never\" (daybook.toml:2) is invalid; expected \"always\" or \"os\"");
     let text = message(with_environment(&[("DAYBOOK_KAFKA_DEFAULT_PARTITIONS", "0")]));
     assert!(text.contains("DAYBOOK_KAFKA_DEFAULT_PARTITIONS") && text.contains("from 1 to 10000"), "{text}");
     for document in [

@@ -68,7 +68,7 @@ impl SettingValue for Address {
     }
 
     fn accepted() -> String {
-        "HOST:PORT, as 127.0.0.1:9092 or [::1]:9092".to_owned()
+        "HOST:PORT, such as 127.0.0.1:9092 or [::1]:9092".to_owned()
     }
 }
 
@@ -82,7 +82,7 @@ impl<T: SettingValue> SettingValue for Option<T> {
     }
 
     fn accepted() -> String {
-        format!("nothing, or {}", T::accepted())
+        format!("an empty value, or {}", T::accepted())
     }
 }
 
@@ -118,7 +118,7 @@ impl SettingValue for ByteSize {
     }
 
     fn accepted() -> String {
-        "a number of bytes, as 1048576 or 1MiB (KiB, MiB, GiB)".to_owned()
+        "a number of bytes, such as 1048576 or 1MiB (KiB, MiB, GiB)".to_owned()
     }
 
     fn magnitude(&self) -> Option<u64> {
@@ -225,7 +225,7 @@ impl SettingValue for LogFilter {
     }
 
     fn accepted() -> String {
-        "off, error, warn, info, debug or trace, or a list as info,daybook_wal=debug".to_owned()
+        "off, error, warn, info, debug or trace, or a list such as info,daybook_wal=debug".to_owned()
     }
 }
 

@@ -35,7 +35,7 @@ pub enum Expectation {
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum FactsFault {
-    #[error("the header daybook-expected-version is -1 for no stream, a version, or any")]
+    #[error("the header daybook-expected-version must be a version, -1 (no stream), or any")]
     Expectation,
     #[error("the header daybook-expected-version needs a key: the stream's name")]
     ExpectationWithoutStream,

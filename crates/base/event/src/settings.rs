@@ -20,7 +20,8 @@ pub const DELETED: StreamVersion = StreamVersion(i64::MAX as u64);
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error(
-    "stream metadata is a JSON object in which $maxCount and $maxAge (seconds) are at least 1 and $tb at least 0: {cause}"
+    "stream metadata must be a JSON object in which $maxCount and $maxAge (seconds) are at least 1 and $tb at least \
+     0: {cause}"
 )]
 pub struct SettingsFault {
     cause: String,

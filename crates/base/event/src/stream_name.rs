@@ -23,7 +23,7 @@ pub struct StreamName(Arc<str>);
 pub enum IllegalStreamName {
     #[error("a stream's name can't be empty")]
     Empty,
-    #[error("a stream's name has at most {STREAM_NAME_BYTES_MAX} bytes, this one has {bytes}")]
+    #[error("a stream name can have at most {STREAM_NAME_BYTES_MAX} bytes, this one has {bytes}")]
     TooLong { bytes: usize },
 }
 

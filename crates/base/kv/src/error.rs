@@ -13,12 +13,12 @@ use crate::{KEY_BYTES_MAX, Space, VALUE_BYTES_MAX};
 pub enum KvError {
     #[error("another process has the index store in {} open", dir.display())]
     Locked { dir: PathBuf },
-    #[error("the index store in {} has another format version than this program reads", dir.display())]
+    #[error("the index store in {} has a format version that this program does not support", dir.display())]
     Version { dir: PathBuf },
     #[error("can't open the index store in {}: {source}", dir.display())]
     Open { dir: PathBuf, source: fjall::Error },
     /// The engine panicked over what it found.
-    #[error("the index store in {} is damaged beyond what its engine can name", dir.display())]
+    #[error("the index store in {} is damaged; the storage engine gave no details", dir.display())]
     Unreadable { dir: PathBuf },
     #[error("can't read the index store, space {space}: {source}")]
     Read { space: Space, source: fjall::Error },
@@ -27,9 +27,9 @@ pub enum KvError {
     /// What was committed before is untouched; whether this batch is there is known only after the store is opened again.
     #[error("can't commit to the index store: {source}")]
     Commit { source: fjall::Error },
-    #[error("a key of space {space} has {bytes} bytes, 1 to {KEY_BYTES_MAX} are possible")]
+    #[error("a key of space {space} has {bytes} bytes; it must have 1 to {KEY_BYTES_MAX}")]
     Key { space: Space, bytes: usize },
-    #[error("a value of space {space} has {bytes} bytes, at most {VALUE_BYTES_MAX} are possible")]
+    #[error("a value of space {space} has {bytes} bytes; the maximum is {VALUE_BYTES_MAX}")]
     Value { space: Space, bytes: usize },
 }
 

@@ -35,7 +35,7 @@ pub enum TablesError {
     #[error("can't open the tables in {}: {source}", dir.display())]
     Open { dir: PathBuf, source: fjall::Error },
     /// The engine panicked over what it found.
-    #[error("the tables in {} are damaged beyond what their engine can name", dir.display())]
+    #[error("the tables in {} are damaged; the storage engine gave no details", dir.display())]
     Unreadable { dir: PathBuf },
     #[error("there can't be more than {} tables in {}", u16::MAX, dir.display())]
     TooMany { dir: PathBuf },
@@ -43,7 +43,7 @@ pub enum TablesError {
     Read { source: fjall::Error },
     #[error("can't commit to the tables: {source}")]
     Commit { source: fjall::Error },
-    #[error("a key of a table has {bytes} bytes, at most {TABLE_KEY_BYTES_MAX} are possible")]
+    #[error("a key of a table has {bytes} bytes; the maximum is {TABLE_KEY_BYTES_MAX}")]
     Key { bytes: usize },
 }
 

@@ -8,7 +8,7 @@ use crate::Compression;
 /// Why bytes are no batch, or one that can't be taken.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum BatchError {
-    #[error("a batch needs {need} bytes, there are {have}")]
+    #[error("the batch needs {need} bytes, but only {have} are present")]
     Truncated { have: usize, need: usize },
     #[error("{bytes} bytes follow the end of the batch")]
     Trailing { bytes: usize },
@@ -16,13 +16,13 @@ pub enum BatchError {
     Length { length: i32 },
     #[error("message format {magic} is not supported, only 2 is")]
     Magic { magic: i8 },
-    #[error("the batch's checksum is {stored:08x}, its bytes have {computed:08x}")]
+    #[error("the batch's checksum is {stored:08x}, but the computed checksum is {computed:08x}")]
     Crc { stored: u32, computed: u32 },
     #[error("a batch with last offset delta {last_offset_delta} can't have {count} records")]
     RecordCount { count: i32, last_offset_delta: i32 },
     #[error("compression code {code} is not known")]
     UnknownCompression { code: u8 },
-    #[error("{} is no timestamp", timestamp.0)]
+    #[error("{} is not a valid timestamp", timestamp.0)]
     Timestamp { timestamp: TimestampMs },
     #[error("a batch of a producer with an id can't have base sequence {base_sequence}")]
     Sequence { base_sequence: i32 },
@@ -43,11 +43,11 @@ pub enum BatchError {
 /// What is wrong with one record.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum RecordFault {
-    #[error("the records end before it does")]
+    #[error("it is truncated")]
     Truncated,
     #[error("a varint is longer than its type")]
     Varint,
-    #[error("its parts don't add up to its length")]
+    #[error("the sizes of its fields do not match its length")]
     Length,
     #[error("its offset delta is {delta}")]
     OffsetDelta { delta: i32 },

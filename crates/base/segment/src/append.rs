@@ -239,7 +239,7 @@ impl Pending {
 
 /// Takes from `left` the batches that the last segment has room for: its first at least.
 fn take<'a>(left: &mut &'a [StampedBatch], pending: &mut Pending, roll: Roll) -> Gain<'a> {
-    let mut ends = *pending.segments.last().expect("append makes sure of a segment");
+    let mut ends = *pending.segments.last().expect("append has created a segment");
     let begin = ends.data_bytes;
     let mut gain = Gain { batches: Vec::new(), entries: Vec::new(), ends };
     while let Some((batch, rest)) = left.split_first() {

@@ -41,7 +41,7 @@ pub struct SegmentEnds {
 /// Why bytes are no encoded [`FileEnds`].
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum EndsError {
-    #[error("file ends of version {version} can't be read, only up to {COMPACTED_VERSION}")]
+    #[error("the stored file ends have format version {version}, this program supports up to {COMPACTED_VERSION}")]
     Version { version: u8 },
     #[error("file ends of {segments} segments can't have {bytes} bytes")]
     Length { segments: u32, bytes: usize },

@@ -24,23 +24,23 @@ pub enum ReadError {
 pub enum Damage {
     #[error("{0}")]
     Batch(BatchError),
-    #[error("the file ends there, {end} bytes were written")]
+    #[error("the file ends there, but {end} bytes were written")]
     Short { end: u64 },
-    #[error("a batch of {batch_bytes} bytes doesn't fit into what was written")]
+    #[error("a batch of {batch_bytes} bytes extends past the written data")]
     Overlong { batch_bytes: usize },
     #[error("a batch has base offset {found} where {expected} was expected")]
     Order { found: Offset, expected: Offset },
     #[error("the last batch ends at offset {found}, the segment at {expected}")]
     End { found: Offset, expected: Offset },
-    #[error("the largest timestamp is {found}, {expected} was noted")]
+    #[error("the largest timestamp is {found}, but {expected} was recorded")]
     Timestamp { found: TimestampMs, expected: TimestampMs },
     #[error("the index entry's checksum is wrong")]
     EntryCrc,
     #[error("the index entry is out of order")]
     EntryOrder,
-    #[error("the index entry points at no batch, or at another")]
+    #[error("the index entry does not point to its batch")]
     EntryTarget,
-    #[error("the index ends in part of an entry")]
+    #[error("the index ends with an incomplete entry")]
     EntryPart,
 }
 
@@ -59,9 +59,9 @@ impl ReadError {
 pub enum RestoreError {
     #[error(transparent)]
     Disk(#[from] DiskError),
-    #[error("{} is missing, the checkpoint has {end} bytes of it", file.display())]
+    #[error("{} is missing, but the checkpoint records {end} bytes for it", file.display())]
     Missing { file: PathBuf, end: u64 },
-    #[error("{} ends at byte {bytes}, the checkpoint has {end} bytes of it", file.display())]
+    #[error("{} ends at byte {bytes}, but the checkpoint records {end} bytes for it", file.display())]
     Short { file: PathBuf, bytes: u64, end: u64 },
 }
 

@@ -150,7 +150,7 @@ impl PartitionFiles {
         for ends in &replaced {
             if let Err(error) = self.remove_segment(ends) {
                 // No checkpoint names it: the next start removes it.
-                tracing::warn!(partition = %self.id, %error, "can't remove a segment that was rewritten yet");
+                tracing::warn!(partition = %self.id, %error, "can't yet remove the old files of a rewritten segment");
             }
         }
     }

@@ -81,9 +81,9 @@ pub enum RewriteError<E> {
     Read(#[from] ReadError),
     #[error(transparent)]
     Disk(#[from] DiskError),
-    #[error("the segment is being appended to or rewritten; try again after the checkpoint that runs")]
+    #[error("the segment is being appended to or rewritten; try again after the current checkpoint")]
     Busy,
-    #[error("a segment needs {need} bytes to be written anew, the disk has {free}; free space by other means first")]
+    #[error("rewriting a segment needs {need} bytes, but the disk has {free} free; free disk space first")]
     NoRoom { need: u64, free: u64 },
     #[error("{0}")]
     Sieve(E),

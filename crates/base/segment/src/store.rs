@@ -60,7 +60,7 @@ impl PartitionStore {
             }
         }
         for name in &present {
-            tracing::info!(file = %dir.join(name).display(), "removing a file that no checkpoint names");
+            tracing::info!(file = %dir.join(name).display(), "removing a file that is not in the checkpoint");
             self.shared.disk.remove(&dir.join(name))?;
         }
         if !present.is_empty() {
@@ -79,7 +79,7 @@ impl PartitionStore {
             return Err(RestoreError::Short { file: path, bytes, end });
         }
         if bytes > end {
-            tracing::info!(file = %path.display(), bytes, end, "cutting a file to its end at the last checkpoint");
+            tracing::info!(file = %path.display(), bytes, end, "truncating a file to its length at the last checkpoint");
             file.set_len(end)?;
         }
         Ok(())
@@ -136,7 +136,7 @@ impl PartitionStore {
         for name in self.shared.disk.list(&self.shared.root)? {
             if name::partition(&name).is_some_and(|id| !known.contains_key(&id)) {
                 let dir = self.shared.root.join(name);
-                tracing::info!(directory = %dir.display(), "removing a partition that no checkpoint names");
+                tracing::info!(directory = %dir.display(), "removing a partition that is not in the checkpoint");
                 self.shared.disk.remove_dir_all(&dir)?;
                 removed += 1;
             }

@@ -161,9 +161,9 @@ pub enum IllegalName {
     Empty,
     #[error("a topic name can't be \".\" or \"..\"")]
     Dots,
-    #[error("a topic name has at most 249 characters, this one has {length}")]
+    #[error("a topic name can have at most 249 characters, this one has {length}")]
     TooLong { length: usize },
-    #[error("a topic name has only the characters a-z, A-Z, 0-9, '.', '_' and '-', this one has {character:?}")]
+    #[error("a topic name can contain only the characters a-z, A-Z, 0-9, '.', '_' and '-', this one has {character:?}")]
     Character { character: char },
 }
 

@@ -39,9 +39,9 @@ pub enum AppendRefusal {
     OutOfOrderSequence { sequence: i32, last: i32 },
     #[error("stream {stream}: record {record} expects {expected}, but {actual}")]
     WrongVersion { record: i32, stream: String, expected: ExpectedVersion, actual: ActualVersion },
-    #[error("the index of streams of topic {topic} is being built; a condition can't be checked yet")]
+    #[error("the stream index of topic {topic} is being built; a condition can't be checked yet")]
     Indexing { topic: TopicId },
-    #[error("the producer has a transaction open here, so its batch must be transactional")]
+    #[error("the producer has an open transaction on this partition, so its batch must be transactional")]
     NotTransactional,
     #[error(transparent)]
     Transaction(#[from] TransactionRefusal),

@@ -33,7 +33,7 @@ pub struct AlterConfigs {
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum ConfigsRefusal {
-    #[error("{max} resources have configs already, which is as many as may be; delete some first")]
+    #[error("the limit of {max} resources with configs is reached; delete some first")]
     TooManyResources { max: usize },
     #[error("the resource would have more than {max} configs; delete some first")]
     TooManyConfigs { max: usize },

@@ -49,17 +49,17 @@ pub struct DropDefinition {
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum DefinitionRefusal {
-    #[error("{kind} \"{name}\" exists already")]
+    #[error("{kind} \"{name}\" already exists")]
     Exists { kind: DefinitionKind, name: String },
     #[error("\"{name}\" does not exist")]
     Unknown { name: String },
     #[error("\"{name}\" is a {kind}")]
     OtherKind { kind: DefinitionKind, name: String },
-    #[error("\"{name}\" is used by {}; drop these first, or all of it with CASCADE", listed(.by))]
+    #[error("\"{name}\" is used by {}; drop these first, or use CASCADE", listed(.by))]
     Used { name: String, by: Vec<String> },
-    #[error("\"{name}\" would be made of itself")]
+    #[error("\"{name}\" would depend on itself")]
     Circular { name: String },
-    #[error("{max} definitions exist already, which is as many as may be; drop some first")]
+    #[error("the limit of {max} definitions is reached; drop some first")]
     TooMany { max: usize },
 }
 

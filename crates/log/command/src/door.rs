@@ -73,11 +73,11 @@ pub struct Pending {
 pub enum ProposeError {
     #[error("the shard is shutting down")]
     Closed,
-    #[error("the shard takes no writes: {cause}. Reads go on; free space or replace the disk, then restart")]
+    #[error("the shard does not accept writes: {cause}. Reads continue; free space or replace the disk, then restart")]
     Poisoned { cause: Arc<str> },
     #[error("this node does not lead the shard")]
     NotLeader,
-    #[error("the shard stopped before this proposal was committed; it may or may not have happened")]
+    #[error("the shard stopped before this proposal was committed; it may or may not take effect")]
     Unknown,
 }
 

@@ -9,13 +9,13 @@ use thiserror::Error;
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum DecodeError {
-    #[error("the entry ends too early")]
+    #[error("the entry is truncated")]
     Short,
-    #[error("the entry has format version {found}, this program knows up to {known}")]
+    #[error("the entry has format version {found}, this program supports up to {known}")]
     NewerFormat { found: u8, known: u8 },
-    #[error("no command has the tag {tag}")]
+    #[error("unknown command tag {tag}")]
     UnknownTag { tag: u8 },
-    #[error("a field holds no legal value")]
+    #[error("a field has an invalid value")]
     Malformed,
 }
 
@@ -94,7 +94,7 @@ impl Writer {
         self.count(body_bytes);
         let before = self.len();
         body(self);
-        assert_eq!(self.len() - before, body_bytes, "a command's foretold length is its length");
+        assert_eq!(self.len() - before, body_bytes, "a command's computed length equals its encoded length");
     }
 
     pub fn len(&self) -> usize {

@@ -95,17 +95,17 @@ pub struct StreamSpan {
 pub enum EventsRefusal {
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: PartitionId },
-    #[error("topic {topic} has no index of streams")]
+    #[error("topic {topic} has no stream index")]
     NotEventTopic { topic: TopicId },
-    #[error("the index of streams of topic {topic} is being built")]
+    #[error("the stream index of topic {topic} is being built")]
     Indexing { topic: TopicId },
     #[error("the batch is damaged")]
     DamagedBatch,
-    #[error("{} streams are not as expected", .0.len())]
+    #[error("{} streams are not in the expected state", .0.len())]
     Conflicts(Vec<StreamConflict>),
-    #[error("stream {stream} of the append was deleted for ever")]
+    #[error("stream {stream} of the append was permanently deleted")]
     Tombstoned { stream: u32 },
-    #[error("stream {stream} of the append has some of its events already")]
+    #[error("stream {stream} of the append already contains some of the events")]
     PartlyRepeated { stream: u32 },
     #[error("the event at position {position} matches the condition")]
     ConditionFailed { position: Position },
@@ -148,7 +148,7 @@ impl fmt::Display for ActualVersion {
             Self::None => f.write_str("it does not exist"),
             Self::At(version) => write!(f, "it is at version {version}"),
             Self::SoftDeleted(version) => write!(f, "it is deleted, its last version was {version}"),
-            Self::Tombstoned => f.write_str("it was deleted for ever"),
+            Self::Tombstoned => f.write_str("it was permanently deleted"),
         }
     }
 }

@@ -46,7 +46,7 @@ pub struct DeleteOffsets {
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum GroupRefusal {
-    #[error("group {group} has committed nothing")]
+    #[error("group {group} has no committed offsets")]
     Unknown { group: GroupId },
 }
 

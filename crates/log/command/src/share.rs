@@ -57,17 +57,17 @@ pub struct AlterGroupConfigs {
 pub enum ShareRefusal {
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: PartitionId },
-    #[error("share group {group} has state epoch {kept:?} for the partition, not {expected:?}; look again")]
+    #[error("share group {group} has state epoch {kept:?} for the partition, not {expected:?}; read the state again")]
     Fenced { group: GroupId, expected: Option<i32>, kept: Option<i32> },
     #[error("share group {group} is at offset {kept} of the partition and can't go back to {asked} in one state epoch")]
     Backwards { group: GroupId, kept: Offset, asked: Offset },
-    #[error("share group {group} has kept nothing")]
+    #[error("share group {group} has no stored state")]
     UnknownGroup { group: GroupId },
 }
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum GroupConfigsRefusal {
-    #[error("{max} groups have configs already, which is as many as may; return some to their defaults first")]
+    #[error("the limit of {max} groups with configs is reached; reset some to their defaults first")]
     TooManyGroups { max: usize },
 }
 

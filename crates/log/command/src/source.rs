@@ -37,9 +37,9 @@ pub enum AdvanceRefusal {
     OutOfStep { step: u64, last: u64 },
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: PartitionId },
-    #[error("the index of streams of topic {topic} is being built")]
+    #[error("the stream index of topic {topic} is being built")]
     Indexing { topic: TopicId },
-    #[error("topic {topic} has no index of streams")]
+    #[error("topic {topic} has no stream index")]
     NotEventTopic { topic: TopicId },
     #[error(transparent)]
     Transaction(#[from] TransactionRefusal),

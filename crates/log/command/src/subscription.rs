@@ -28,7 +28,7 @@ pub struct DeleteSubscription {
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum SubscriptionRefusal {
-    #[error("the subscription exists")]
+    #[error("the subscription already exists")]
     Exists,
     #[error("the subscription does not exist")]
     Unknown,

@@ -37,13 +37,13 @@ pub struct CreatePartitions {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum TopicRefusal {
     /// The topic that has the name already.
-    #[error("a topic named {name} exists")]
+    #[error("topic {name} already exists")]
     Exists { name: TopicName, id: TopicId },
     #[error("topic {id} does not exist")]
     Unknown { id: TopicId },
-    #[error("the topic has {current} partitions and can only grow, not to {asked}")]
+    #[error("the topic has {current} partitions; the new count must be larger, but is {asked}")]
     NotMorePartitions { current: i32, asked: i32 },
-    #[error("topic {id} is part of an open transaction; it can become an event topic when that has ended")]
+    #[error("topic {id} is part of an open transaction; it can become an event topic after the transaction ends")]
     OpenTransaction { id: TopicId },
 }
 

@@ -77,9 +77,7 @@ pub enum SweepTransaction {
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum TransactionRefusal {
-    #[error(
-        "transactional id {transactional_id} is not known, or was not used for too long; the producer must be initialised"
-    )]
+    #[error("transactional id {transactional_id} is unknown or has expired; initialize the producer")]
     UnknownId { transactional_id: TransactionalId },
     #[error("transactional id {transactional_id} belongs to producer {current} now, not to {producer}")]
     OtherProducer { transactional_id: TransactionalId, producer: ProducerId, current: ProducerId },
@@ -94,14 +92,15 @@ pub enum TransactionRefusal {
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: PartitionId },
     #[error(
-        "partition {partition} is of an event topic, which takes no transactions; append to several streams at once instead"
+        "partition {partition} belongs to an event topic, which does not support transactions; append to several \
+         streams at once instead"
     )]
     EventTopic { partition: PartitionId },
     #[error("a transactional batch needs a transactional id in its request")]
     NoTransactionalId,
-    #[error("there are {max} transactional ids, as many as may be; those unused go after transaction.id_expiration_ms")]
+    #[error("the limit of {max} transactional ids is reached; unused ids expire after transaction.id_expiration_ms")]
     TooManyIds { max: usize },
-    #[error("a transaction commits offsets of {max} groups at most")]
+    #[error("a transaction can commit offsets for at most {max} groups")]
     TooManyGroups { max: usize },
 }
 

@@ -18,7 +18,7 @@ pub enum TrimRefusal {
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: PartitionId },
     #[error(
-        "records of partition {partition} are not deleted under the topic's cleanup.policy; add delete to it first"
+        "the topic's cleanup.policy does not allow deleting records of partition {partition}; add delete to it first"
     )]
     Policy { partition: PartitionId },
     #[error("offset {asked} is out of range: partition {partition} ends at {end}")]

@@ -155,7 +155,7 @@ impl<M: ApplyTarget> Consensus<M> {
                 return self.stopped(error);
             }
             if metrics.changed().await.is_err() {
-                return self.stopped(&"the engine is gone");
+                return self.stopped(&"the engine has stopped");
             }
         }
     }
@@ -179,7 +179,8 @@ pub enum StartError {
     #[error("can't read stored consensus state: {0}")]
     Storage(#[source] io::Error),
     #[error(
-        "entries are missing: what is posted needs the log from LSN {next} on, but the log begins at {first}; restore the data directory from a backup"
+        "entries are missing: the derived state needs the log from LSN {next} on, but the log begins at {first}; \
+         restore the data directory from a backup"
     )]
     Gap { next: Lsn, first: Lsn },
     #[error("consensus can't start: {cause}")]

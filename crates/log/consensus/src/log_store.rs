@@ -109,7 +109,7 @@ fn decode_record(record: Record) -> io::Result<RaftEntry> {
         record_kind::BLANK => EntryPayload::Blank,
         record_kind::MEMBERSHIP => EntryPayload::Membership(decode_membership(record.payload)?),
         kind => {
-            let text = format!("entry {} is of kind {kind}, which this program does not know", record.lsn);
+            let text = format!("entry {} is of kind {kind}, which this program does not support", record.lsn);
             return Err(io::Error::new(io::ErrorKind::Unsupported, text));
         }
     };

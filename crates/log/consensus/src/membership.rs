@@ -122,7 +122,8 @@ fn get_membership(from: &mut Bytes) -> io::Result<Membership> {
 fn check_version(from: &mut Bytes) -> io::Result<()> {
     let version = from.try_get_u8().map_err(|_| malformed())?;
     if version > FORMAT_VERSION {
-        let text = format!("consensus state has format version {version}, this program knows up to {FORMAT_VERSION}");
+        let text =
+            format!("consensus state has format version {version}, this program supports up to {FORMAT_VERSION}");
         return Err(io::Error::new(io::ErrorKind::Unsupported, text));
     }
     Ok(())

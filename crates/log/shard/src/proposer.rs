@@ -185,7 +185,7 @@ impl<M: StateMachine> Proposer<M> {
     }
 
     fn poison(&self, stopped: &Stopped) {
-        tracing::error!(cause = %stopped.cause, "the shard takes no more writes; reads go on");
+        tracing::error!(cause = %stopped.cause, "the shard no longer accepts writes; reads continue");
         metrics::gauge!("daybook_shard_failed").set(1.0);
         self.status.send_modify(|status| status.failure = Some(Arc::clone(&stopped.cause)));
     }

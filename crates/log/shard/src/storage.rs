@@ -44,9 +44,9 @@ pub enum OpenStorageError {
     Segment(#[from] RestoreError),
     #[error(transparent)]
     Disk(#[from] DiskError),
-    #[error("the index store names where the files of partition {partition} end, but can't be read")]
+    #[error("can't read the file ends of partition {partition} from the index store")]
     Ends { partition: PartitionId },
-    #[error("the index store has a key of no partition in the space of partitions")]
+    #[error("the index store has a malformed key in the space of partitions")]
     Key,
 }
 

@@ -17,7 +17,7 @@ pub struct Failure(Arc<FailureCause>);
 #[derive(Debug, Error)]
 pub enum FailureCause {
     /// A write, an fdatasync or a change of a name failed; the error has verb and path.
-    #[error("the log takes no more writes: {0}")]
+    #[error("the log no longer accepts writes: {0}")]
     Disk(#[from] DiskError),
     /// An entry that had to be read for this is damaged. Only this call failed; the log goes on.
     #[error(transparent)]
@@ -69,18 +69,19 @@ pub struct Damage {
 pub enum DamageReason {
     #[error("no segment header")]
     SegmentHeader,
-    #[error("the file ends there, it had {expected_bytes} bytes")]
+    #[error("the file ends there, but should have {expected_bytes} bytes")]
     CutShort { expected_bytes: u64 },
     #[error(
-        "a record that was durable is missing or broken, as {} says at byte {proof_byte}; restore the file from a copy",
+        "a record that was durable is missing or damaged, according to {} at byte {proof_byte}; restore the file from \
+         a backup",
         proof_file.display()
     )]
     RecordLost { proof_file: PathBuf, proof_byte: u64 },
-    #[error("the checksum doesn't fit")]
+    #[error("the checksum does not match")]
     Checksum,
-    #[error("a whole record stands where it can't")]
+    #[error("a complete record is not valid at this position")]
     OutOfPlace,
-    #[error("the bytes after a broken record look like too many records to decide whether a durable one is lost")]
+    #[error("too many possible records follow a damaged record to decide whether a durable one is lost")]
     Undecidable,
     #[error("another segment has the same records")]
     SegmentTwice,
@@ -95,7 +96,7 @@ pub enum OpenError {
     Disk(#[from] DiskError),
     #[error(transparent)]
     Damage(#[from] Damage),
-    #[error("{} has format version {version}, this program knows {known}; use a newer one", file.display())]
+    #[error("{} has format version {version}, this program supports {known}; use a newer version of daybook", file.display())]
     Version { file: PathBuf, version: u32, known: u32 },
 }
 
@@ -112,7 +113,7 @@ impl OpenError {
 /// Why entries can't be read.
 #[derive(Debug, Error)]
 pub enum ReadError {
-    #[error("LSN {from} is not kept any more, the log begins after {purged}")]
+    #[error("LSN {from} is no longer available; the log begins after {purged}")]
     Purged { from: Lsn, purged: Lsn },
     #[error(transparent)]
     Damage(#[from] Damage),

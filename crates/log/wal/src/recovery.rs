@@ -238,7 +238,7 @@ fn cut(disk: &dyn Disk, files: &[Arc<SegmentFile>], torn: &TornTail) -> Result<C
         byte = torn.at,
         bytes,
         segments_dropped = later.len(),
-        "cutting a torn tail off the log: it was never durable"
+        "truncating an unfinished write at the end of the log; it was never durable"
     );
     for segment in later {
         disk.remove(&segment.path)?;

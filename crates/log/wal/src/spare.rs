@@ -150,7 +150,7 @@ impl Spares {
                     Err(error) => {
                         state.stuck = true;
                         state.broken = error.verb == Verb::Sync;
-                        tracing::warn!(%error, "can't take back a segment that isn't needed any more; it stays for now");
+                        tracing::warn!(%error, "can't recycle an unused segment; keeping it for now");
                     }
                 }
                 self.changed.notify_all();
@@ -182,7 +182,7 @@ impl Spares {
             tracing::warn!(
                 free_bytes,
                 needed_bytes = self.segment_bytes,
-                "no room to prepare the next segment of the log"
+                "not enough disk space to prepare the next segment of the log"
             );
             return Ok(None);
         }

@@ -118,7 +118,7 @@ impl Syncer {
         let failure = self.failed.get_or_init(|| {
             let failure = Failure::from(cause.into());
             if !matches!(failure.cause(), FailureCause::Closed) {
-                tracing::error!(dir = %self.dir.display(), disk_full = failure.is_disk_full(), "{failure}; reads go on");
+                tracing::error!(dir = %self.dir.display(), disk_full = failure.is_disk_full(), "{failure}; reads continue");
             }
             failure
         });
@@ -308,7 +308,7 @@ fn tell(waiting: &mut Vec<OnDurable>, result: &Result<(), Failure>) {
     for on_durable in waiting.drain(..) {
         // The others must hear of it even if one listener is broken.
         if catch_unwind(AssertUnwindSafe(|| on_durable(result.clone()))).is_err() {
-            tracing::error!("a listener to the log's syncs panicked");
+            tracing::error!("a sync callback of the log panicked");
         }
     }
 }

@@ -101,7 +101,7 @@ impl Writer {
         for record in records {
             assert!(
                 next.is_none_or(|next| next == record.lsn) && record.lsn.0 != u64::MAX,
-                "append of LSN {} where {next:?} comes next",
+                "append of LSN {}, expected {next:?}",
                 record.lsn
             );
             assert!(record.payload_bytes() <= PAYLOAD_BYTES_MAX, "a payload of {} bytes", record.payload_bytes());

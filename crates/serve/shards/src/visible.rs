@@ -14,15 +14,13 @@ const CHUNK_BYTES: usize = 512 * 1024;
 
 #[derive(Debug, Error)]
 pub enum VisibleError {
-    #[error("partition {partition} begins at offset {start} now, and records from offset {wanted} on are needed")]
+    #[error("partition {partition} now begins at offset {start}, but records from offset {wanted} are needed")]
     Trimmed { partition: PartitionId, wanted: Offset, start: Offset },
     #[error(
-        "partition {partition} was compacted up to offset {to}, so what it held up to {end} can't be told any more"
+        "partition {partition} was compacted up to offset {to}, so its contents up to {end} are no longer available"
     )]
     Compacted { partition: PartitionId, end: Offset, to: Offset },
-    #[error(
-        "partition {partition} was compacted, and what was deleted there after offset {from} can't be told any more"
-    )]
+    #[error("partition {partition} was compacted, so its deletions after offset {from} are no longer available")]
     DeletionsGone { partition: PartitionId, from: Offset },
     #[error(transparent)]
     Read(#[from] ReadError),

@@ -144,71 +144,73 @@ macro_rules! definitions {
 
 definitions! {
     "cleanup.policy" = "delete", List, Accepts::SomeOf(&["compact", "delete"]), "log.cleanup.policy", true,
-        "What becomes of old records: delete them by age and size, keep only the latest of each key, or both.";
+        "How old records are removed: delete them by age and size, keep only the latest of each key, or both.";
     "compression.gzip.level" = "-1", Int, Accepts::WholeOrNone(1, 9), "compression.gzip.level", false,
-        "Level for gzip where the broker compresses; batches are kept as the producer compressed them.";
+        "Level for gzip compression by the broker; Daybook keeps batches as the producer compressed them.";
     "compression.lz4.level" = "9", Int, Accepts::Whole(1, 17), "compression.lz4.level", false,
-        "Level for lz4 where the broker compresses; batches are kept as the producer compressed them.";
+        "Level for lz4 compression by the broker; Daybook keeps batches as the producer compressed them.";
     "compression.type" = "producer", String, Accepts::OneOf(COMPRESSION), "compression.type", false,
         "Compression of the stored batches; they are kept as the producer compressed them.";
     "compression.zstd.level" = "3", Int, Accepts::Whole(-131_072, 22), "compression.zstd.level", false,
-        "Level for zstd where the broker compresses; batches are kept as the producer compressed them.";
+        "Level for zstd compression by the broker; Daybook keeps batches as the producer compressed them.";
     "daybook.streams" = "false", Boolean, Accepts::Boolean, "daybook.streams", true,
-        "Whether every key is a stream with an index: readable by itself, appended to on conditions.";
+        "Whether every key is an indexed stream that can be read separately and appended to conditionally.";
     "delete.retention.ms" = "86400000", Long, Accepts::Whole(0, i64::MAX), "log.cleaner.delete.retention.ms", true,
-        "How long a compacted topic keeps a tombstone after a compaction has met it, so that readers see the deletion.";
+        "How long a compacted topic keeps a tombstone after its first compaction, so that readers see the deletion.";
     "file.delete.delay.ms" = "60000", Long, Accepts::Whole(0, i64::MAX), "log.segment.delete.delay.ms", false,
-        "Wait before a file is removed; here a file goes as soon as no reader holds it.";
+        "Delay before a file is removed; Daybook removes a file as soon as no reader uses it.";
     "flush.messages" = "9223372036854775807", Long, Accepts::Whole(1, i64::MAX), "log.flush.interval.messages", false,
-        "Records between fsyncs; here every acknowledged record is already in the fsynced log.";
+        "Records between fsyncs; in Daybook every acknowledged record is already in the fsynced log.";
     "flush.ms" = "9223372036854775807", Long, Accepts::Whole(0, i64::MAX), "log.flush.interval.ms", false,
-        "Time between fsyncs; here every acknowledged record is already in the fsynced log.";
+        "Time between fsyncs; in Daybook every acknowledged record is already in the fsynced log.";
     "follower.replication.throttled.replicas" = "", List, Accepts::Replicas, "follower.replication.throttled.replicas", false,
-        "Replicas whose catching up is throttled.";
+        "Replicas for which replication is throttled on the follower.";
     "index.interval.bytes" = "4096", Int, Accepts::Whole(0, INT_MAX), "log.index.interval.bytes", true,
         "Bytes of records between two entries of a segment's index.";
     "leader.replication.throttled.replicas" = "", List, Accepts::Replicas, "leader.replication.throttled.replicas", false,
-        "Replicas whose feeding is throttled.";
+        "Replicas for which replication is throttled on the leader.";
     "local.retention.bytes" = "-2", Long, Accepts::Whole(-2, i64::MAX), "log.local.retention.bytes", false,
         "Bytes kept on the node when segments are also in remote storage.";
     "local.retention.ms" = "-2", Long, Accepts::Whole(-2, i64::MAX), "log.local.retention.ms", false,
         "Time kept on the node when segments are also in remote storage.";
     "max.compaction.lag.ms" = "9223372036854775807", Long, Accepts::Whole(1, i64::MAX), "log.cleaner.max.compaction.lag.ms", true,
-        "Longest time a record may stay out of compaction.";
+        "Maximum time a record may remain uncompacted.";
     "max.message.bytes" = "1048588", Int, Accepts::Whole(0, INT_MAX), "message.max.bytes", true,
-        "Largest record batch accepted, in bytes, compressed as it is.";
+        "Largest record batch accepted, in bytes after compression.";
     "message.timestamp.after.max.ms" = "3600000", Long, Accepts::Whole(0, i64::MAX), "log.message.timestamp.after.max.ms", true,
-        "How far a producer's timestamp may lie after the log's clock.";
+        "How far a producer's timestamp may be ahead of the log's clock.";
     "message.timestamp.before.max.ms" = "9223372036854775807", Long, Accepts::Whole(0, i64::MAX), "log.message.timestamp.before.max.ms", true,
-        "How far a producer's timestamp may lie before the log's clock.";
+        "How far a producer's timestamp may be behind the log's clock.";
     "message.timestamp.type" = "CreateTime", String, Accepts::OneOf(&["CreateTime", "LogAppendTime"]), "log.message.timestamp.type", true,
         "Whether a record's timestamp is the producer's or the log's.";
     "min.cleanable.dirty.ratio" = "0.5", Double, Accepts::Fraction(0.0, 1.0), "log.cleaner.min.cleanable.ratio", true,
-        "Part of a compacted topic that must be new before it is compacted again.";
+        "Fraction of a compacted topic that must be new before it is compacted again.";
     "min.compaction.lag.ms" = "0", Long, Accepts::Whole(0, i64::MAX), "log.cleaner.min.compaction.lag.ms", true,
-        "Shortest time a record stays out of compaction.";
+        "Minimum time a record remains uncompacted.";
     "min.insync.replicas" = "1", Int, Accepts::Whole(1, INT_MAX), "min.insync.replicas", false,
-        "Members that must have a write; here a quorum of the shard always has it.";
+        "Members that must store a write; in Daybook a quorum of the shard always does.";
     "preallocate" = "false", Boolean, Accepts::Boolean, "log.preallocate", false,
-        "Whether segment files are allocated ahead; here the write-ahead log always is.";
+        "Whether segment files are preallocated; Daybook always preallocates the write-ahead log.";
     "remote.copy.disable" = "false", Boolean, Accepts::Boolean, "remote.log.copy.disable", false,
         "Whether copying to remote storage is paused.";
     "remote.log.delete.on.disable" = "false", Boolean, Accepts::Boolean, "remote.log.delete.on.disable", false,
-        "Whether remote data goes when remote storage is switched off.";
+        "Whether remote data is deleted when remote storage is disabled.";
     "remote.storage.enable" = "false", Boolean, Accepts::OneOf(&["false"]), "remote.log.storage.system.enable", false,
         "Whether cold segments move to remote storage; not available yet.";
     "retention.bytes" = "-1", Long, Accepts::Whole(i64::MIN, i64::MAX), "log.retention.bytes", true,
-        "Bytes a partition keeps before its oldest segments go; -1 for no limit. An event topic has the limit only if it is set for it.";
+        "Bytes a partition keeps before its oldest segments are deleted; -1 for no limit. Applies to an event topic \
+         only if set on that topic.";
     "retention.ms" = "604800000", Long, Accepts::Whole(-1, i64::MAX), "log.retention.ms", true,
-        "Time a partition keeps records before its oldest segments go; -1 for no limit. An event topic has the limit only if it is set for it.";
+        "Time a partition keeps records before its oldest segments are deleted; -1 for no limit. Applies to an event \
+         topic only if set on that topic.";
     "segment.bytes" = "1073741824", Int, Accepts::Whole(1_048_576, INT_MAX), "log.segment.bytes", true,
         "Size at which a partition begins a new segment file.";
     "segment.index.bytes" = "10485760", Int, Accepts::Whole(4, INT_MAX), "log.index.size.max.bytes", false,
-        "Largest index of a segment; here an index grows as it must.";
+        "Maximum size of a segment's index; in Daybook an index grows as needed.";
     "segment.jitter.ms" = "0", Long, Accepts::Whole(0, i64::MAX), "log.roll.jitter.ms", false,
         "Random part of segment.ms, so that segments don't all roll at once.";
     "segment.ms" = "604800000", Long, Accepts::Whole(1, i64::MAX), "log.roll.ms", true,
         "Age at which a partition begins a new segment file even if it is not full.";
     "unclean.leader.election.enable" = "false", Boolean, Accepts::Boolean, "unclean.leader.election.enable", false,
-        "Whether a member without all acknowledged records may lead; here it never may.";
+        "Whether a member that lacks acknowledged records may become leader; Daybook never allows this.";
 }

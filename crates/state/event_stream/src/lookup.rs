@@ -419,5 +419,5 @@ fn second_of_pair(key: &[u8]) -> Option<u64> {
 }
 
 fn bad_key(space: Space) -> KvError {
-    malformed(space, &"a key has another length than keys of its space")
+    malformed(space, &"a key has the wrong length for its space")
 }

@@ -16,7 +16,7 @@ pub fn drop_cached(dir: &Path) -> anyhow::Result<()> {
 
 fn drop_below(dir: &Path, depth: usize) -> anyhow::Result<()> {
     if depth == 0 {
-        bail!("{} is deeper than a server's data goes; is --cold right?", dir.display());
+        bail!("{} is nested too deeply for a data directory; check --cold", dir.display());
     }
     for entry in std::fs::read_dir(dir).with_context(|| format!("listing {}", dir.display()))? {
         let path = entry.with_context(|| format!("listing {}", dir.display()))?.path();

@@ -63,7 +63,7 @@ impl Schedule {
 
 pub async fn run(session: &Session, bench: &LatencyBench) -> anyhow::Result<Report> {
     if bench.load.topic.is_some() {
-        bail!("latency needs a topic of its own, in which nothing else is written; leave out --topic");
+        bail!("the latency benchmark needs its own topic, with no other writers; omit --topic");
     }
     let mut ground = Ground::open(session, &bench.load).await?;
     let report = measure(session, bench, &mut ground).await;

@@ -11,7 +11,7 @@ use anyhow::{Context, bail};
 pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
-    let ticks = cpu_ticks(&text).with_context(|| format!("{path} looks unlike what Linux writes"))?;
+    let ticks = cpu_ticks(&text).with_context(|| format!("{path} has an unexpected format"))?;
     Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
 }
 
@@ -31,7 +31,7 @@ pub fn resident_bytes(pid: u32) -> anyhow::Result<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     match line.and_then(|line| line.trim().strip_suffix(" kB")).and_then(|number| number.parse::<u64>().ok()) {
         Some(kib) => Ok(kib * 1024),
-        None => bail!("{path} tells no VmRSS: has the process ended?"),
+        None => bail!("{path} does not contain VmRSS; the process may have exited"),
     }
 }
 

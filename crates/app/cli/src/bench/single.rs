@@ -18,7 +18,7 @@ pub async fn run(session: &Session, bench: &SyncBench) -> anyhow::Result<Report>
     // By its meaning; the report tells them so.
     (load.connections, load.in_flight) = (1, 1);
     if load.acks == Acks::None {
-        anyhow::bail!("--acks 0 is never answered, so there is nothing to wait for; use 1 or all");
+        anyhow::bail!("--acks 0 gets no response to wait for; use 1 or all");
     }
     let pool = Pool::of(&load, 1)?;
     load.batch_bytes = pool.batch(0).len() as u64;

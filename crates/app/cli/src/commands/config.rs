@@ -157,8 +157,8 @@ fn sentences(meaning: &str) -> String {
 
 /// The part of `--help` that tells the keys.
 pub fn key_help() -> String {
-    let mut text = "Settings, later ones winning: defaults, the TOML file, the environment (DAYBOOK_KAFKA_LISTEN for \
-                    kafka.listen), flags.\nKeys and their defaults:\n"
+    let mut text = "Settings, from lowest to highest priority: defaults, the TOML file, the environment \
+                    (DAYBOOK_KAFKA_LISTEN for kafka.listen), flags.\nKeys and their defaults:\n"
         .to_owned();
     for key in Settings::keys() {
         let default = if key.default.is_empty() { "none" } else { key.default };

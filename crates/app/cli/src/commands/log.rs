@@ -86,7 +86,7 @@ fn verify(session: &Session, arguments: &DataArgument) -> anyhow::Result<()> {
     print_line(&format!("log         {range}, {} records, {} bytes", verified.wal_records, verified.wal_bytes))?;
     if verified.wal_torn_bytes > 0 {
         print_line(&format!(
-            "            {} bytes of an unfinished write at its end, which the next start cuts",
+            "            {} bytes of an unfinished write at its end, which the next start removes",
             verified.wal_torn_bytes
         ))?;
     }
@@ -227,7 +227,7 @@ fn describe(command: &Command) -> String {
         }
         Command::CreateDefinition(create) => format!("{name} {} {}", create.kind, create.name),
         Command::DropDefinition(drop) => {
-            format!("{name} {} {}{}", drop.kind, drop.name, if drop.cascade { " and what uses it" } else { "" })
+            format!("{name} {} {}{}", drop.kind, drop.name, if drop.cascade { " and its dependents" } else { "" })
         }
         Command::AlterDefinition(alter) => format!("{name} {} {}", alter.kind, alter.name),
         Command::AdvanceSource(advance) => {

@@ -25,8 +25,8 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
 fn start_log(filter: &str) -> anyhow::Result<()> {
     // The consensus library tells its every step at INFO and below, in its own words; what matters of it is told by
     // our own crates. A filter that names it gets it all.
-    let filter = EnvFilter::try_new(format!("openraft=error,pg_walstream=warn,{filter}"))
-        .context("log.level is not understood")?;
+    let filter =
+        EnvFilter::try_new(format!("openraft=error,pg_walstream=warn,{filter}")).context("log.level is invalid")?;
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     log.with_ansi(std::io::stderr().is_terminal()).init();
     Ok(())

@@ -53,7 +53,7 @@ pub fn run(session: &Session, arguments: StreamArguments) -> anyhow::Result<()> 
             block_on(async move {
                 let following = tokio::task::spawn_blocking(move || subscribe::run(is_json, &client, &arguments));
                 tokio::select! {
-                    followed = following => followed.context("the thread that follows")?,
+                    followed = following => followed.context("running the subscription thread")?,
                     interrupt = tokio::signal::ctrl_c() => interrupt.context("waiting for an interrupt"),
                 }
             })

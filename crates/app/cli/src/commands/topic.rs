@@ -165,7 +165,7 @@ pub(crate) async fn wait_until_led(cluster: &mut Cluster, name: &str) -> anyhow:
         }
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
-    bail!("topic {name} was made, but the server doesn't know it yet");
+    bail!("topic {name} was created, but the server does not list it yet");
 }
 
 #[derive(Serialize)]

@@ -48,7 +48,7 @@ fn latency_sees_every_record_it_sends() {
     assert_eq!(report["answered_ms"]["count"], count);
     // At the edges a record may be counted to the warm-up or not.
     assert!((498..=502).contains(&count), "{count}");
-    assert!(server.fail(&["bench", "latency", "--topic", "t"]).contains("leave out --topic"));
+    assert!(server.fail(&["bench", "latency", "--topic", "t"]).contains("omit --topic"));
 }
 
 #[test]

@@ -42,7 +42,9 @@ fn reading_starts_where_it_is_told_to() {
     assert_eq!(read(&["--timestamp", "0"]), "0123456789");
     assert_eq!(read(&["--timestamp", "2200-01-01T00:00:00Z"]), "");
     assert_eq!(read(&["--partition", "0", "--count", "0"]), "");
-    assert!(server.fail(&["consume", "t", "--partition", "1"]).contains("has no partition 1, it has 1"));
+    assert!(
+        server.fail(&["consume", "t", "--partition", "1"]).contains("has no partition 1; its partition count is 1")
+    );
     assert!(server.fail(&["consume", "nope"]).contains("UNKNOWN_TOPIC_OR_PARTITION"));
 }
 

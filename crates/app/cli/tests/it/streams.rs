@@ -74,7 +74,7 @@ fn lines_that_are_no_json_need_another_media_type() {
     let data = dir();
     let server = Server::start(data.path());
     let refused = server.stream_fails(&["append", "log-1", "--type", "line"], b"{}\nhello\n");
-    assert!(refused.contains("line 2: it is no JSON; --content-type text/plain takes any line"), "{refused}");
+    assert!(refused.contains("line 2: not valid JSON; use --content-type text/plain"), "{refused}");
     server.stream_ok(&["append", "log-1", "--type", "line", "--content-type", "text/plain"], b"hello\n\nworld\n");
     let events = json_lines(&server.stream_ok(&["read", "log-1", "--json"], b""));
     assert_eq!(events.len(), 3, "an empty line of text is one");
@@ -95,7 +95,7 @@ fn many_lines_are_appended_in_parts_or_at_once() {
         assert_eq!(numbers, (0..2500).collect::<Vec<_>>(), "{stream}");
     }
     let output = server.stream(&["read", "n-1", "--max", "2"], b"");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("there are more: --from 2 goes on"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("there are more events: continue with --from 2"));
 }
 
 #[test]
@@ -131,9 +131,9 @@ fn streams_are_listed_and_deleted() {
     assert_eq!((&rows[1][..], rows.len()), (&["a-1", "exists", "2", "0", "1", "1"][..], 4));
     assert!(server.stream_fails(&["delete", "a-1", "--expected", "7"], b"").contains("it is at version 1"));
     assert!(server.stream_ok(&["delete", "a-1", "--expected", "1"], b"").starts_with("a-1: deleted, token 0:"));
-    assert!(server.stream_ok(&["delete", "a/b", "--tombstone"], b"").starts_with("a/b: deleted for ever"));
+    assert!(server.stream_ok(&["delete", "a/b", "--tombstone"], b"").starts_with("a/b: permanently deleted"));
     assert!(server.stream_fails(&["read", "a-1"], b"").contains("was deleted"));
-    assert!(server.stream_fails(&["append", "a/b", "--type", "t"], b"1\n").contains("deleted for ever"));
+    assert!(server.stream_fails(&["append", "a/b", "--type", "t"], b"1\n").contains("permanently deleted"));
     let categories: Value =
         serde_json::from_str(&server.run(&["category", "list", "--http", &server.http, "--json"])).expect("JSON");
     let mut names: Vec<_> =

@@ -126,7 +126,7 @@ impl<'a> Writer<'a> {
         if let Err(error) = self.files.remove_segment(ends)
             && !self.files.is_removed()
         {
-            tracing::warn!(partition = %self.files.id, %error, "can't remove a segment that was not written to its end yet");
+            tracing::warn!(partition = %self.files.id, %error, "can't yet remove an incomplete segment");
         }
     }
 }

@@ -29,7 +29,7 @@ pub async fn run(
     let partition = topic.partitions[0].partition;
     if topic.partitions.len() > 1 {
         anyhow::bail!(
-            "topic {} has more than one partition, and filling writes to one; name another with --topic",
+            "topic {} has more than one partition, but fill writes to only one; choose another with --topic",
             topic.name
         );
     }

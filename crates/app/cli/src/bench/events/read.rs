@@ -63,7 +63,7 @@ async fn read(
         let now = Instant::now();
         // Counted in the text: parsing it would be the client's cost.
         let found = body.windows(10).filter(|window| window == b"\"version\":").count();
-        ensure!(found >= events as usize, "stream {name} has {found} events, {events} were filled");
+        ensure!(found >= events as usize, "stream {name} has {found} events, expected {events}");
         if sent_at >= begin && now < end {
             reads += 1;
             answered.record(now - sent_at, 1);
@@ -82,7 +82,7 @@ async fn receive(stream: &mut BufReader<TcpStream>, body: &mut Vec<u8>) -> anyho
     }
     let head = String::from_utf8(head)?.to_ascii_lowercase();
     let length = head.lines().find_map(|line| line.strip_prefix("content-length:"));
-    let length: usize = length.context("the answer has no content-length")?.trim().parse()?;
+    let length: usize = length.context("the response has no content-length")?.trim().parse()?;
     body.resize(length, 0);
     stream.read_exact(body).await?;
     if !head.starts_with("http/1.1 200") {

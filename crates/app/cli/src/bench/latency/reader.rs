@@ -81,6 +81,6 @@ impl LatencyReader {
 fn due(value: Option<&[u8]>) -> anyhow::Result<Duration> {
     match value.and_then(|value| value.first_chunk::<8>()) {
         Some(bytes) => Ok(Duration::from_nanos(u64::from_be_bytes(*bytes))),
-        None => bail!("a record is not one of this run"),
+        None => bail!("a record does not belong to this run"),
     }
 }

@@ -46,7 +46,7 @@ pub fn parse(text: &str) -> anyhow::Result<Format> {
             Some('S') => Piece::ValueLength,
             Some('h') => Piece::Headers,
             Some('T') => Piece::Timestamp,
-            Some(other) => bail!("%{other} means nothing; %t %p %o %k %s %h %T %K %S and %% do"),
+            Some(other) => bail!("unknown placeholder %{other}; use %t %p %o %k %s %h %T %K %S or %%"),
             // Two percent signs side by side; what follows the second is text.
             None => match parts.next() {
                 Some(after) => {
@@ -54,7 +54,7 @@ pub fn parse(text: &str) -> anyhow::Result<Format> {
                     push_text(&mut pieces, after)?;
                     continue;
                 }
-                None => bail!("a percent sign stands at the end; %% prints one"),
+                None => bail!("the format ends with a single percent sign; use %% to print one"),
             },
         };
         pieces.push(piece);

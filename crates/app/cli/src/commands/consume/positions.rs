@@ -26,7 +26,7 @@ pub async fn select(
 ) -> anyhow::Result<Vec<TopicPartition>> {
     let view = cluster.topic(topic, false).await?;
     if let Some(missing) = wanted.iter().find(|index| !view.partitions.iter().any(|p| p.partition == **index)) {
-        bail!("topic {topic} has no partition {missing}, it has {}", view.partitions.len());
+        bail!("topic {topic} has no partition {missing}; its partition count is {}", view.partitions.len());
     }
     let is_wanted = |index: &PartitionIndex| wanted.is_empty() || wanted.contains(index);
     let partitions = view.partitions.iter().map(|p| p.partition).filter(is_wanted);

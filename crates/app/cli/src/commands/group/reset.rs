@@ -76,7 +76,7 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &ResetArgu
     if arguments.topics.is_empty() {
         partitions.extend(committed.keys().cloned());
         if partitions.is_empty() {
-            bail!("group {group} has no offsets; name what to set with --topic");
+            bail!("group {group} has no offsets; specify a topic with --topic");
         }
     }
     for selection in &arguments.topics {
@@ -121,5 +121,5 @@ fn print_reset(reset: &Reset) -> anyhow::Result<()> {
         table.row([row.topic.clone(), row.partition.to_string(), from, row.to.to_string()]);
     }
     table.print()?;
-    if reset.committed { Ok(()) } else { print_line("\nnothing was committed; leave out --dry-run to do it") }
+    if reset.committed { Ok(()) } else { print_line("\nnothing was committed; omit --dry-run to commit these offsets") }
 }

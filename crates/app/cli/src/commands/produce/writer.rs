@@ -53,7 +53,7 @@ impl<'a> RecordWriter<'a> {
         if let Some(PartitionIndex(index)) = options.partition
             && !topic.partitions.iter().any(|p| p.partition.0 == index)
         {
-            bail!("topic {} has no partition {index}, it has {}", topic.name, topic.partitions.len());
+            bail!("topic {} has no partition {index}; its partition count is {}", topic.name, topic.partitions.len());
         }
         let identity = match options.acks {
             Acks::All => match cluster.init_producer().await {

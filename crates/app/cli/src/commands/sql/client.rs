@@ -79,7 +79,7 @@ impl Client {
         // What listens there may speak another protocol, and wait for more.
         client.socket.set_read_timeout(Some(CONNECT_TIMEOUT))?;
         loop {
-            match client.message().with_context(|| format!("{address} doesn't answer as an SQL listener"))? {
+            match client.message().with_context(|| format!("{address} does not respond as an SQL listener"))? {
                 Message::BackendKeyData(key) => {
                     client.canceller.process = key.process_id();
                     client.canceller.secret = key.secret_key();
@@ -90,7 +90,7 @@ impl Client {
                 }
                 Message::ErrorResponse(body) => return Err(server_error(body.fields(), "")?.into()),
                 Message::AuthenticationOk | Message::ParameterStatus(_) | Message::NoticeResponse(_) => {}
-                _ => bail!("{address} asks for a way to log in that this client doesn't have"),
+                _ => bail!("{address} requires an authentication method that this client does not support"),
             }
         }
     }
@@ -103,7 +103,7 @@ impl Client {
     pub fn query(&mut self, text: &str, printer: &mut Printer) -> anyhow::Result<()> {
         let mut request = BytesMut::new();
         frontend::query(text, &mut request)?;
-        self.socket.write_all(&request).context("the connection is lost")?;
+        self.socket.write_all(&request).context("the connection was lost")?;
         let _running = interrupt::running();
         let mut result = Ok(());
         loop {
@@ -125,7 +125,7 @@ impl Client {
                 Message::CopyData(body) => printer.raw(body.data())?,
                 Message::CopyInResponse(_) => {
                     let mut refusal = BytesMut::new();
-                    frontend::copy_fail("this client sends no rows", &mut refusal)?;
+                    frontend::copy_fail("this client does not support sending rows", &mut refusal)?;
                     self.socket.write_all(&refusal)?;
                 }
                 Message::NoticeResponse(body) => printer.notice(&server_error(body.fields(), text)?),
@@ -151,14 +151,14 @@ impl Client {
 
     fn message(&mut self) -> anyhow::Result<Message> {
         loop {
-            if let Some(message) = Message::parse(&mut self.input).context("the server answers in another protocol")? {
+            if let Some(message) = Message::parse(&mut self.input).context("the server uses a different protocol")? {
                 return Ok(message);
             }
             let start = self.input.len();
             self.input.put_bytes(0, READ_BYTES);
             let read = self.socket.read(&mut self.input[start..]);
             self.input.truncate(start + read.as_ref().map_or(0, |read| *read));
-            if read.context("the connection is lost")? == 0 {
+            if read.context("the connection was lost")? == 0 {
                 bail!("the server closed the connection");
             }
         }
@@ -166,7 +166,7 @@ impl Client {
 }
 
 fn open(address: &str) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::InvalidInput, "give HOST:PORT");
+    let mut last = io::Error::new(io::ErrorKind::InvalidInput, "expected HOST:PORT");
     for address in address.to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
             Ok(socket) => return Ok(socket),

@@ -8,12 +8,12 @@ use super::Work;
 
 const HELP: &str = "\
   \\d            tables, views and materialized views
-  \\d NAME       columns of one
+  \\d NAME       columns of a relation
   \\dt \\dv \\dm   tables, views, materialized views
-  \\x            rows as a line a column, on and off
-  \\timing       time of each statement, on and off
+  \\x            one line per column, on or off
+  \\timing       time of each statement, on or off
   \\i FILE       run a file
-  \\q            end
+  \\q            quit
 A statement ends with a semicolon. Ctrl-C cancels it.";
 
 /// `Break`: the shell ends.
@@ -35,7 +35,7 @@ pub fn run(work: &mut Work, command: &str) -> anyhow::Result<ControlFlow<()>> {
         ("dv", _) => relations(work, &["VIEW"])?,
         ("dm", _) => relations(work, &["MATERIALIZED VIEW"])?,
         ("d", name) => columns(work, name)?,
-        _ => bail!("there is no command \\{word}; \\? tells which there are"),
+        _ => bail!("unknown command \\{word}; \\? lists the commands"),
     }
     Ok(ControlFlow::Continue(()))
 }
@@ -64,7 +64,7 @@ fn columns(work: &mut Work, name: &str) -> anyhow::Result<()> {
     let condition = format!("table_schema = '{schema}' AND table_name = '{table}'");
     let found = work.client.rows(&format!("SELECT 1 FROM information_schema.columns WHERE {condition} LIMIT 1"))?;
     if found.is_empty() {
-        bail!("there is no relation {schema}.{table}; \\d lists those there are");
+        bail!("relation {schema}.{table} does not exist; \\d lists the relations");
     }
     let text = format!(
         "SELECT column_name AS \"Column\", data_type AS \"Type\", is_nullable AS \"Nullable\" \

@@ -13,7 +13,7 @@ const PROMPT: &str = "daybook=> ";
 const MORE_PROMPT: &str = "daybook-> ";
 
 pub fn run(work: &mut Work) -> anyhow::Result<()> {
-    println!("daybook sql {}: a semicolon ends a statement, \\? tells the rest.", env!("CARGO_PKG_VERSION"));
+    println!("daybook sql {}: a semicolon ends a statement, \\? shows help.", env!("CARGO_PKG_VERSION"));
     let mut terminal = Terminal::open();
     let mut splitter = Splitter::default();
     while let Some(line) = terminal.read_line(if splitter.is_blank() { PROMPT } else { MORE_PROMPT })? {

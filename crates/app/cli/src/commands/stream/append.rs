@@ -78,7 +78,7 @@ struct Summary<'a> {
 
 pub async fn run(session: &Session, client: Client, arguments: AppendArguments) -> anyhow::Result<()> {
     let metadata = arguments.metadata.as_deref().map(serde_json::from_str::<Value>).transpose();
-    let metadata = metadata.context("--metadata is no JSON")?;
+    let metadata = metadata.context("--metadata is not valid JSON")?;
     let mut writer = Writer {
         client,
         path: Target::stream(&arguments.stream).text(),
@@ -166,7 +166,7 @@ impl Writer<'_> {
         }
         // As text, so that the data stay as they were typed.
         let Ok(json) = serde_json::from_slice::<&RawValue>(data) else {
-            bail!("it is no JSON; --content-type text/plain takes any line");
+            bail!("not valid JSON; use --content-type text/plain to append plain text");
         };
         let mut text = Value::Object(event).to_string();
         text.pop();
@@ -238,7 +238,7 @@ impl Writer<'_> {
             version if version == first => format!("1 event, version {version}"),
             version => format!("{} events, versions {first} to {version}", self.count),
         };
-        let repeated = if last.repeated { ", appended before" } else { "" };
+        let repeated = if last.repeated { ", already appended" } else { "" };
         print_line(&format!("{stream}: {versions}, position {}, token {}{repeated}", last.last_position, last.token))
     }
 }

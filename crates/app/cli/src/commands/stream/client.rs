@@ -34,12 +34,12 @@ pub struct Client {
 #[derive(Debug, Error)]
 pub enum HttpError {
     /// Nothing is known of what became of the request.
-    #[error("asking the server at {address}: {source}")]
+    #[error("request to the server at {address} failed: {source}")]
     Unreachable { address: String, source: ureq::Error },
     /// The server says what is wrong.
     #[error("{}", problem_text(.title, .detail))]
     Problem { status: u16, kind: String, title: String, detail: String },
-    #[error("the server at {address} answered {status}, and not as Daybook does")]
+    #[error("the server at {address} returned {status}, which is not a Daybook response")]
     Foreign { address: String, status: u16 },
 }
 

@@ -35,7 +35,7 @@ pub fn run(session: &Session, client: &Client, arguments: &DeleteArguments) -> a
     let target = Target::stream(&arguments.stream).with("expected", &arguments.expected);
     let target = if arguments.tombstone { target.with("tombstone", true) } else { target };
     let answer: Answer = client.delete(&target.text())?;
-    let outcome = if arguments.tombstone { "deleted for ever" } else { "deleted" };
+    let outcome = if arguments.tombstone { "permanently deleted" } else { "deleted" };
     if session.is_json {
         return print_json(&Outcome { stream: &arguments.stream, outcome, token: answer.token });
     }

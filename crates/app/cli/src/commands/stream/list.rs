@@ -61,7 +61,7 @@ pub fn run(session: &Session, client: &Client, arguments: &ListArguments) -> any
         print_table(&streams)?;
     }
     if let Some(after) = after {
-        eprintln!("there may be more: --after {after} goes on, --max shows more at once");
+        eprintln!("there may be more streams: continue with --after {after}, or raise --max");
     }
     Ok(())
 }

@@ -60,7 +60,7 @@ pub fn run(session: &Session, client: &Client, arguments: &ReadArguments) -> any
         if page.at_end || rest == 0 {
             shown.finish()?;
             if !page.at_end {
-                eprintln!("there are more: --from {next} goes on, --max shows more at once");
+                eprintln!("there are more events: continue with --from {next}, or raise --max");
             }
             return Ok(());
         }

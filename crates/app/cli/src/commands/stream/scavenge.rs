@@ -69,7 +69,7 @@ pub fn run(session: &Session, client: &Client, arguments: &ScavengeArguments) ->
         print_line(&text(&report))?;
     }
     match report.run.and_then(|run| run.cause) {
-        Some(cause) if !arguments.show => bail!("the scavenge failed: {cause}. What was done stays done"),
+        Some(cause) if !arguments.show => bail!("the scavenge failed: {cause}. Completed work is kept"),
         _ => Ok(()),
     }
 }
@@ -77,7 +77,7 @@ pub fn run(session: &Session, client: &Client, arguments: &ScavengeArguments) ->
 fn text(report: &Report) -> String {
     let Some(run) = &report.run else { return "no scavenge since the server started".to_owned() };
     let mut text = format!(
-        "scavenge {}: {}, {} events removed, {} bytes freed, {} of {} segments written anew, {} of {} partitions done",
+        "scavenge {}: {}, {} events removed, {} bytes freed, {} of {} segments rewritten, {} of {} partitions done",
         run.id,
         report.state,
         run.events_removed,

@@ -41,7 +41,7 @@ impl SourceArguments {
         if let Some(stream) = &self.stream {
             let lists = [&self.types, &self.type_prefixes, &self.stream_prefixes, &self.tags];
             if lists.iter().any(|list| !list.is_empty()) || self.stream_regex.is_some() || self.no_system {
-                bail!("one stream is read whole; to filter its events use --all --stream-prefix {stream}");
+                bail!("filters do not apply to a single stream; use --all --stream-prefix {stream}");
             }
             return Ok(Target::stream(stream));
         }

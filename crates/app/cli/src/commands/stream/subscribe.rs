@@ -150,7 +150,8 @@ impl Follower {
         if self.is_json {
             writeln!(out, "{data}")?;
         } else {
-            let json: &RawValue = serde_json::from_str(data).context("an event of the server is no JSON")?;
+            let json: &RawValue =
+                serde_json::from_str(data).context("the server sent an event that is not valid JSON")?;
             let event = Event::of(json)?;
             if !self.is_one_stream {
                 let stream = event.stream.as_deref().unwrap_or("-");
