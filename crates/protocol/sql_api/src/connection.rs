@@ -147,7 +147,7 @@ where
         for statement in self.session.parse(&text)? {
             match self.guard.run(self.session.execute(&statement, Vec::new())).await? {
                 Err(error) if error.sqlstate == UNKNOWN_SETTING => {
-                    tracing::debug!(setting = name, "a client begins with a setting that is unknown here");
+                    tracing::debug!(setting = name, "unknown setting in the client's startup packet");
                 }
                 answer => drop(answer?),
             }
@@ -227,7 +227,7 @@ where
             Message::Flush(_) => Ok(self.send().await?),
             // What is left of a copy that was refused.
             Message::CopyData(_) | Message::CopyDone(_) | Message::CopyFail(_) => Ok(()),
-            _ => Err(End::protocol("a message that has no place here").into()),
+            _ => Err(End::protocol("unexpected message in this state of the connection").into()),
         }
     }
 

@@ -36,15 +36,15 @@ pub use text::{uuid_text, write_text};
 pub enum EncodeError {
     #[error("{what} is out of the range of PostgreSQL's {pg_type}")]
     OutOfRange { what: String, pg_type: &'static str },
-    #[error("{text:?} is no uuid")]
+    #[error("{text:?} is not a valid uuid")]
     Uuid { text: String },
-    #[error("an array whose parts have different lengths has no binary form")]
+    #[error("an array whose sub-arrays differ in length cannot be sent in binary format")]
     Ragged,
-    #[error("a result has at most {max} columns")]
+    #[error("a result can have at most {max} columns")]
     Columns { max: usize },
-    #[error("a row is larger than a message can be")]
+    #[error("a row exceeds the maximum message size")]
     RowTooLarge,
-    #[error("a column's type can't be written: {0}")]
+    #[error("cannot encode the type of a column: {0}")]
     Arrow(#[from] ArrowError),
 }
 

@@ -10,19 +10,19 @@ use crate::encode::EncodeError;
 /// Why a connection ends.
 #[derive(Debug, Error)]
 pub enum End {
-    #[error("the client is done")]
+    #[error("the client ended the session")]
     Terminated,
-    #[error("the client left")]
+    #[error("the client disconnected")]
     Left,
     #[error("the connection failed: {0}")]
     Io(#[from] io::Error),
-    #[error("the client broke the protocol: {what}")]
+    #[error("the client violated the protocol: {what}")]
     Protocol { what: String },
     #[error("refused: {}", .error.message)]
     Refused { error: SqlError },
     #[error("the client was idle for too long")]
     Idle,
-    #[error("the server stops")]
+    #[error("the server is shutting down")]
     Stopping,
     #[error("a statement made the engine panic")]
     Panicked,
@@ -42,7 +42,7 @@ impl End {
             Self::Idle => SqlError::new("57P05", "terminating connection due to idle-session timeout"),
             Self::Stopping => SqlError::new("57P01", "terminating connection due to administrator command"),
             Self::Panicked => {
-                SqlError::internal("the statement failed in a way it must not; the server's log has the place")
+                SqlError::internal("the statement failed with an internal error; see the server log for details")
             }
         })
     }

@@ -49,7 +49,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         shape::check(kind, &frame[HEAD_BYTES..]).map_err(|misshapen| End::protocol(misshapen.to_string()))?;
         match PgWireFrontendMessage::decode(&mut frame, &decode_context()) {
             Ok(Some(message)) => Ok(Some(message)),
-            Ok(None) => Err(End::protocol("a message is not what its length says")),
+            Ok(None) => Err(End::protocol("message contents do not match the message length")),
             Err(error) => Err(End::protocol(error.to_string())),
         }
     }
@@ -62,7 +62,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         let length = i32::from_be_bytes(length);
         match usize::try_from(length) {
             Ok(length) if (4..=bytes_max).contains(&length) => Ok(Some(length)),
-            _ => Err(End::protocol(format!("a message of {length} bytes: at most {bytes_max} are taken"))),
+            _ => Err(End::protocol(format!("a message of {length} bytes exceeds the limit of {bytes_max} bytes"))),
         }
     }
 

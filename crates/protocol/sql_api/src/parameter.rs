@@ -47,7 +47,7 @@ pub fn decode(bound: Bound<'_>, wanted: &DataType, time_zone: &str) -> Result<Sc
     match fit_decimal(&value, wanted) {
         Some(fitted) => Ok(fitted),
         None => Ok(value.cast_to(wanted).map_err(|_| {
-            SqlError::new(OUT_OF_RANGE, format!("the value {value} of a parameter can't be taken for {wanted}"))
+            SqlError::new(OUT_OF_RANGE, format!("parameter value {value} cannot be converted to {wanted}"))
         })?),
     }
 }

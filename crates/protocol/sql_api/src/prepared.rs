@@ -87,8 +87,8 @@ impl<T> Named<T> {
         }
         if self.entries.len() >= self.max {
             let max = self.max;
-            return Err(SqlError::new("53400", format!("this connection has {max} open, which is the most: {noun}"))
-                .with_hint("Close what is no longer used."));
+            return Err(SqlError::new("53400", format!("this connection has reached its {noun} limit of {max}"))
+                .with_hint("Close the ones that are no longer used."));
         }
         Ok(())
     }

@@ -65,7 +65,7 @@ impl Server {
         self.stop.send_replace(true);
         let rest = async { while connections.join_next().await.is_some() {} };
         if tokio::time::timeout(self.shared.options.shutdown_grace, rest).await.is_err() {
-            info!(connections = connections.len(), "closing connections that don't end");
+            info!(connections = connections.len(), "closing connections that did not end in time");
             connections.shutdown().await;
         }
     }
@@ -81,7 +81,7 @@ impl Server {
         let is_full = connections.len() >= connections_max;
         // Answers are written whole, so waiting for more bytes to fill a packet only delays them.
         if let Err(fault) = stream.set_nodelay(true) {
-            debug!(%peer, %fault, "can't switch delays off");
+            debug!(%peer, %fault, "cannot set TCP_NODELAY");
         }
         connections.spawn(async move {
             let (reading, writing) = stream.into_split();

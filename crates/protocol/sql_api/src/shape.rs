@@ -7,9 +7,9 @@ use thiserror::Error;
 pub enum Misshapen {
     #[error("unknown message type {0:?}")]
     Unknown(char),
-    #[error("a message of type {0:?} ends before what it announces")]
+    #[error("a message of type {0:?} is truncated")]
     Short(char),
-    #[error("a message of type {0:?} goes on after its end")]
+    #[error("a message of type {0:?} has trailing bytes")]
     Long(char),
     #[error("a message of type {0:?} has text that is not UTF-8")]
     NotUtf8(char),

@@ -54,7 +54,7 @@ where
                 None => input.fill().await?,
             }
         };
-        let code = packet.try_get_u32().map_err(|_| End::protocol("a startup packet without a version"))?;
+        let code = packet.try_get_u32().map_err(|_| End::protocol("the startup packet has no protocol version"))?;
         match code {
             // Encryption comes with the security of the other doors; until then clients go on without.
             SSL_REQUEST | GSSENC_REQUEST => {
@@ -62,7 +62,7 @@ where
                 output.flush().await?;
             }
             CANCEL_REQUEST => {
-                let short = |_| End::protocol("a cancel request without a key");
+                let short = |_| End::protocol("the cancel request has no key");
                 let process = packet.try_get_i32().map_err(short)?;
                 let secret = packet.try_get_i32().map_err(short)?;
                 return Ok(Arrival::Cancel { process, secret });
@@ -88,7 +88,7 @@ where
 fn parameters(packet: &BytesMut) -> Result<BTreeMap<String, String>, End> {
     let invalid = || End::protocol("invalid startup packet layout: expected terminator as last byte");
     let texts = packet.strip_suffix(b"\0").ok_or_else(invalid)?;
-    let texts = std::str::from_utf8(texts).map_err(|_| End::protocol("a startup packet that is not UTF-8"))?;
+    let texts = std::str::from_utf8(texts).map_err(|_| End::protocol("the startup packet is not valid UTF-8"))?;
     let mut parts = texts.split('\0');
     let mut parameters = BTreeMap::new();
     while let Some(name) = parts.next() {
@@ -123,7 +123,7 @@ fn client(mut parameters: BTreeMap<String, String>) -> Result<Client, Failure> {
         .remove("replication")
         .is_some_and(|value| !matches!(value.as_str(), "" | "false" | "off" | "0" | "no"))
     {
-        return Err(refuse("0A000", "this server is no source of PostgreSQL's replication".to_owned()));
+        return Err(refuse("0A000", "replication connections are not supported".to_owned()));
     }
     let application = parameters.get("application_name").cloned().unwrap_or_default();
     let options = parameters.remove("options").unwrap_or_default();

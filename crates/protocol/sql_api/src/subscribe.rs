@@ -62,7 +62,7 @@ async fn subscribe(
 async fn open(api: &Api, parameters: &HashMap<String, String>, headers: &HeaderMap) -> Result<Subscriber, SqlError> {
     let Ok(permit) = Arc::clone(&api.subscribers).try_acquire_owned() else {
         let max = api.options.subscribers_max;
-        return Err(SqlError::new("53300", format!("{max} subscriptions are open, which is the most")));
+        return Err(SqlError::new("53300", format!("the limit of {max} open subscriptions has been reached")));
     };
     let statement = statement(parameters, headers)?;
     let mut session = api.sql.session(ANYONE, ANYONE, APPLICATION);
@@ -73,7 +73,7 @@ async fn open(api: &Api, parameters: &HashMap<String, String>, headers: &HeaderM
     }
     let (schema, rows) = match run(&mut session, &statement).await? {
         Answer::Changes { schema, rows } => (schema, rows),
-        _ => return Err(SqlError::syntax("the query is no SUBSCRIBE and no SELECT")),
+        _ => return Err(SqlError::syntax("the query must be a SUBSCRIBE or a SELECT")),
     };
     api.meter.subscribers.increment(1.0);
     Ok(Subscriber {
@@ -93,8 +93,8 @@ async fn open(api: &Api, parameters: &HashMap<String, String>, headers: &HeaderM
 fn statement(parameters: &HashMap<String, String>, headers: &HeaderMap) -> Result<String, SqlError> {
     const KNOWN: [&str; 4] = ["query", "from", "token", "time_zone"];
     if let Some(unknown) = parameters.keys().find(|name| !KNOWN.contains(&name.as_str())) {
-        return Err(SqlError::invalid_parameter(format!("there is no parameter {unknown}"))
-            .with_hint(format!("There are {}.", KNOWN.join(", "))));
+        return Err(SqlError::invalid_parameter(format!("unknown parameter {unknown}"))
+            .with_hint(format!("Valid parameters are {}.", KNOWN.join(", "))));
     }
     let query = parameters.get("query").map(|query| query.trim().trim_end_matches(';')).unwrap_or_default();
     if query.is_empty() {
@@ -105,7 +105,7 @@ fn statement(parameters: &HashMap<String, String>, headers: &HeaderMap) -> Resul
     let from = match last_id.or(parameters.get("from").map(String::as_str)) {
         None => String::new(),
         Some(lsn) => {
-            let lsn: u64 = lsn.parse().map_err(|_| SqlError::invalid_parameter(format!("{lsn} is no LSN")))?;
+            let lsn: u64 = lsn.parse().map_err(|_| SqlError::invalid_parameter(format!("{lsn} is not a valid LSN")))?;
             format!(" AS OF LSN {lsn}")
         }
     };
@@ -121,7 +121,7 @@ async fn run(session: &mut Session, text: &str) -> Result<Answer, SqlError> {
     let mut statements = session.parse(text)?;
     match (statements.pop(), statements.is_empty()) {
         (Some(statement), true) => session.execute(&statement, Vec::new()).await,
-        _ => Err(SqlError::syntax("one statement is expected")),
+        _ => Err(SqlError::syntax("exactly one statement is expected")),
     }
 }
 
@@ -197,7 +197,7 @@ impl Subscriber {
             let numbers = |column: usize| batch.column(column).as_primitive_opt::<Int64Type>();
             let (Some(lsns), Some(diffs), Some(progress)) = (numbers(0), numbers(1), batch.column(2).as_boolean_opt())
             else {
-                return Err(SqlError::internal("a subscription's own columns are not what they must be"));
+                return Err(SqlError::internal("the metadata columns of a subscription have unexpected types"));
             };
             for row in 0..rows.rows() {
                 let diff = (!diffs.is_null(row)).then(|| diffs.value(row));

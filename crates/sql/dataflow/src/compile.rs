@@ -279,7 +279,7 @@ fn codec(schema: &SchemaRef) -> Result<RowCodec, CompileError> {
 fn row_codec(types: Vec<DataType>) -> Result<RowCodec, CompileError> {
     let names = types.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     RowCodec::new(types).map_err(|_| {
-        CompileError::unsupported(format!("a row of the types {names}"), "rows of such types can't be kept")
+        CompileError::unsupported(format!("a row of the types {names}"), "rows of these types cannot be stored")
     })
 }
 
@@ -292,7 +292,7 @@ fn refuse_recursion(plan: &LogicalPlan) -> Result<(), CompileError> {
     })?;
     match found {
         None => Ok(()),
-        Some(what) => Err(CompileError::unsupported(what, "a change may concern any of its rounds")),
+        Some(what) => Err(CompileError::unsupported(what, "a change can affect any iteration of the recursion")),
     }
 }
 
@@ -316,7 +316,7 @@ fn refuse_subqueries(expression: &Expr) -> Result<(), CompileError> {
     })?;
     match found {
         None => Ok(()),
-        Some(what) => Err(CompileError::unsupported(what, "this subquery can't be made a join")),
+        Some(what) => Err(CompileError::unsupported(what, "this subquery cannot be converted to a join")),
     }
 }
 

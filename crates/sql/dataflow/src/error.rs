@@ -15,10 +15,10 @@ pub enum CompileError {
         "{expression} can't be maintained incrementally: {function}() is {volatility}, its value changes without an input changing"
     )]
     NotDeterministic { expression: String, function: String, volatility: &'static str },
-    #[error("{table} can't be maintained: it is no table over the log")]
+    #[error("{table} can't be maintained: it is not a table over the log")]
     UnknownTable { table: String },
     /// The kept state was made by another plan; it has to be made anew, from the beginning of the inputs.
-    #[error("the kept state belongs to another plan of this query")]
+    #[error("the stored state belongs to another plan of this query")]
     StateOfAnotherPlan,
     #[error("can't plan the query: {0}")]
     Plan(#[from] DataFusionError),
@@ -40,11 +40,11 @@ pub enum DataflowError {
     Compute(#[from] DataFusionError),
     #[error(transparent)]
     State(#[from] TablesError),
-    #[error("an entry of the kept state is malformed; delete the state to make it anew from the log")]
+    #[error("an entry of the stored state is malformed; delete the state to rebuild it from the log")]
     Malformed,
-    #[error("input {source_id} was given {given} where {wanted} were announced")]
+    #[error("input {source_id} received {given}, expected {wanted}")]
     WrongInput { source_id: usize, given: &'static str, wanted: &'static str },
-    #[error("an earlier step failed; open the dataflow again from what was committed")]
+    #[error("an earlier step failed; reopen the dataflow from its committed state")]
     Poisoned,
 }
 

@@ -57,10 +57,10 @@ pub(crate) fn refuse_long(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
             token if is_operator(token) => level.operators += 1,
             _ => {}
         }
-        let too_many = |what: &str, max: usize| SqlError::new("54001", format!("more than {max} {what} in a row"));
+        let too_many = |what: &str, max: usize| SqlError::new("54001", format!("more than {max} consecutive {what}"));
         if level.operators > OPERATORS_MAX {
             return Err(
-                too_many("operators", OPERATORS_MAX).with_hint("put some of them in brackets, or use concat(…)")
+                too_many("operators", OPERATORS_MAX).with_hint("put some of them in parentheses, or use concat(…)")
             );
         }
         if level.conditions > CONDITIONS_MAX {

@@ -51,7 +51,7 @@ impl CreateView {
             None => (select.to_owned(), Some(before)),
         };
         if !materialized && !options.is_empty() {
-            return Err(SqlError::unsupported("a view that isn't materialized has no options"));
+            return Err(SqlError::unsupported("only a materialized view can have options"));
         }
         Ok(Self { name, materialized, or_replace, if_not_exists, options, select, select_offset })
     }
@@ -77,7 +77,7 @@ fn refuse_as_of(select: &str) -> Result<(), SqlError> {
         return Ok(());
     }
     let differs = select.bytes().zip(text.bytes()).position(|(before, after)| before != after);
-    let error = SqlError::syntax("a view holds at every LSN: AS OF stands in the query over it");
+    let error = SqlError::syntax("AS OF is not allowed in a view definition; use it in the query that reads the view");
     Err(error.at_byte(select, differs.unwrap_or(0)))
 }
 

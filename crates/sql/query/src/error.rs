@@ -143,16 +143,14 @@ fn from_datafusion(error: &DataFusionError) -> SqlError {
         DataFusionError::ArrowError(error, _) => from_arrow(error),
         DataFusionError::SQL(error, _) => SqlError::syntax(strip(&error.to_string())),
         DataFusionError::NotImplemented(message) if message.contains("OuterReferenceColumn") => {
-            SqlError::unsupported("a subquery refers to the query around it in a way that can't be computed yet").with_hint(
-                "make it a join; for the first rows of each, number them with row_number() OVER (PARTITION BY …) and keep those",
+            SqlError::unsupported("this form of correlated subquery is not supported yet").with_hint(
+                "rewrite it as a join; for the first rows of each group, filter on row_number() OVER (PARTITION BY …)",
             )
         }
         DataFusionError::NotImplemented(message) => SqlError::unsupported(strip(message)),
-        DataFusionError::ResourcesExhausted(message) => {
-            SqlError::new("53200", "the query needs more memory than it may use").with_detail(strip(message)).with_hint(
-                "make it smaller (a filter, a LIMIT, fewer groups), or keep the result as a materialized view",
-            )
-        }
+        DataFusionError::ResourcesExhausted(message) => SqlError::new("53200", "the query exceeds its memory limit")
+            .with_detail(strip(message))
+            .with_hint("make it smaller (a filter, a LIMIT, fewer groups), or keep the result as a materialized view"),
         DataFusionError::Plan(message) => from_plan(&strip(message)),
         DataFusionError::Execution(message) => from_execution(&strip(message)),
         // It goes on about where to report that.
@@ -176,7 +174,7 @@ fn from_schema(error: &SchemaError) -> SqlError {
                 error = error.with_hint(format!("perhaps you meant the column \"{near}\""));
             } else if !names.is_empty() {
                 let some: Vec<_> = names.iter().take(16).copied().collect();
-                error = error.with_hint(format!("the columns here are {}", some.join(", ")));
+                error = error.with_hint(format!("the available columns are {}", some.join(", ")));
             }
             error
         }
@@ -184,7 +182,7 @@ fn from_schema(error: &SchemaError) -> SqlError {
             SqlError::new("42702", format!("column reference \"{}\" is ambiguous", field.flat_name()))
         }
         SchemaError::DuplicateQualifiedField { name, .. } | SchemaError::DuplicateUnqualifiedField { name } => {
-            SqlError::new("42701", format!("column \"{name}\" is there more than once"))
+            SqlError::new("42701", format!("column \"{name}\" specified more than once"))
                 .with_hint("give one of them another name with AS")
         }
     }

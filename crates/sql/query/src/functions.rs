@@ -140,7 +140,7 @@ impl ScalarUDFImpl for Function {
     }
 
     fn return_type(&self, _arguments: &[DataType]) -> Result<DataType> {
-        datafusion::common::internal_err!("{} is asked for its field", self.name)
+        datafusion::common::internal_err!("the return type of {} must be derived from its field", self.name)
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {

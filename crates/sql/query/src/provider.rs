@@ -53,7 +53,7 @@ impl<'a> Provider<'a> {
                 Err(match nearest(name, &known) {
                     Some(near) => error.with_hint(format!("perhaps you meant \"{near}\"")),
                     None => error.with_hint(
-                        "a topic becomes a table by CREATE TABLE … FROM TOPIC; an event topic can be read as events('topic')",
+                        "define a table with CREATE TABLE … FROM TOPIC, or read an event topic with events('topic')",
                     ),
                 })
             }
@@ -63,7 +63,10 @@ impl<'a> Provider<'a> {
     fn view(&self, name: &str, select: String) -> Result<Arc<dyn TableProvider>, SqlError> {
         let depth = VIEW_DEPTH.get();
         if depth >= VIEW_DEPTH_MAX {
-            return Err(SqlError::new("54001", format!("view \"{name}\" stands in more than {VIEW_DEPTH_MAX} others")));
+            return Err(SqlError::new(
+                "54001",
+                format!("view \"{name}\" is nested in more than {VIEW_DEPTH_MAX} other views"),
+            ));
         }
         let plan = || {
             let outer = VIEW_DEPTH.replace(depth + 1);
@@ -115,7 +118,7 @@ impl<'a> Provider<'a> {
         let topic = match args {
             [] => None,
             [Expr::Literal(ScalarValue::Utf8(Some(topic)), _)] => Some(topic.as_str()),
-            _ => return plan_err!("events() takes the name of an event topic as a text, or nothing"),
+            _ => return plan_err!("events() takes the name of an event topic as a string, or no argument"),
         };
         let events = self.context.names().events(topic).map_err(external)?;
         self.in_session_zone("events", events).map_err(external)
@@ -128,7 +131,7 @@ fn on_own_stack<T: Send>(plan: impl FnOnce() -> Result<T, SqlError> + Send) -> R
         let thread = std::thread::Builder::new().name("plan".to_owned()).stack_size(STACK_BYTES);
         match thread.spawn_scoped(scope, plan) {
             Ok(thread) => thread.join().unwrap_or_else(|_| Err(SqlError::internal("planning a view failed"))),
-            Err(error) => Err(SqlError::new("53000", format!("no thread can be started: {error}"))),
+            Err(error) => Err(SqlError::new("53000", format!("cannot start a thread: {error}"))),
         }
     })
 }
@@ -154,9 +157,12 @@ impl ContextProvider for Provider<'_> {
             return Ok(provider_as_source(function.create_table_provider_with_args(arguments)?));
         }
         let Some(function) = state.scalar_functions().get(name) else {
-            return Err(external(SqlError::new("42883", format!("function {name} is no function of rows")).with_hint(
-                "there are events('topic'), generate_series(from, to[, step]) and range(from, to[, step])",
-            )));
+            return Err(external(
+                SqlError::new("42883", format!("function {name} is not a table function")).with_hint(
+                    "the table functions are events('topic'), generate_series(from, to[, step]) and range(from, to[, \
+                 step])",
+                ),
+            ));
         };
         // One row of its value.
         let plan = LogicalPlanBuilder::empty(true).project([function.call(args).alias(name)])?.build()?;

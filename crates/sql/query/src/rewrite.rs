@@ -289,7 +289,7 @@ pub(crate) fn refuse_equal_names(plan: &LogicalPlan) -> Result<(), SqlError> {
     match plan.schema().fields().iter().find(|field| !seen.insert(output_name(field.name()).to_owned())) {
         Some(field) => {
             let name = output_name(field.name());
-            Err(SqlError::new("42701", format!("column \"{name}\" is there more than once"))
+            Err(SqlError::new("42701", format!("column \"{name}\" specified more than once"))
                 .with_hint("give one of them another name with AS"))
         }
         None => Ok(()),

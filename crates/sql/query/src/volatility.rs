@@ -18,9 +18,11 @@ pub(crate) fn refuse(plan: &LogicalPlan) -> Result<(), SqlError> {
     });
     walked?;
     match found {
-        Some(name) => Err(SqlError::new("42P17", format!("\"{name}\" can't stand in a materialized view"))
-            .with_detail("its value changes though the view's inputs don't")
-            .with_hint("use a column of the input (a time, an id), or put the function into the query over the view")),
+        Some(name) => Err(SqlError::new("42P17", format!("\"{name}\" is not allowed in a materialized view"))
+            .with_detail("its value can change while the view's inputs stay the same")
+            .with_hint(
+                "use a column of the input (a time, an id), or call the function in the query that reads the view",
+            )),
         None => Ok(()),
     }
 }

@@ -159,8 +159,8 @@ impl<'a> Words<'a> {
             [name] => Ok(name.clone()),
             [schema, name] if schema == "public" => Ok(name.clone()),
             [database, schema, name] if database == "daybook" && schema == "public" => Ok(name.clone()),
-            [.., schema, _] => Err(SqlError::new("3F000", format!("nothing can be defined in schema \"{schema}\""))
-                .with_hint("tables and views stand in the schema public")
+            [.., schema, _] => Err(SqlError::new("3F000", format!("cannot create objects in schema \"{schema}\""))
+                .with_hint("tables and views belong to the schema public")
                 .at_byte(self.text, start)),
             [] => Err(self.unexpected("a name")),
         }

@@ -33,7 +33,7 @@ impl Avro {
         {
             return Ok(text);
         }
-        Writer::write(&self.schema, value).map_err(|what| format!("the value is not of the Avro schema: {what}"))
+        Writer::write(&self.schema, value).map_err(|what| format!("the value does not match the Avro schema: {what}"))
     }
 }
 

@@ -89,7 +89,7 @@ impl<'a> Cell<'a> {
     }
 
     fn shown(&self) -> String {
-        let text = self.text().unwrap_or("these bytes".into());
+        let text = self.text().unwrap_or("the binary value".into());
         match text.char_indices().nth(SHOWN_CHARACTERS_MAX) {
             Some((end, _)) => format!("{}…", &text[..end]),
             None => text.into_owned(),
@@ -185,7 +185,7 @@ impl Builder {
     }
 
     fn try_push(&mut self, cell: &Cell<'_>) -> Result<(), Misfit> {
-        let misfit = |what: &str| format!("{} is no {what}", cell.shown());
+        let misfit = |what: &str| format!("{} is not a valid {what}", cell.shown());
         let integer = |what: &str| match cell {
             Cell::Integer(number) | Cell::Millis(number) | Cell::Micros(number) => Ok(*number),
             _ => cell.digits().and_then(|digits| value::integer(&digits)).ok_or_else(|| misfit(what)),
@@ -217,10 +217,10 @@ impl Builder {
                 builder.append_value(value.ok_or_else(|| misfit(&format!("numeric({precision},{scale})")))?);
             }
             Self::Text(builder) => {
-                let text = cell.text().ok_or_else(|| misfit("text in UTF-8"))?;
+                let text = cell.text().ok_or_else(|| misfit("UTF-8 string"))?;
                 // PostgreSQL's texts can't hold it, nor can its wire protocol carry it.
                 if text.contains('\0') {
-                    return Err("a text can't hold the character U+0000".to_owned());
+                    return Err("text cannot contain the character U+0000".to_owned());
                 }
                 builder.append_value(text);
             }
@@ -377,10 +377,10 @@ fn push_json(builder: &mut StringBuilder, cell: &Cell<'_>, form: impl Fn(&str, S
         Cell::Nested(text, slot) => form(text, *slot),
         Cell::Text(text) => quoted(text),
         Cell::Bytes(bytes) => {
-            let text = std::str::from_utf8(bytes).map_err(|_| "these bytes are no JSON".to_owned())?;
-            whole(text, &form).ok_or_else(|| format!("{} is no JSON", cell.shown()))?
+            let text = std::str::from_utf8(bytes).map_err(|_| "the bytes are not valid JSON".to_owned())?;
+            whole(text, &form).ok_or_else(|| format!("{} is not valid JSON", cell.shown()))?
         }
-        Cell::Number(digits) => whole(digits, &form).ok_or_else(|| format!("{digits} is no JSON"))?,
+        Cell::Number(digits) => whole(digits, &form).ok_or_else(|| format!("{digits} is not valid JSON"))?,
         _ => cell.text().unwrap_or("null".into()).into_owned(),
     };
     builder.append_value(text);

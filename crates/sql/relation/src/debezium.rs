@@ -95,7 +95,7 @@ impl Debezium {
             "t" => Ok(Operation::Clear),
             // A message of the source, without a row.
             "m" => Ok(Operation::Nothing),
-            "" => Err("the value is no change: it has no field \"op\"".to_owned()),
+            "" => Err("the value is not a change event: it has no field \"op\"".to_owned()),
             other => Err(format!("the change has the unknown operation {other:?}")),
         }
     }

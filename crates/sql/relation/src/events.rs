@@ -140,12 +140,12 @@ struct EventColumns {
 impl EventColumns {
     fn push(&mut self, event: Event, place: Option<(Position, Option<StreamVersion>)>) -> Result<(), String> {
         let stream = match &event.stream {
-            Some(name) => Some(std::str::from_utf8(name).map_err(|_| "the stream's name is no UTF-8")?),
+            Some(name) => Some(std::str::from_utf8(name).map_err(|_| "the stream name is not valid UTF-8")?),
             None => None,
         };
         let texts = stream.iter().copied().chain([event.event_type.as_str()]).chain(event.id.as_deref());
         if texts.chain(event.tags.iter().map(String::as_str)).any(|text| text.contains('\0')) {
-            return Err("a text can't hold the character U+0000".to_owned());
+            return Err("text cannot contain the character U+0000".to_owned());
         }
         self.stream.append_option(stream);
         self.version.append_option(place.and_then(|(_, version)| Some(version?.0 as i64)));

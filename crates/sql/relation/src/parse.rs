@@ -95,7 +95,7 @@ impl Body {
 
     fn read_key(&mut self, cursor: &mut Cursor<'_>, at: usize) -> Result<(), DefinitionError> {
         if !self.keys.is_empty() {
-            return Err(DefinitionError::new("a table has one PRIMARY KEY at most").at(at));
+            return Err(DefinitionError::new("a table can have only one PRIMARY KEY").at(at));
         }
         cursor.expect(&Token::LParen)?;
         loop {
@@ -110,7 +110,7 @@ impl Body {
 
     fn read_watermark(&mut self, cursor: &mut Cursor<'_>, at: usize) -> Result<(), DefinitionError> {
         if self.watermark.is_some() {
-            return Err(DefinitionError::new("a table has one WATERMARK at most").at(at));
+            return Err(DefinitionError::new("a table can have only one WATERMARK").at(at));
         }
         let column_at = cursor.position();
         let column = cursor.identifier()?;
@@ -125,7 +125,7 @@ impl Body {
             cursor.expect_words(&["INTERVAL"])?;
             let at = cursor.position();
             delay_us = delay(&cursor.text()?).ok_or_else(|| {
-                DefinitionError::new("the delay of a watermark is an interval of days, hours, minutes and seconds")
+                DefinitionError::new("the delay of a watermark must be an interval of days, hours, minutes and seconds")
                     .at(at)
             })?;
         }
@@ -140,7 +140,7 @@ impl Body {
             return Err(DefinitionError::new(format!("column \"{name}\" is defined twice")).at(at));
         }
         if self.columns.len() == COLUMNS_MAX {
-            return Err(DefinitionError::new(format!("a table has at most {COLUMNS_MAX} columns")).at(at));
+            return Err(DefinitionError::new(format!("a table can have at most {COLUMNS_MAX} columns")).at(at));
         }
         let type_at = cursor.position();
         let (data_type, pg_type) = types::column_type(&cursor.data_type()?).map_err(|error| error.at(type_at))?;
@@ -156,7 +156,7 @@ impl Body {
                 self.keys.push((column.name.clone(), option_at));
             } else if let Some(found) = read_place(cursor)? {
                 if place.replace(found).is_some() {
-                    return Err(DefinitionError::new("a column has one place at most").at(option_at));
+                    return Err(DefinitionError::new("a column can have only one FROM or PATH clause").at(option_at));
                 }
             } else {
                 break;
@@ -172,7 +172,7 @@ impl Body {
         for (name, at) in &self.keys {
             let index = self.find(name, *at)?;
             if key.contains(&index) {
-                return Err(DefinitionError::new(format!("column \"{name}\" is twice in the PRIMARY KEY")).at(*at));
+                return Err(DefinitionError::new(format!("column \"{name}\" appears twice in the PRIMARY KEY")).at(*at));
             }
             key.push(index);
         }
@@ -272,8 +272,10 @@ fn read_format(cursor: &mut Cursor<'_>) -> Result<Format, DefinitionError> {
         cursor.expect_words(&["MESSAGE"])?;
         return Ok(Format::Protobuf { schema, message: cursor.text()? });
     }
-    Err(DefinitionError::new("the format is JSON, TEXT, BYTES, AVRO SCHEMA '…' or PROTOBUF SCHEMA '…' MESSAGE '…'")
-        .at(at))
+    Err(DefinitionError::new(
+        "the format must be JSON, TEXT, BYTES, AVRO SCHEMA '…' or PROTOBUF SCHEMA '…' MESSAGE '…'",
+    )
+    .at(at))
 }
 
 fn read_envelope(cursor: &mut Cursor<'_>) -> Result<Envelope, DefinitionError> {
@@ -285,7 +287,7 @@ fn read_envelope(cursor: &mut Cursor<'_>) -> Result<Envelope, DefinitionError> {
     } else if cursor.take_word("DEBEZIUM") {
         Ok(Envelope::Debezium)
     } else {
-        Err(DefinitionError::new("the envelope is APPEND, UPSERT or DEBEZIUM").at(at))
+        Err(DefinitionError::new("the envelope must be APPEND, UPSERT or DEBEZIUM").at(at))
     }
 }
 

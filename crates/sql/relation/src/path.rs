@@ -32,8 +32,7 @@ impl JsonPath {
         let mut rest = text.strip_prefix('$').ok_or_else(|| format!("the path {text:?} does not begin with $"))?;
         let mut steps = Vec::new();
         while !rest.is_empty() {
-            let (step, after) =
-                step(rest).ok_or_else(|| format!("the path {text:?} can't be read from {rest:?} on"))?;
+            let (step, after) = step(rest).ok_or_else(|| format!("the path {text:?} is invalid at {rest:?}"))?;
             steps.push(step);
             rest = after;
         }

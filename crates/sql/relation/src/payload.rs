@@ -39,7 +39,7 @@ impl Payload {
             Self::Protobuf(protobuf) => protobuf.to_json(value).map(|text| Some(Cow::Owned(text))),
             Self::Json => {
                 let text = std::str::from_utf8(value)
-                    .map_err(|error| format!("the value is no UTF-8 from byte {} on", error.valid_up_to()))?;
+                    .map_err(|error| format!("the value is not valid UTF-8 at byte {}", error.valid_up_to()))?;
                 Ok(Some(Cow::Borrowed(text)))
             }
         }

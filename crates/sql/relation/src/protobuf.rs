@@ -28,7 +28,7 @@ impl Protobuf {
             .map_err(|what| DefinitionError::new(format!("the Protobuf schema can't be read: {what}")))?;
         let message = schema.find(message).ok_or_else(|| {
             DefinitionError::new(format!("the Protobuf schema has no message \"{message}\""))
-                .hint(format!("It has {}.", schema.messages().collect::<Vec<_>>().join(", ")))
+                .hint(format!("The schema defines {}.", schema.messages().collect::<Vec<_>>().join(", ")))
         })?;
         Ok(Self { schema, message })
     }
@@ -38,7 +38,7 @@ impl Protobuf {
         // No message begins with a byte 0: no field has the number 0.
         let bytes = if value.first() == Some(&0) { without_prefix(value).unwrap_or(value) } else { value };
         write::message(&self.schema, self.message, bytes)
-            .map_err(|what| format!("the value is not of the Protobuf message: {what}"))
+            .map_err(|what| format!("the value does not match the Protobuf message: {what}"))
     }
 }
 

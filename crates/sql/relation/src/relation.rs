@@ -35,17 +35,17 @@ pub struct RelationId(pub Arc<str>);
 /// Why a relation can't be read.
 #[derive(Debug, Error)]
 pub enum RelationError {
-    #[error("the topic \"{topic}\" does not exist; make it: daybook topic create {topic}")]
+    #[error("the topic \"{topic}\" does not exist; create it with: daybook topic create {topic}")]
     UnknownTopic { topic: String },
     #[error("the topic \"{topic}\" has no streams; set its config daybook.streams=true, or declare a table over it")]
     NotEventTopic { topic: String },
-    #[error("the streams of topic \"{topic}\" are being indexed; try again in a while")]
+    #[error("the streams of topic \"{topic}\" are being indexed; try again later")]
     Indexing { topic: String },
     #[error(transparent)]
     Visible(#[from] VisibleError),
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error("the index of streams can't be read: {cause}")]
+    #[error("cannot read the stream index: {cause}")]
     Index { cause: String },
     #[error(transparent)]
     Definition(#[from] DefinitionError),

@@ -219,7 +219,7 @@ impl TableDecoder {
         }
         let by_columns = of_record.is_none();
         if by_columns && matches!(keys, Keys::OfRecord) {
-            return Err("the record has no key, and the table no PRIMARY KEY".to_owned());
+            return Err("the record has no key, and the table has no PRIMARY KEY".to_owned());
         }
         match operation {
             Operation::Nothing | Operation::Clear => {}
@@ -233,7 +233,7 @@ impl TableDecoder {
             Operation::Delete { first } => {
                 let built = output.keep.len();
                 if by_columns {
-                    let first = first.ok_or("the record has no key, and doesn't say what the row was before")?;
+                    let first = first.ok_or("the record has no key and does not contain the previous row")?;
                     self.build(record, partition, Some(&text), first);
                     output.keep.push(false);
                 }
@@ -259,9 +259,9 @@ impl TableDecoder {
         let Some(value) = &record.value else { return Ok(None) };
         let Some(text) = self.payload.to_json(value)? else { return Ok(None) };
         json::scan(&text, &self.value, &mut self.value_slots)
-            .map_err(|fault| format!("the value is no JSON from byte {} on", fault.at))?;
+            .map_err(|fault| format!("the value is not valid JSON at byte {}", fault.at))?;
         if self.value.is_of_object() && !text.trim_start().starts_with('{') {
-            return Err("the value is JSON, but no object with fields".to_owned());
+            return Err("the value is JSON, but not an object".to_owned());
         }
         Ok(Some(text))
     }
@@ -272,9 +272,9 @@ impl TableDecoder {
         }
         self.key_slots.fill(Slot::default());
         let Some(key) = &record.key else { return Ok(()) };
-        let text = std::str::from_utf8(key).map_err(|_| "the key is no UTF-8")?;
+        let text = std::str::from_utf8(key).map_err(|_| "the key is not valid UTF-8")?;
         json::scan(text, &self.key, &mut self.key_slots)
-            .map_err(|fault| format!("the key is no JSON from byte {} on", fault.at))
+            .map_err(|fault| format!("the key is not valid JSON at byte {}", fault.at))
     }
 
     /// A row that stays, unless it doesn't fit or is late.
@@ -332,7 +332,7 @@ impl TableDecoder {
                 }
                 Cell::Null if !column.nullable => {
                     column.builder.push_null();
-                    Err("it is null".to_owned())
+                    Err("the value is null".to_owned())
                 }
                 cell => column.builder.push(&cell),
             };

@@ -115,13 +115,12 @@ impl Session {
             return Err(SqlError::new("42P03", format!("cursor \"{name}\" already exists")));
         }
         if self.cursors.len() >= CURSORS_MAX {
-            return Err(
-                SqlError::new("54000", format!("there are {CURSORS_MAX} cursors already")).with_hint("CLOSE some")
-            );
+            return Err(SqlError::new("54000", format!("the limit of {CURSORS_MAX} cursors has been reached"))
+                .with_hint("CLOSE unused cursors"));
         }
         let answer = Box::pin(self.execute_kind(statement, parameters)).await?;
         let (Answer::Rows { schema, rows, .. } | Answer::Changes { schema, rows }) = answer else {
-            return Err(SqlError::syntax("a cursor is for a SELECT or a SUBSCRIBE"));
+            return Err(SqlError::syntax("a cursor requires a SELECT or a SUBSCRIBE"));
         };
         let cursor = Cursor { schema, rows, rest: None, hold: hold || is_endless, is_endless };
         self.cursors.insert(name.to_owned(), cursor);

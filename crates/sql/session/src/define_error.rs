@@ -24,7 +24,7 @@ pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
     let message = refusal.to_string();
     match refusal {
         DefinitionRefusal::Exists { .. } => {
-            SqlError::new("42P07", message).with_hint("DROP it first, or take another name")
+            SqlError::new("42P07", message).with_hint("DROP it first, or choose another name")
         }
         DefinitionRefusal::Unknown { .. } => SqlError::new("42P01", message),
         DefinitionRefusal::OtherKind { kind, name } => {

@@ -82,8 +82,11 @@ impl Session {
             return Err(SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")));
         }
         if self.prepared.len() >= PREPARED_MAX {
-            return Err(SqlError::new("54000", format!("there are {PREPARED_MAX} prepared statements already"))
-                .with_hint("DEALLOCATE some"));
+            return Err(SqlError::new(
+                "54000",
+                format!("the limit of {PREPARED_MAX} prepared statements has been reached"),
+            )
+            .with_hint("DEALLOCATE unused statements"));
         }
         self.prepared.insert(name.to_owned(), statement.clone());
         Ok(done("PREPARE"))

@@ -66,11 +66,9 @@ impl SessionNames {
         match definition.kind {
             DefinitionKind::Source => {
                 let name = &definition.name;
-                Err(SqlError::new("42809", format!("\"{name}\" is a source, whose tables can be read")).with_hint(
-                    format!(
-                        "CREATE TABLE orders FROM SOURCE {name} TABLE public.orders makes one of them a table here"
-                    ),
-                ))
+                Err(SqlError::new("42809", format!("\"{name}\" is a source, not a table")).with_hint(format!(
+                    "define a table for it, as in CREATE TABLE orders FROM SOURCE {name} TABLE public.orders"
+                )))
             }
             DefinitionKind::Table => {
                 uses.topics = true;

@@ -89,7 +89,7 @@ fn limited(
 
 pub(crate) fn timed_out() -> SqlError {
     SqlError::new("57014", "canceling statement due to statement timeout")
-        .with_hint("SET statement_timeout to more, or keep the answer up to date as a materialized view")
+        .with_hint("SET statement_timeout to a higher value, or keep the result up to date as a materialized view")
 }
 
 /// One batch as a stream.

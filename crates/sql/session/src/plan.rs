@@ -251,7 +251,10 @@ fn arrays(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
 pub(crate) fn bind(planned: &Planned, parameters: &[ScalarValue]) -> Result<LogicalPlan, SqlError> {
     if parameters.len() < planned.parameters.len() {
         let (wanted, got) = (planned.parameters.len(), parameters.len());
-        return Err(SqlError::new("08P01", format!("the statement has {wanted} parameters, {got} came")));
+        return Err(SqlError::new(
+            "08P01",
+            format!("the statement requires {wanted} parameters, but {got} were supplied"),
+        ));
     }
     if planned.parameters.is_empty() {
         return Ok(planned.plan.clone());

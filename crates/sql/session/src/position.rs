@@ -43,8 +43,8 @@ impl Patience {
 /// The LSN in a token, as every write returns it: `shard:lsn`.
 pub(crate) fn token_lsn(token: &str) -> Result<Lsn, SqlError> {
     let invalid = || {
-        SqlError::invalid_parameter(format!("\"{token}\" is no token"))
-            .with_hint("a token is the text that a write returned in its answer, like 0:1042")
+        SqlError::invalid_parameter(format!("\"{token}\" is not a valid token"))
+            .with_hint("use the token that a write returned, for example 0:1042")
     };
     let (shard, lsn) = token.trim().split_once(':').ok_or_else(invalid)?;
     match (shard.parse::<u32>(), lsn.parse()) {
@@ -107,17 +107,17 @@ fn at(reader: &Reader, uses: &Uses, lsn: Lsn) -> Result<Cut, SqlError> {
 fn gone(what: &str, reader: &Reader) -> SqlError {
     let (oldest, latest) = reader.cut_range();
     SqlError::new("22023", format!("topics can't be read as of {what}"))
-        .with_detail(format!("what is remembered goes from LSN {oldest} to LSN {latest}"))
-        .with_hint("read them as of one of these")
+        .with_detail(format!("history is available from LSN {oldest} to LSN {latest}"))
+        .with_hint("use an LSN in this range")
 }
 
 /// Waits until the log and every view have come to `lsn`.
 pub(crate) async fn reach(reader: &Reader, uses: &Uses, lsn: Lsn, patience: Patience) -> Result<(), SqlError> {
     if tokio::time::timeout_at(patience.deadline, reader.wait_applied(lsn)).await.is_err() {
         let applied = reader.applied();
-        return Err(late(format!("the log has not come to LSN {lsn} after {}", seconds(patience.wait)))
+        return Err(late(format!("the log has not reached LSN {lsn} after {}", seconds(patience.wait)))
             .with_detail(format!("it is at LSN {applied}"))
-            .with_hint("is the token, or the LSN, of this server? SET daybook.wait_ms to wait longer"));
+            .with_hint("check that the token or LSN comes from this server, or SET daybook.wait_ms to wait longer"));
     }
     for (name, view) in &uses.views {
         match view.wait(lsn, patience.deadline.saturating_duration_since(Instant::now())).await {
@@ -125,13 +125,13 @@ pub(crate) async fn reach(reader: &Reader, uses: &Uses, lsn: Lsn, patience: Pati
             Err(SnapshotError::NotYet { lsn: at, .. }) => {
                 let behind = lsn.0.saturating_sub(at.0);
                 return Err(late(format!(
-                    "view \"{name}\" has not come to LSN {lsn} after {}",
+                    "view \"{name}\" has not reached LSN {lsn} after {}",
                     seconds(patience.wait)
                 ))
                 .with_detail(format!("it is at LSN {at}, {behind} entries behind"))
                 .with_hint(
-                    "SET daybook.wait_ms to wait longer, or SET daybook.stale_reads = on to read what it has; \
-                         SELECT * FROM daybook.views shows how it comes along",
+                    "SET daybook.wait_ms to wait longer, or SET daybook.stale_reads = on to read its current \
+                     contents; SELECT * FROM daybook.views shows its progress",
                 ));
             }
             Err(error) => return Err(snapshot_error(&error)),

@@ -183,7 +183,7 @@ pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
         SnapshotError::Leapt { .. } => SqlError::new(PASSED, message)
             .with_hint("read it as of one of these LSNs, or SET daybook.rebuild = on to compute it from the log"),
         SnapshotError::Stalled { .. } => SqlError::new("58000", message)
-            .with_hint("daybook.views shows its state; DROP and CREATE it anew to build it again from the log"),
+            .with_hint("daybook.views shows its state; DROP and CREATE it again to rebuild it from the log"),
         SnapshotError::Dropped { .. } => SqlError::new("42P01", message),
         SnapshotError::Unreadable { .. } => SqlError::new("58030", message),
     }

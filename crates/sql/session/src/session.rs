@@ -75,7 +75,8 @@ impl Session {
     pub fn parse(&self, text: &str) -> Result<Vec<Statement>, SqlError> {
         let max = self.shared.options.statement_bytes_max;
         if text.len() > max {
-            let error = SqlError::new("54000", format!("the text has {} bytes, at most {max} are read", text.len()));
+            let error =
+                SqlError::new("54000", format!("the query text has {} bytes, but the limit is {max}", text.len()));
             return Err(error.with_hint("pass large values as parameters; load data by writing to the topic"));
         }
         Statement::split(text)
@@ -95,7 +96,7 @@ impl Session {
                 "25P02",
                 "current transaction is aborted, commands ignored until end of transaction block",
             )
-            .with_hint("ROLLBACK ends it"));
+            .with_hint("end the transaction with ROLLBACK"));
         }
         let answer = self.execute_kind(statement, &parameters).await;
         answer.map_err(|error| {

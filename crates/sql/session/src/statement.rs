@@ -84,7 +84,7 @@ impl Statement {
             if statements.len() == STATEMENTS_MAX {
                 return Err(SqlError::new(
                     "54000",
-                    format!("there are more than {STATEMENTS_MAX} statements in one text"),
+                    format!("the query text has more than {STATEMENTS_MAX} statements"),
                 ));
             }
             statements.push(Self::of(text, part)?);
@@ -158,16 +158,28 @@ fn parse(words: Words<'_>) -> Result<Kind, SqlError> {
 fn refused(verb: &str, words: &Words<'_>) -> SqlError {
     let unsupported = |what: &str, hint: &str| SqlError::unsupported(what).with_hint(hint).at_byte(words.text, 0);
     match verb {
-        "INSERT" | "UPDATE" | "DELETE" | "MERGE" | "TRUNCATE" => SqlError::new("25006", format!("{verb}: tables here are read"))
-            .with_detail("a table shows what stands in its topic, a view what follows from its tables")
-            .with_hint("write to the topic, by a Kafka client or the event door; the answer's token makes the next SELECT wait for it")
-            .at_byte(words.text, 0),
-        "ALTER" => unsupported("ALTER is not supported", "DROP it and CREATE it anew: everything is built again from the log"),
-        "REFRESH" => unsupported("a materialized view needs no REFRESH", "it is kept up with the log all the time"),
-        "LISTEN" | "NOTIFY" => unsupported("LISTEN and NOTIFY are not supported", "SUBSCRIBE (SELECT …) streams the changes of a query"),
-        "GRANT" | "REVOKE" => unsupported("there are no privileges yet", "the SQL door serves whoever can reach it; keep it on loopback"),
-        "LOCK" => unsupported("there is nothing to lock", "every statement reads one state of the log"),
-        "CALL" | "DO" => unsupported("there are no procedures", "write the query itself"),
+        "INSERT" | "UPDATE" | "DELETE" | "MERGE" | "TRUNCATE" => {
+            SqlError::new("25006", format!("{verb}: tables are read-only"))
+                .with_detail("a table shows the records of its topic, and a view is computed from its tables")
+                .with_hint(
+                    "write to the topic with a Kafka client or the event API; use the returned token to make the next \
+                 SELECT wait for the write",
+                )
+                .at_byte(words.text, 0)
+        }
+        "ALTER" => {
+            unsupported("ALTER is not supported", "DROP the object and CREATE it again: it is rebuilt from the log")
+        }
+        "REFRESH" => unsupported("a materialized view needs no REFRESH", "it is updated from the log continuously"),
+        "LISTEN" | "NOTIFY" => {
+            unsupported("LISTEN and NOTIFY are not supported", "SUBSCRIBE (SELECT …) streams the changes of a query")
+        }
+        "GRANT" | "REVOKE" => unsupported(
+            "privileges are not supported yet",
+            "the SQL listener accepts any client that can reach it; keep it on loopback",
+        ),
+        "LOCK" => unsupported("locks are not supported", "every statement reads one state of the log"),
+        "CALL" | "DO" => unsupported("procedures are not supported", "run the query directly"),
         _ => words.unexpected("a statement: SELECT, SUBSCRIBE, CREATE, DROP, EXPLAIN, SHOW, SET, COPY, BEGIN, …"),
     }
 }
@@ -211,7 +223,7 @@ fn explain(mut words: Words<'_>) -> Result<Kind, SqlError> {
             Ok(Kind::Explain { analyze, verbose, statement: Box::new(inner) })
         }
         _ => Err(SqlError::unsupported(
-            "EXPLAIN explains SELECT, SUBSCRIBE, CREATE MATERIALIZED VIEW and MATERIALIZED VIEW name",
+            "EXPLAIN supports SELECT, SUBSCRIBE, CREATE MATERIALIZED VIEW and MATERIALIZED VIEW name",
         )
         .at_byte(words.text, shift)),
     }
@@ -235,7 +247,7 @@ fn prepare(mut words: Words<'_>) -> Result<Kind, SqlError> {
     let statement = Statement::of(words.text, words.remaining())?;
     match *statement.kind {
         Kind::Query(_) | Kind::Subscribe(_) => Ok(Kind::Prepare { name, statement }),
-        _ => Err(SqlError::syntax("PREPARE prepares a SELECT").at_byte(words.text, shift)),
+        _ => Err(SqlError::syntax("PREPARE requires a SELECT").at_byte(words.text, shift)),
     }
 }
 

@@ -118,7 +118,7 @@ impl SourceDefinition {
         let snapshot = match options.text_or("snapshot", "initial").to_ascii_lowercase().as_str() {
             "initial" => SnapshotMode::Initial,
             "never" => SnapshotMode::Never,
-            other => return Err(SourceError::new(format!("snapshot is initial or never, not '{other}'"))),
+            other => return Err(SourceError::new(format!("snapshot must be initial or never, not '{other}'"))),
         };
         Ok(Self {
             name: name.to_owned(),
@@ -243,7 +243,7 @@ fn skipped(text: &str) -> Result<SkippedOperations, SourceError> {
             "delete" => skip.delete = true,
             "truncate" => skip.truncate = true,
             other => {
-                let what = format!("skip lists insert, update, delete and truncate, not '{other}'");
+                let what = format!("skip accepts insert, update, delete and truncate, not '{other}'");
                 return Err(SourceError::new(what));
             }
         }
@@ -255,8 +255,8 @@ fn skipped(text: &str) -> Result<SkippedOperations, SourceError> {
 fn slot(name: String) -> Result<String, SourceError> {
     let is_legal = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
     if name.len() > PG_NAME_BYTES_MAX || !is_legal {
-        let what = format!("'{name}' can't be a slot's name");
-        let hint = format!("At most {PG_NAME_BYTES_MAX} small letters, digits and underscores.");
+        let what = format!("'{name}' is not a valid slot name");
+        let hint = format!("Use at most {PG_NAME_BYTES_MAX} lowercase letters, digits and underscores.");
         return Err(SourceError::new(what).hint(hint));
     }
     Ok(name)

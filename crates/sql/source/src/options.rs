@@ -75,7 +75,7 @@ impl Options {
             None => Ok(default),
             Some("true" | "on" | "yes" | "1") => Ok(true),
             Some("false" | "off" | "no" | "0") => Ok(false),
-            Some(other) => Err(SourceError::new(format!("{name} is true or false, not '{other}'"))),
+            Some(other) => Err(SourceError::new(format!("{name} must be true or false, not '{other}'"))),
         }
     }
 
@@ -89,7 +89,7 @@ impl Options {
         let Some(text) = self.text(name) else { return Ok(default) };
         match text.parse::<T>() {
             Ok(number) if number >= least && number <= most => Ok(number),
-            _ => Err(SourceError::new(format!("{name} is a whole number from {least} to {most}, not '{text}'"))),
+            _ => Err(SourceError::new(format!("{name} must be an integer from {least} to {most}, not '{text}'"))),
         }
     }
 }

@@ -60,7 +60,7 @@ impl SourceDefinition {
     pub fn parse(text: &str) -> Result<Self, SourceError> {
         match SourceStatement::parse(text)? {
             SourceStatement::Create { definition, .. } => Ok(*definition),
-            _ => Err(SourceError::new("this makes no source")),
+            _ => Err(SourceError::new("the statement is not a CREATE SOURCE")),
         }
     }
 
@@ -79,13 +79,13 @@ impl SourceDefinition {
                 if !gone.is_empty() {
                     return self.with_tables(&kept);
                 }
-                let error = SourceError::new(format!("source {} does not name the table {name}", self.name));
+                let error = SourceError::new(format!("source {} does not list the table {name}", self.name));
                 let listed: Vec<_> = self.tables.iter().map(TableSelection::to_string).collect();
                 let taken = if listed.is_empty() { "no tables".to_owned() } else { listed.join(", ") };
-                Err(error.hint(format!("It takes {taken}. SET (tables = '…') replaces that.")))
+                Err(error.hint(format!("The source captures {taken}. Use SET (tables = '…') to replace the list.")))
             }
             Alteration::CopyTable(name) if !self.takes(name) => {
-                let error = SourceError::new(format!("the source {} does not take {name}", self.name));
+                let error = SourceError::new(format!("the source {} does not capture {name}", self.name));
                 Err(error.hint(format!("ALTER SOURCE {} ADD TABLE {name}", quoted(&self.name))))
             }
             Alteration::CopyTable(name) => {
@@ -96,8 +96,8 @@ impl SourceDefinition {
                 let mut altered = self.clone();
                 for (option, value) in options {
                     if ["slot", "outbox_messages", "snapshot"].contains(&option.as_str()) {
-                        let what = format!("{option} can't be changed once the source is made");
-                        return Err(SourceError::new(what).hint("Drop the source and create it anew."));
+                        let what = format!("{option} can't be changed after the source is created");
+                        return Err(SourceError::new(what).hint("Drop the source and create it again."));
                     }
                     altered = altered.with(option, Some(value.clone()))?;
                 }
@@ -115,7 +115,7 @@ fn create(cursor: &mut Cursor<'_>) -> Result<SourceStatement, SourceError> {
     cursor.expect_words(&["FROM"])?;
     let at = cursor.at();
     if !cursor.take_words(&["POSTGRES"]) && !cursor.take_words(&["POSTGRESQL"]) {
-        return Err(SourceError::new("a source is FROM POSTGRES").at(at));
+        return Err(SourceError::new("only sources FROM POSTGRES are supported").at(at));
     }
     let mut options = Options::default();
     for (name, value, at) in read_options(cursor)? {

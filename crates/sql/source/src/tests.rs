@@ -63,7 +63,7 @@ fn tables_come_and_go() {
     let less = alter(&again, "DROP TABLE invoices;").expect("it can be dropped");
     assert_eq!(less.tables, shop.tables);
     let error = alter(&less, "DROP TABLE invoices").expect_err("it is gone");
-    assert!(error.to_string().contains("does not name the table public.invoices"), "{error}");
+    assert!(error.to_string().contains("does not list the table public.invoices"), "{error}");
     let paused = alter(&less, "PAUSE").expect("it can be paused");
     assert!(paused.paused && !alter(&paused, "RESUME").expect("it can go on").paused);
     assert!(alter(&less, "SET (slot = 'x')").is_err());
@@ -85,13 +85,13 @@ fn an_outbox_alone_takes_no_tables() {
 #[test]
 fn faults_are_named_with_their_place() {
     let cases = [
-        ("CREATE SOURCE s FROM MYSQL ()", "Some(21): a source is FROM POSTGRES"),
+        ("CREATE SOURCE s FROM MYSQL ()", "Some(21): only sources FROM POSTGRES are supported"),
         ("CREATE SOURCE s FROM POSTGRES ()", "Some(21): a source needs a connection | connection = "),
         ("CREATE SOURCE s FROM POSTGRES (conection = 'x')", "Some(31): a source has no option conection | The options"),
-        ("CREATE SOURCE s FROM POSTGRES (connection 'x', partitions 0)", "partitions is a whole number from 1 to"),
+        ("CREATE SOURCE s FROM POSTGRES (connection 'x', partitions 0)", "partitions must be an integer from 1 to"),
         ("CREATE SOURCE s FROM POSTGRES (connection 'x', tables 'a b')", "tables: syntax error at or near \"b\""),
         ("CREATE SOURCE s FROM POSTGRES (connection 'x', connection 'y')", "Some(47): the option connection is given"),
-        ("CREATE SOURCE s FROM POSTGRES (connection 'x', slot 'Ä')", "'Ä' can't be a slot's name"),
+        ("CREATE SOURCE s FROM POSTGRES (connection 'x', slot 'Ä')", "'Ä' is not a valid slot name"),
         ("ALTER SOURCE s STOP", "Some(15): syntax error at or near \"STOP\": expected ADD TABLE, DROP TABLE"),
         ("DROP SOURCE s t", "expected the end"),
     ];

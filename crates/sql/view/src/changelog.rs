@@ -76,7 +76,7 @@ impl Changelog {
 
     fn gone(&self) -> RunError {
         RunError::Stalled(format!(
-            "its changelog topic \"{}\" was deleted; drop the view and create it anew to have it written again",
+            "its changelog topic \"{}\" was deleted; drop the view and create it again to rewrite the topic",
             self.name
         ))
     }
@@ -113,7 +113,7 @@ impl Live<'_> {
     pub fn resume_changelog(&mut self) -> Result<(), RunError> {
         let Some(ahead) = self.changelog.as_mut().and_then(|changelog| changelog.ahead.take()) else { return Ok(()) };
         tracing::info!(view = %self.runner.shared.name, from = %self.position.lsn, to = %ahead.position.lsn,
-            "view goes to where its changelog topic is");
+            "view advances to the position of its changelog topic");
         self.find_topics()?;
         let cut = ahead.position.to_cut();
         let changelog = self.changelog.take();
@@ -121,7 +121,8 @@ impl Live<'_> {
         self.changelog = changelog;
         went.map_err(|error| match error {
             RunError::OpenAgain(reason) => RunError::Stalled(format!(
-                "what its changelog topic shows can't be told any more ({reason}); drop the view and create it anew with another topic"
+                "the state that its changelog topic reflects is no longer available ({reason}); drop the view and \
+                 create it again with another topic"
             )),
             error => error,
         })?;
@@ -164,7 +165,8 @@ impl Live<'_> {
         for (partition, batch) in out {
             let batch = batch.build().map_err(|error| {
                 RunError::Stalled(format!(
-                    "a change is too large for a record batch: {error}; drop the view and create it without topic"
+                    "a change is too large for a record batch: {error}; drop the view and create it without the topic \
+                     option"
                 ))
             })?;
             commands.push(Command::AppendBatch(AppendBatch { partition, batch }));
@@ -214,7 +216,7 @@ fn append(runner: &Runner, changelog: &Changelog, commands: Vec<Command>) -> Res
     let applied = futures::executor::block_on(async { door.propose(commands).await?.await });
     let applied = applied.map_err(|error| {
         RunError::Stalled(format!(
-            "its changelog topic can't be written: {error}; the view goes on when the server is restarted"
+            "its changelog topic can't be written: {error}; the view resumes when the server is restarted"
         ))
     })?;
     for outcome in applied.outcomes {
@@ -225,7 +227,8 @@ fn append(runner: &Runner, changelog: &Changelog, commands: Vec<Command>) -> Res
             }
             refused => {
                 return Err(RunError::Stalled(format!(
-                    "its changelog topic can't be written: {refused:?}; drop the view and create it anew with another topic"
+                    "its changelog topic can't be written: {refused:?}; drop the view and create it again with \
+                     another topic"
                 )));
             }
         }
@@ -238,7 +241,7 @@ fn append(runner: &Runner, changelog: &Changelog, commands: Vec<Command>) -> Res
 fn make_topic(runner: &Runner, name: &str, partitions: i32) -> Result<TopicId, RunError> {
     let legal = TopicName::new(name).map_err(|error| {
         RunError::Stalled(format!(
-            "\"{name}\" is no name for a changelog topic: {error}; drop the view and create it with another"
+            "\"{name}\" is not a valid changelog topic name: {error}; drop the view and create it with another topic"
         ))
     })?;
     let id = TopicId(uuid::Uuid::new_v4());
@@ -248,7 +251,7 @@ fn make_topic(runner: &Runner, name: &str, partitions: i32) -> Result<TopicId, R
     let applied = futures::executor::block_on(async { door.propose(vec![Command::CreateTopic(create)]).await?.await });
     let applied = applied.map_err(|error| {
         RunError::Stalled(format!(
-            "its changelog topic can't be made: {error}; the view goes on when the server is restarted"
+            "its changelog topic can't be created: {error}; the view resumes when the server is restarted"
         ))
     })?;
     futures::executor::block_on(runner.reader.wait_applied(applied.lsn));
@@ -256,7 +259,8 @@ fn make_topic(runner: &Runner, name: &str, partitions: i32) -> Result<TopicId, R
         Some(Outcome::CreateTopic(Ok(()))) => Ok(id),
         Some(Outcome::CreateTopic(Err(TopicRefusal::Exists { id, .. }))) => Ok(id),
         refused => Err(RunError::Stalled(format!(
-            "its changelog topic \"{name}\" can't be made: {refused:?}; drop the view and create it with another topic"
+            "its changelog topic \"{name}\" can't be created: {refused:?}; drop the view and create it with another \
+             topic"
         ))),
     }
 }

@@ -68,7 +68,7 @@ impl<'a> Live<'a> {
         let dataflow = runner.compiled.dataflow(state).map_err(|error| match error {
             CompileError::StateOfAnotherPlan => RunError::StartOver(error.to_string()),
             CompileError::State(error) => RunError::StartOver(error.to_string()),
-            error => RunError::Stalled(format!("{}; drop the view and create it anew", refused(error))),
+            error => RunError::Stalled(format!("{}; drop the view and create it again", refused(error))),
         })?;
         let codec = RowCodec::new(output_schema(&dataflow), dataflow.key()).map_err(cannot_encode)?;
         let codec = Arc::new(codec);
@@ -82,7 +82,7 @@ impl<'a> Live<'a> {
         if is_new {
             write_fingerprint(runner, &tables, &meta)?;
         } else {
-            tracing::info!(view = %runner.shared.name, lsn = %position.lsn, "view goes on from its checkpoint");
+            tracing::info!(view = %runner.shared.name, lsn = %position.lsn, "view resumes from its checkpoint");
         }
         let changelog = match &runner.definition.topic {
             Some((topic, partitions)) => Some(Changelog::open(runner, topic, *partitions, progress.emitted)?),
@@ -203,7 +203,7 @@ impl<'a> Live<'a> {
 
 fn open_tables(runner: &Runner) -> Result<Tables, RunError> {
     let make = std::fs::create_dir_all(&runner.dir);
-    make.map_err(|error| RunError::Hindered(format!("can't make {}: {error}", runner.dir.display())))?;
+    make.map_err(|error| RunError::Hindered(format!("can't create {}: {error}", runner.dir.display())))?;
     Tables::open(&runner.dir, TablesOptions::default()).map_err(|error| match error {
         TablesError::Locked { .. } => RunError::OpenAgain(error.to_string()),
         error => RunError::StartOver(error.to_string()),
@@ -214,12 +214,12 @@ fn open_tables(runner: &Runner) -> Result<Tables, RunError> {
 fn read_meta(runner: &Runner, meta: &Table) -> Result<Option<Found>, RunError> {
     let Some(fingerprint) = meta.get(FINGERPRINT).map_err(lost)? else { return Ok(None) };
     if fingerprint != runner.compiled.fingerprint().as_bytes() {
-        let reason = "what was kept is of another definition, or of another version of this program";
+        let reason = "the stored state belongs to another definition or another version of this program";
         return Err(RunError::StartOver(reason.to_owned()));
     }
     let get = |key: &[u8]| meta.get(key).map_err(lost);
     let (Some(position), Some(progress)) = (get(POSITION)?, get(PROGRESS)?) else { return Ok(None) };
-    let malformed = || RunError::StartOver("what was kept is malformed".to_owned());
+    let malformed = || RunError::StartOver("the stored state is malformed".to_owned());
     let position = Position::decode(position).map_err(|error| RunError::StartOver(error.to_string()))?;
     let progress = Progress::decode(progress).ok_or_else(malformed)?;
     let topics = get(TOPICS)?.map_or_else(|| Some(BTreeMap::new()), decode_topics).ok_or_else(malformed)?;
@@ -259,8 +259,8 @@ fn open_window(
     let mut changes = Vec::new();
     for entry in table.scan(&[]) {
         let (_, value) = entry.map_err(lost)?;
-        let change =
-            decode_change(value, codec).ok_or_else(|| RunError::StartOver("a kept change is malformed".to_owned()))?;
+        let change = decode_change(value, codec)
+            .ok_or_else(|| RunError::StartOver("a stored change is malformed".to_owned()))?;
         changes.push(Arc::new(change));
     }
     let retain = runner.definition.retain;
@@ -280,7 +280,7 @@ fn lost(error: TablesError) -> RunError {
 }
 
 fn commit_failed(error: DataflowError) -> RunError {
-    RunError::Hindered(format!("the state can't be kept: {error}"))
+    RunError::Hindered(format!("the state can't be stored: {error}"))
 }
 
 impl Found {

@@ -36,7 +36,7 @@ impl ViewDefinition {
                     let number = value.parse().ok().filter(|number| (1..=TOPIC_PARTITIONS_MAX).contains(number));
                     partitions = number.ok_or_else(|| {
                         SqlError::invalid_parameter(format!(
-                            "partitions: {value:?} is no number from 1 to {TOPIC_PARTITIONS_MAX}"
+                            "partitions: {value:?} is not a number from 1 to {TOPIC_PARTITIONS_MAX}"
                         ))
                     })?;
                 }
@@ -50,7 +50,7 @@ impl ViewDefinition {
             Some((_, number)) => *number = partitions,
             None if create.options.contains_key("partitions") => {
                 return Err(SqlError::invalid_parameter(
-                    "partitions says how many a changelog topic has; there is no topic option",
+                    "the option partitions applies to a changelog topic and requires the option topic",
                 ));
             }
             None => {}

@@ -23,7 +23,8 @@ pub enum SnapshotError {
     TooOld { view: String, wanted: Lsn, oldest: Lsn },
     /// It was behind and took many entries in one step.
     #[error(
-        "view \"{view}\" was behind and went from LSN {before} to {after} in one step; it can be read as of these, not of {wanted}"
+        "view \"{view}\" was behind and skipped from LSN {before} to {after} in one step; it can be read as of these \
+         LSNs, but not as of {wanted}"
     )]
     Leapt { view: String, wanted: Lsn, before: Lsn, after: Lsn },
     /// It stopped; the reason says what to do.

@@ -62,22 +62,22 @@ impl Names for DefinedNames {
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError> {
         if schema.is_some_and(|schema| schema != "public") {
             return Err(SqlError::unsupported(format!(
-                "a materialized view can't be made of \"{}.{name}\"",
+                "a materialized view cannot read \"{}.{name}\"",
                 schema.unwrap_or_default()
             ))
-            .with_hint("it is made of tables over topics, events('topic') and other views"));
+            .with_hint("it can read tables over topics, events('topic') and other views"));
         }
         let Some(definition) = self.definitions.get(name) else { return Ok(None) };
         self.asked.lock().definitions.insert(name.to_owned());
         match definition.kind {
             DefinitionKind::Table => {
                 let table = TableDefinition::parse(&definition.text).map_err(|error| {
-                    SqlError::internal(format!("the kept definition of \"{name}\" can't be read: {error}"))
+                    SqlError::internal(format!("the stored definition of \"{name}\" can't be read: {error}"))
                 })?;
                 Ok(Some(Named::Table(self.input(Relation::table(table)))))
             }
             DefinitionKind::Source => Err(SqlError::new("42809", format!("\"{name}\" is a source, not a table"))
-                .with_hint(format!("CREATE TABLE … FROM SOURCE {name} TABLE … makes a table of it"))),
+                .with_hint(format!("define a table with CREATE TABLE … FROM SOURCE {name} TABLE …"))),
             DefinitionKind::View | DefinitionKind::MaterializedView => {
                 Ok(Some(Named::View { select: CreateView::parse(&definition.text)?.select }))
             }
@@ -119,7 +119,7 @@ impl TableProvider for Input {
         _filters: &[Expr],
         _limit: Option<usize>,
     ) -> PlanResult<Arc<dyn ExecutionPlan>> {
-        plan_err!("{} is an input of a materialized view, which is not scanned", self.relation.id())
+        plan_err!("{} is an input of a materialized view and cannot be scanned", self.relation.id())
     }
 }
 

@@ -26,7 +26,8 @@ impl Retain {
             let (number, unit) = bound.split_at(digits);
             let unreadable = || {
                 format!(
-                    "retain: {bound:?} is none of '10 minutes', '64 MB' or '1000 changes' (s, min, h, d; kB, MB, GB)"
+                    "retain: {bound:?} is invalid; use a value like '10 minutes', '64 MB' or '1000 changes' (s, min, \
+                     h, d; kB, MB, GB)"
                 )
             };
             let number: u64 = number.parse().map_err(|_| unreadable())?;

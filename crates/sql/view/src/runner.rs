@@ -81,7 +81,7 @@ impl Runner {
             Err(panic) => {
                 let text = panic.downcast_ref::<String>().map(String::as_str);
                 let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given");
-                format!("a fault of this program: {text}. Restart the server; if it happens again, report it")
+                format!("internal error: {text}. Restart the server; if it happens again, report it")
             }
         };
         tracing::error!(view = %name, %reason, "view stalled");
@@ -96,26 +96,26 @@ impl Runner {
             match ended {
                 Err(RunError::StartOver(reason)) if starts < STARTS_MAX => {
                     starts += 1;
-                    tracing::warn!(view = %self.shared.name, %reason, "building the view anew from the log");
+                    tracing::warn!(view = %self.shared.name, %reason, "rebuilding the view from the log");
                     self.forget()?;
                 }
                 Err(RunError::OpenAgain(reason)) => {
-                    tracing::warn!(view = %self.shared.name, %reason, "going on from the view's last checkpoint");
+                    tracing::warn!(view = %self.shared.name, %reason, "resuming from the view's last checkpoint");
                     if self.rest(ViewState::Opening, self.options.retry_pause) {
                         return Err(RunError::Stopped);
                     }
                 }
                 Err(RunError::Hindered(reason)) => {
-                    tracing::error!(view = %self.shared.name, %reason, "view stalled; it is tried again");
-                    let reason = format!("{reason}; it goes on by itself once that is mended");
+                    tracing::error!(view = %self.shared.name, %reason, "view stalled; retrying");
+                    let reason = format!("{reason}; the view resumes automatically once this is fixed");
                     if self.rest(ViewState::Stalled { reason }, self.options.retry_pause * HINDERED_PAUSES) {
                         return Err(RunError::Stopped);
                     }
                 }
                 Err(RunError::StartOver(reason)) => {
                     return Err(RunError::Stalled(format!(
-                        "{reason}; it was built anew {STARTS_MAX} times, and each time this came in between. Restart the server, or drop \
-                         the view and create it anew"
+                        "{reason}; this interrupted all {STARTS_MAX} attempts to rebuild the view. Restart the \
+                         server, or drop the view and create it again"
                     )));
                 }
                 ended => return ended,

@@ -92,9 +92,10 @@ impl Shared {
         match &*self.state.lock() {
             ViewState::Stalled { reason } => SnapshotError::Stalled { view, reason: reason.clone() },
             ViewState::Dropped => SnapshotError::Dropped { view },
-            ViewState::Closed => {
-                SnapshotError::Unreadable { view, cause: "it is closed, the server is stopping".to_owned() }
-            }
+            ViewState::Closed => SnapshotError::Unreadable {
+                view,
+                cause: "the view is closed because the server is stopping".to_owned(),
+            },
             state => SnapshotError::NotYet { view, wanted, lsn: *self.lsn.borrow(), state: state.to_string() },
         }
     }

@@ -103,7 +103,7 @@ impl Live<'_> {
             None => {
                 let cut = self.runner.reader.cut_of(&topics);
                 if self.was_exact {
-                    tracing::info!(view = %self.runner.shared.name, from = %self.position.lsn, to = %cut.lsn, "view leaps");
+                    tracing::info!(view = %self.runner.shared.name, from = %self.position.lsn, to = %cut.lsn, "view skips to the latest position");
                 }
                 self.advance(Goal { cut: &cut, is_exact: true, is_leap: true })?;
                 Ok(true)
@@ -312,7 +312,8 @@ impl Live<'_> {
             let known = self.runner.shared.about.lock().names.get(&gone).cloned();
             let name = known.unwrap_or_else(|| gone.to_string());
             return Err(RunError::Stalled(format!(
-                "topic \"{name}\", whose records are in the view, was deleted; drop the view and create it anew over what there is now"
+                "topic \"{name}\", whose records are in the view, was deleted; drop the view and create it again from \
+                 the current data"
             )));
         }
         self.topics = topics;
@@ -356,14 +357,14 @@ impl Live<'_> {
                 RunError::StartOver(error.to_string())
             }
             VisibleError::Trimmed { partition, wanted, start } => RunError::Stalled(format!(
-                "topic \"{}\" was trimmed below what the view has read: partition {} begins at offset {start} now, and the view needs \
-                 offset {wanted}; drop the view and create it anew over what there is now",
+                "topic \"{}\" was trimmed past the view's position: partition {} begins at offset {start} now, and \
+                 the view needs offset {wanted}; drop the view and create it again from the current data",
                 self.topic_name(partition.topic),
                 partition.index,
             )),
             VisibleError::DeletionsGone { partition, from } => RunError::Stalled(format!(
-                "topic \"{}\" was compacted, and deletions in partition {} after offset {from}, which the view hasn't seen, are gone; \
-                 drop the view and create it anew",
+                "topic \"{}\" was compacted, and tombstones in partition {} after offset {from} were removed before \
+                 the view read them; drop the view and create it again",
                 self.topic_name(partition.topic),
                 partition.index,
             )),
@@ -430,7 +431,7 @@ fn step_failed(error: DataflowError) -> RunError {
         DataflowError::State(error) => state_failed(error),
         DataflowError::Malformed => RunError::StartOver(error.to_string()),
         error => RunError::Stalled(format!(
-            "{error}; drop the view and create it with an expression that takes every row, such as NULLIF or CASE"
+            "{error}; drop the view and create it with an expression that is valid for every row, using NULLIF or CASE"
         )),
     }
 }
@@ -440,7 +441,7 @@ pub(crate) fn relation_failed(error: RelationError) -> RunError {
         RelationError::Indexing { .. } | RelationError::Index { .. } => RunError::OpenAgain(error.to_string()),
         RelationError::Decoder(_) => RunError::StartOver(error.to_string()),
         RelationError::UnknownTopic { .. } | RelationError::NotEventTopic { .. } => {
-            RunError::Stalled(format!("{error}; drop the view and create it anew over what there is now"))
+            RunError::Stalled(format!("{error}; drop the view and create it again from the current data"))
         }
         error => RunError::Hindered(error.to_string()),
     }
@@ -452,6 +453,6 @@ pub(crate) fn state_failed(error: TablesError) -> RunError {
 
 pub(crate) fn cannot_encode(error: ArrowError) -> RunError {
     RunError::Stalled(format!(
-        "the result can't be kept: {error}; drop the view and create it without columns of that type"
+        "the result can't be stored: {error}; drop the view and create it without columns of that type"
     ))
 }

@@ -194,9 +194,9 @@ impl Views {
 fn check_topic(topic: &str, inputs: &[TopicId], catalog: &Catalog) -> Result<(), SqlError> {
     TopicName::new(topic).map_err(|error| SqlError::invalid_parameter(format!("topic: {error}")))?;
     let refused = match catalog.topic(topic) {
-        Some(own) if inputs.contains(&own.id) => format!("topic: the view is made of \"{topic}\" itself"),
+        Some(own) if inputs.contains(&own.id) => format!("topic: \"{topic}\" is an input of the view itself"),
         Some(own) if own.settings.streams => {
-            format!("topic: \"{topic}\" is an event topic, whose records are events of streams")
+            format!("topic: \"{topic}\" is an event topic and cannot be a changelog topic")
         }
         _ => return Ok(()),
     };
@@ -260,7 +260,7 @@ impl Inner {
         for entry in std::fs::read_dir(&self.dir).map_err(fail)? {
             let path = entry.map_err(fail)?.path();
             if path.is_dir() && !running.views.values().any(|running| running.dir == path) {
-                tracing::info!(dir = %path.display(), "removing the state of a view that is defined no more");
+                tracing::info!(dir = %path.display(), "removing the state of a view that is no longer defined");
                 remove_dir(&path);
             }
         }
@@ -316,7 +316,7 @@ impl Inner {
             }
             Err(error) => {
                 let name = definition.name.clone();
-                let reason = format!("its query can't be planned: {error}; drop the view and create it anew");
+                let reason = format!("its query can't be planned: {error}; drop the view and create it again");
                 tracing::error!(view = %name, %reason, "view stalled");
                 let view = ViewDefinition { name, select: String::new(), retain: self.options.retain, topic: None };
                 let shared = self.shared(&view, Arc::new(Schema::empty()), None);
@@ -368,7 +368,9 @@ impl Inner {
         let thread = match thread {
             Ok(thread) => Some(thread),
             Err(error) => {
-                let reason = format!("no thread can be started for it: {error}; free some, then restart the server");
+                let reason = format!(
+                    "cannot start a thread for the view: {error}; free system resources, then restart the server"
+                );
                 shared.set_state(ViewState::Stalled { reason });
                 None
             }
@@ -392,7 +394,7 @@ fn end(running: Running) -> Option<JoinHandle<()>> {
 fn remove_dir(dir: &Path) {
     match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(dir = %dir.display(), %error, "the state of a dropped view can't be removed; it is tried again at the next start");
+            tracing::warn!(dir = %dir.display(), %error, "cannot remove the state of a dropped view; retrying at the next start");
         }
         _ => {}
     }

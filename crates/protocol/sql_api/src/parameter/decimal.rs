@@ -14,7 +14,7 @@ pub(super) fn parse_decimal(text: &str) -> Result<ScalarValue, SqlError> {
     let trimmed = text.trim();
     let invalid = || SqlError::new("22P02", format!("invalid input syntax for type numeric: \"{text}\""));
     if matches!(trimmed.to_ascii_lowercase().as_str(), "nan" | "infinity" | "-infinity") {
-        return Err(SqlError::new(OUT_OF_RANGE, format!("numeric has no {trimmed} here")));
+        return Err(SqlError::new(OUT_OF_RANGE, format!("numeric value {trimmed} is not supported")));
     }
     let (mantissa, exponent) = match trimmed.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, exponent.parse::<i32>().map_err(|_| invalid())?),

@@ -183,6 +183,7 @@ fn ordered_codec(order: &[SortExpr], schema: &DFSchema) -> Result<RowCodec, Comp
         fields.push(SortField::new_with_options(sort.expr.get_type(schema)?, options));
     }
     fields.extend(schema.fields().iter().map(|field| SortField::new(field.data_type().clone())));
-    RowCodec::sorted(fields)
-        .map_err(|_| CompileError::unsupported("an ORDER BY over rows of such types", "they can't be kept in order"))
+    RowCodec::sorted(fields).map_err(|_| {
+        CompileError::unsupported("an ORDER BY over rows of such types", "they cannot be stored in sorted order")
+    })
 }

@@ -112,7 +112,7 @@ impl Outer {
                 let inputs = union.inputs.iter().map(|input| self.with(input).map(Arc::new)).collect::<Result<_>>()?;
                 self.renamed(LogicalPlan::Union(Union::try_new_with_loose_types(inputs)?), &union.schema)
             }
-            other => not_impl_err!("a subquery that refers to the rows beside it can't have {}", other.display()),
+            other => not_impl_err!("a correlated subquery cannot contain {}", other.display()),
         }
     }
 
@@ -129,9 +129,7 @@ impl Outer {
 
     fn aggregate(&self, aggregate: &Aggregate) -> Result<LogicalPlan> {
         if let [Expr::GroupingSet(_)] = &aggregate.group_expr[..] {
-            return not_impl_err!(
-                "a subquery that refers to the rows beside it can't have GROUPING SETS, CUBE or ROLLUP"
-            );
+            return not_impl_err!("a correlated subquery cannot contain GROUPING SETS, CUBE or ROLLUP");
         }
         let input = LogicalPlanBuilder::from(self.with(&aggregate.input)?);
         let (groups, values) = (self.all_inside(&aggregate.group_expr)?, self.all_inside(&aggregate.aggr_expr)?);
@@ -172,7 +170,7 @@ impl Outer {
         }
         let (SkipType::Literal(skip), FetchType::Literal(fetch)) = (limit.get_skip_type()?, limit.get_fetch_type()?)
         else {
-            return not_impl_err!("LIMIT and OFFSET must be numbers in a subquery that refers to the rows beside it");
+            return not_impl_err!("LIMIT and OFFSET must be constant numbers in a correlated subquery");
         };
         match input {
             LogicalPlan::Sort(sort) if sort.fetch.is_none() => self.first(&sort.input, &sort.expr, skip, fetch),
@@ -199,7 +197,7 @@ impl Outer {
 
     fn join(&self, join: &Join) -> Result<LogicalPlan> {
         if !matches!(join.join_type, JoinType::Inner | JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti) {
-            return not_impl_err!("a subquery that refers to the rows beside it can't have a {} JOIN", join.join_type);
+            return not_impl_err!("a correlated subquery cannot contain a {} JOIN", join.join_type);
         }
         let condition = self.all_inside(&conditions(join))?;
         let join_with = |left: LogicalPlan, right, condition| {

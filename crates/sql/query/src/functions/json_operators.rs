@@ -108,7 +108,7 @@ fn paths(args: &ScalarFunctionArgs, at: usize) -> Result<Vec<Option<Vec<String>>
             };
             Ok(texts.as_string::<i32>().iter().map(|text| text.map(path)).collect())
         }
-        other => exec_err!("an array of texts is expected, not {other}"),
+        other => exec_err!("a text array is expected, not {other}"),
     }
 }
 

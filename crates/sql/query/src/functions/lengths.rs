@@ -49,7 +49,7 @@ fn repeat(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
         };
         let count = usize::try_from(count).unwrap_or(0);
         let Some(rest) = text.len().checked_mul(count).and_then(|bytes| left.checked_sub(bytes)) else {
-            return exec_err!("requested length too large: repeat makes {REPEATED_BYTES_MAX} bytes at most");
+            return exec_err!("requested length too large: repeat returns at most {REPEATED_BYTES_MAX} bytes");
         };
         left = rest;
         repeated.append_value(text.repeat(count));

@@ -32,10 +32,10 @@ fn width_bucket(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
         let value = |at: usize| columns[at].as_primitive::<Float64Type>().value(row);
         let (operand, low, high, count) = (value(0), value(1), value(2), value(3));
         if count < 1.0 || count >= f64::from(i32::MAX) {
-            return exec_err!("count must be greater than zero, and a whole number of 32 bits");
+            return exec_err!("count must be greater than zero and fit in a 32-bit integer");
         }
         if low == high || !low.is_finite() || !high.is_finite() || operand.is_nan() {
-            return exec_err!("lower and upper bound must differ, be finite, and the operand be a number");
+            return exec_err!("lower and upper bound must be different and finite, and the operand must be a number");
         }
         let part = (operand - low) / (high - low);
         Ok(Some(if part < 0.0 { 0 } else { (part * count).floor().min(count) as i32 + 1 }))

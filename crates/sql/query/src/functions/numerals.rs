@@ -73,7 +73,7 @@ impl Numerals {
                 }
                 'S' | 's' => (1, Some(numerals.signed(Sign::Anchored))),
                 _ if ["TH", "RN", "EEEE", "V"].into_iter().any(begins) => {
-                    return plan_err!("to_char doesn't write numbers with the pattern \"{rest}\"");
+                    return plan_err!("to_char cannot format numbers with the pattern \"{rest}\"");
                 }
                 'L' | 'l' => (1, None),
                 other => (other.len_utf8(), Some(Mark::Text(other))),

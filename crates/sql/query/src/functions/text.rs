@@ -169,7 +169,7 @@ fn quote_literal(text: &str) -> String {
 /// `format('%s of %I', …)`.
 fn format_texts(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let arrays = args.args.iter().map(|value| texts(&value.to_array(args.number_rows)?)).collect::<Result<Vec<_>>>()?;
-    let Some((templates, values)) = arrays.split_first() else { return exec_err!("format needs a text") };
+    let Some((templates, values)) = arrays.split_first() else { return exec_err!("format requires a format string") };
     let value = |at: usize, row: usize| values.get(at).map(|values| (!values.is_null(row)).then(|| values.value(row)));
     let written = templates.iter().enumerate().map(|(row, template)| {
         let Some(template) = template else { return Ok(None) };

@@ -158,7 +158,7 @@ fn at_zone(args: ScalarFunctionArgs, session_zone: &str) -> Result<ColumnarValue
         ColumnarValue::Scalar(value) if value.is_null() => {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_new_null(args.return_field.data_type())?));
         }
-        _ => return exec_err!("the zone of AT TIME ZONE must be a constant text"),
+        _ => return exec_err!("the zone of AT TIME ZONE must be a string constant"),
     };
     let zone: Tz = zone.parse().map_err(|_| exec_datafusion_err!("time zone \"{zone}\" is not known"))?;
     let times = args.args[1].to_array(args.number_rows)?;
@@ -207,7 +207,7 @@ fn now(name: &'static str, session_zone: &str, aliases: &[&str]) -> Arc<ScalarUD
             let data_type = DataType::Timestamp(TimeUnit::Microsecond, Some(zone.into()));
             Ok(Arc::new(Field::new("now", data_type, false)))
         },
-        |_, _| exec_err!("the time is known when a statement is planned only"),
+        |_, _| exec_err!("the current time is only available while a statement is planned"),
     )
     .aliased(aliases)
     .with_setting(session_zone)

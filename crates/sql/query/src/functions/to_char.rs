@@ -25,7 +25,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         |args, _| match args.arg_fields[0].data_type() {
             DataType::Timestamp(..) | DataType::Date32 | DataType::Null => Ok(text_field()),
             number if number.is_numeric() => Ok(text_field()),
-            other => plan_err!("to_char writes timestamps, dates and numbers, not {other}"),
+            other => plan_err!("to_char accepts timestamps, dates and numbers, not {other}"),
         },
         |args, _| if args.arg_fields[0].data_type().is_numeric() { numbers(&args) } else { times(&args) },
     );

@@ -53,7 +53,7 @@ fn time_field(args: &ReturnFieldArgs<'_>) -> Result<FieldRef> {
     let zone = match args.arg_fields[0].data_type() {
         DataType::Timestamp(_, zone) => zone.clone(),
         DataType::Date32 => None,
-        other => return plan_err!("a window of time needs a timestamp, not {other}"),
+        other => return plan_err!("a time window requires a timestamp, not {other}"),
     };
     Ok(Arc::new(Field::new("window", DataType::Timestamp(TimeUnit::Microsecond, zone), true)))
 }
@@ -75,7 +75,7 @@ fn length(value: &ColumnarValue, rows: usize) -> Result<PrimitiveArray<Int64Type
     let intervals: &IntervalMonthDayNanoArray = intervals.as_primitive::<IntervalMonthDayNanoType>();
     if intervals.iter().flatten().any(|interval| interval.months != 0) {
         return exec_err!(
-            "a window can't be made of months: they differ in length. Use days, or date_trunc('month', …)"
+            "a window cannot be measured in months, which differ in length; use days, or date_trunc('month', …)"
         );
     }
     let micros = |interval: datafusion::arrow::datatypes::IntervalMonthDayNano| {
@@ -106,7 +106,7 @@ fn start(time: i64, size: i64, offset: i64) -> i64 {
 }
 
 fn positive(size: i64) -> Result<i64> {
-    if size > 0 { Ok(size) } else { exec_err!("a window's length must be more than nothing") }
+    if size > 0 { Ok(size) } else { exec_err!("the window length must be greater than zero") }
 }
 
 /// `hop(time, slide, size)`: the starts of all windows that the time is in, earliest first.

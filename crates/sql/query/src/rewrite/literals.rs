@@ -35,7 +35,7 @@ pub(super) fn array(text: &str) -> Result<Expr, SqlError> {
                     break;
                 }
                 '{' | '}' if !is_quoted => {
-                    let message = "an array of arrays can't be read from a text";
+                    let message = "multidimensional array literals are not supported";
                     return Err(SqlError::new("0A000", message).with_hint("write ARRAY[ARRAY[1, 2], ARRAY[3, 4]]"));
                 }
                 other => item.push(other),

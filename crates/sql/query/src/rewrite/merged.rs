@@ -35,6 +35,6 @@ pub(super) fn refuse(select: &Select) -> Result<(), SqlError> {
 }
 
 fn unsupported(what: &str) -> SqlError {
-    SqlError::unsupported(format!("a column that a RIGHT or FULL JOIN with {what} merges can't be read"))
+    SqlError::unsupported(format!("reading a column merged by a RIGHT or FULL JOIN with {what} is not supported"))
         .with_hint("write ON l.a = r.a, and coalesce(l.a, r.a) for the column")
 }

@@ -89,7 +89,7 @@ impl Reader {
 
     fn read(&mut self, json: &Value, space: &str, depth: usize) -> Result<TypeId, String> {
         if depth > DEPTH_MAX {
-            return Err(format!("it is deeper than {DEPTH_MAX} types"));
+            return Err(format!("types are nested more than {DEPTH_MAX} levels deep"));
         }
         match json {
             Value::String(name) => self.named(name, &Value::Null, space),
@@ -99,7 +99,7 @@ impl Reader {
                 Ok(self.add(Type::Union(branches)))
             }
             Value::Object(_) => self.object(json, space, depth),
-            _ => Err(format!("{json} is no type")),
+            _ => Err(format!("{json} is not a type")),
         }
     }
 

@@ -83,7 +83,7 @@ fn what_is_not_of_the_schema_is_refused() {
         assert!(avro.to_json(&order()[..end]).is_err(), "cut at {end}");
     }
     let longer = [order(), vec![9]].concat();
-    assert_eq!(avro.to_json(&longer).unwrap_err(), "the value is not of the Avro schema: 1 bytes are left over");
+    assert_eq!(avro.to_json(&longer).unwrap_err(), "the value does not match the Avro schema: 1 bytes are left over");
     // Many items of no bytes.
     let nulls = Avro::new(r#"{"type": "array", "items": "null"}"#).unwrap();
     assert!(nulls.to_json(&[long(i64::MAX), long(0)].concat()).is_err());

@@ -34,7 +34,7 @@ impl<'a> Writer<'a> {
 
     fn value(&mut self, id: TypeId) -> Written {
         if self.out.len() > self.out_max || self.depth > DEPTH_MAX {
-            return Err("it is too large or too deep".to_owned());
+            return Err("the value is too large or too deeply nested".to_owned());
         }
         self.depth += 1;
         match self.schema.get(id) {
@@ -70,12 +70,12 @@ impl<'a> Writer<'a> {
             Type::String => self.string()?,
             Type::Enum(symbols) => {
                 let index = usize::try_from(self.long()?).ok();
-                let symbol = index.and_then(|index| symbols.get(index)).ok_or("an enum has no such symbol")?;
+                let symbol = index.and_then(|index| symbols.get(index)).ok_or("an enum index is out of range")?;
                 write_string(symbol, &mut self.out);
             }
             Type::Union(branches) => {
                 let index = usize::try_from(self.long()?).ok();
-                let branch = *index.and_then(|index| branches.get(index)).ok_or("a union has no such branch")?;
+                let branch = *index.and_then(|index| branches.get(index)).ok_or("a union index is out of range")?;
                 self.value(branch)?;
             }
             Type::Record(fields) => self.record(fields)?,
@@ -121,7 +121,7 @@ impl<'a> Writer<'a> {
             }
             if count < 0 {
                 self.long()?;
-                count = count.checked_neg().ok_or("a block has no such count")?;
+                count = count.checked_neg().ok_or("a block count is invalid")?;
             }
             for _ in 0..count {
                 self.out.push_str(if std::mem::take(&mut is_first) { "" } else { "," });
@@ -131,7 +131,7 @@ impl<'a> Writer<'a> {
     }
 
     fn string(&mut self) -> Written {
-        let text = std::str::from_utf8(self.sized()?).map_err(|_| "a string is no UTF-8")?;
+        let text = std::str::from_utf8(self.sized()?).map_err(|_| "a string is not valid UTF-8")?;
         write_string(text, &mut self.out);
         Ok(())
     }
@@ -150,7 +150,7 @@ impl<'a> Writer<'a> {
             Integer::Number => write!(out, "{number}"),
             Integer::Date => write!(out, "\"{}\"", value::date_text(number)),
             Integer::Time { per_second } => {
-                let micros = number.checked_mul(1_000_000 / per_second).ok_or("a time is no time of the day")?;
+                let micros = number.checked_mul(1_000_000 / per_second).ok_or("a time of day is out of range")?;
                 write!(out, "\"{}\"", value::time_text(micros.rem_euclid(86_400_000_000)))
             }
             Integer::Timestamp { per_second, is_utc } => {
@@ -174,7 +174,7 @@ impl<'a> Writer<'a> {
             }
             Raw::Decimal { scale } => {
                 let digits = if bytes.is_empty() { Some("0".to_owned()) } else { value::digits(bytes) };
-                let digits = digits.ok_or("a decimal has more digits than fit")?;
+                let digits = digits.ok_or("a decimal has too many digits")?;
                 // As a text, so that a column of texts shows it in full.
                 let _ = write!(out, "\"{}\"", value::decimal_text(&digits, scale));
             }
@@ -182,12 +182,12 @@ impl<'a> Writer<'a> {
                 let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
                 let _ = write!(out, "\"{digits}\"");
             }
-            Raw::Uuid => write_string(std::str::from_utf8(bytes).map_err(|_| "a UUID is no UTF-8")?, out),
+            Raw::Uuid => write_string(std::str::from_utf8(bytes).map_err(|_| "a UUID is not valid UTF-8")?, out),
             Raw::Duration => {
                 let part =
                     |at: usize| bytes.get(at..at + 4).and_then(|part| part.try_into().ok()).map(u32::from_le_bytes);
                 let (Some(months), Some(days), Some(millis)) = (part(0), part(4), part(8)) else {
-                    return Err("a duration has not 12 bytes".to_owned());
+                    return Err("a duration is not 12 bytes long".to_owned());
                 };
                 let (seconds, rest) = (millis / 1000, millis % 1000);
                 let _ = write!(out, "\"{months} months {days} days {seconds}.{rest:03} seconds\"");
@@ -215,7 +215,7 @@ impl<'a> Writer<'a> {
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], String> {
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or("it ends too early")?;
+        let (taken, rest) = self.rest.split_at_checked(length).ok_or("unexpected end of data")?;
         self.rest = rest;
         Ok(taken)
     }

@@ -9,13 +9,13 @@ use crate::payload::Payload;
 
 pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, DefinitionError> {
     if definition.envelope == Envelope::Append && !definition.primary_key.is_empty() {
-        let error = DefinitionError::new("a table to which every record adds a row has no PRIMARY KEY");
-        return Err(error.hint("With ENVELOPE UPSERT it is the last row of each key."));
+        let error = DefinitionError::new("an append-only table cannot have a PRIMARY KEY");
+        return Err(error.hint("Use ENVELOPE UPSERT to keep the last row of each key."));
     }
     if let Some(watermark) = definition.watermark {
         let column = &definition.columns[watermark.column];
         if !matches!(column.data_type, DataType::Timestamp(..)) {
-            let what = format!("the watermark's column \"{}\" is no TIMESTAMP or TIMESTAMPTZ", column.name);
+            let what = format!("the watermark column \"{}\" must be a TIMESTAMP or TIMESTAMPTZ", column.name);
             return Err(DefinitionError::new(what));
         }
     }
@@ -64,7 +64,7 @@ fn check_whole(definition: &mut TableDefinition) -> Result<(), DefinitionError> 
     let is_value = |column: &&mut Column| matches!(column.place, Place::Value(_));
     let mut values: Vec<_> = definition.columns.iter_mut().filter(is_value).collect();
     let [value] = &mut values[..] else {
-        let what = "FORMAT TEXT and BYTES make one column of the value; the others need a place, such as FROM KEY";
+        let what = "FORMAT TEXT and BYTES read the value into one column; other columns need a clause such as FROM KEY";
         return Err(DefinitionError::new(what));
     };
     value.place = Place::Value(JsonPath::default());

@@ -87,7 +87,7 @@ impl<'s> Cursor<'s> {
     }
 
     pub fn text(&mut self) -> Result<String, DefinitionError> {
-        self.take_text().ok_or_else(|| self.unexpected("a text in quotes"))
+        self.take_text().ok_or_else(|| self.unexpected("a quoted string"))
     }
 
     pub fn data_type(&mut self) -> Result<DataType, DefinitionError> {
@@ -102,7 +102,7 @@ impl<'s> Cursor<'s> {
         if self.parser.peek_token_ref().token == Token::EOF {
             Ok(())
         } else {
-            Err(self.unexpected("the statement's end"))
+            Err(self.unexpected("the end of the statement"))
         }
     }
 

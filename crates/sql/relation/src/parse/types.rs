@@ -74,7 +74,7 @@ fn decimal(info: &ExactNumberInfo) -> Result<DataType, DefinitionError> {
     match (u8::try_from(precision), scale) {
         (Ok(precision @ 1..=38), Some(scale)) => Ok(DataType::Decimal128(precision, scale)),
         (Ok(precision @ 39..=76), Some(scale)) => Ok(DataType::Decimal256(precision, scale)),
-        _ => Err(DefinitionError::new("a NUMERIC has 1 to 76 digits, of which 0 to all stand after the point")),
+        _ => Err(DefinitionError::new("NUMERIC precision must be 1 to 76, and scale must be 0 to the precision")),
     }
 }
 

@@ -56,7 +56,7 @@ impl Parser {
 
     fn message(&mut self, scope: &str, depth: usize) -> Parsed {
         if depth > DEPTH_MAX {
-            return Err(format!("it is deeper than {DEPTH_MAX} messages"));
+            return Err(format!("messages are nested more than {DEPTH_MAX} levels deep"));
         }
         let name = below(scope, &self.name()?);
         let id = self.schema.messages.len();
@@ -103,7 +103,7 @@ impl Parser {
 
     fn field(&mut self, message: usize, of_type: &str, is_repeated: bool, has_presence: bool) -> Parsed {
         if of_type == "group" {
-            return Err("groups can't be read".to_owned());
+            return Err("groups are not supported".to_owned());
         }
         let kind = Scalar::named(of_type).map_or_else(|| Kind::Unresolved(of_type.to_owned()), Kind::Scalar);
         self.end_field(message, kind, is_repeated, has_presence)
@@ -126,7 +126,7 @@ impl Parser {
         self.symbol('=')?;
         let number = self.number()?;
         let number = u32::try_from(number).ok().filter(|number| *number > 0);
-        let number = number.ok_or_else(|| format!("the field \"{name}\" has no legal number"))?;
+        let number = number.ok_or_else(|| format!("the field \"{name}\" has an invalid number"))?;
         if self.take('[') {
             self.pass_until(']')?;
         }
@@ -149,7 +149,7 @@ impl Parser {
                 continue;
             }
             self.symbol('=')?;
-            let number = i32::try_from(self.number()?).map_err(|_| format!("{symbol} has no legal number"))?;
+            let number = i32::try_from(self.number()?).map_err(|_| format!("{symbol} has an invalid number"))?;
             if self.take('[') {
                 self.pass_until(']')?;
             }
@@ -164,7 +164,7 @@ impl Parser {
     /// To the end of a statement, which is a semicolon or a block.
     fn pass_statement(&mut self) -> Parsed {
         loop {
-            match self.tokens.next().ok_or("it ends within a statement")? {
+            match self.tokens.next().ok_or("unexpected end of input in a statement")? {
                 Token::Symbol(';') => return Ok(()),
                 Token::Symbol('{') => return self.pass_until('}'),
                 _ => {}
@@ -175,7 +175,7 @@ impl Parser {
     fn pass_until(&mut self, end: char) -> Parsed {
         let mut depth = 1;
         while depth > 0 {
-            match self.tokens.next().ok_or_else(|| format!("it ends before {end}"))? {
+            match self.tokens.next().ok_or_else(|| format!("unexpected end of input before {end}"))? {
                 Token::Symbol(symbol) if symbol == end => depth -= 1,
                 Token::Symbol('{') if end == '}' => depth += 1,
                 Token::Symbol('[') if end == ']' => depth += 1,
@@ -199,7 +199,7 @@ impl Parser {
             Some(digits) => i64::from_str_radix(digits, 16),
             None => number.parse(),
         };
-        let value = read.map_err(|_| format!("{number} is no whole number"))?;
+        let value = read.map_err(|_| format!("{number} is not an integer"))?;
         Ok(if is_negative { -value } else { value })
     }
 

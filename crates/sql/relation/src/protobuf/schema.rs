@@ -118,8 +118,9 @@ impl Schema {
                 None => scope = scope.rsplit_once('.').map_or("", |(outer, _)| outer),
             }
         }
-        well_known(name)
-            .ok_or_else(|| format!("the type \"{name}\" is not defined; what is imported must be in the text"))
+        well_known(name).ok_or_else(|| {
+            format!("the type \"{name}\" is not defined; include imported definitions in the schema text")
+        })
     }
 }
 

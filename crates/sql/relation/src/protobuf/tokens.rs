@@ -19,7 +19,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, String> {
         if let Some(comment) = rest.strip_prefix("//") {
             rest = comment.split_once('\n').map_or("", |(_, after)| after);
         } else if let Some(comment) = rest.strip_prefix("/*") {
-            rest = comment.split_once("*/").ok_or("a comment has no end")?.1;
+            rest = comment.split_once("*/").ok_or("unterminated comment")?.1;
         } else if first.is_ascii_alphabetic() || first == '_' || first == '.' {
             let (name, after) = split(rest, |c| c.is_ascii_alphanumeric() || c == '_' || c == '.');
             found.push(Token::Name(name.to_owned()));
@@ -29,7 +29,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, String> {
             found.push(Token::Number(number.to_owned()));
             rest = after;
         } else if first == '"' || first == '\'' {
-            let (text, after) = quoted(&rest[1..], first).ok_or("a text has no end")?;
+            let (text, after) = quoted(&rest[1..], first).ok_or("unterminated string")?;
             found.push(Token::Text(text));
             rest = after;
         } else {

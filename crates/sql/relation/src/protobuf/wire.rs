@@ -37,7 +37,7 @@ impl<'a> Wire<'a> {
                 Raw::Bytes(self.take(length)?)
             }
             5 => Raw::Fixed32(self.array()?),
-            kind => return Err(format!("a field has the wire type {kind}, which can't be read")),
+            kind => return Err(format!("a field has the unsupported wire type {kind}")),
         };
         Ok(Some((number, raw)))
     }
@@ -59,7 +59,7 @@ impl<'a> Wire<'a> {
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], String> {
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or("it ends too early")?;
+        let (taken, rest) = self.rest.split_at_checked(length).ok_or("unexpected end of data")?;
         self.rest = rest;
         Ok(taken)
     }

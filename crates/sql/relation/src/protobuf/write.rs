@@ -33,7 +33,7 @@ struct Writer<'s> {
 impl Writer<'_> {
     fn message(&mut self, id: MessageId, bytes: &[u8], depth: usize) -> Written {
         if depth > DEPTH_MAX || self.out.len() > self.out_max {
-            return Err("it is too large or too deep".to_owned());
+            return Err("the value is too large or too deeply nested".to_owned());
         }
         let found = fields(bytes)?;
         self.out.push('{');
@@ -97,7 +97,7 @@ impl Writer<'_> {
     fn map(&mut self, key: Scalar, value: &Kind, raws: &[Raw<'_>], depth: usize) -> Written {
         self.out.push('{');
         for (at, raw) in raws.iter().enumerate() {
-            let entry = fields(bytes_of(raw).ok_or("an entry of a map is no message")?)?;
+            let entry = fields(bytes_of(raw).ok_or("a map entry is not a message")?)?;
             let part = |number: u32| entry.get(&number).and_then(|raws| raws.last()).copied();
             self.out.push_str(if at == 0 { "" } else { "," });
             let from = self.out.len();
@@ -115,7 +115,7 @@ impl Writer<'_> {
     }
 
     fn value(&mut self, kind: &Kind, raw: &Raw<'_>, depth: usize) -> Written {
-        let parts = || bytes_of(raw).ok_or_else(|| "it is no message".to_owned()).and_then(fields);
+        let parts = || bytes_of(raw).ok_or_else(|| "the value is not a message".to_owned()).and_then(fields);
         let number =
             |found: &BTreeMap<u32, Vec<Raw<'_>>>, field: u32| match found.get(&field).and_then(|raws| raws.last()) {
                 Some(Raw::Varint(value)) => *value as i64,
@@ -123,9 +123,9 @@ impl Writer<'_> {
             };
         match kind {
             Kind::Scalar(scalar) => self.scalar(*scalar, raw),
-            Kind::Message(id) => self.message(*id, bytes_of(raw).ok_or("it is no message")?, depth + 1),
+            Kind::Message(id) => self.message(*id, bytes_of(raw).ok_or("the value is not a message")?, depth + 1),
             Kind::Enum(id) => {
-                let Raw::Varint(value) = raw else { return Err("it is no enum".to_owned()) };
+                let Raw::Varint(value) = raw else { return Err("the value is not an enum".to_owned()) };
                 match self.schema.enums[*id].get(&(*value as i32)) {
                     Some(symbol) => write_string(symbol, &mut self.out),
                     None => self.push(*value as i32),
@@ -151,7 +151,7 @@ impl Writer<'_> {
                 let zero = zero(&Kind::Scalar(*scalar));
                 self.scalar(*scalar, found.get(&1).and_then(|raws| raws.last()).unwrap_or(&zero))
             }
-            Kind::Map { .. } | Kind::Unresolved(_) => Err("it has no readable type".to_owned()),
+            Kind::Map { .. } | Kind::Unresolved(_) => Err("the type is not supported".to_owned()),
         }
     }
 
@@ -172,14 +172,14 @@ impl Writer<'_> {
             (Scalar::SFixed64, Raw::Fixed64(bytes)) => self.push(i64::from_le_bytes(*bytes)),
             (Scalar::Bool, Raw::Varint(value)) => self.push(*value != 0),
             (Scalar::String, Raw::Bytes(bytes)) => {
-                write_string(std::str::from_utf8(bytes).map_err(|_| "it is no UTF-8")?, &mut self.out);
+                write_string(std::str::from_utf8(bytes).map_err(|_| "the value is not valid UTF-8")?, &mut self.out);
             }
             (Scalar::Bytes, Raw::Bytes(bytes)) => {
                 self.out.push_str("\"\\\\x");
                 bytes.iter().for_each(|byte| self.push(format_args!("{byte:02x}")));
                 self.out.push('"');
             }
-            _ => return Err("it is of another type".to_owned()),
+            _ => return Err("the value has the wrong type".to_owned()),
         }
         Ok(())
     }

@@ -107,13 +107,13 @@ fn a_record_that_does_not_fit_is_rejected_whole_and_stops_nothing() {
     assert_eq!(
         reasons(&decoded),
         [
-            (1, "column \"n\": 40000 is no smallint"),
-            (2, "column \"id\": it is null"),
-            (3, "the value is no JSON from byte 0 on"),
-            (4, "column \"at\": yesterday is no timestamp"),
-            (5, "column \"s\": x is no integer"),
-            (7, "column \"id\": 9223372036854775808 is no bigint"),
-            (8, "column \"id\": 1.5 is no bigint"),
+            (1, "column \"n\": 40000 is not a valid smallint"),
+            (2, "column \"id\": the value is null"),
+            (3, "the value is not valid JSON at byte 0"),
+            (4, "column \"at\": yesterday is not a valid timestamp"),
+            (5, "column \"s\": x is not a valid integer"),
+            (7, "column \"id\": 9223372036854775808 is not a valid bigint"),
+            (8, "column \"id\": 1.5 is not a valid bigint"),
         ]
     );
     let first = &decoded.rejected[0];
@@ -131,7 +131,7 @@ fn columns_come_from_all_of_a_record() {
     let decoded =
         decoder.decode(&[record(0, Some("no json"), Some("{}")), record(1, None, None)], partition(0)).unwrap();
     assert_eq!(rows(&decoded), ["∅|∅|second|∅|1970-01-01T00:00:01.500Z|0|1|∅"]);
-    assert_eq!(reasons(&decoded), [(0, "the key is no JSON from byte 0 on")]);
+    assert_eq!(reasons(&decoded), [(0, "the key is not valid JSON at byte 0")]);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn whole_values_are_texts_or_bytes() {
     let decoded = decode("CREATE TABLE t (n INT) FROM TOPIC x FORMAT TEXT", &["12", "x"]);
     assert_eq!(
         (rows(&decoded), reasons(&decoded)),
-        (vec!["12".to_owned()], vec![(1, "column \"n\": x is no integer")])
+        (vec!["12".to_owned()], vec![(1, "column \"n\": x is not a valid integer")])
     );
     let decoded = decode("CREATE TABLE t (b BYTEA) FROM TOPIC x FORMAT BYTES", &["ab"]);
     assert_eq!(rows(&decoded), ["6162"]);

@@ -30,7 +30,7 @@ fn upserts_put_and_delete() {
     let decoded = decoder.decode(&records, partition(1)).unwrap();
     assert_eq!(rows(&decoded), ["1", "3"]);
     assert_eq!(changes(&decoded), [(0, "a".into(), Some(0)), (3, "b".into(), Some(1)), (4, "a".into(), None)]);
-    assert_eq!(reasons(&decoded), [(1, "the record has no key"), (2, "column \"n\": it is null")]);
+    assert_eq!(reasons(&decoded), [(1, "the record has no key"), (2, "column \"n\": the value is null")]);
     let other = decoder.decode(&records[..1], partition(2)).unwrap();
     assert_ne!(other.changes.unwrap()[0].key, decoded.changes.unwrap()[0].key, "a key is its partition's");
 }
@@ -109,7 +109,7 @@ fn debezium_changes_are_read_with_and_without_their_schema() {
         [
             (6, "the change has the unknown operation \"x\""),
             (7, "the change has no row in \"after\""),
-            (8, "the value is no change: it has no field \"op\""),
+            (8, "the value is not a change event: it has no field \"op\""),
         ]
     );
     // Without keys the primary key tells rows apart, and deletions find theirs.

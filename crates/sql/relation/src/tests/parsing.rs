@@ -81,7 +81,7 @@ fn a_refusal_names_the_place() {
     );
     assert_eq!(
         refusal("CREATE TABLE t (a INT) FROM TOPIC x ENVELOPE NOTHING"),
-        ("the envelope is APPEND, UPSERT or DEBEZIUM".into(), Some(45))
+        ("the envelope must be APPEND, UPSERT or DEBEZIUM".into(), Some(45))
     );
     assert_eq!(
         refusal("CREATE TABLE t (a INT PATH 'a.b') FROM TOPIC x"),
@@ -89,14 +89,14 @@ fn a_refusal_names_the_place() {
     );
     assert_eq!(refusal("CREATE TABLE s.t (a INT) FROM TOPIC x").1, Some(13));
     for (sql, what) in [
-        ("CREATE TABLE t (a INT PRIMARY KEY) FROM TOPIC x", "no PRIMARY KEY"),
-        ("CREATE TABLE t (a INT, WATERMARK FOR a AS a) FROM TOPIC x", "no TIMESTAMP"),
+        ("CREATE TABLE t (a INT PRIMARY KEY) FROM TOPIC x", "cannot have a PRIMARY KEY"),
+        ("CREATE TABLE t (a INT, WATERMARK FOR a AS a) FROM TOPIC x", "must be a TIMESTAMP"),
         ("CREATE TABLE t (a TEXT FROM OFFSET) FROM TOPIC x", "can't have this type"),
-        ("CREATE TABLE t (a TEXT, b TEXT) FROM TOPIC x FORMAT TEXT", "one column of the value"),
+        ("CREATE TABLE t (a TEXT, b TEXT) FROM TOPIC x FORMAT TEXT", "the value into one column"),
         ("CREATE TABLE t (a TEXT) FROM TOPIC x FORMAT TEXT ENVELOPE DEBEZIUM", "needs values with fields"),
         ("CREATE TABLE t (a TEXT) FROM TOPIC x FORMAT BYTES", "must be a BYTEA"),
-        ("CREATE TABLE t (a NUMERIC(80)) FROM TOPIC x", "1 to 76 digits"),
-        ("CREATE TABLE t (a INT) FROM TOPIC x FORMAT JSON FORMAT JSON", "expected the statement's end"),
+        ("CREATE TABLE t (a NUMERIC(80)) FROM TOPIC x", "precision must be 1 to 76"),
+        ("CREATE TABLE t (a INT) FROM TOPIC x FORMAT JSON FORMAT JSON", "expected the end of the statement"),
         ("CREATE TABLE t (a INT) FROM TOPIC 'x", "Unterminated string"),
     ] {
         assert!(refusal(sql).0.contains(what), "{sql}: {}", refusal(sql).0);

@@ -142,7 +142,7 @@ impl Pages {
             let streams = self.shared.reader.streams().streams(topic, &after, PAGE).map_err(|error| {
                 DataFusionError::External(Box::new(SqlError::new(
                     "58030",
-                    format!("the index of streams can't be read: {error}"),
+                    format!("cannot read the stream index: {error}"),
                 )))
             })?;
             let Some((last, _)) = streams.last() else {

@@ -26,7 +26,7 @@ impl Session {
         relation.decoder(&self.shared.reader).map_err(|error| SqlError::new("42601", error.to_string()))?;
         let notice = match relation.topics(&self.shared.reader.catalog()) {
             Ok(_) => None,
-            Err(error) => Some(format!("{error}; it can't be read until the topic is there")),
+            Err(error) => Some(format!("{error}; it cannot be read until the topic exists")),
         };
         let create = CreateDefinition { kind: DefinitionKind::Table, name, text: text.to_owned(), uses: vec![] };
         self.create(create, if_not_exists, "CREATE TABLE", notice).await
@@ -42,7 +42,7 @@ impl Session {
         };
         if view.materialized && view.or_replace && self.shared.reader.definitions().get(&view.name).is_some() {
             return Err(SqlError::unsupported("a materialized view can't be replaced")
-                .with_hint("DROP MATERIALIZED VIEW, then CREATE it anew: it is built again from the log"));
+                .with_hint("DROP MATERIALIZED VIEW, then CREATE it again: it is rebuilt from the log"));
         }
         let uses = if view.materialized {
             self.shared.views.check(view).map_err(moved)?.uses
@@ -66,12 +66,12 @@ impl Session {
         let query = QueryStatement::from_text(select)?;
         let planned = plan(&context, &names, &query, &[])?;
         if !planned.parameters.is_empty() {
-            return Err(SqlError::new("42P02", "a view has no parameters")
-                .with_hint("put the condition into the query over it"));
+            return Err(SqlError::new("42P02", "a view cannot have parameters")
+                .with_hint("put the condition in the query that reads the view"));
         }
         if planned.uses.system {
-            return Err(SqlError::unsupported("a view can't be made of the catalog's relations")
-                .with_hint("they say how things are now, not what stands in the log"));
+            return Err(SqlError::unsupported("a view cannot read catalog relations")
+                .with_hint("catalog relations show the current state of the server, not the contents of the log"));
         }
         Ok(planned.uses.definitions)
     }
@@ -181,7 +181,7 @@ impl Session {
 pub(super) fn refuse_system_name(name: &str) -> Result<(), SqlError> {
     if name.starts_with("pg_") {
         return Err(SqlError::new("42939", format!("unacceptable name \"{name}\""))
-            .with_detail("names that begin with pg_ are the system's"));
+            .with_detail("the prefix pg_ is reserved for system objects"));
     }
     Ok(())
 }

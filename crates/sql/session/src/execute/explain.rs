@@ -34,7 +34,7 @@ impl Session {
                 let query = QueryStatement::from_text(&view.select)?;
                 self.explain_query(false, verbose, &query, parameters).await
             }
-            _ => Err(SqlError::unsupported("EXPLAIN can't explain this statement")),
+            _ => Err(SqlError::unsupported("EXPLAIN does not support this statement")),
         }
     }
 

@@ -171,7 +171,7 @@ impl Session {
         match as_of {
             Some(AsOf::Lsn(text)) => match self.evaluate(text, DataType::Int64, parameters).await? {
                 ScalarValue::Int64(Some(lsn @ 0..)) => Ok(Wanted::Exactly(Lsn(lsn.unsigned_abs()))),
-                _ => Err(SqlError::invalid_parameter("AS OF LSN needs a whole number that isn't negative")),
+                _ => Err(SqlError::invalid_parameter("AS OF LSN requires a non-negative integer")),
             },
             Some(AsOf::Timestamp(text)) => {
                 let kind = DataType::Timestamp(TimeUnit::Microsecond, Some(self.time_zone().into()));
@@ -179,7 +179,7 @@ impl Session {
                     ScalarValue::TimestampMicrosecond(Some(micros), _) => {
                         Ok(Wanted::Time(TimestampMs(micros.div_euclid(1000))))
                     }
-                    _ => Err(SqlError::invalid_parameter("AS OF TIMESTAMP needs a time")),
+                    _ => Err(SqlError::invalid_parameter("AS OF TIMESTAMP requires a timestamp")),
                 }
             }
             None => {

@@ -57,14 +57,18 @@ impl Session {
                     Some(state) => {
                         return state.reason().map(|(reason, remedy)| {
                             let remedy = remedy.map_or(String::new(), |remedy| format!(". {remedy}"));
-                            format!("the source is not at work yet: {reason}{remedy}")
+                            format!("the source is not running yet: {reason}{remedy}")
                         });
                     }
                 }
             }
         };
         tokio::time::timeout(self.settings.wait(), connected).await.unwrap_or_else(|_| {
-            Some("the source is still being connected, which waits for transactions that run upstream; daybook.sources tells when it is copying".to_owned())
+            Some(
+                "the source is still connecting and waits for open upstream transactions; daybook.sources shows when \
+                 copying starts"
+                    .to_owned(),
+            )
         })
     }
 
@@ -77,10 +81,10 @@ impl Session {
             Alteration::CopyTable(table) => {
                 let columns = self.source_control()?.columns(&source, table).await;
                 if !columns.map_err(|error| source_error(&error))?.iter().any(|column| column.is_key) {
-                    let error = SqlError::unsupported(format!("{table} has no key: its rows would be there twice"));
-                    return Err(
-                        error.with_hint("Once it has a primary key there, its rows are told anew by themselves.")
-                    );
+                    let error = SqlError::unsupported(format!("{table} has no key: its rows would be duplicated"));
+                    return Err(error.with_hint(
+                        "Add a primary key to the upstream table; its rows are then copied again automatically.",
+                    ));
                 }
             }
             _ => {
@@ -108,10 +112,13 @@ impl Session {
             _ => return Err(SqlError::internal("the log answered another question")),
         }
         match control.remove_upstream(&source).await {
-            Ok(removed) if removed.is_empty() => done("nothing of it was left in its database".to_owned()),
+            Ok(removed) if removed.is_empty() => {
+                done("the source had nothing left to remove in its database".to_owned())
+            }
             Ok(removed) => done(removed.join("; ")),
             Err(error) => done(format!(
-                "its database could not be cleaned up: {error}. Until SELECT pg_drop_replication_slot('{}') is run there, it keeps its log",
+                "its database could not be cleaned up: {error}. The database retains WAL until you run SELECT \
+                 pg_drop_replication_slot('{}') there",
                 source.slot
             )),
         }
@@ -122,7 +129,7 @@ impl Session {
         let TableOfSource { name, if_not_exists, source, table } = table;
         let source = self.defined_source(source)?;
         if !source.takes(table) {
-            let error = SqlError::new("42P01", format!("the source {} does not take {table}", source.name));
+            let error = SqlError::new("42P01", format!("the source {} does not capture {table}", source.name));
             return Err(error.with_hint(format!("ALTER SOURCE {} ADD TABLE {table}", source.name)));
         }
         let columns = self.source_control()?.columns(&source, table).await.map_err(|error| source_error(&error))?;
@@ -158,6 +165,6 @@ impl Session {
     }
 
     fn source_control(&self) -> Result<Arc<dyn SourceControl>, SqlError> {
-        self.shared.sources.clone().ok_or_else(|| SqlError::unsupported("no sources run here"))
+        self.shared.sources.clone().ok_or_else(|| SqlError::unsupported("sources are not available on this server"))
     }
 }

@@ -43,9 +43,8 @@ impl Session {
     ) -> Result<Answer, SqlError> {
         let planned = self.planned(kind, &subscribe.query, &[])?;
         if !planned.parameters.is_empty() {
-            return Err(
-                SqlError::unsupported("a SUBSCRIBE has no parameters").with_hint("write the values into the query")
-            );
+            return Err(SqlError::unsupported("a SUBSCRIBE cannot have parameters")
+                .with_hint("write the values into the query"));
         }
         let (view, temporary) = match whole_view(&planned.plan) {
             Some(view) => (view, None),
@@ -58,7 +57,7 @@ impl Session {
             Wanted::Exactly(lsn) => Some(lsn),
             Wanted::Time(time) => {
                 let cut = self.shared.reader.cut_at_time(time);
-                Some(cut.ok_or_else(|| SqlError::new("22023", "the log does not remember that time"))?.lsn)
+                Some(cut.ok_or_else(|| SqlError::new("22023", "the history for that time is no longer available"))?.lsn)
             }
             wanted => {
                 let least = if let Wanted::AtLeast(lsn) = wanted { lsn } else { Lsn(0) };

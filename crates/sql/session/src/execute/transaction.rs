@@ -40,7 +40,10 @@ impl Session {
             _ if is_idle => Err(SqlError::new("25P01", "a savepoint needs a transaction").with_hint("BEGIN first")),
             TransactionStatement::Savepoint(name) => {
                 if self.transaction.savepoints.len() >= SAVEPOINTS_MAX {
-                    return Err(SqlError::new("54000", format!("there are {SAVEPOINTS_MAX} savepoints already")));
+                    return Err(SqlError::new(
+                        "54000",
+                        format!("the limit of {SAVEPOINTS_MAX} savepoints has been reached"),
+                    ));
                 }
                 self.transaction.savepoints.push(name.clone());
                 Ok(done("SAVEPOINT"))

@@ -33,8 +33,8 @@ impl CopyOut {
             QueryStatement::from_text(&format!("SELECT {columns} FROM {name}"))?
         };
         if words.sees(&["FROM"]) {
-            return Err(SqlError::new("25006", "COPY … FROM: tables here are read")
-                .with_hint("write to the topic, by a Kafka client"));
+            return Err(SqlError::new("25006", "COPY … FROM: tables are read-only")
+                .with_hint("write to the topic with a Kafka client"));
         }
         words.expect("TO")?;
         words.expect("STDOUT")?;
@@ -85,8 +85,8 @@ impl Options {
                 "csv" => self.csv = true,
                 "text" => self.csv = false,
                 other => {
-                    let error = SqlError::unsupported(format!("COPY can't write the format \"{other}\""));
-                    return Err(error.with_hint("there are text and csv").at_byte(words.text, start));
+                    let error = SqlError::unsupported(format!("COPY does not support the format \"{other}\""));
+                    return Err(error.with_hint("the supported formats are text and csv").at_byte(words.text, start));
                 }
             },
             "csv" => self.csv = true,
@@ -100,13 +100,16 @@ impl Options {
                 words.accept(&["AS"]);
                 match words.value()?.as_bytes() {
                     [byte] => self.delimiter = Some(*byte),
-                    _ => return Err(SqlError::invalid_parameter("a delimiter is one byte").at_byte(words.text, start)),
+                    _ => {
+                        return Err(SqlError::invalid_parameter("the delimiter must be a single byte")
+                            .at_byte(words.text, start));
+                    }
                 }
             }
             "encoding" => drop(words.value()?),
             other => {
-                let error = SqlError::unsupported(format!("COPY has no option \"{other}\" here"));
-                return Err(error.with_hint("there are FORMAT, HEADER and DELIMITER").at_byte(words.text, start));
+                let error = SqlError::unsupported(format!("COPY does not support the option \"{other}\""));
+                return Err(error.with_hint("the options are FORMAT, HEADER and DELIMITER").at_byte(words.text, start));
             }
         }
         Ok(())

@@ -48,7 +48,7 @@ fn count(words: &mut Words<'_>) -> Result<Count, SqlError> {
         return Ok(Count::Rows(1));
     }
     if words.accept_any(&["PRIOR", "BACKWARD", "FIRST", "LAST", "ABSOLUTE", "RELATIVE"]) {
-        return Err(SqlError::new("55000", "a cursor goes forward only").at_byte(words.text, start));
+        return Err(SqlError::new("55000", "cursor can only scan forward").at_byte(words.text, start));
     }
     let forward = words.accept(&["FORWARD"]);
     if words.accept(&["ALL"]) {
@@ -57,7 +57,7 @@ fn count(words: &mut Words<'_>) -> Result<Count, SqlError> {
     match words.integer() {
         Some(rows) => usize::try_from(rows)
             .map(Count::Rows)
-            .map_err(|_| SqlError::new("55000", "a cursor goes forward only").at_byte(words.text, start)),
+            .map_err(|_| SqlError::new("55000", "cursor can only scan forward").at_byte(words.text, start)),
         None if forward || !words.is_end() => Ok(Count::Rows(1)),
         None => Err(words.unexpected("the name of a cursor")),
     }
@@ -71,7 +71,7 @@ fn declare(mut words: Words<'_>) -> Result<CursorStatement, SqlError> {
         }
         let scrolls = words.sees(&["SCROLL"]);
         if scrolls {
-            return Err(SqlError::unsupported("a cursor goes forward only").at_byte(words.text, words.byte()));
+            return Err(SqlError::unsupported("cursor can only scan forward").at_byte(words.text, words.byte()));
         }
         if !(words.accept(&["NO", "SCROLL"]) || words.accept_any(&["BINARY", "INSENSITIVE", "ASENSITIVE"])) {
             return Err(words.unexpected("CURSOR"));
@@ -84,6 +84,6 @@ fn declare(mut words: Words<'_>) -> Result<CursorStatement, SqlError> {
     let statement = Statement::of(words.text, words.remaining())?;
     match *statement.kind {
         Kind::Query(_) | Kind::Subscribe(_) => Ok(CursorStatement::Declare { name, hold, statement }),
-        _ => Err(SqlError::syntax("a cursor is for a SELECT or a SUBSCRIBE").at_byte(words.text, start)),
+        _ => Err(SqlError::syntax("a cursor requires a SELECT or a SUBSCRIBE").at_byte(words.text, start)),
     }
 }

@@ -49,11 +49,11 @@ pub(crate) fn create(mut words: Words<'_>) -> Result<Kind, SqlError> {
     let at = words.byte();
     let what = words.peek().map(|word| word.token.to_string().to_uppercase()).unwrap_or_default();
     let hint = match what.as_str() {
-        "TEMP" | "TEMPORARY" | "UNLOGGED" => "a CREATE VIEW, or a WITH in the query, does what a temporary table would",
-        "INDEX" | "UNIQUE" => "a materialized view is found by its key: GROUP BY what you look it up by",
+        "TEMP" | "TEMPORARY" | "UNLOGGED" => "use CREATE VIEW or a WITH clause instead of a temporary table",
+        "INDEX" | "UNIQUE" => "a materialized view is indexed by its key: GROUP BY the columns that you search by",
         "SCHEMA" | "DATABASE" => "there is one database, daybook, with the schema public",
         "SINK" => "WITH (topic = '…') writes a view's changes to a topic",
-        _ => "there are CREATE TABLE … FROM TOPIC, CREATE VIEW, CREATE MATERIALIZED VIEW and CREATE SOURCE",
+        _ => "use CREATE TABLE … FROM TOPIC, CREATE VIEW, CREATE MATERIALIZED VIEW or CREATE SOURCE",
     };
     Err(SqlError::unsupported(format!("CREATE {what} is not supported")).with_hint(hint).at_byte(words.text, at))
 }
@@ -87,7 +87,7 @@ fn table(words: Words<'_>, or_replace: bool) -> Result<Kind, SqlError> {
         );
     }
     unsupported(
-        "a table shows a topic",
+        "a table must be defined over a topic",
         "CREATE TABLE name (column TYPE, …) FROM TOPIC topic FORMAT JSON ENVELOPE APPEND | UPSERT | DEBEZIUM",
     )
 }

@@ -35,7 +35,7 @@ impl Subscribe {
             let before = words.text[..shift].chars().count();
             (text.to_owned(), before)
         } else if words.sees(&["SELECT"]) || words.sees(&["WITH"]) {
-            let error = SqlError::syntax("the query of a SUBSCRIBE stands in parentheses");
+            let error = SqlError::syntax("the query of a SUBSCRIBE must be in parentheses");
             return Err(error.with_hint("SUBSCRIBE (SELECT …)").at_byte(words.text, words.byte()));
         } else {
             let start = words.byte();
@@ -93,7 +93,7 @@ fn options(words: &mut Words<'_>) -> Result<SubscribeOptions, SqlError> {
             "progress" => options.progress = on,
             _ => {
                 let error = SqlError::invalid_parameter(format!("SUBSCRIBE has no option \"{name}\""));
-                return Err(error.with_hint("there are SNAPSHOT and PROGRESS").at_byte(words.text, start));
+                return Err(error.with_hint("the options are SNAPSHOT and PROGRESS").at_byte(words.text, start));
             }
         }
         if !words.accept_token(&Token::Comma) {

@@ -38,7 +38,9 @@ impl TransactionStatement {
             return words.identifier().map(Self::RollbackTo);
         }
         if words.sees(&["PREPARED"]) {
-            return Err(SqlError::unsupported("there are no prepared transactions").at_byte(words.text, words.byte()));
+            return Err(
+                SqlError::unsupported("prepared transactions are not supported").at_byte(words.text, words.byte())
+            );
         }
         let chain = words.accept(&["AND", "CHAIN"]);
         words.accept(&["AND", "NO", "CHAIN"]);

@@ -27,8 +27,8 @@ async fn a_topic_trimmed_below_what_the_view_has_read() {
         })
         .await;
     let reason = node.stalled("spend").await;
-    assert!(reason.contains("topic \"orders\" was trimmed below what the view has read"), "{reason}");
-    assert!(reason.contains("create it anew"), "{reason}");
+    assert!(reason.contains("topic \"orders\" was trimmed past the view's position"), "{reason}");
+    assert!(reason.contains("create it again"), "{reason}");
     let view = node.views.view("spend").unwrap();
     let refused = view.snapshot(node.reader.applied()).unwrap_err();
     assert_eq!(refused, SnapshotError::Stalled { view: "spend".into(), reason });
@@ -50,7 +50,7 @@ async fn a_topic_deleted_and_made_anew() {
     node.topic("orders", 1).await;
     let reason = node.stalled("spend").await;
     assert!(reason.contains("orders"), "{reason}");
-    assert!(reason.contains("anew"), "{reason}");
+    assert!(reason.contains("create it again"), "{reason}");
     let view = node.views.view("spend").unwrap();
     assert!(matches!(view.wait(node.reader.applied(), Duration::ZERO).await, Err(SnapshotError::Stalled { .. })));
 }
@@ -86,7 +86,7 @@ async fn what_is_mended_goes_on_by_itself() {
         })
         .await;
     let reason = node.stalled("spend").await;
-    assert!(reason.contains("can't make") && reason.contains("once that is mended"), "{reason}");
+    assert!(reason.contains("can't create") && reason.contains("once this is fixed"), "{reason}");
     std::fs::remove_file(&state).unwrap();
     let view = node.views.view("spend").unwrap();
     let is_live = async {
