@@ -8,7 +8,7 @@ use datafusion::arrow::compute::kernels::numeric::{add, mul, sub};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, IntervalMonthDayNanoType, IntervalUnit};
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::{AggregateFunction, WindowFunction, WindowFunctionDefinition};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
@@ -21,6 +21,7 @@ use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr_common::datum::apply;
 
 use crate::functions::{Function, round_to_even};
+use crate::walk_plan::{transform_expr, transform_plan, visit_plan_expressions};
 
 /// Digits of a sum's arguments: those of the largest `bigint`.
 const BIGINT_DIGITS: u8 = 19;
@@ -79,7 +80,7 @@ impl AnalyzerRule for PostgresArithmetic {
     }
 
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        let plan = rewrite(plan, |expr, schema| {
+        let plan = rewrite(plan, &|expr, schema| {
             if let Expr::ScalarFunction(call) = &expr
                 && let ("round", [argument]) = (call.func.name(), &call.args[..])
                 && argument.get_type(schema).is_ok_and(|kind| kind.is_floating())
@@ -103,7 +104,7 @@ impl AnalyzerRule for PostgresArithmetic {
             }
             Ok(Transformed::yes(function.call(vec![(**left).clone(), (**right).clone()])))
         })?;
-        let sorted = plan.transform_up_with_subqueries(|node| {
+        let sorted = transform_plan(plan, &mut |node| {
             let LogicalPlan::Sort(mut sort) = node else { return Ok(Transformed::no(node)) };
             for key in &mut sort.expr {
                 if key.expr.get_type(sort.input.schema())? == INTERVAL {
@@ -123,16 +124,14 @@ fn length(interval: &Expr) -> Expr {
 /// Sums of `bigint` as `numeric`, which is their type in PostgreSQL.
 pub(crate) fn widen_sums(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut has_sums = false;
-    plan.apply_with_subqueries(|node| {
-        node.apply_expressions(|expr| {
-            has_sums = has_sums || expr.exists(|part| Ok(summed(part).is_some()))?;
-            Ok(if has_sums { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
-        })
+    visit_plan_expressions(&plan, &mut |_, expr| {
+        has_sums |= summed(expr).is_some();
+        Ok(if has_sums { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     })?;
     if !has_sums {
         return Ok(plan);
     }
-    rewrite(plan, |mut expr, schema| {
+    rewrite(plan, &|mut expr, schema| {
         let is_bigint = |argument: &Expr| matches!(argument.get_type(schema), Ok(DataType::Int64 | DataType::UInt64));
         match summed(&expr) {
             Some(argument) if is_bigint(argument) => {}
@@ -164,9 +163,9 @@ fn summed(expr: &Expr) -> Option<&Expr> {
 /// Changes parts of all expressions, which keep their names; `change` is told what columns they are over.
 pub(crate) fn rewrite(
     plan: LogicalPlan,
-    change: impl Fn(Expr, &DFSchema) -> Result<Transformed<Expr>>,
+    change: &dyn Fn(Expr, &DFSchema) -> Result<Transformed<Expr>>,
 ) -> Result<LogicalPlan> {
-    let rewritten = plan.transform_up_with_subqueries(|node| {
+    let rewritten = transform_plan(plan, &mut |node| {
         let mut schema = merge_schema(&node.inputs());
         if let LogicalPlan::TableScan(scan) = &node {
             schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);
@@ -178,7 +177,7 @@ pub(crate) fn rewrite(
                 return Ok(Transformed::no(expr));
             }
             let name = names.save(&expr);
-            Ok(expr.transform_up(|part| change(part, &schema))?.update_data(|expr| name.restore(expr)))
+            Ok(transform_expr(expr, &mut |part| change(part, &schema))?.update_data(|expr| name.restore(expr)))
         })?;
         node.map_data(LogicalPlan::recompute_schema)
     })?;

@@ -14,11 +14,12 @@ use datafusion::logical_expr::{
 };
 
 use crate::functions::quotient;
+use crate::walk_plan::transform_plan;
 
 static QUOTIENT: LazyLock<Arc<ScalarUDF>> = LazyLock::new(quotient);
 
 pub(crate) fn as_quotients(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let rewritten = plan.transform_up_with_subqueries(|node| {
+    let rewritten = transform_plan(plan, &mut |node| {
         let LogicalPlan::Aggregate(aggregate) = &node else { return Ok(Transformed::no(node)) };
         let schema = aggregate.input.schema();
         if !aggregate.aggr_expr.iter().any(|value| average(value, schema).is_some()) {

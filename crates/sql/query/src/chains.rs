@@ -3,11 +3,12 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Value, VisitorMut};
+use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Value};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::SqlError;
+use crate::walk_ast::Pass;
 
 /// The stack of a thread that plans or computes queries: enough for the longest row of each kind.
 pub const STACK_BYTES: usize = 64 * 1024 * 1024;
@@ -97,9 +98,7 @@ fn is_operator(token: &Token) -> bool {
 /// Makes `a OR b OR c OR d` `(a OR b) OR (c OR d)`, and the same of AND.
 pub(crate) struct Balance;
 
-impl VisitorMut for Balance {
-    type Break = SqlError;
-
+impl Pass for Balance {
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         if let Expr::BinaryOp { op: op @ (BinaryOperator::And | BinaryOperator::Or), .. } = expr {
             let op = op.clone();

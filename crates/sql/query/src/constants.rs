@@ -24,7 +24,7 @@ impl AnalyzerRule for PostgresConstants {
     }
 
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        rewrite(plan, |mut expr, schema| {
+        rewrite(plan, &|mut expr, schema| {
             let (mut parts, compares): (Vec<&mut Expr>, _) = match &mut expr {
                 Expr::BinaryExpr(BinaryExpr { left, op, right }) => (vec![left, right], is_comparison(*op)),
                 Expr::Between(Between { expr, low, high, .. }) => (vec![expr, low, high], true),

@@ -5,7 +5,7 @@
 
 mod outer;
 
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, JoinType, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::logical_plan::FetchType;
@@ -18,10 +18,12 @@ use datafusion::optimizer::{OptimizerContext, OptimizerRule};
 
 use outer::{Outer, Rows, conditions, key};
 
+use crate::walk_plan::{transform_expr, transform_plan};
+
 /// Joins such subqueries of `plan` to the rows that they are values of.
 pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut joined = 0;
-    let rewritten = plan.transform_up_with_subqueries(|node| match &node {
+    let rewritten = transform_plan(plan, &mut |node| match &node {
         LogicalPlan::Projection(_) | LogicalPlan::Filter(_) | LogicalPlan::Sort(_) => {
             without_subqueries(node, &mut joined, Plain::Leave)
         }
@@ -49,7 +51,7 @@ fn without_subqueries(node: LogicalPlan, joined: &mut usize, plain: Plain) -> Re
     let names = NamePreserver::new(&node);
     let rewritten = node.expressions().into_iter().map(|expr| {
         let name = names.save(&expr);
-        let expr = expr.transform_up(|part| {
+        let expr = transform_expr(expr, &mut |part| {
             let Expr::ScalarSubquery(subquery) = &part else { return Ok(Transformed::no(part)) };
             match join(&input, subquery, *joined, plain)? {
                 Some((with_value, value)) => {
@@ -79,7 +81,7 @@ fn without_subqueries(node: LogicalPlan, joined: &mut usize, plain: Plain) -> Re
 fn sorted_by_subqueries(sort: &Sort, projection: &Projection, joined: &mut usize) -> Result<Option<LogicalPlan>> {
     let (mut input, mut columns) = ((*projection.input).clone(), projection.expr.clone());
     let orders = sort.expr.iter().map(|order| {
-        let expr = order.expr.clone().transform_up(|part| {
+        let expr = transform_expr(order.expr.clone(), &mut |part| {
             let Expr::ScalarSubquery(subquery) = &part else { return Ok(Transformed::no(part)) };
             let Some((with_value, value)) = join(&input, subquery, *joined, Plain::Join)? else {
                 return Ok(Transformed::no(part));

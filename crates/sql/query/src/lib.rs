@@ -24,6 +24,8 @@ mod sets;
 mod settings;
 mod types;
 mod volatility;
+mod walk_ast;
+mod walk_plan;
 pub mod words;
 
 #[cfg(test)]
@@ -40,3 +42,5 @@ pub use names::{Named, Names};
 pub use rewrite::{cast_parameters, column_names, output_name};
 pub use settings::QuerySettings;
 pub use types::{PG_TYPE_KEY, jsonb_field, uuid_field};
+pub use walk_ast::visit_expressions;
+pub use walk_plan::{transform_plan, visit_plan_expressions};

@@ -16,9 +16,9 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
     FunctionArguments, Ident, ObjectName, Query, Select, SelectItem, SetExpr, TableFactor, Value, ValueWithSpan,
-    VisitMut, VisitorMut, visit_relations,
 };
 
+use crate::walk_ast::{EachRelation, Pass, walk};
 use crate::{SqlError, chains};
 pub(crate) use literals::with_seconds;
 pub use naming::{column_names, output_name};
@@ -26,8 +26,8 @@ pub use parameters::cast_parameters;
 
 /// `may_repeat`: a column beside a wildcard may have the name of one that the wildcard stands for. Nothing can refer to it then.
 pub(crate) fn rewrite(query: &mut Query, may_repeat: bool) -> Result<(), SqlError> {
-    let _ = query.visit(&mut chains::Balance);
-    match query.visit(&mut Rewriter { may_repeat, elements: HashSet::new(), typed: 0 }) {
+    let _ = walk(query, &mut chains::Balance);
+    match walk(query, &mut Rewriter { may_repeat, elements: HashSet::new(), typed: 0 }) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(error),
     }
@@ -46,22 +46,24 @@ const RELATIONS_MAX: usize = 1000;
 
 /// How many relations a query reads. What stands in WITH is planned each time it is referred to, so that a short text may have a plan
 /// without end.
-fn relations(query: &Query) -> usize {
+fn relations(query: &mut Query) -> usize {
     let mut known: HashMap<String, usize> = HashMap::new();
-    let count = |query: &Query, known: &HashMap<String, usize>| {
+    let count = |query: &mut Query, known: &HashMap<String, usize>| {
         let mut count = 0_usize;
-        let _ = visit_relations(query, |name| {
+        let mut add = |name: &ObjectName| {
             count = count.saturating_add(known.get(&name.to_string()).copied().unwrap_or(1));
-            ControlFlow::<()>::Continue(())
-        });
+        };
+        let _ = walk(query, &mut EachRelation(&mut add));
         count
     };
-    for named in query.with.iter().flat_map(|with| &with.cte_tables) {
-        let reads = count(&named.query, &known).max(1);
+    for named in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
+        let reads = count(&mut named.query, &known).max(1);
         known.insert(named.alias.name.to_string(), reads);
     }
-    let whole = Query { with: None, ..query.clone() };
-    count(&whole, &known)
+    let with = query.with.take();
+    let reads = count(query, &known);
+    query.with = with;
+    reads
 }
 
 /// Casts and arrays in one another. The type of each is found anew for all those around it, which takes ever longer.
@@ -76,9 +78,7 @@ struct Values {
     depth: usize,
 }
 
-impl VisitorMut for Values {
-    type Break = SqlError;
-
+impl Pass for Values {
     fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<SqlError> {
         self.depth += 1;
         ControlFlow::Continue(())
@@ -97,9 +97,7 @@ impl VisitorMut for Values {
     }
 }
 
-impl VisitorMut for Rewriter {
-    type Break = SqlError;
-
+impl Pass for Rewriter {
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
         if relations(query) > RELATIONS_MAX {
             let message = format!("the statement is too complex: it reads more than {RELATIONS_MAX} relations");
@@ -111,7 +109,7 @@ impl VisitorMut for Rewriter {
             casts::cast_alike(&mut values.rows);
         }
         match &mut query.order_by {
-            Some(order) => order.visit(&mut Values { depth: 0 }),
+            Some(order) => walk(order, &mut Values { depth: 0 }),
             None => ControlFlow::Continue(()),
         }
     }
@@ -124,7 +122,7 @@ impl VisitorMut for Rewriter {
         let joined = select.from.iter().flat_map(|from| from.joins.iter().map(|join| &join.relation));
         let factors = select.from.iter().map(|from| &from.relation).chain(joined);
         self.elements.extend(factors.filter_map(from::name_of_elements));
-        let _ = select.projection.visit(&mut Values { depth: 0 });
+        let _ = walk(&mut select.projection, &mut Values { depth: 0 });
         for item in &mut select.projection {
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
                 && row_function(expr).is_some()

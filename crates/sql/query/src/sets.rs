@@ -6,11 +6,13 @@ use datafusion::common::{Column, JoinType, NullEquality, Result};
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::{Expr, ExprFunctionExt, Join, LogicalPlan, LogicalPlanBuilder};
 
+use crate::walk_plan::transform_plan;
+
 /// Columns that count equal rows, on either side.
 const NUMBERS: [&str; 2] = ["daybook_nth_left", "daybook_nth_right"];
 
 pub(crate) fn count_equal_rows(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let counted = plan.transform_up_with_subqueries(|node| match &node {
+    let counted = transform_plan(plan, &mut |node| match &node {
         LogicalPlan::Join(join) if is_of_all(join) => Ok(Transformed::yes(counted(join)?)),
         _ => Ok(Transformed::no(node)),
     })?;

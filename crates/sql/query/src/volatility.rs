@@ -1,22 +1,18 @@
 //! Refuses what an incrementally kept answer can't contain: functions whose value isn't decided by their arguments.
 
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
 
 use crate::SqlError;
+use crate::walk_plan::visit_plan_expressions;
 
 /// An error that names the first function of the plan, or of its subqueries, that is volatile or stable.
 pub(crate) fn refuse(plan: &LogicalPlan) -> Result<(), SqlError> {
     let mut found = None;
-    let walked = plan.apply_with_subqueries(|node| {
-        node.apply_expressions(|expression| {
-            expression.apply(|part| {
-                found = changing(part);
-                Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
-            })
-        })
-    });
-    walked?;
+    visit_plan_expressions(plan, &mut |_, expression| {
+        found = changing(expression);
+        Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+    })?;
     match found {
         Some(name) => Err(SqlError::new("42P17", format!("\"{name}\" is not allowed in a materialized view"))
             .with_detail("its value can change while the view's inputs stay the same")

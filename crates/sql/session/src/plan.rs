@@ -6,11 +6,11 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
 use datafusion::common::ParamValues;
 use datafusion::common::metadata::ScalarAndMetadata;
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable, Limit, LogicalPlan};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::Query;
-use daybook_query::{AsOf, QueryContext, SqlError, cast_parameters};
+use daybook_query::{AsOf, QueryContext, SqlError, cast_parameters, transform_plan, visit_plan_expressions};
 use daybook_shards::Definitions;
 
 use crate::catalog::pg::{fill, nothing};
@@ -225,24 +225,18 @@ fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldR
 /// What parameters are that stand as the array of `x = ANY($1)`: arrays of what `x` is.
 fn arrays(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
     let mut found = Vec::new();
-    plan.apply_with_subqueries(|node| {
-        let Some(input) = node.inputs().first().map(|input| input.schema()) else {
-            return Ok(TreeNodeRecursion::Continue);
-        };
-        node.apply_expressions(|expr| {
-            expr.apply(|expr| {
-                if let Expr::ScalarFunction(call) = expr
-                    && call.name() == "array_has"
-                    && let [Expr::Placeholder(array), element] = &call.args[..]
-                    && let Some(number) = array.id.strip_prefix('$').and_then(|number| number.parse().ok())
-                    && let Ok(element) = element.get_type(input)
-                {
-                    let array = DataType::List(Arc::new(Field::new_list_field(element, true)));
-                    found.push((number, Arc::new(Field::new("", array, true))));
-                }
-                Ok(TreeNodeRecursion::Continue)
-            })
-        })
+    visit_plan_expressions(plan, &mut |node, expr| {
+        if let Expr::ScalarFunction(call) = expr
+            && call.name() == "array_has"
+            && let [Expr::Placeholder(array), element] = &call.args[..]
+            && let Some(number) = array.id.strip_prefix('$').and_then(|number| number.parse().ok())
+            && let Some(input) = node.inputs().first()
+            && let Ok(element) = element.get_type(input.schema())
+        {
+            let array = DataType::List(Arc::new(Field::new_list_field(element, true)));
+            found.push((number, Arc::new(Field::new("", array, true))));
+        }
+        Ok(TreeNodeRecursion::Continue)
     })?;
     Ok(found)
 }
@@ -266,7 +260,7 @@ pub(crate) fn bind(planned: &Planned, parameters: &[ScalarValue]) -> Result<Logi
     });
     let values = values.collect::<Result<Vec<_>, SqlError>>()?;
     let plan = planned.plan.clone().with_param_values(ParamValues::List(values))?;
-    let plain = plan.transform_down_with_subqueries(|node| match node {
+    let plain = transform_plan(plan, &mut |node| match node {
         LogicalPlan::Limit(Limit { skip, fetch, input }) => {
             let limit = Limit { skip: skip.map(number), fetch: fetch.map(number), input };
             Ok(Transformed::yes(LogicalPlan::Limit(limit)))

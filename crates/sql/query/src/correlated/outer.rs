@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, DFSchema, JoinType, NullEquality, Result, TableReference, not_impl_err};
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::logical_plan::{FetchType, SkipType};
@@ -14,6 +14,8 @@ use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, ExprFunctionExt, Join, Limit, LogicalPlan, LogicalPlanBuilder, Operator, SortExpr,
     Union, Unnest, binary_expr, lit,
 };
+
+use crate::walk_plan::transform_expr;
 
 /// The rows that a subquery is computed for.
 pub(super) struct Outer {
@@ -64,7 +66,7 @@ impl Outer {
 
     /// The expression where the outer columns are columns like others.
     fn inside(&self, expr: &Expr) -> Result<Expr> {
-        let moved = expr.clone().transform_up(|part| {
+        let moved = transform_expr(expr.clone(), &mut |part| {
             let place = self.place_of(&part);
             Ok(place.map_or(Transformed::no(part), |at| Transformed::yes(column(&self.name, self.number, at))))
         })?;

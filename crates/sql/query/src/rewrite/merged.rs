@@ -1,13 +1,12 @@
 //! Columns that both sides of a join give, as `a` in `RIGHT JOIN … USING (a)`. They have the value of the side that has a row; the planner
 //! would give that of the left side. So who asks for one is told how to write it.
 
-use std::ops::ControlFlow;
-
-use datafusion::sql::sqlparser::ast::{Expr, JoinConstraint, JoinOperator, Select, SelectItem, visit_expressions};
+use datafusion::sql::sqlparser::ast::{Expr, JoinConstraint, JoinOperator, Select, SelectItem};
 
 use crate::SqlError;
+use crate::walk_ast::{EachExpr, walk};
 
-pub(super) fn refuse(select: &Select) -> Result<(), SqlError> {
+pub(super) fn refuse(select: &mut Select) -> Result<(), SqlError> {
     let mut merged = Vec::new();
     for join in select.from.iter().flat_map(|from| &from.joins) {
         let (JoinOperator::Right(on) | JoinOperator::RightOuter(on) | JoinOperator::FullOuter(on)) =
@@ -23,15 +22,15 @@ pub(super) fn refuse(select: &Select) -> Result<(), SqlError> {
             _ => {}
         }
     }
-    let is_asked_for = |expr: &Expr| match expr {
-        Expr::Identifier(name) if merged.contains(&name.value.to_lowercase()) => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    };
-    let has_wildcard = select.projection.iter().any(|item| matches!(item, SelectItem::Wildcard(_)));
-    if merged.is_empty() || !(has_wildcard || visit_expressions(select, is_asked_for).is_break()) {
+    if merged.is_empty() {
         return Ok(());
     }
-    Err(unsupported("USING"))
+    let mut is_used = select.projection.iter().any(|item| matches!(item, SelectItem::Wildcard(_)));
+    let mut find = |expr: &mut Expr| {
+        is_used |= matches!(expr, Expr::Identifier(name) if merged.contains(&name.value.to_lowercase()));
+    };
+    let _ = walk(select, &mut EachExpr(&mut find));
+    if is_used { Err(unsupported("USING")) } else { Ok(()) }
 }
 
 fn unsupported(what: &str) -> SqlError {

@@ -1,34 +1,25 @@
 //! Parameters whose type a cast names.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{DataType, ExactNumberInfo, Expr, Query, Value, Visit, Visitor};
+use datafusion::sql::sqlparser::ast::{DataType, ExactNumberInfo, Expr, Query, Value};
+
+use crate::visit_expressions;
 
 /// The types to which parameters are cast, by their numbers: `$1::uuid` says that the first is a uuid.
 pub fn cast_parameters(query: &Query) -> BTreeMap<usize, DataType> {
-    let mut casts = Casts::default();
-    let _ = query.visit(&mut casts);
-    casts.0
-}
-
-#[derive(Default)]
-struct Casts(BTreeMap<usize, DataType>);
-
-impl Visitor for Casts {
-    type Break = ();
-
-    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+    let mut casts = BTreeMap::new();
+    visit_expressions(&mut query.clone(), &mut |expr| {
         if let Expr::Cast { expr, data_type, .. } = expr
             && let Expr::Value(value) = &**expr
             && let Value::Placeholder(name) = &value.value
             && let Some(number) = name.strip_prefix('$').and_then(|number| number.parse().ok())
             && let Some(data_type) = unbounded(data_type)
         {
-            self.0.entry(number).or_insert(data_type);
+            casts.entry(number).or_insert(data_type);
         }
-        ControlFlow::Continue(())
-    }
+    });
+    casts
 }
 
 /// A parameter's type has no length and no precision. Names of the catalogs are texts.

@@ -1,12 +1,10 @@
 //! Answers to what clients ask of relations that never have rows, in words that the planner doesn't know.
 
-use std::ops::ControlFlow;
-
 use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectNamePart, Query,
-    Select, SetExpr, TableFactor, Value, VisitMut, VisitorMut,
+    Select, SetExpr, TableFactor, Value,
 };
-use daybook_query::column_names;
+use daybook_query::{column_names, visit_expressions};
 
 use super::empty;
 
@@ -26,24 +24,16 @@ pub(crate) fn nothing(query: &Query) -> Option<String> {
 /// Puts NULL in the place of scalar subqueries and `ARRAY(…)` over relations that never have rows: clients correlate them in ways
 /// that the planner doesn't know.
 pub(crate) fn fill(query: &mut Query) {
-    let _ = query.visit(&mut Filler);
-}
-
-struct Filler;
-
-impl VisitorMut for Filler {
-    type Break = ();
-
-    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+    visit_expressions(query, &mut |expr| {
         let (subquery, data_type) = match expr {
             Expr::Subquery(query) => (&**query, DataType::Text),
             Expr::Function(function) => match &function.args {
                 FunctionArguments::Subquery(query) if function.name.to_string().eq_ignore_ascii_case("array") => {
                     (&**query, DataType::Array(ArrayElemTypeDef::SquareBracket(Box::new(DataType::Text), None)))
                 }
-                _ => return ControlFlow::Continue(()),
+                _ => return,
             },
-            _ => return ControlFlow::Continue(()),
+            _ => return,
         };
         if nothing(subquery).is_some() {
             *expr = Expr::Cast {
@@ -54,8 +44,7 @@ impl VisitorMut for Filler {
                 array: false,
             };
         }
-        ControlFlow::Continue(())
-    }
+    });
 }
 
 fn walk<'a>(body: &'a SetExpr, first: &mut Option<&'a Select>) -> Option<()> {
