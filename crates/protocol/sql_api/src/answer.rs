@@ -1,13 +1,13 @@
 //! The engine's answers as messages.
 
 use daybook_session::{Answer, RowsTag};
+use daybook_sql_value::Zone;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::connection::Connection;
 use crate::copy_out;
-use crate::encode::Zone;
 use crate::end::Failure;
 use crate::error_response::notice;
 use crate::portal::{Progress, Rows};

@@ -4,11 +4,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::SendableRecordBatchStream;
 use daybook_session::CopyFormat;
+use daybook_sql_value::{Cells, EncodeError, Zone, write_text};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::encode::{Cells, EncodeError, RowEncoder, Zone, write_text};
+use crate::data_row::RowEncoder;
 use crate::end::Failure;
 use crate::guard::Guard;
 use crate::output::Output;

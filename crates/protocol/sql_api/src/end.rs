@@ -3,9 +3,8 @@
 use std::io;
 
 use daybook_session::SqlError;
+use daybook_sql_value::EncodeError;
 use thiserror::Error;
-
-use crate::encode::EncodeError;
 
 /// Why a connection ends.
 #[derive(Debug, Error)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use daybook_session::{Answer, Described, RowsTag, SqlError};
+use daybook_sql_value::{Zone, data_type_of, type_of_field};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{
@@ -14,7 +15,7 @@ use postgres_types::Type;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::connection::Connection;
-use crate::encode::{Format, Zone, data_type_of, type_of_field};
+use crate::data_row::Format;
 use crate::end::{End, Failure};
 use crate::parameter::{self, Bound};
 use crate::portal::{Progress, Rows};

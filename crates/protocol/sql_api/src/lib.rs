@@ -5,7 +5,7 @@
 //! (the engine, the socket) it waits for under a [`guard`], which ends the wait when the client cancels, leaves, or the node stops.
 //!
 //! pgwire has the messages; [`shape`] looks at every frame before pgwire's decoder sees it, because that trusts the lengths in it.
-//! Rows are encoded here ([`encode`]), straight from Arrow into the buffer that goes to the socket.
+//! Rows are encoded here ([`data_row`]), straight from Arrow into the buffer that goes to the socket.
 //!
 //! [`subscribe`] is the same subscription for HTTP clients: a router with server-sent events.
 
@@ -13,7 +13,7 @@ mod answer;
 mod cancel;
 mod connection;
 mod copy_out;
-mod encode;
+mod data_row;
 mod end;
 mod error_response;
 mod extended;

@@ -12,7 +12,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_session::SqlError;
 use postgres_types::Type;
 
-use crate::encode::Format;
+use crate::data_row::Format;
 
 pub use decimal::fit_decimal;
 

@@ -6,10 +6,11 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::common::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
 use daybook_session::{RowsTag, SqlError};
+use daybook_sql_value::Zone;
 use futures::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::encode::{Format, RowEncoder, Zone};
+use crate::data_row::{Format, RowEncoder};
 use crate::end::Failure;
 use crate::guard::Guard;
 use crate::output::Output;

@@ -8,7 +8,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_session::{SqlError, Statement};
 use postgres_types::Type;
 
-use crate::encode::Format;
+use crate::data_row::Format;
 use crate::portal::Rows;
 
 /// A statement, parsed and described.

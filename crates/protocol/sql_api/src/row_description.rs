@@ -1,11 +1,12 @@
 //! What the columns of a result are called and of which type they are.
 
 use datafusion::arrow::datatypes::SchemaRef;
+use daybook_sql_value::{type_modifier, type_of_field, type_size};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::data::{FieldDescription, RowDescription};
 use postgres_types::Type;
 
-use crate::encode::{Format, type_modifier, type_of_field, type_size};
+use crate::data_row::Format;
 
 /// Formats are text where `formats` says nothing.
 pub fn row_description(schema: &SchemaRef, formats: &[Format]) -> PgWireBackendMessage {

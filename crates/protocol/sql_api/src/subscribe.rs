@@ -18,11 +18,11 @@ use datafusion::arrow::array::{Array, AsArray};
 use datafusion::arrow::datatypes::Int64Type;
 use datafusion::execution::SendableRecordBatchStream;
 use daybook_session::{Answer, Session, Sql, SqlError};
+use daybook_sql_value::{JsonRows, JsonStyle, Zone};
 use futures::{StreamExt, stream};
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::encode::{Cells, RowEncoder, Zone, push_row_object};
 use crate::end::sql_error;
 use crate::meter::Meter;
 use crate::options::Options;
@@ -71,13 +71,12 @@ async fn open(api: &Api, parameters: &HashMap<String, String>, headers: &HeaderM
             run(&mut session, &format!("SET {setting} = '{}'", value.replace('\'', "''"))).await?;
         }
     }
-    let (schema, rows) = match run(&mut session, &statement).await? {
-        Answer::Changes { schema, rows } => (schema, rows),
+    let rows = match run(&mut session, &statement).await? {
+        Answer::Changes { rows, .. } => rows,
         _ => return Err(SqlError::syntax("the query must be a SUBSCRIBE or a SELECT")),
     };
     api.meter.subscribers.increment(1.0);
     Ok(Subscriber {
-        names: schema.fields().iter().skip(OWN_COLUMNS).map(|field| field.name().clone()).collect(),
         zone: Zone::named(session.time_zone()),
         rows,
         stopping: api.stopping.clone(),
@@ -166,7 +165,6 @@ fn problem(error: &SqlError, status: Option<u16>) -> serde_json::Value {
 
 struct Subscriber {
     rows: SendableRecordBatchStream,
-    names: Vec<String>,
     zone: Zone,
     stopping: watch::Receiver<bool>,
     keep_alive: std::time::Duration,
@@ -193,22 +191,18 @@ impl Subscriber {
             }
         };
         let pushed = batch.map_err(SqlError::from).and_then(|batch| {
-            let rows = RowEncoder::new(&batch).map_err(|error| sql_error(&error))?;
+            let columns: Vec<_> = (OWN_COLUMNS..batch.num_columns()).collect();
+            let rows =
+                JsonRows::new(&batch, &columns, JsonStyle::Postgres(self.zone)).map_err(|error| sql_error(&error))?;
             let numbers = |column: usize| batch.column(column).as_primitive_opt::<Int64Type>();
             let (Some(lsns), Some(diffs), Some(progress)) = (numbers(0), numbers(1), batch.column(2).as_boolean_opt())
             else {
                 return Err(SqlError::internal("the metadata columns of a subscription have unexpected types"));
             };
-            for row in 0..rows.rows() {
+            for row in 0..batch.num_rows() {
                 let diff = (!diffs.is_null(row)).then(|| diffs.value(row));
                 let is_progress = progress.is_valid(row) && progress.value(row);
-                self.push(
-                    &mut out,
-                    lsns.value(row),
-                    diff.filter(|_| !is_progress),
-                    &rows.columns()[OWN_COLUMNS..],
-                    row,
-                )?;
+                Self::push(&mut out, lsns.value(row), diff.filter(|_| !is_progress), &rows, row)?;
             }
             Ok(())
         });
@@ -220,23 +214,15 @@ impl Subscriber {
     }
 
     /// Without a difference it is progress.
-    fn push(
-        &self,
-        out: &mut BytesMut,
-        lsn: i64,
-        diff: Option<i64>,
-        columns: &[Cells],
-        row: usize,
-    ) -> Result<(), SqlError> {
+    fn push(out: &mut BytesMut, lsn: i64, diff: Option<i64>, rows: &JsonRows, row: usize) -> Result<(), SqlError> {
         let Some(diff) = diff else {
             out.put_slice(format!("event: progress\nid: {lsn}\ndata: {{\"lsn\":{lsn}}}\n\n").as_bytes());
             return Ok(());
         };
         out.put_slice(format!("data: {{\"lsn\":{lsn},\"diff\":{diff},\"row\":").as_bytes());
         // JSON as it is stored may have line ends between its tokens, which would end the field.
-        let mut object = BytesMut::new();
-        push_row_object(&mut object, &self.names, columns, row, self.zone).map_err(|error| sql_error(&error))?;
-        out.extend(object.into_iter().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));
+        let object = rows.object(row).map_err(|error| sql_error(&error))?;
+        out.extend(object.bytes().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));
         out.put_slice(b"}\n\n");
         Ok(())
     }

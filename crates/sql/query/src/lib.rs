@@ -15,7 +15,6 @@ mod create_view;
 mod dialect;
 mod error;
 mod functions;
-mod json;
 mod names;
 mod operators;
 mod provider;

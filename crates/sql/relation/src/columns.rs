@@ -12,6 +12,7 @@ use datafusion::arrow::buffer::{OffsetBuffer, ScalarBuffer};
 use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
 use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalMonthDayNano, IntervalUnit, TimeUnit};
 use datafusion::arrow::error::ArrowError;
+use daybook_sql_value::write_json_string;
 use daybook_types::{interval_in_words, uuid_of_text};
 
 use crate::json::{self, Kind, Slot};
@@ -393,7 +394,7 @@ fn whole(text: &str, form: &impl Fn(&str, Slot) -> String) -> Option<String> {
 
 fn quoted(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
-    json::write_string(text, &mut out);
+    write_json_string(&mut out, text);
     out
 }
 

@@ -3,11 +3,9 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+pub use daybook_sql_value::PG_TYPE_KEY;
 
 use crate::path::JsonPath;
-
-/// The key in a field's metadata under which its PostgreSQL type stands, where Arrow's says too little: `jsonb`, `json`, `uuid`.
-pub const PG_TYPE_KEY: &str = "pg_type";
 
 /// A table over a topic.
 #[derive(Clone, Debug, PartialEq)]

@@ -14,6 +14,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit}
 use daybook_event::{Event, METADATA_PREFIX};
 use daybook_record::Record;
 use daybook_shards::{Order, Reader};
+use daybook_sql_value::write_json_string;
 use daybook_types::{Offset, PartitionId, Position, StreamVersion};
 
 use crate::decode::{Decoded, Rejected, Remembered};
@@ -186,7 +187,7 @@ fn as_json(bytes: &[u8]) -> String {
     json::whole(&text).map_or_else(
         || {
             let mut quoted = String::new();
-            json::write_string(&text, &mut quoted);
+            write_json_string(&mut quoted, &text);
             quoted
         },
         |slot| json::normalised(&text, slot),

@@ -2,11 +2,9 @@
 //!
 //! No tree of values is made and no number is converted here, so that none loses digits.
 
-mod normal;
+use daybook_sql_value::Json;
 
 use crate::path::{JsonPath, Step};
-
-pub(crate) use normal::{normalised, write_string};
 
 /// Deeper values are refused, so that none of ours overflows the stack.
 const DEPTH_MAX: usize = 128;
@@ -111,6 +109,22 @@ pub(crate) fn scan(text: &str, wanted: &Wanted, slots: &mut [Slot]) -> Result<()
 pub(crate) fn whole(text: &str) -> Option<Slot> {
     let mut slots = [Slot::default()];
     scan(text, &Wanted { slots: vec![0], ..Wanted::default() }, &mut slots).ok().map(|()| slots[0])
+}
+
+/// The jsonb text of a scanned value of `text`.
+pub(crate) fn normalised(text: &str, slot: Slot) -> String {
+    let raw = slot.of(text);
+    let value = match slot.kind {
+        Kind::Missing => Some(Json::Null),
+        Kind::Plain => Some(Json::String(raw.into())),
+        Kind::Escaped => Some(Json::String(unescaped(raw).into())),
+        _ => Json::parse_with(raw, |quoted| Some(unescaped(&quoted[1..quoted.len() - 1]))),
+    };
+    // The parser accepts everything that the scanner accepts. If it did not, the original text would still be valid JSON.
+    let Some(value) = value else { return raw.to_owned() };
+    let mut out = String::with_capacity(raw.len() + 16);
+    value.write(&mut out);
+    out
 }
 
 /// Calls `each` with every element of `text`, a JSON array that was scanned before.

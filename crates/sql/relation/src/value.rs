@@ -3,13 +3,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE};
 use datafusion::arrow::datatypes::i256;
+use daybook_sql_value::calendar::{civil, days_of_month, days_since_1970};
 
 const MICROS_A_SECOND: i64 = 1_000_000;
 const SECONDS_A_DAY: i64 = 86_400;
 /// More digits than a decimal holds, so nothing is lost by stopping there.
 const EXPONENT_MAX: i64 = 1_000;
-/// From the first of March of the year 0, where the calendar's cycle of 400 years is taken to begin.
-const DAYS_TO_1970: i64 = 719_468;
 /// PostgreSQL's last year.
 const YEAR_MAX: i64 = 294_276;
 
@@ -384,36 +383,6 @@ impl<'t> TimeReader<'t> {
     fn at_end(&self) -> Option<()> {
         self.is_at_end().then_some(())
     }
-}
-
-fn days_of_month(year: i64, month: i64) -> i64 {
-    match month {
-        4 | 6 | 9 | 11 => 30,
-        2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,
-        2 => 28,
-        _ => 31,
-    }
-}
-
-/// The proleptic Gregorian calendar, counted in years that begin with March.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let month = (month + 9) % 12;
-    let days_of_year = (153 * month + 2) / 5 + day - 1;
-    year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + days_of_year - DAYS_TO_1970
-}
-
-/// Year, month and day of a day since 1970.
-fn civil(days: i64) -> (i64, i64, i64) {
-    const CYCLE: i64 = 146_097;
-    let days = days.saturating_add(DAYS_TO_1970);
-    let (cycle, of_cycle) = (days.div_euclid(CYCLE), days.rem_euclid(CYCLE));
-    let year = (of_cycle - of_cycle / 1460 + of_cycle / 36_524 - of_cycle / 146_096) / 365;
-    let of_year = of_cycle - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    (cycle * 400 + year + i64::from(month <= 2), month, day)
 }
 
 #[cfg(test)]

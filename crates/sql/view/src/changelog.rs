@@ -11,9 +11,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_command::{AppendBatch, Command, CreateTopic, Outcome, TopicRefusal};
 use daybook_dataflow::ZBatch;
 use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, partition_of_key, records};
+use daybook_sql_value::{JsonRows, JsonStyle};
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId, TopicName};
 
-use crate::json;
 use crate::position::Position;
 use crate::runner::{RunError, Runner};
 use crate::step::{Goal, Live, cannot_encode, state_failed};
@@ -179,6 +179,9 @@ impl Live<'_> {
         let codec = &self.codec;
         let all: Vec<usize> = (0..codec.schema().fields().len()).collect();
         let encoded = codec.encode(&changes.rows).map_err(cannot_encode)?;
+        let json =
+            |columns: &[usize]| JsonRows::new(&changes.rows, columns, JsonStyle::Changelog).map_err(cannot_encode);
+        let (keys, values) = (json(codec.key_columns().unwrap_or(&all))?, json(&all)?);
         let kept = self.runner.shared.kept.read();
         let kept = kept.as_ref().expect("the view is open while it is followed");
         let mut rows: BTreeMap<Vec<u8>, LastRow> = BTreeMap::new();
@@ -195,9 +198,8 @@ impl Live<'_> {
                 continue;
             }
             let count = own.map_or(0, |(_, count)| *count);
-            let object = |columns: &[usize]| json::object(&changes.rows, columns, index).map_err(cannot_encode);
-            let key = object(codec.key_columns().unwrap_or(&all))?;
-            let value = if count > 0 { object(&all)? } else { String::new() };
+            let key = keys.object(index).map_err(cannot_encode)?;
+            let value = if count > 0 { values.object(index).map_err(cannot_encode)? } else { String::new() };
             rows.insert(place, LastRow { key, value, count });
         }
         Ok(rows.into_values().collect())

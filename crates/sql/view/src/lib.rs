@@ -14,7 +14,6 @@ mod compiled;
 mod definition;
 mod error;
 mod handle;
-mod json;
 mod metrics;
 mod names;
 mod options;

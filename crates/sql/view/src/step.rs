@@ -451,7 +451,7 @@ pub(crate) fn state_failed(error: TablesError) -> RunError {
     RunError::Hindered(error.to_string())
 }
 
-pub(crate) fn cannot_encode(error: ArrowError) -> RunError {
+pub(crate) fn cannot_encode(error: impl std::fmt::Display) -> RunError {
     RunError::Stalled(format!(
         "the result can't be stored: {error}; drop the view and create it without columns of that type"
     ))

@@ -1,4 +1,3 @@
-mod json;
 mod result;
 mod retain;
 mod window;

@@ -2,10 +2,10 @@
 
 use datafusion::scalar::ScalarValue;
 use daybook_session::SqlError;
+use daybook_sql_value::data_type_of;
 use postgres_types::Type;
 
 use super::{decimal::fit_decimal, invalid_binary, invalid_text, text, unsupported};
-use crate::encode::data_type_of;
 
 pub(super) fn array_of_text(
     pg_type: &Type,

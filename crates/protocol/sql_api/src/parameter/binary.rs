@@ -3,12 +3,12 @@
 use datafusion::arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
 use daybook_session::SqlError;
+use daybook_sql_value::{days_of_pg, decimal_text, micros_of_pg, uuid_text};
 use postgres_types::{Kind, Type};
 
 use super::array::array_of_binary;
 use super::decimal::parse_decimal;
 use super::{invalid_binary, unsupported, utf8};
-use crate::encode::{days_of_pg, decimal_text, micros_of_pg, uuid_text};
 
 const JSONB_LAYOUT: u8 = 1;
 const NANOS_PER_MICRO: i64 = 1000;

@@ -5,13 +5,13 @@ use std::str::FromStr;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_session::{SqlError, bytea_of_text};
+use daybook_sql_value::data_type_of;
 use daybook_types::uuid_of_text;
 use postgres_types::{Kind, Type};
 
 use super::array::array_of_text;
 use super::decimal::parse_decimal;
 use super::{invalid_text, unsupported};
-use crate::encode::data_type_of;
 
 pub(super) fn decode(pg_type: &Type, text: &str, time_zone: &str) -> Result<ScalarValue, SqlError> {
     let invalid = || invalid_text(pg_type, text);

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListBuilder, StringArray, StringBuilder};
 use datafusion::arrow::datatypes::{DataType, Field};
-use datafusion::common::{DataFusionError, Result, exec_err};
+use datafusion::common::{Result, exec_datafusion_err, exec_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use daybook_sql_value::{Cells, Json, Zone, write_json};
 
 use super::Function;
 use super::json_operators::{plain_text, texts_of};
 use super::text::{text_field, texts};
-use crate::json::Json;
-use crate::types::{PG_TYPE_KEY, jsonb_field, marked};
+use crate::types::{jsonb_field, marked};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let any = |count| Signature::any(count, Volatility::Immutable);
@@ -133,51 +134,51 @@ fn parts(args: &ScalarFunctionArgs, take: fn(&Json<'_>) -> Result<Parts>) -> Res
     Ok(ColumnarValue::Array(Arc::new(builder.finish())))
 }
 
-/// An argument and whether its texts are JSON already.
-fn argument(args: &ScalarFunctionArgs, at: usize) -> Result<(ArrayRef, bool)> {
-    let is_json = args.arg_fields[at].metadata().get(PG_TYPE_KEY).is_some_and(|kind| kind == "jsonb");
-    Ok((args.args[at].to_array(args.number_rows)?, is_json))
+/// A column whose values are converted to JSON.
+struct JsonColumn {
+    cells: Cells,
+    zone: Zone,
 }
 
-fn json_of(array: &ArrayRef, row: usize, is_json: bool) -> Result<Json<'static>> {
-    // A constant NULL is a column of a type that is nothing but null, and says otherwise.
-    if array.is_null(row) || array.data_type() == &DataType::Null {
-        return Ok(Json::Null);
+impl JsonColumn {
+    fn argument(args: &ScalarFunctionArgs, at: usize) -> Result<Self> {
+        Self::new(&args.arg_fields[at], &args.args[at].to_array(args.number_rows)?)
     }
-    let one = array.slice(row, 1);
-    let text = || Ok::<_, DataFusionError>(texts(&one)?.value(0).to_owned());
-    Ok(match array.data_type() {
-        DataType::Boolean => Json::Bool(one.as_boolean().value(0)),
-        DataType::List(_) => {
-            let items = one.as_list::<i32>().value(0);
-            Json::Array((0..items.len()).map(|at| json_of(&items, at, false)).collect::<Result<_>>()?)
-        }
-        data_type if data_type.is_numeric() => {
-            let text = text()?;
-            // JSON has no NaN and no infinity; PostgreSQL writes them as strings.
-            if Json::parse(&text).is_some() { Json::Number(text.into()) } else { Json::String(text.into()) }
-        }
-        _ if is_json => match Json::parse(&text()?) {
-            Some(value) => value.into_owned(),
-            None => return exec_err!("invalid input syntax for type json"),
-        },
-        DataType::Timestamp(_, zone) => {
-            let (text, has_zone) = (text()?.replacen(' ', "T", 1), zone.is_some());
-            let is_hour = text.len().checked_sub(3).is_some_and(|at| text[at..].starts_with(['+', '-']));
-            Json::String(if has_zone && is_hour { format!("{text}:00") } else { text }.into())
-        }
-        _ => Json::String(text()?.into()),
-    })
+
+    /// The metadata of `field` says whether strings are already JSON.
+    fn new(field: &Field, array: &ArrayRef) -> Result<Self> {
+        let field = field.clone().with_data_type(array.data_type().clone());
+        let cells = Cells::of(&field, array).map_err(|error| exec_datafusion_err!("{error}"))?;
+        Ok(Self { cells, zone: Zone::named(time_zone(array.data_type()).unwrap_or("UTC")) })
+    }
+
+    fn value(&self, row: usize) -> Result<Json<'static>> {
+        let mut text = BytesMut::new();
+        write_json(&mut text, &self.cells, row, self.zone).map_err(|error| exec_datafusion_err!("{error}"))?;
+        let value = std::str::from_utf8(&text).ok().and_then(Json::parse).map(Json::into_owned);
+        value.ok_or_else(|| exec_datafusion_err!("invalid input syntax for type json"))
+    }
+}
+
+/// The time zone of the timestamps in a value of this type.
+fn time_zone(data_type: &DataType) -> Option<&str> {
+    match data_type {
+        DataType::Timestamp(_, zone) => zone.as_deref(),
+        DataType::List(item) => time_zone(item.data_type()),
+        DataType::Struct(fields) => fields.iter().find_map(|field| time_zone(field.data_type())),
+        _ => None,
+    }
 }
 
 fn to_jsonb(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let (array, is_json) = argument(args, 0)?;
+    let array = args.args[0].to_array(args.number_rows)?;
+    let column = JsonColumn::new(&args.arg_fields[0], &array)?;
     let mut builder = StringBuilder::new();
     for row in 0..array.len() {
         if array.is_null(row) {
             builder.append_null();
         } else {
-            builder.append_value(json_of(&array, row, is_json)?.to_string());
+            builder.append_value(column.value(row)?.to_string());
         }
     }
     Ok(ColumnarValue::Array(Arc::new(builder.finish())))
@@ -194,7 +195,8 @@ fn gathered(
             builder.append_null();
             continue;
         };
-        let items = (0..items.len()).map(|at| json_of(&items, at, true)).collect::<Result<_>>()?;
+        let column = JsonColumn::new(&jsonb_field("item"), &items)?;
+        let items = (0..items.len()).map(|at| column.value(at)).collect::<Result<_>>()?;
         builder.append_value(whole(items)?.to_string());
     }
     Ok(ColumnarValue::Array(Arc::new(builder.finish())))
@@ -216,16 +218,17 @@ fn build_object(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     if !args.args.len().is_multiple_of(2) {
         return exec_err!("jsonb_build_object takes keys and values in pairs");
     }
-    let arrays = (0..args.args.len()).map(|at| argument(args, at)).collect::<Result<Vec<_>>>()?;
+    let pair =
+        |at: usize| Ok((texts(&args.args[at].to_array(args.number_rows)?)?, JsonColumn::argument(args, at + 1)?));
+    let pairs = (0..args.args.len()).step_by(2).map(pair).collect::<Result<Vec<_>>>()?;
     let mut builder = StringBuilder::new();
     for row in 0..args.number_rows {
-        let mut fields = Vec::with_capacity(arrays.len() / 2);
-        for pair in arrays.chunks(2) {
-            let key = texts(&pair[0].0.slice(row, 1))?;
-            if key.is_null(0) {
+        let mut fields = Vec::with_capacity(pairs.len());
+        for (keys, values) in &pairs {
+            if keys.is_null(row) {
                 return exec_err!("a key of a JSON object can't be null");
             }
-            fields.push((key.value(0).to_owned().into(), json_of(&pair[1].0, row, pair[1].1)?));
+            fields.push((keys.value(row).into(), values.value(row)?));
         }
         builder.append_value(Json::object(fields).to_string());
     }
@@ -233,10 +236,10 @@ fn build_object(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
 }
 
 fn build_array(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let arrays = (0..args.args.len()).map(|at| argument(args, at)).collect::<Result<Vec<_>>>()?;
+    let columns = (0..args.args.len()).map(|at| JsonColumn::argument(args, at)).collect::<Result<Vec<_>>>()?;
     let mut builder = StringBuilder::new();
     for row in 0..args.number_rows {
-        let items = arrays.iter().map(|(array, is_json)| json_of(array, row, *is_json)).collect::<Result<Vec<_>>>()?;
+        let items = columns.iter().map(|column| column.value(row)).collect::<Result<Vec<_>>>()?;
         builder.append_value(Json::Array(items).to_string());
     }
     Ok(ColumnarValue::Array(Arc::new(builder.finish())))

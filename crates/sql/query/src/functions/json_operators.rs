@@ -7,10 +7,10 @@ use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use daybook_sql_value::Json;
 
 use super::Function;
 use super::text::text_field;
-use crate::json::Json;
 use crate::types::jsonb_field;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {

@@ -366,3 +366,12 @@ fn subqueries_and_joins_in_conditions() {
     }
     assert!(rows_in(&context("UTC"), "SELECT length(repeat('x', 2000000000))").is_err());
 }
+
+#[test]
+fn jsonb_numbers_are_normalized() {
+    check(&[
+        ("'[1e3, -0, 1.50]'::jsonb", "[1000, 0, 1.50]"),
+        ("'1e3'::jsonb = '1000'::jsonb", "true"),
+        ("to_jsonb(1e15::float8)", "1000000000000000"),
+    ]);
+}

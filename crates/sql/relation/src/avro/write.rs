@@ -2,8 +2,9 @@
 
 use std::fmt::Write as _;
 
+use daybook_sql_value::write_json_string;
+
 use super::schema::{Integer, Raw, Schema, Type, TypeId};
-use crate::json::write_string;
 use crate::value;
 
 /// As deep as JSON may be.
@@ -71,7 +72,7 @@ impl<'a> Writer<'a> {
             Type::Enum(symbols) => {
                 let index = usize::try_from(self.long()?).ok();
                 let symbol = index.and_then(|index| symbols.get(index)).ok_or("an enum index is out of range")?;
-                write_string(symbol, &mut self.out);
+                write_json_string(&mut self.out, symbol);
             }
             Type::Union(branches) => {
                 let index = usize::try_from(self.long()?).ok();
@@ -102,7 +103,7 @@ impl<'a> Writer<'a> {
         self.out.push('{');
         for (at, (name, id)) in fields.iter().enumerate() {
             self.out.push_str(if at == 0 { "" } else { "," });
-            write_string(name, &mut self.out);
+            write_json_string(&mut self.out, name);
             self.out.push(':');
             self.value(*id)
                 .map_err(|what| if what.contains(": ") { what } else { format!("field \"{name}\": {what}") })?;
@@ -132,7 +133,7 @@ impl<'a> Writer<'a> {
 
     fn string(&mut self) -> Written {
         let text = std::str::from_utf8(self.sized()?).map_err(|_| "a string is not valid UTF-8")?;
-        write_string(text, &mut self.out);
+        write_json_string(&mut self.out, text);
         Ok(())
     }
 
@@ -182,7 +183,7 @@ impl<'a> Writer<'a> {
                 let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
                 let _ = write!(out, "\"{digits}\"");
             }
-            Raw::Uuid => write_string(std::str::from_utf8(bytes).map_err(|_| "a UUID is not valid UTF-8")?, out),
+            Raw::Uuid => write_json_string(out, std::str::from_utf8(bytes).map_err(|_| "a UUID is not valid UTF-8")?),
             Raw::Duration => {
                 let part =
                     |at: usize| bytes.get(at..at + 4).and_then(|part| part.try_into().ok()).map(u32::from_le_bytes);

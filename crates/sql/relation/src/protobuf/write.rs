@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use daybook_sql_value::write_json_string;
+
 use super::schema::{Field, Kind, MessageId, Scalar, Schema};
 use super::wire::{Raw, Wire, zigzag};
-use crate::json::write_string;
 use crate::value;
 
 /// As deep as JSON may be.
@@ -39,7 +40,7 @@ impl Writer<'_> {
         self.out.push('{');
         for (at, field) in self.schema.messages[id].fields.iter().enumerate() {
             self.out.push_str(if at == 0 { "" } else { "," });
-            write_string(&field.name, &mut self.out);
+            write_json_string(&mut self.out, &field.name);
             self.out.push(':');
             let raws = found.get(&field.number).map(Vec::as_slice).unwrap_or_default();
             self.field(field, raws, depth).map_err(|what| format!("field \"{}\": {what}", field.name))?;
@@ -105,7 +106,7 @@ impl Writer<'_> {
             self.scalar(key, &part(1).unwrap_or(zero_key))?;
             if !self.out[from..].starts_with('"') {
                 let plain = self.out.split_off(from);
-                write_string(&plain, &mut self.out);
+                write_json_string(&mut self.out, &plain);
             }
             self.out.push(':');
             self.value(value, &part(2).unwrap_or_else(|| zero(value)), depth)?;
@@ -127,7 +128,7 @@ impl Writer<'_> {
             Kind::Enum(id) => {
                 let Raw::Varint(value) = raw else { return Err("the value is not an enum".to_owned()) };
                 match self.schema.enums[*id].get(&(*value as i32)) {
-                    Some(symbol) => write_string(symbol, &mut self.out),
+                    Some(symbol) => write_json_string(&mut self.out, symbol),
                     None => self.push(*value as i32),
                 }
                 Ok(())
@@ -172,7 +173,10 @@ impl Writer<'_> {
             (Scalar::SFixed64, Raw::Fixed64(bytes)) => self.push(i64::from_le_bytes(*bytes)),
             (Scalar::Bool, Raw::Varint(value)) => self.push(*value != 0),
             (Scalar::String, Raw::Bytes(bytes)) => {
-                write_string(std::str::from_utf8(bytes).map_err(|_| "the value is not valid UTF-8")?, &mut self.out);
+                write_json_string(
+                    &mut self.out,
+                    std::str::from_utf8(bytes).map_err(|_| "the value is not valid UTF-8")?,
+                );
             }
             (Scalar::Bytes, Raw::Bytes(bytes)) => {
                 self.out.push_str("\"\\\\x");

@@ -163,3 +163,9 @@ fn late_rows_are_rejected_by_partition_and_across_restarts() {
     assert_eq!(reasons(&second.decode(&[at(5, 7999)], partition(0)).unwrap()), [(5, "late")]);
     assert!(second.restore(first.encode().slice(..7)).is_err());
 }
+
+#[test]
+fn jsonb_columns_are_normalized() {
+    let decoded = decode("CREATE TABLE t (a JSONB) FROM TOPIC t", &[r#"{"a": [1e3,-0,1.50,"\ud800"]}"#]);
+    assert_eq!(rows(&decoded), ["[1000, 0, 1.50, \"\u{fffd}\"]"]);
+}

@@ -3,18 +3,18 @@
 use bytes::{BufMut, BytesMut};
 use daybook_types::uuid_of_text;
 
-use super::array::write_array_binary;
-use super::calendar::{pg_days, pg_micros};
-use super::interval::NANOS_PER_MICRO;
-use super::json::write_json;
-use super::number::Digits;
-use super::{Cells, EncodeError, Zone};
+use crate::array::write_array_binary;
+use crate::datetime::{pg_days, pg_micros};
+use crate::interval::NANOS_PER_MICRO;
+use crate::number::Digits;
+use crate::row_json::write_json;
+use crate::{Cells, EncodeError, Zone};
 
 /// The version that a jsonb begins with.
 const JSONB_LAYOUT: u8 = 1;
 
 /// Writes a cell that isn't NULL.
-pub(super) fn write_binary(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> Result<(), EncodeError> {
+pub fn write_binary(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> Result<(), EncodeError> {
     match cells {
         Cells::Null => {}
         Cells::Bool(cells) => out.put_u8(cells.value(row).into()),
@@ -54,5 +54,34 @@ pub(super) fn write_binary(out: &mut BytesMut, cells: &Cells, row: usize, zone: 
         Cells::Array(lists, items, pg_type) => write_array_binary(out, lists, items, pg_type, row, zone)?,
         Cells::Struct(..) | Cells::Map(..) => write_json(out, cells, row, zone)?,
     }
+    Ok(())
+}
+
+/// A length, and then what it is of.
+pub fn put_sized(
+    out: &mut BytesMut,
+    write: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,
+) -> Result<(), EncodeError> {
+    put_length(out, 0, write)
+}
+
+/// A length that counts itself, as messages have it.
+pub fn put_counted(
+    out: &mut BytesMut,
+    write: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,
+) -> Result<(), EncodeError> {
+    put_length(out, 4, write)
+}
+
+fn put_length(
+    out: &mut BytesMut,
+    own: usize,
+    write: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,
+) -> Result<(), EncodeError> {
+    let at = out.len();
+    out.put_i32(0);
+    write(out)?;
+    let length = i32::try_from(out.len() - at - 4 + own).map_err(|_| EncodeError::RowTooLarge)?;
+    out[at..at + 4].copy_from_slice(&length.to_be_bytes());
     Ok(())
 }

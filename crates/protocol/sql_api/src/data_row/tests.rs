@@ -5,10 +5,10 @@ use bytes::BytesMut;
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch};
 use datafusion::arrow::datatypes::{DataType, Field, IntervalMonthDayNano, Schema, i256};
 use datafusion::scalar::ScalarValue;
+use daybook_sql_value::{type_of_field, uuid_text, write_json};
 use postgres_types::Type;
 use proptest::prelude::*;
 
-use super::json::write_json;
 use super::*;
 use crate::parameter::{self, Bound};
 
@@ -32,7 +32,7 @@ fn text(value: ScalarValue) -> String {
 
 fn binary(value: ScalarValue) -> Vec<u8> {
     let mut out = BytesMut::new();
-    super::binary::write_binary(&mut out, &cells(&value, None).0, 0, Zone::named("UTC")).unwrap();
+    write_binary(&mut out, &cells(&value, None).0, 0, Zone::named("UTC")).unwrap();
     out.to_vec()
 }
 
@@ -153,14 +153,14 @@ fn bytes_uuids_and_json_have_their_types() {
     let uuid = ScalarValue::Utf8(Some("123e4567-e89b-12d3-a456-426614174000".to_owned()));
     assert_eq!(cells(&uuid, Some("uuid")).1, Type::UUID);
     let mut out = BytesMut::new();
-    super::binary::write_binary(&mut out, &cells(&uuid, Some("uuid")).0, 0, Zone::named("UTC")).unwrap();
+    write_binary(&mut out, &cells(&uuid, Some("uuid")).0, 0, Zone::named("UTC")).unwrap();
     assert_eq!(out[..4], [0x12, 0x3e, 0x45, 0x67]);
     let json = ScalarValue::Utf8(Some("{\"a\": 1}".to_owned()));
     out.clear();
-    super::binary::write_binary(&mut out, &cells(&json, Some("jsonb")).0, 0, Zone::named("UTC")).unwrap();
+    write_binary(&mut out, &cells(&json, Some("jsonb")).0, 0, Zone::named("UTC")).unwrap();
     assert_eq!(&out[..], b"\x01{\"a\": 1}");
     let no_uuid = ScalarValue::Utf8(Some("x".to_owned()));
-    assert!(super::binary::write_binary(&mut out, &cells(&no_uuid, Some("uuid")).0, 0, Zone::named("UTC")).is_err());
+    assert!(write_binary(&mut out, &cells(&no_uuid, Some("uuid")).0, 0, Zone::named("UTC")).is_err());
     // A mark that the column can't be is not believed.
     assert_eq!(cells(&ScalarValue::Int64(Some(1)), Some("uuid")).1, Type::INT8);
 }
@@ -187,7 +187,7 @@ fn arrays_are_quoted_where_they_must_be() {
     assert_eq!(binary(row(&[])), [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 23]);
     let ragged = list(&[row(&[1, 2]), row(&[3])], &row(&[]).data_type());
     let mut out = BytesMut::new();
-    let refused = super::binary::write_binary(&mut out, &cells(&ragged, None).0, 0, Zone::named("UTC"));
+    let refused = write_binary(&mut out, &cells(&ragged, None).0, 0, Zone::named("UTC"));
     assert!(matches!(refused, Err(EncodeError::Ragged)));
 }
 
@@ -274,7 +274,7 @@ proptest! {
             let mut out = BytesMut::new();
             match format {
                 Format::Text => write_text(&mut out, &cells, 0, Zone::named("UTC")).unwrap(),
-                Format::Binary => super::binary::write_binary(&mut out, &cells, 0, Zone::named("UTC")).unwrap(),
+                Format::Binary => write_binary(&mut out, &cells, 0, Zone::named("UTC")).unwrap(),
             }
             let bound = Bound { pg_type: &pg_type, format, bytes: Some(&out) };
             let read = parameter::decode(bound, &value.data_type(), "UTC");

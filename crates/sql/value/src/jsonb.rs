@@ -1,14 +1,20 @@
-//! JSON as PostgreSQL's jsonb has it: numbers as written, the last of equal keys, keys by length and then by bytes.
+//! JSON values as PostgreSQL's `jsonb` stores them: the last of equal keys counts, and keys are ordered by length and then by bytes.
+
+#[cfg(test)]
+mod tests;
+mod write;
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+
+pub use write::write_json_string;
 
 /// Values in values; deeper would need more stack than there is.
 const NESTING_MAX: usize = 128;
 
 /// A value, borrowing from its text.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Json<'a> {
+pub enum Json<'a> {
     Null,
     Bool(bool),
     Number(Cow<'a, str>),
@@ -21,7 +27,13 @@ pub(crate) enum Json<'a> {
 impl<'a> Json<'a> {
     /// `None`: the text is no JSON.
     pub fn parse(text: &'a str) -> Option<Self> {
-        let mut parser = Parser { text, at: 0, depth: 0 };
+        Self::parse_with(text, |string| serde_json::from_str(string).ok())
+    }
+
+    /// Like [`Self::parse`], but `unescape` decodes the strings that contain escape sequences. It receives a string with its quotes
+    /// and returns `None` to reject it.
+    pub fn parse_with(text: &'a str, unescape: fn(&str) -> Option<String>) -> Option<Self> {
+        let mut parser = Parser { text, at: 0, depth: 0, unescape };
         let value = parser.value()?;
         parser.space();
         (parser.at == text.len()).then_some(value)
@@ -154,41 +166,11 @@ fn key_order(a: &str, b: &str) -> Ordering {
     a.len().cmp(&b.len()).then_with(|| a.as_bytes().cmp(b.as_bytes()))
 }
 
-impl std::fmt::Display for Json<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Null => f.write_str("null"),
-            Self::Bool(value) => write!(f, "{value}"),
-            Self::Number(text) => f.write_str(text),
-            Self::String(text) => write_string(text, f),
-            Self::Array(items) => {
-                f.write_str("[")?;
-                for (at, item) in items.iter().enumerate() {
-                    write!(f, "{}{item}", if at > 0 { ", " } else { "" })?;
-                }
-                f.write_str("]")
-            }
-            Self::Object(fields) => {
-                f.write_str("{")?;
-                for (at, (key, value)) in fields.iter().enumerate() {
-                    f.write_str(if at > 0 { ", " } else { "" })?;
-                    write_string(key, f)?;
-                    write!(f, ": {value}")?;
-                }
-                f.write_str("}")
-            }
-        }
-    }
-}
-
-fn write_string(text: &str, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-    f.write_str(&serde_json::to_string(text).expect("a text can be written as JSON"))
-}
-
 struct Parser<'a> {
     text: &'a str,
     at: usize,
     depth: usize,
+    unescape: fn(&str) -> Option<String>,
 }
 
 impl<'a> Parser<'a> {
@@ -292,7 +274,7 @@ impl<'a> Parser<'a> {
         if is_plain {
             Some(Cow::Borrowed(&self.text[start..end]))
         } else {
-            serde_json::from_str(&self.text[start - 1..=end]).ok().map(Cow::Owned)
+            (self.unescape)(&self.text[start - 1..=end]).map(Cow::Owned)
         }
     }
 

@@ -11,13 +11,13 @@ const SMALL_EXPONENT: i32 = -4;
 const GROUP: usize = 4;
 const NEGATIVE: u16 = 0x4000;
 
-pub(super) fn write_float8(out: &mut BytesMut, value: f64) {
+pub(crate) fn write_float8(out: &mut BytesMut, value: f64) {
     if !write_special(out, value) {
         write_shortest(out, &format!("{value:e}"), FLOAT8_EXPONENT);
     }
 }
 
-pub(super) fn write_float4(out: &mut BytesMut, value: f32) {
+pub(crate) fn write_float4(out: &mut BytesMut, value: f32) {
     if !write_special(out, f64::from(value)) {
         write_shortest(out, &format!("{value:e}"), FLOAT4_EXPONENT);
     }
@@ -73,7 +73,7 @@ fn write_shortest(out: &mut BytesMut, shortest: &str, exponent_from: i32) {
 
 /// The digits of a decimal: its sign, and its digits without point, of which the last `scale` are behind it.
 #[derive(Debug)]
-pub(super) struct Digits {
+pub(crate) struct Digits {
     is_negative: bool,
     /// At least one more than `scale`.
     digits: Vec<u8>,
@@ -82,7 +82,7 @@ pub(super) struct Digits {
 
 impl Digits {
     /// `unscaled` is the text of an integer.
-    pub(super) fn new(unscaled: &str, scale: i8) -> Self {
+    pub(crate) fn new(unscaled: &str, scale: i8) -> Self {
         let (is_negative, digits) = match unscaled.strip_prefix('-') {
             Some(digits) => (true, digits),
             None => (false, unscaled),
@@ -105,7 +105,7 @@ impl Digits {
         }
     }
 
-    pub(super) fn write_text(&self, out: &mut BytesMut) {
+    pub(crate) fn write_text(&self, out: &mut BytesMut) {
         let (whole, fraction) = self.digits.split_at(self.digits.len() - self.scale);
         if self.is_negative {
             out.put_u8(b'-');
@@ -118,7 +118,7 @@ impl Digits {
     }
 
     /// Number of base-10000 digits, weight of the first, sign, digits behind the point, the digits.
-    pub(super) fn write_binary(&self, out: &mut BytesMut) {
+    pub(crate) fn write_binary(&self, out: &mut BytesMut) {
         let (whole, fraction) = self.digits.split_at(self.digits.len() - self.scale);
         let groups_before = whole.len().div_ceil(GROUP);
         let mut groups: Vec<u16> = Vec::with_capacity(groups_before + fraction.len().div_ceil(GROUP));

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
+use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 use postgres_types::{Kind, Type};
 
 /// Where a field's metadata says more than its Arrow type.
-const PG_TYPE_KEY: &str = "pg_type";
+pub const PG_TYPE_KEY: &str = "pg_type";
 
 /// Types that Arrow has no own type for, by the name under which a field's metadata has them.
 fn marked_type(name: &str) -> Option<Type> {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{
+use arrow::array::{
     ArrayRef, BinaryArray, BooleanArray, Decimal128Array, Float64Array, Int64Array, ListArray, RecordBatch,
     StringArray, TimestampMicrosecondArray,
 };
-use datafusion::arrow::datatypes::{Field, Int32Type, Schema};
+use arrow::datatypes::{Field, Int32Type, Schema};
 
-use crate::json::object;
+use crate::{JsonRows, JsonStyle, Zone};
 
 #[test]
 fn values_keep_their_digits_and_json_stays_json() {
@@ -29,14 +29,17 @@ fn values_keep_their_digits_and_json_stays_json() {
     let (fields, arrays): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
     let all: Vec<usize> = (0..fields.len()).collect();
     let batch = RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays).unwrap();
-    let text = object(&batch, &all, 0).unwrap();
+    let object = |columns: &[usize], style| JsonRows::new(&batch, columns, style).unwrap().object(0).unwrap();
+    let text = object(&all, JsonStyle::Changelog);
     let expected = concat!(
         r#"{"big":9223372036854775807,"price":-10.50,"rate":0.1,"nothing":"NaN","absent":null,"say \"hi\"":"a\"b\n","#,
         r#""ok":true,"at":"1970-01-01T00:00:01.500Z","raw":"\\x00ff","list":[1,null],"doc":{"a": [1, 2.50]},"broken":"{"}"#,
     );
     assert_eq!(text, expected);
     assert!(serde_json::from_str::<serde_json::Value>(&text).is_ok());
-    assert_eq!(object(&batch, &[0, 6], 0).unwrap(), r#"{"big":9223372036854775807,"ok":true}"#);
+    assert_eq!(object(&[0, 6], JsonStyle::Changelog), r#"{"big":9223372036854775807,"ok":true}"#);
+    let postgres = JsonStyle::Postgres(Zone::named("Europe/Berlin"));
+    assert_eq!(object(&[7], postgres), r#"{"at":"1970-01-01T01:00:01.5+01:00"}"#);
 }
 
 fn column(name: &str, array: ArrayRef) -> (Field, ArrayRef) {

@@ -1,13 +1,11 @@
 //! Dates and times: days and microseconds as PostgreSQL prints them (ISO), and its own epoch.
-//!
-//! The calendar is the Gregorian one in both directions without end, as PostgreSQL's is; so it is computed here rather than
-//! by a library with narrower bounds.
 
 use std::fmt::Write;
 
 use bytes::{BufMut, BytesMut};
 
-use super::{EncodeError, Zone};
+use crate::calendar::civil;
+use crate::{EncodeError, Zone};
 
 /// Days and microseconds from 1970-01-01 to 2000-01-01, where PostgreSQL's binary values begin.
 const PG_EPOCH_DAYS: i32 = 10_957;
@@ -15,7 +13,7 @@ const PG_EPOCH_MICROS: i64 = PG_EPOCH_DAYS as i64 * MICROS_PER_DAY;
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 const MICROS_PER_SECOND: i64 = 1_000_000;
 
-pub(super) fn write_date(out: &mut BytesMut, days: i32) {
+pub(crate) fn write_date(out: &mut BytesMut, days: i32) {
     match infinity(i64::from(days), i64::from(i32::MIN), i64::from(i32::MAX)) {
         Some(text) => out.put_slice(text),
         None => {
@@ -27,7 +25,7 @@ pub(super) fn write_date(out: &mut BytesMut, days: i32) {
 }
 
 /// `T` between date and time is JSON's way; PostgreSQL has a blank.
-pub(super) fn write_timestamp(out: &mut BytesMut, micros: i64, zone: Option<Zone>, between: u8) {
+pub(crate) fn write_timestamp(out: &mut BytesMut, micros: i64, zone: Option<Zone>, between: u8) {
     if let Some(text) = infinity(micros, i64::MIN, i64::MAX) {
         out.put_slice(text);
         return;
@@ -44,14 +42,14 @@ pub(super) fn write_timestamp(out: &mut BytesMut, micros: i64, zone: Option<Zone
     date.write_era(out);
 }
 
-pub(super) fn write_time(out: &mut BytesMut, micros: i64) {
+pub(crate) fn write_time(out: &mut BytesMut, micros: i64) {
     let seconds = micros / MICROS_PER_SECOND;
     print(out, format_args!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60));
     write_fraction(out, micros % MICROS_PER_SECOND);
 }
 
 /// Microseconds behind a point, without zeros at the end; nothing when there are none.
-pub(super) fn write_fraction(out: &mut BytesMut, micros: i64) {
+pub(crate) fn write_fraction(out: &mut BytesMut, micros: i64) {
     if micros != 0 {
         let digits = format!("{micros:06}");
         out.put_u8(b'.');
@@ -72,7 +70,7 @@ fn write_offset(out: &mut BytesMut, offset: i64, with_minutes: bool) {
 }
 
 /// Days since 2000-01-01.
-pub(super) fn pg_days(days: i32) -> Result<i32, EncodeError> {
+pub(crate) fn pg_days(days: i32) -> Result<i32, EncodeError> {
     match days {
         i32::MIN | i32::MAX => Ok(days),
         _ => days
@@ -82,7 +80,7 @@ pub(super) fn pg_days(days: i32) -> Result<i32, EncodeError> {
 }
 
 /// Microseconds since 2000-01-01.
-pub(super) fn pg_micros(micros: i64) -> Result<i64, EncodeError> {
+pub(crate) fn pg_micros(micros: i64) -> Result<i64, EncodeError> {
     match micros {
         i64::MIN | i64::MAX => Ok(micros),
         _ => micros
@@ -118,17 +116,8 @@ struct CivilDate {
 }
 
 impl CivilDate {
-    /// Howard Hinnant's `civil_from_days`: years begin in March, so that the leap day is the last.
     fn of(days: i64) -> Self {
-        let shifted = days + 719_468;
-        let era = shifted.div_euclid(146_097);
-        let day_of_era = shifted.rem_euclid(146_097);
-        let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let month_from_march = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-        let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-        let year = year_of_era + era * 400 + i64::from(month <= 2);
+        let (year, month, day) = civil(days);
         Self { year, month, day }
     }
 

@@ -1,18 +1,17 @@
 //! Arrays: `{1,NULL,"a b"}`, and their binary form with its dimensions.
 
+use arrow::array::{Array, ListArray};
 use bytes::{BufMut, BytesMut};
-use datafusion::arrow::array::{Array, ListArray};
 use postgres_types::{Kind, Type};
 
-use super::binary::write_binary;
-use super::row::put_sized;
-use super::text::write_text;
-use super::{Cells, EncodeError, Zone};
+use crate::binary::{put_sized, write_binary};
+use crate::text::write_text;
+use crate::{Cells, EncodeError, Zone};
 
 /// PostgreSQL's own limit.
 const DIMENSIONS_MAX: usize = 6;
 
-pub(super) fn write_array_text(
+pub(crate) fn write_array_text(
     out: &mut BytesMut,
     lists: &ListArray,
     items: &Cells,
@@ -62,7 +61,7 @@ fn put_quoted(out: &mut BytesMut, text: &[u8]) {
 }
 
 /// Number of dimensions, whether there are NULLs, type of the elements, length and first index of each dimension, elements.
-pub(super) fn write_array_binary(
+pub(crate) fn write_array_binary(
     out: &mut BytesMut,
     lists: &ListArray,
     items: &Cells,

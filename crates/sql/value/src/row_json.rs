@@ -1,12 +1,60 @@
-//! A cell as JSON: what a composite value is on the wire, and what rows are in a stream of server-sent events.
+//! Rows and cells as JSON: for `to_jsonb`, composite values, server-sent events and changelog topics.
 
-use std::fmt::Write;
+mod changelog;
+#[cfg(test)]
+mod tests;
 
+use arrow::array::RecordBatch;
 use bytes::{BufMut, BytesMut};
 
-use super::calendar::write_timestamp;
-use super::text::write_text;
-use super::{Cells, EncodeError, Zone};
+use crate::datetime::write_timestamp;
+use crate::{Cells, EncodeError, Zone, write_json_string, write_text};
+
+/// The notation of floats, dates, times and intervals.
+#[derive(Clone, Copy, Debug)]
+pub enum JsonStyle {
+    /// The notation of PostgreSQL's `to_json` in a time zone: `1`, `"Infinity"`, `"1970-01-01T00:00:01.5+00:00"`.
+    Postgres(Zone),
+    /// Arrow's notation: `1.0`, `"inf"`, `"1970-01-01T00:00:01.500Z"`. Record keys in compacted topics use it, so it must not change.
+    Changelog,
+}
+
+/// A batch that is prepared for writing one JSON object per row.
+#[derive(Debug)]
+pub struct JsonRows {
+    names: Vec<String>,
+    columns: Vec<Cells>,
+    zone: Zone,
+}
+
+impl JsonRows {
+    /// Prepares the columns of `batch` that have the given indexes. Fails if a value cannot be represented in `style`.
+    pub fn new(batch: &RecordBatch, indexes: &[usize], style: JsonStyle) -> Result<Self, EncodeError> {
+        let batch = batch.project(indexes)?;
+        let fields = batch.schema_ref().fields();
+        let columns = fields.iter().zip(batch.columns()).map(|(field, array)| match style {
+            JsonStyle::Postgres(_) => Cells::of(field, array),
+            JsonStyle::Changelog => changelog::cells(field, array),
+        });
+        let zone = match style {
+            JsonStyle::Postgres(zone) => zone,
+            JsonStyle::Changelog => Zone::named("UTC"),
+        };
+        let names = fields.iter().map(|field| field.name().clone()).collect();
+        Ok(Self { names, columns: columns.collect::<Result<_, _>>()?, zone })
+    }
+
+    /// Returns a row as an object. `row` must be less than the number of rows in the batch.
+    pub fn object(&self, row: usize) -> Result<String, EncodeError> {
+        let mut out = BytesMut::new();
+        write_sequence(&mut out, b"{}", 0..self.columns.len(), |out, at| {
+            write_json_string(out, &self.names[at]);
+            out.put_u8(b':');
+            write_json(out, &self.columns[at], row, self.zone)
+        })?;
+        Ok(String::from_utf8_lossy(&out).into_owned())
+    }
+}
 
 /// Numbers are numbers with all their digits, but for those JSON doesn't have; json stays what it is; all else is text, moments
 /// with a `T` between date and time.
@@ -64,21 +112,6 @@ pub fn write_json(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> 
     Ok(())
 }
 
-/// A row as an object.
-pub fn push_row_object(
-    out: &mut BytesMut,
-    names: &[String],
-    columns: &[Cells],
-    row: usize,
-    zone: Zone,
-) -> Result<(), EncodeError> {
-    write_sequence(out, b"{}", 0..columns.len(), |out, at| {
-        write_json_string(out, &names[at]);
-        out.put_u8(b':');
-        write_json(out, &columns[at], row, zone)
-    })
-}
-
 fn write_sequence(
     out: &mut BytesMut,
     brackets: &[u8; 2],
@@ -107,21 +140,5 @@ fn write_raw_json(out: &mut BytesMut, text: &str) {
 fn quoted(out: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
     out.put_u8(b'"');
     write(out);
-    out.put_u8(b'"');
-}
-
-pub(crate) fn write_json_string(out: &mut BytesMut, text: &str) {
-    out.put_u8(b'"');
-    for c in text.chars() {
-        match c {
-            '"' => out.put_slice(b"\\\""),
-            '\\' => out.put_slice(b"\\\\"),
-            '\n' => out.put_slice(b"\\n"),
-            '\r' => out.put_slice(b"\\r"),
-            '\t' => out.put_slice(b"\\t"),
-            c if (c as u32) < 0x20 => write!(out, "\\u{:04x}", c as u32).expect("a buffer grows"),
-            c => out.put_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
-        }
-    }
     out.put_u8(b'"');
 }

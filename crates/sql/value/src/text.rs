@@ -4,12 +4,12 @@ use std::fmt::Write;
 
 use bytes::{BufMut, BytesMut};
 
-use super::array::write_array_text;
-use super::calendar::{write_date, write_time, write_timestamp};
-use super::interval::write_interval;
-use super::json::write_json;
-use super::number::{Digits, write_float4, write_float8};
-use super::{Cells, EncodeError, Zone};
+use crate::array::write_array_text;
+use crate::datetime::{write_date, write_time, write_timestamp};
+use crate::interval::write_interval;
+use crate::number::{Digits, write_float4, write_float8};
+use crate::row_json::write_json;
+use crate::{Cells, EncodeError, Zone};
 
 const HEX: &[u8; 16] = b"0123456789abcdef";
 

@@ -2,10 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::RecordBatch;
-
-use super::binary::write_binary;
-use super::text::write_text;
-use super::{Cells, EncodeError, Zone};
+use daybook_sql_value::{Cells, EncodeError, Zone, put_counted, put_sized, write_binary, write_text};
 
 const DATA_ROW: u8 = b'D';
 /// More columns a `DataRow` can't count.
@@ -68,31 +65,5 @@ impl RowEncoder {
     }
 }
 
-/// A length, and then what it is of.
-pub(super) fn put_sized(
-    out: &mut BytesMut,
-    write: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,
-) -> Result<(), EncodeError> {
-    put_length(out, 0, write)
-}
-
-/// A length that counts itself, as messages have it.
-fn put_counted(
-    out: &mut BytesMut,
-    write: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,
-) -> Result<(), EncodeError> {
-    put_length(out, 4, write)
-}
-
-fn put_length(
-    out: &mut BytesMut,
-    own: usize,
-    write: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,
-) -> Result<(), EncodeError> {
-    let at = out.len();
-    out.put_i32(0);
-    write(out)?;
-    let length = i32::try_from(out.len() - at - 4 + own).map_err(|_| EncodeError::RowTooLarge)?;
-    out[at..at + 4].copy_from_slice(&length.to_be_bytes());
-    Ok(())
-}
+#[cfg(test)]
+mod tests;

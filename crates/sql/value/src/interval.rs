@@ -2,16 +2,16 @@
 
 use std::fmt::Write;
 
+use arrow::datatypes::IntervalMonthDayNano;
 use bytes::{BufMut, BytesMut};
-use datafusion::arrow::datatypes::IntervalMonthDayNano;
 
-use super::calendar::write_fraction;
+use crate::datetime::write_fraction;
 
-pub(super) const NANOS_PER_MICRO: i64 = 1000;
+pub(crate) const NANOS_PER_MICRO: i64 = 1000;
 const MICROS_PER_SECOND: u64 = 1_000_000;
 
 /// Each part has its own sign; a positive one after a negative one says so.
-pub(super) fn write_interval(out: &mut BytesMut, value: IntervalMonthDayNano) {
+pub(crate) fn write_interval(out: &mut BytesMut, value: IntervalMonthDayNano) {
     let micros = value.nanoseconds / NANOS_PER_MICRO;
     let parts = [(value.months / 12, "year"), (value.months % 12, "mon"), (value.days, "day")];
     let (mut is_first, mut after_negative) = (true, false);

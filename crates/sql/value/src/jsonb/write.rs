@@ -1,0 +1,111 @@
+//! JSON as PostgreSQL's `jsonb` writes it, so that equal values are equal texts: one blank after `:` and `,`, an object's fields by
+//! length and then by bytes, each once (the last one counts), numbers without exponent.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use super::Json;
+
+/// Exponents beyond this stay as they are: written out, a few bytes would become many.
+const EXPONENT_MAX: u64 = 400;
+
+impl Json<'_> {
+    /// Appends the value as jsonb text.
+    pub fn write(&self, out: &mut String) {
+        match self {
+            Self::Null => out.push_str("null"),
+            Self::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
+            Self::Number(raw) => out.push_str(&number(raw)),
+            Self::String(text) => write_json_string(out, text),
+            Self::Array(items) => {
+                out.push('[');
+                for (at, item) in items.iter().enumerate() {
+                    out.push_str(if at == 0 { "" } else { ", " });
+                    item.write(out);
+                }
+                out.push(']');
+            }
+            Self::Object(fields) => {
+                out.push('{');
+                for (at, (key, value)) in fields.iter().enumerate() {
+                    out.push_str(if at == 0 { "" } else { ", " });
+                    write_json_string(out, key);
+                    out.push_str(": ");
+                    value.write(out);
+                }
+                out.push('}');
+            }
+        }
+    }
+}
+
+impl fmt::Display for Json<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = String::new();
+        self.write(&mut text);
+        f.write_str(&text)
+    }
+}
+
+/// Appends `text` as a quoted JSON string, with the escape sequences that PostgreSQL uses.
+///
+/// Panics if `out` fails, which `String` and `BytesMut` never do.
+pub fn write_json_string(out: &mut impl fmt::Write, text: &str) {
+    write_escaped(out, text).expect("writing to memory does not fail");
+}
+
+fn write_escaped(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
+    out.write_str("\"")?;
+    let mut rest = text;
+    while let Some(at) = rest.bytes().position(|byte| matches!(byte, 0..0x20 | b'"' | b'\\')) {
+        out.write_str(&rest[..at])?;
+        match rest.as_bytes()[at] {
+            b'"' => out.write_str("\\\""),
+            b'\\' => out.write_str("\\\\"),
+            b'\n' => out.write_str("\\n"),
+            b'\r' => out.write_str("\\r"),
+            b'\t' => out.write_str("\\t"),
+            0x08 => out.write_str("\\b"),
+            0x0c => out.write_str("\\f"),
+            control => write!(out, "\\u{control:04x}"),
+        }?;
+        rest = &rest[at + 1..];
+    }
+    out.write_str(rest)?;
+    out.write_str("\"")
+}
+
+/// The number without exponent and without a minus before zero; its digits after the point stay.
+fn number(raw: &str) -> Cow<'_, str> {
+    if !raw.starts_with("-0") && !raw.bytes().any(|byte| matches!(byte, b'e' | b'E')) {
+        return Cow::Borrowed(raw);
+    }
+    let (mantissa, exponent) = raw.split_once(['e', 'E']).unwrap_or((raw, "0"));
+    let (sign, digits) = mantissa.strip_prefix('-').map_or(("", mantissa), |digits| ("-", digits));
+    let sign = if digits.bytes().all(|byte| matches!(byte, b'0' | b'.')) { "" } else { sign };
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let Some(exponent) = exponent.parse::<i64>().ok().filter(|exponent| exponent.unsigned_abs() <= EXPONENT_MAX) else {
+        return Cow::Borrowed(raw);
+    };
+    if exponent == 0 {
+        return if raw.len() == mantissa.len() && (sign == "-") == raw.starts_with('-') {
+            Cow::Borrowed(raw)
+        } else {
+            Cow::Owned(format!("{sign}{digits}"))
+        };
+    }
+    let mut all = format!("{whole}{fraction}");
+    let mut point = whole.len() as i64 + exponent;
+    if point <= 0 {
+        all.insert_str(0, &"0".repeat((1 - point) as usize));
+        point = 1;
+    }
+    let point = point as usize;
+    if all.len() < point {
+        all.push_str(&"0".repeat(point - all.len()));
+    }
+    let (whole, fraction) = all.split_at(point);
+    let whole = Some(whole.trim_start_matches('0')).filter(|whole| !whole.is_empty()).unwrap_or("0");
+    let dot = if fraction.is_empty() { "" } else { "." };
+    Cow::Owned(format!("{sign}{whole}{dot}{fraction}"))
+}

@@ -1,0 +1,44 @@
+//! Prepares columns for the JSON style of changelog topics, in which Arrow formats the scalar values.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, StringArray, StringBuilder};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, Field};
+use arrow::util::display::{ArrayFormatter, FormatOptions};
+
+use crate::{Cells, EncodeError, type_of_field};
+
+pub(super) fn cells(field: &Field, array: &ArrayRef) -> Result<Cells, EncodeError> {
+    Ok(match array.data_type() {
+        DataType::Null | DataType::Boolean | DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => {
+            Cells::of(field, array)?
+        }
+        // `NaN` and `inf` are not valid JSON, so the writer quotes them.
+        data_type if data_type.is_numeric() => Cells::Json(formatted(array)?),
+        DataType::Binary | DataType::LargeBinary | DataType::FixedSizeBinary(_) => {
+            Cells::Bytea(cast(array, &DataType::Binary)?.as_binary().clone())
+        }
+        DataType::List(item) | DataType::LargeList(item) => {
+            let lists = cast(array, &DataType::List(Arc::clone(item)))?.as_list::<i32>().clone();
+            let items = cells(item, lists.values())?;
+            Cells::Array(lists, Box::new(items), type_of_field(field))
+        }
+        DataType::Struct(fields) => {
+            let structs = array.as_struct();
+            let parts = fields.iter().zip(structs.columns());
+            let parts = parts.map(|(field, part)| Ok((field.name().clone(), cells(field, part)?)));
+            Cells::Struct(structs.clone(), parts.collect::<Result<_, EncodeError>>()?)
+        }
+        _ => Cells::Text(formatted(array)?),
+    })
+}
+
+fn formatted(array: &ArrayRef) -> Result<StringArray, EncodeError> {
+    let formatter = ArrayFormatter::try_new(array.as_ref(), &FormatOptions::default())?;
+    let mut texts = StringBuilder::with_capacity(array.len(), 0);
+    for row in 0..array.len() {
+        texts.append_option(array.is_valid(row).then(|| formatter.value(row).try_to_string()).transpose()?);
+    }
+    Ok(texts.finish())
+}
