@@ -14,7 +14,7 @@ use daybook_group_coordinator::{Coordinator, MigrationPolicy};
 use daybook_persistent_subscription::Subscriptions;
 use daybook_session::STACK_BYTES;
 use daybook_settings::{Address, GroupMigration, Settings, SourceSettings, WalSync};
-use daybook_source::{SourceDefinition, SourceError};
+use daybook_source::SourceDefinition;
 use daybook_world::RealClock;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
@@ -67,7 +67,7 @@ impl Node {
         let operator = OperatorOptions { shards: vec![shard_view], metrics: metrics.clone() };
         let subscriptions = Subscriptions::start(store.clone());
         let sources = Sources::start(store.clone()).context("can't start the sources")?;
-        sources.declare(defined_sources(settings)?).await.map_err(|error| explained(&error))?;
+        sources.declare(defined_sources(settings)?).await?;
         let sql_door = SqlDoor::open(settings, store, sources.clone(), &stopped).await?;
         let routes = daybook_admin_api::routes(operator)
             .merge(event_door::routes(store, subscriptions.clone(), &stopped))
@@ -202,17 +202,11 @@ pub(crate) fn resolve(address: &Address) -> anyhow::Result<SocketAddr> {
 fn defined_sources(settings: &Settings) -> anyhow::Result<Vec<SourceDefinition>> {
     let define = |source: &SourceSettings| {
         let options = source.options.iter().map(|option| (option.name.as_str(), option.value.clone()));
-        SourceDefinition::from_options(&source.name, options)
-            .map_err(|error| explained(&error).context(format!("[source.{}] in the configuration", source.name)))
+        SourceDefinition::from_options(&source.name, options).map_err(|error| {
+            anyhow::Error::new(error).context(format!("[source.{}] in the configuration", source.name))
+        })
     };
     settings.sources.iter().map(define).collect()
-}
-
-fn explained(error: &SourceError) -> anyhow::Error {
-    match &error.hint {
-        Some(hint) => anyhow::anyhow!("{error}. {hint}"),
-        None => anyhow::anyhow!("{error}"),
-    }
 }
 
 fn wal_sync_name(sync: WalSync) -> &'static str {

@@ -5,7 +5,7 @@ use std::fmt;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::common::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
-use daybook_session::{RowsTag, SqlError};
+use daybook_session::{RowsTag, to_sql_error};
 use daybook_sql_value::Zone;
 use futures::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -96,7 +96,7 @@ where
             guard.run(stream.next()).await?
         }
     };
-    next.transpose().map_err(|error: DataFusionError| SqlError::from(error).into())
+    next.transpose().map_err(|error: DataFusionError| to_sql_error(error).into())
 }
 
 impl fmt::Debug for Rows {

@@ -17,7 +17,7 @@ use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::{Array, AsArray};
 use datafusion::arrow::datatypes::Int64Type;
 use datafusion::execution::SendableRecordBatchStream;
-use daybook_session::{Answer, Session, Sql, SqlError};
+use daybook_session::{Answer, Session, Sql, SqlError, to_sql_error};
 use daybook_sql_value::{JsonRows, JsonStyle, Zone};
 use futures::{StreamExt, stream};
 use serde_json::json;
@@ -190,7 +190,7 @@ impl Subscriber {
                 return Some(out.freeze());
             }
         };
-        let pushed = batch.map_err(SqlError::from).and_then(|batch| {
+        let pushed = batch.map_err(to_sql_error).and_then(|batch| {
             let columns: Vec<_> = (OWN_COLUMNS..batch.num_columns()).collect();
             let rows =
                 JsonRows::new(&batch, &columns, JsonStyle::Postgres(self.zone)).map_err(|error| sql_error(&error))?;

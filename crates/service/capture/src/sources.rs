@@ -10,7 +10,7 @@ use daybook_command::{AlterDefinition, Command, CreateDefinition, Outcome};
 use daybook_event_store::EventStore;
 use daybook_postgres::CaptureError;
 use daybook_shards::{Definition, DefinitionKind};
-use daybook_source::{SourceColumn, SourceControl, SourceDefinition, SourceError, SourceStatus, TableName};
+use daybook_source::{SourceColumn, SourceControl, SourceDefinition, SourceStatus, SqlError, TableName};
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
@@ -80,7 +80,7 @@ impl Sources {
     }
 
     /// Makes the log define these sources as they are given, if it doesn't.
-    pub async fn declare(&self, sources: Vec<SourceDefinition>) -> Result<(), SourceError> {
+    pub async fn declare(&self, sources: Vec<SourceDefinition>) -> Result<(), SqlError> {
         for source in sources {
             let (kind, name, text, uses) = (DefinitionKind::Source, source.name.clone(), source.text(), Vec::new());
             let definitions = self.inner.store.reader().definitions();
@@ -213,7 +213,7 @@ impl Inner {
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, CaptureError> + Send + 'static,
-    ) -> Result<T, SourceError> {
+    ) -> Result<T, SqlError> {
         let done = self.handle.spawn(async move { work() }).await;
         let done = done.map_err(|error| error_of(error.to_string(), None))?;
         done.map_err(|error| error_of(error.what, error.remedy))
@@ -222,19 +222,19 @@ impl Inner {
 
 #[async_trait]
 impl SourceControl for Sources {
-    async fn examine(&self, source: &SourceDefinition, is_new: bool) -> Result<Vec<String>, SourceError> {
+    async fn examine(&self, source: &SourceDefinition, is_new: bool) -> Result<Vec<String>, SqlError> {
         let source = source.clone();
         Ok(self.inner.blocking(move || daybook_postgres::examine(&source, is_new)).await?.warnings)
     }
 
-    async fn columns(&self, source: &SourceDefinition, table: &TableName) -> Result<Vec<SourceColumn>, SourceError> {
+    async fn columns(&self, source: &SourceDefinition, table: &TableName) -> Result<Vec<SourceColumn>, SqlError> {
         let name = source.topic_of(table);
         topic(&self.inner.store, source, &name).await.map_err(|error| error_of(error.to_string(), None))?;
         let (source, table) = (source.clone(), table.clone());
         self.inner.blocking(move || daybook_postgres::columns(&source, &table)).await
     }
 
-    async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SourceError> {
+    async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError> {
         // It still reads from its slot until it has ended.
         let mut running = self.inner.running.subscribe();
         let ended = running.wait_for(|all| !all.contains_key(&source.name));
@@ -250,6 +250,6 @@ impl SourceControl for Sources {
     }
 }
 
-fn error_of(what: String, hint: Option<String>) -> SourceError {
-    SourceError { what, hint, at: None }
+fn error_of(what: String, hint: Option<String>) -> SqlError {
+    SqlError { hint, ..SqlError::invalid_parameter(what) }
 }

@@ -1,9 +1,8 @@
 //! `AS OF LSN …` and `AS OF TIMESTAMP …` in a query: the position in the log it is to be read at.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
+use daybook_sql_text::{SpannedToken, Token, is_keyword};
 
 use crate::SqlError;
-use crate::words::{Word, is_keyword};
 
 /// The position in the log a query asks for, each as the text of an expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +21,7 @@ impl AsOf {
 
 /// Takes `AS OF LSN …` or `AS OF TIMESTAMP …` out of the query's text, wherever it stands outside of parentheses. Its value is
 /// one literal or parameter, or an expression in parentheses; at the end of the statement any expression.
-pub fn cut_as_of(text: &mut String, words: &[Word]) -> Result<Option<AsOf>, SqlError> {
+pub fn cut_as_of(text: &mut String, words: &[SpannedToken]) -> Result<Option<AsOf>, SqlError> {
     let Some(at) = find_as_of(words) else { return Ok(None) };
     let is_lsn = is_keyword(&words[at + 2].token, "LSN");
     let value = &words[at + 3..];
@@ -38,7 +37,7 @@ pub fn cut_as_of(text: &mut String, words: &[Word]) -> Result<Option<AsOf>, SqlE
     Ok(Some(if is_lsn { AsOf::Lsn(expression) } else { AsOf::Timestamp(expression) }))
 }
 
-fn find_as_of(words: &[Word]) -> Option<usize> {
+fn find_as_of(words: &[SpannedToken]) -> Option<usize> {
     let mut depth = 0_i32;
     for (at, word) in words.iter().enumerate() {
         match word.token {
@@ -56,7 +55,7 @@ fn find_as_of(words: &[Word]) -> Option<usize> {
 }
 
 /// How many of the words are the value: to the end, unless a clause of the query follows.
-fn value_words(words: &[Word]) -> usize {
+fn value_words(words: &[SpannedToken]) -> usize {
     const CLAUSES: [&str; 14] = [
         "WHERE",
         "GROUP",

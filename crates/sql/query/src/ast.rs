@@ -4,6 +4,7 @@ use datafusion::sql::sqlparser::ast::{Query, Statement};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
+use daybook_sql_text::byte_of;
 
 use crate::dialect::Postgres;
 use crate::{SqlError, chains};
@@ -65,13 +66,4 @@ fn syntax(text: &str, error: &ParserError) -> SqlError {
         Some((line, column)) => error.at_byte(text, byte_of(text, line, column)),
         None => error,
     }
-}
-
-/// The byte in `text` of a line and column as sqlparser counts them: both from 1, columns in characters.
-pub fn byte_of(text: &str, line: u64, column: u64) -> usize {
-    let line = usize::try_from(line.max(1) - 1).unwrap_or(usize::MAX);
-    let column = usize::try_from(column.max(1) - 1).unwrap_or(usize::MAX);
-    let start: usize = text.split_inclusive('\n').take(line).map(str::len).sum();
-    let rest = &text[start.min(text.len())..];
-    start + rest.char_indices().nth(column).map_or(rest.len(), |(byte, _)| byte)
 }

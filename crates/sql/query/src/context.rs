@@ -21,7 +21,7 @@ use crate::provider::Provider;
 use crate::types::PostgresTypes;
 use crate::{
     Names, QuerySettings, SqlError, arithmetic, ast, averages, correlated, functions, operators, rewrite, sets,
-    volatility,
+    to_sql_error, volatility,
 };
 
 /// Functions and types that a context has besides its own.
@@ -116,10 +116,14 @@ impl QueryContext {
         let provider = Provider::new(self);
         let planner = SqlToRel::new_with_options(&provider, parser_options());
         let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
-        let plan = planner.sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)?;
-        Ok(correlated::join_subqueries(sets::count_equal_rows(arithmetic::widen_sums(averages::as_quotients(
-            plan,
-        )?)?)?)?)
+        let plan = planner
+            .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
+            .map_err(to_sql_error)?;
+        averages::as_quotients(plan)
+            .and_then(arithmetic::widen_sums)
+            .and_then(sets::count_equal_rows)
+            .and_then(correlated::join_subqueries)
+            .map_err(to_sql_error)
     }
 
     /// What a value is that is cast to a type.
@@ -135,17 +139,17 @@ impl QueryContext {
 
     pub fn optimize(&self, plan: &LogicalPlan) -> Result<LogicalPlan, SqlError> {
         if self.is_immutable(plan) {
-            return Ok(self.state.optimize(plan)?);
+            return self.state.optimize(plan).map_err(to_sql_error);
         }
         // What asks for the time gets that of this statement.
         let mut state = (*self.state).clone();
         state.mark_start_execution();
-        Ok(state.optimize(plan)?)
+        state.optimize(plan).map_err(to_sql_error)
     }
 
     /// The physical plan of an optimized one.
     pub async fn physical(&self, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        Ok(self.state.query_planner().create_physical_plan(optimized, &*self.state).await?)
+        self.state.query_planner().create_physical_plan(optimized, &*self.state).await.map_err(to_sql_error)
     }
 
     /// The plan, as it stands, of a SELECT whose answer depends on nothing but its inputs. A function that asks the clock, the dice

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use datafusion::sql::sqlparser::tokenizer::Token;
+use daybook_sql_text::{Token, TokenCursor, is_keyword, tokenize};
 
 use crate::as_of::cut_as_of;
-use crate::words::{Words, is_keyword, tokenize};
 use crate::{SqlError, parse_query};
 
 /// `CREATE [OR REPLACE] [MATERIALIZED] VIEW [IF NOT EXISTS] name [(columns)] [WITH (…)] AS SELECT …`.
@@ -27,10 +26,10 @@ impl CreateView {
     pub fn parse(text: &str) -> Result<Self, SqlError> {
         let tokens = tokenize(text)?;
         let end = tokens.iter().position(|word| word.token == Token::SemiColon).unwrap_or(tokens.len());
-        Self::parse_words(Words::new(text, &tokens[..end]))
+        Self::parse_words(TokenCursor::new(text, &tokens[..end]))
     }
 
-    pub fn parse_words(mut words: Words<'_>) -> Result<Self, SqlError> {
+    pub fn parse_words(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         words.expect("CREATE")?;
         let or_replace = words.accept(&["OR", "REPLACE"]);
         let materialized = words.accept(&["MATERIALIZED"]);
@@ -58,7 +57,7 @@ impl CreateView {
 }
 
 /// The rest without `WITH [NO] DATA`, which says what is so anyway.
-fn select<'a>(words: &Words<'a>) -> &'a str {
+fn select<'a>(words: &TokenCursor<'a>) -> &'a str {
     let rest = words.remaining();
     let ends_with = |keywords: &[&str]| {
         let tail = &rest[rest.len().saturating_sub(keywords.len())..];
@@ -81,7 +80,7 @@ fn refuse_as_of(select: &str) -> Result<(), SqlError> {
     Err(error.at_byte(select, differs.unwrap_or(0)))
 }
 
-fn options(words: &mut Words<'_>) -> Result<BTreeMap<String, String>, SqlError> {
+fn options(words: &mut TokenCursor<'_>) -> Result<BTreeMap<String, String>, SqlError> {
     let mut options = BTreeMap::new();
     words.expect_token(&Token::LParen)?;
     loop {

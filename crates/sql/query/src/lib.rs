@@ -13,7 +13,6 @@ mod context;
 mod correlated;
 mod create_view;
 mod dialect;
-mod error;
 mod functions;
 mod names;
 mod operators;
@@ -21,25 +20,26 @@ mod provider;
 mod rewrite;
 mod sets;
 mod settings;
+mod sqlstate;
 mod types;
 mod volatility;
 mod walk_ast;
 mod walk_plan;
-pub mod words;
 
 #[cfg(test)]
 mod tests;
 
 pub use as_of::{AsOf, cut_as_of};
-pub use ast::{byte_of, parse_query, parse_statement};
+pub use ast::{parse_query, parse_statement};
 pub use chains::STACK_BYTES;
 pub use context::{Extras, QueryContext};
 pub use create_view::CreateView;
-pub use error::SqlError;
+pub use daybook_sql_text::SqlError;
 pub use functions::{VERSION, bytea_of_text};
 pub use names::{Named, Names};
 pub use rewrite::{cast_parameters, column_names, output_name};
 pub use settings::QuerySettings;
+pub use sqlstate::to_sql_error;
 pub use types::{PG_TYPE_KEY, jsonb_field, uuid_field};
 pub use walk_ast::visit_expressions;
 pub use walk_plan::{transform_plan, visit_plan_expressions};

@@ -18,7 +18,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
 
-use crate::error::nearest;
+use crate::sqlstate::{nearest, to_sql_error};
 use crate::{Named, QueryContext, STACK_BYTES, SqlError, ast};
 
 /// Views in views in views; deeper is a circle or nobody's intention.
@@ -97,9 +97,9 @@ impl<'a> Provider<'a> {
             let column = ident(field.name());
             if zoned(field.data_type()) { cast(column, local.clone()).alias(field.name()) } else { column }
         });
-        let plan = LogicalPlanBuilder::scan(TableReference::bare(name), provider_as_source(table), None)?
-            .project(columns)?
-            .build()?;
+        let plan = LogicalPlanBuilder::scan(TableReference::bare(name), provider_as_source(table), None)
+            .and_then(|scan| scan.project(columns)?.build())
+            .map_err(to_sql_error)?;
         Ok(Arc::new(ViewTable::new(plan, None)))
     }
 

@@ -16,7 +16,7 @@ use datafusion::datasource::MemTable;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::physical_plan::collect;
 
-use crate::{Extras, Named, Names, QueryContext, QuerySettings, SqlError, output_name};
+use crate::{Extras, Named, Names, QueryContext, QuerySettings, SqlError, output_name, to_sql_error};
 
 /// A few relations, and views as texts.
 #[derive(Debug, Default)]
@@ -70,11 +70,12 @@ fn rows_in(context: &QueryContext, query: &str) -> Result<Vec<String>, SqlError>
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     let batches = runtime.block_on(async {
         let physical = context.physical(&plan).await?;
-        Ok::<_, SqlError>(collect(physical, context.state().task_ctx()).await?)
+        collect(physical, context.state().task_ctx()).await.map_err(to_sql_error)
     })?;
     let Some(first) = batches.first() else { return Ok(vec![]) };
-    let all = concat_batches(&first.schema(), &batches)?;
-    let columns = all.columns().iter().map(crate::functions::texts).collect::<Result<Vec<_>, _>>()?;
+    let all = concat_batches(&first.schema(), &batches).map_err(to_sql_error)?;
+    let columns =
+        all.columns().iter().map(crate::functions::texts).collect::<Result<Vec<_>, _>>().map_err(to_sql_error)?;
     let cell =
         |column: &StringArray, row| if column.is_null(row) { "NULL".to_owned() } else { column.value(row).to_owned() };
     let row = |row| columns.iter().map(|column| cell(column, row)).collect::<Vec<_>>().join("|");

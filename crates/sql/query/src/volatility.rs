@@ -3,8 +3,8 @@
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
 
-use crate::SqlError;
 use crate::walk_plan::visit_plan_expressions;
+use crate::{SqlError, to_sql_error};
 
 /// An error that names the first function of the plan, or of its subqueries, that is volatile or stable.
 pub(crate) fn refuse(plan: &LogicalPlan) -> Result<(), SqlError> {
@@ -12,7 +12,8 @@ pub(crate) fn refuse(plan: &LogicalPlan) -> Result<(), SqlError> {
     visit_plan_expressions(plan, &mut |_, expression| {
         found = changing(expression);
         Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
-    })?;
+    })
+    .map_err(to_sql_error)?;
     match found {
         Some(name) => Err(SqlError::new("42P17", format!("\"{name}\" is not allowed in a materialized view"))
             .with_detail("its value can change while the view's inputs stay the same")

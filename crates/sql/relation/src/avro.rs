@@ -6,7 +6,7 @@
 mod schema;
 mod write;
 
-use crate::error::DefinitionError;
+use daybook_sql_text::SqlError;
 use schema::Schema;
 use write::Writer;
 
@@ -19,9 +19,9 @@ pub(crate) struct Avro {
 }
 
 impl Avro {
-    pub fn new(schema: &str) -> Result<Self, DefinitionError> {
-        let schema = Schema::parse(schema)
-            .map_err(|what| DefinitionError::new(format!("the Avro schema can't be read: {what}")))?;
+    pub fn new(schema: &str) -> Result<Self, SqlError> {
+        let schema =
+            Schema::parse(schema).map_err(|what| SqlError::syntax(format!("the Avro schema can't be read: {what}")))?;
         Ok(Self { schema })
     }
 

@@ -7,11 +7,11 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_record::Record;
 use daybook_shards::Reader;
+use daybook_sql_text::SqlError;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use thiserror::Error;
 
 use crate::definition::TableDefinition;
-use crate::error::DefinitionError;
 use crate::events::EventsDecoder;
 use crate::relation::RelationError;
 use crate::table::TableDecoder;
@@ -82,7 +82,7 @@ pub enum StoredDecoderError {
 }
 
 impl Decoder {
-    pub(crate) fn table(definition: &TableDefinition, schema: SchemaRef) -> Result<Self, DefinitionError> {
+    pub(crate) fn table(definition: &TableDefinition, schema: SchemaRef) -> Result<Self, SqlError> {
         Ok(Self(Kind::Table(Box::new(TableDecoder::new(definition, schema)?))))
     }
 

@@ -14,12 +14,12 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit}
 use daybook_event::{Event, METADATA_PREFIX};
 use daybook_record::Record;
 use daybook_shards::{Order, Reader};
+use daybook_sql_text::SqlError;
 use daybook_sql_value::write_json_string;
 use daybook_types::{Offset, PartitionId, Position, StreamVersion};
 
 use crate::decode::{Decoded, Rejected, Remembered};
 use crate::definition::PG_TYPE_KEY;
-use crate::error::DefinitionError;
 use crate::json;
 use crate::relation::RelationError;
 
@@ -84,7 +84,7 @@ impl EventsDecoder {
             }
         }
         let rows = RecordBatch::try_new(Arc::clone(&self.schema), columns.finish())
-            .map_err(|error| DefinitionError::new(error.to_string()))?;
+            .map_err(|error| SqlError::syntax(error.to_string()))?;
         Ok(Decoded { rows, offsets, changes: None, rejected })
     }
 

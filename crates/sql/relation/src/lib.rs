@@ -10,7 +10,6 @@ mod columns;
 mod debezium;
 mod decode;
 mod definition;
-mod error;
 mod events;
 mod json;
 mod keyed;
@@ -26,7 +25,6 @@ mod value;
 
 pub use decode::{Change, Decoded, Decoder, Rejected, StoredDecoderError};
 pub use definition::{Column, Envelope, Format, PG_TYPE_KEY, Place, TableDefinition, Watermark};
-pub use error::DefinitionError;
 pub use path::{JsonPath, Step};
 pub use relation::{Relation, RelationError, RelationId};
 pub use scan::RelationTable;

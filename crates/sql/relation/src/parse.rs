@@ -13,43 +13,41 @@
 //! ```
 
 mod check;
-mod cursor;
 mod types;
 
 use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
-use datafusion::sql::sqlparser::tokenizer::Token;
+use daybook_sql_text::{SqlError, Token, TokenCursor, tokenize};
 
 use crate::definition::{Column, Envelope, Format, Place, TableDefinition, Watermark};
-use crate::error::DefinitionError;
 use crate::path::JsonPath;
-use cursor::Cursor;
 
 /// More than any table needs; PostgreSQL has this limit too.
 const COLUMNS_MAX: usize = 1600;
 
 impl TableDefinition {
     /// Reads a statement that begins with `CREATE TABLE`, and checks what it says.
-    pub fn parse(sql: &str) -> Result<Self, DefinitionError> {
-        let mut cursor = Cursor::new(sql)?;
-        cursor.expect_words(&["CREATE", "TABLE"])?;
-        let if_not_exists = cursor.take_words(&["IF", "NOT", "EXISTS"]);
+    pub fn parse(sql: &str) -> Result<Self, SqlError> {
+        let tokens = tokenize(sql)?;
+        let mut cursor = TokenCursor::new(sql, &tokens);
+        cursor.expect_all(&["CREATE", "TABLE"])?;
+        let if_not_exists = cursor.accept(&["IF", "NOT", "EXISTS"]);
         let name = table_name(&mut cursor)?;
         let mut body = Body::default();
         body.read(&mut cursor)?;
-        cursor.expect_words(&["FROM", "TOPIC"])?;
+        cursor.expect_all(&["FROM", "TOPIC"])?;
         let topic = topic(&mut cursor)?;
         let (mut format, mut envelope) = (None, None);
         loop {
             let at = cursor.position();
-            if format.is_none() && cursor.take_word("FORMAT") {
+            if format.is_none() && cursor.accept(&["FORMAT"]) {
                 format = Some((read_format(&mut cursor)?, at));
-            } else if envelope.is_none() && cursor.take_word("ENVELOPE") {
+            } else if envelope.is_none() && cursor.accept(&["ENVELOPE"]) {
                 envelope = Some((read_envelope(&mut cursor)?, at));
             } else {
                 break;
             }
         }
-        cursor.take(&Token::SemiColon);
+        cursor.accept_token(&Token::SemiColon);
         cursor.expect_end()?;
         let definition = Self {
             name,
@@ -61,7 +59,7 @@ impl TableDefinition {
             envelope: envelope.map_or(Envelope::Append, |(envelope, _)| envelope),
             if_not_exists,
         };
-        let at = envelope.map_or_else(|| format.map_or(0, |(_, at)| at), |(_, at)| at);
+        let at = envelope.map_or_else(|| format.map_or(1, |(_, at)| at), |(_, at)| at);
         check::check(definition).map_err(|error| error.at(at))
     }
 }
@@ -75,57 +73,57 @@ struct Body {
 }
 
 impl Body {
-    fn read(&mut self, cursor: &mut Cursor<'_>) -> Result<(), DefinitionError> {
-        cursor.expect(&Token::LParen)?;
+    fn read(&mut self, cursor: &mut TokenCursor<'_>) -> Result<(), SqlError> {
+        cursor.expect_token(&Token::LParen)?;
         loop {
             let at = cursor.position();
-            if cursor.take_words(&["PRIMARY", "KEY"]) {
+            if cursor.accept(&["PRIMARY", "KEY"]) {
                 self.read_key(cursor, at)?;
-            } else if cursor.take_words(&["WATERMARK", "FOR"]) {
+            } else if cursor.accept(&["WATERMARK", "FOR"]) {
                 self.read_watermark(cursor, at)?;
             } else {
                 self.read_column(cursor)?;
             }
-            if !cursor.take(&Token::Comma) {
+            if !cursor.accept_token(&Token::Comma) {
                 break;
             }
         }
-        cursor.expect(&Token::RParen)
+        cursor.expect_token(&Token::RParen)
     }
 
-    fn read_key(&mut self, cursor: &mut Cursor<'_>, at: usize) -> Result<(), DefinitionError> {
+    fn read_key(&mut self, cursor: &mut TokenCursor<'_>, at: usize) -> Result<(), SqlError> {
         if !self.keys.is_empty() {
-            return Err(DefinitionError::new("a table can have only one PRIMARY KEY").at(at));
+            return Err(SqlError::syntax("a table can have only one PRIMARY KEY").at(at));
         }
-        cursor.expect(&Token::LParen)?;
+        cursor.expect_token(&Token::LParen)?;
         loop {
             let at = cursor.position();
             self.keys.push((cursor.identifier()?, at));
-            if !cursor.take(&Token::Comma) {
+            if !cursor.accept_token(&Token::Comma) {
                 break;
             }
         }
-        cursor.expect(&Token::RParen)
+        cursor.expect_token(&Token::RParen)
     }
 
-    fn read_watermark(&mut self, cursor: &mut Cursor<'_>, at: usize) -> Result<(), DefinitionError> {
+    fn read_watermark(&mut self, cursor: &mut TokenCursor<'_>, at: usize) -> Result<(), SqlError> {
         if self.watermark.is_some() {
-            return Err(DefinitionError::new("a table can have only one WATERMARK").at(at));
+            return Err(SqlError::syntax("a table can have only one WATERMARK").at(at));
         }
         let column_at = cursor.position();
         let column = cursor.identifier()?;
-        cursor.expect_words(&["AS"])?;
+        cursor.expect("AS")?;
         let again_at = cursor.position();
         if cursor.identifier()? != column {
             let what = format!("the watermark of \"{column}\" must be \"{column}\" itself, or that minus an interval");
-            return Err(DefinitionError::new(what).at(again_at));
+            return Err(SqlError::syntax(what).at(again_at));
         }
         let mut delay_us = 0;
-        if cursor.take(&Token::Minus) {
-            cursor.expect_words(&["INTERVAL"])?;
+        if cursor.accept_token(&Token::Minus) {
+            cursor.expect("INTERVAL")?;
             let at = cursor.position();
-            delay_us = delay(&cursor.text()?).ok_or_else(|| {
-                DefinitionError::new("the delay of a watermark must be an interval of days, hours, minutes and seconds")
+            delay_us = delay(&cursor.string()?).ok_or_else(|| {
+                SqlError::syntax("the delay of a watermark must be an interval of days, hours, minutes and seconds")
                     .at(at)
             })?;
         }
@@ -133,14 +131,14 @@ impl Body {
         Ok(())
     }
 
-    fn read_column(&mut self, cursor: &mut Cursor<'_>) -> Result<(), DefinitionError> {
+    fn read_column(&mut self, cursor: &mut TokenCursor<'_>) -> Result<(), SqlError> {
         let at = cursor.position();
         let name = cursor.identifier()?;
         if self.columns.iter().any(|(column, _)| column.name == name) {
-            return Err(DefinitionError::new(format!("column \"{name}\" is defined twice")).at(at));
+            return Err(SqlError::syntax(format!("column \"{name}\" is defined twice")).at(at));
         }
         if self.columns.len() == COLUMNS_MAX {
-            return Err(DefinitionError::new(format!("a table can have at most {COLUMNS_MAX} columns")).at(at));
+            return Err(SqlError::syntax(format!("a table can have at most {COLUMNS_MAX} columns")).at(at));
         }
         let type_at = cursor.position();
         let (data_type, pg_type) = types::column_type(&cursor.data_type()?).map_err(|error| error.at(type_at))?;
@@ -148,15 +146,15 @@ impl Body {
         let mut place = None;
         loop {
             let option_at = cursor.position();
-            if cursor.take_words(&["NOT", "NULL"]) {
+            if cursor.accept(&["NOT", "NULL"]) {
                 column.nullable = false;
-            } else if cursor.take_word("NULL") {
+            } else if cursor.accept(&["NULL"]) {
                 column.nullable = true;
-            } else if cursor.take_words(&["PRIMARY", "KEY"]) {
+            } else if cursor.accept(&["PRIMARY", "KEY"]) {
                 self.keys.push((column.name.clone(), option_at));
             } else if let Some(found) = read_place(cursor)? {
                 if place.replace(found).is_some() {
-                    return Err(DefinitionError::new("a column can have only one FROM or PATH clause").at(option_at));
+                    return Err(SqlError::syntax("a column can have only one FROM or PATH clause").at(option_at));
                 }
             } else {
                 break;
@@ -167,12 +165,12 @@ impl Body {
         Ok(())
     }
 
-    fn primary_key(&mut self) -> Result<Vec<usize>, DefinitionError> {
+    fn primary_key(&mut self) -> Result<Vec<usize>, SqlError> {
         let mut key = Vec::new();
         for (name, at) in &self.keys {
             let index = self.find(name, *at)?;
             if key.contains(&index) {
-                return Err(DefinitionError::new(format!("column \"{name}\" appears twice in the PRIMARY KEY")).at(*at));
+                return Err(SqlError::syntax(format!("column \"{name}\" appears twice in the PRIMARY KEY")).at(*at));
             }
             key.push(index);
         }
@@ -182,112 +180,110 @@ impl Body {
         Ok(key)
     }
 
-    fn watermark(&self) -> Result<Option<Watermark>, DefinitionError> {
+    fn watermark(&self) -> Result<Option<Watermark>, SqlError> {
         let Some((name, delay_us, at)) = &self.watermark else { return Ok(None) };
         Ok(Some(Watermark { column: self.find(name, *at)?, delay_us: *delay_us }))
     }
 
-    fn find(&self, name: &str, at: usize) -> Result<usize, DefinitionError> {
+    fn find(&self, name: &str, at: usize) -> Result<usize, SqlError> {
         let found = self.columns.iter().position(|(column, _)| column.name == name);
-        found.ok_or_else(|| DefinitionError::new(format!("column \"{name}\" is not defined")).at(at))
+        found.ok_or_else(|| SqlError::syntax(format!("column \"{name}\" is not defined")).at(at))
     }
 }
 
-fn table_name(cursor: &mut Cursor<'_>) -> Result<String, DefinitionError> {
+fn table_name(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
     let at = cursor.position();
     let first = cursor.identifier()?;
-    if !cursor.take(&Token::Period) {
+    if !cursor.accept_token(&Token::Period) {
         return Ok(first);
     }
     if first != "public" {
-        let error = DefinitionError::new(format!("the schema \"{first}\" does not exist, or can't be written to"));
-        return Err(error.hint("Tables are in the schema public.").at(at));
+        let error = SqlError::syntax(format!("the schema \"{first}\" does not exist, or can't be written to"));
+        return Err(error.with_hint("Tables are in the schema public.").at(at));
     }
     cursor.identifier()
 }
 
 /// A topic's name may have dots: `orders.v1`. Dashes and capitals need quotes.
-fn topic(cursor: &mut Cursor<'_>) -> Result<String, DefinitionError> {
-    if let Some(text) = cursor.take_text() {
-        return Ok(text);
+fn topic(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
+    if cursor.peek_string().is_some() {
+        return cursor.string();
     }
     let mut name = cursor.identifier()?;
-    while cursor.take(&Token::Period) {
+    while cursor.accept_token(&Token::Period) {
         name = format!("{name}.{}", cursor.identifier()?);
     }
     Ok(name)
 }
 
-fn read_place(cursor: &mut Cursor<'_>) -> Result<Option<Place>, DefinitionError> {
-    if cursor.take_word("PATH") {
+fn read_place(cursor: &mut TokenCursor<'_>) -> Result<Option<Place>, SqlError> {
+    if cursor.accept(&["PATH"]) {
         return Ok(Some(Place::Value(path(cursor)?)));
     }
-    if !cursor.take_word("FROM") {
+    if !cursor.accept(&["FROM"]) {
         return Ok(None);
     }
     let at = cursor.position();
-    let place = if cursor.take_word("KEY") {
-        Place::Key(if cursor.is_text() { Some(path(cursor)?) } else { None })
-    } else if cursor.take_word("HEADER") {
-        Place::Header(cursor.text()?)
-    } else if cursor.take_word("TIMESTAMP") {
+    let place = if cursor.accept(&["KEY"]) {
+        Place::Key(if cursor.peek_string().is_some() { Some(path(cursor)?) } else { None })
+    } else if cursor.accept(&["HEADER"]) {
+        Place::Header(cursor.string()?)
+    } else if cursor.accept(&["TIMESTAMP"]) {
         Place::Timestamp
-    } else if cursor.take_word("PARTITION") {
+    } else if cursor.accept(&["PARTITION"]) {
         Place::Partition
-    } else if cursor.take_word("OFFSET") {
+    } else if cursor.accept(&["OFFSET"]) {
         Place::Offset
     } else {
         let what =
             "a column comes FROM KEY, HEADER 'name', TIMESTAMP, PARTITION or OFFSET, or from a PATH of the value";
-        return Err(DefinitionError::new(what).at(at));
+        return Err(SqlError::syntax(what).at(at));
     };
     Ok(Some(place))
 }
 
-fn path(cursor: &mut Cursor<'_>) -> Result<JsonPath, DefinitionError> {
+fn path(cursor: &mut TokenCursor<'_>) -> Result<JsonPath, SqlError> {
     let at = cursor.position();
-    JsonPath::parse(&cursor.text()?).map_err(|what| {
-        DefinitionError::new(what).hint("A path looks like $.customer.addresses[0].\"zip code\"").at(at)
+    JsonPath::parse(&cursor.string()?).map_err(|what| {
+        SqlError::syntax(what).with_hint("A path looks like $.customer.addresses[0].\"zip code\"").at(at)
     })
 }
 
-fn read_format(cursor: &mut Cursor<'_>) -> Result<Format, DefinitionError> {
+fn read_format(cursor: &mut TokenCursor<'_>) -> Result<Format, SqlError> {
     let at = cursor.position();
-    if cursor.take_word("JSON") {
+    if cursor.accept(&["JSON"]) {
         return Ok(Format::Json);
     }
-    if cursor.take_word("TEXT") {
+    if cursor.accept(&["TEXT"]) {
         return Ok(Format::Text);
     }
-    if cursor.take_word("BYTES") {
+    if cursor.accept(&["BYTES"]) {
         return Ok(Format::Bytes);
     }
-    if cursor.take_word("AVRO") {
-        cursor.expect_words(&["SCHEMA"])?;
-        return Ok(Format::Avro { schema: cursor.text()? });
+    if cursor.accept(&["AVRO"]) {
+        cursor.expect("SCHEMA")?;
+        return Ok(Format::Avro { schema: cursor.string()? });
     }
-    if cursor.take_word("PROTOBUF") {
-        cursor.expect_words(&["SCHEMA"])?;
-        let schema = cursor.text()?;
-        cursor.expect_words(&["MESSAGE"])?;
-        return Ok(Format::Protobuf { schema, message: cursor.text()? });
+    if cursor.accept(&["PROTOBUF"]) {
+        cursor.expect("SCHEMA")?;
+        let schema = cursor.string()?;
+        cursor.expect("MESSAGE")?;
+        return Ok(Format::Protobuf { schema, message: cursor.string()? });
     }
-    Err(DefinitionError::new(
-        "the format must be JSON, TEXT, BYTES, AVRO SCHEMA '…' or PROTOBUF SCHEMA '…' MESSAGE '…'",
-    )
-    .at(at))
+    Err(SqlError::syntax("the format must be JSON, TEXT, BYTES, AVRO SCHEMA '…' or PROTOBUF SCHEMA '…' MESSAGE '…'")
+        .at(at))
 }
 
-fn read_envelope(cursor: &mut Cursor<'_>) -> Result<Envelope, DefinitionError> {
+fn read_envelope(cursor: &mut TokenCursor<'_>) -> Result<Envelope, SqlError> {
     let at = cursor.position();
-    if cursor.take_word("APPEND") || cursor.take_word("NONE") {
+    if cursor.accept(&["APPEND"]) || cursor.accept(&["NONE"]) {
         Ok(Envelope::Append)
-    } else if cursor.take_word("UPSERT") {
+    } else if cursor.accept(&["UPSERT"]) {
         Ok(Envelope::Upsert)
-    } else if cursor.take_word("DEBEZIUM") {
+    } else if cursor.accept(&["DEBEZIUM"]) {
         Ok(Envelope::Debezium)
     } else {
-        Err(DefinitionError::new("the envelope must be APPEND, UPSERT or DEBEZIUM").at(at))
+        Err(SqlError::syntax("the envelope must be APPEND, UPSERT or DEBEZIUM").at(at))
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::borrow::Cow;
 
+use daybook_sql_text::SqlError;
+
 use crate::avro::Avro;
 use crate::columns::Misfit;
 use crate::definition::Format;
-use crate::error::DefinitionError;
 use crate::protobuf::Protobuf;
 
 #[derive(Debug)]
@@ -18,7 +19,7 @@ pub(crate) enum Payload {
 }
 
 impl Payload {
-    pub fn new(format: &Format) -> Result<Self, DefinitionError> {
+    pub fn new(format: &Format) -> Result<Self, SqlError> {
         match format {
             Format::Json => Ok(Self::Json),
             Format::Text | Format::Bytes => Ok(Self::Whole),

@@ -9,7 +9,7 @@ mod tokens;
 mod wire;
 mod write;
 
-use crate::error::DefinitionError;
+use daybook_sql_text::SqlError;
 use schema::{MessageId, Schema};
 use wire::Wire;
 
@@ -23,12 +23,12 @@ pub(crate) struct Protobuf {
 }
 
 impl Protobuf {
-    pub fn new(schema: &str, message: &str) -> Result<Self, DefinitionError> {
+    pub fn new(schema: &str, message: &str) -> Result<Self, SqlError> {
         let schema = Schema::parse(schema)
-            .map_err(|what| DefinitionError::new(format!("the Protobuf schema can't be read: {what}")))?;
+            .map_err(|what| SqlError::syntax(format!("the Protobuf schema can't be read: {what}")))?;
         let message = schema.find(message).ok_or_else(|| {
-            DefinitionError::new(format!("the Protobuf schema has no message \"{message}\""))
-                .hint(format!("The schema defines {}.", schema.messages().collect::<Vec<_>>().join(", ")))
+            SqlError::syntax(format!("the Protobuf schema has no message \"{message}\""))
+                .with_hint(format!("The schema defines {}.", schema.messages().collect::<Vec<_>>().join(", ")))
         })?;
         Ok(Self { schema, message })
     }

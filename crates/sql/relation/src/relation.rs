@@ -6,12 +6,12 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_catalog::Catalog;
 use daybook_shards::{ReadError, Reader, VisibleError};
+use daybook_sql_text::SqlError;
 use daybook_types::TopicId;
 use thiserror::Error;
 
 use crate::decode::{Decoder, StoredDecoderError};
 use crate::definition::TableDefinition;
-use crate::error::DefinitionError;
 use crate::events;
 
 /// A table over a topic, or the events of event topics.
@@ -48,7 +48,7 @@ pub enum RelationError {
     #[error("cannot read the stream index: {cause}")]
     Index { cause: String },
     #[error(transparent)]
-    Definition(#[from] DefinitionError),
+    Definition(#[from] SqlError),
     #[error(transparent)]
     Decoder(#[from] StoredDecoderError),
 }

@@ -10,13 +10,13 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, SortField};
 use daybook_record::Record;
+use daybook_sql_text::SqlError;
 use daybook_types::{Offset, PartitionId};
 
 use crate::columns::{Builder, Cell, Misfit};
 use crate::debezium::{Debezium, Operation};
 use crate::decode::{Change, Decoded, Rejected, Remembered};
 use crate::definition::{Column, Envelope, Place, TableDefinition};
-use crate::error::DefinitionError;
 use crate::json::{self, Slot, Wanted};
 use crate::late::Late;
 use crate::payload::Payload;
@@ -101,7 +101,7 @@ enum KeyFrom {
 }
 
 impl TableDecoder {
-    pub fn new(definition: &TableDefinition, schema: SchemaRef) -> Result<Self, DefinitionError> {
+    pub fn new(definition: &TableDefinition, schema: SchemaRef) -> Result<Self, SqlError> {
         let payload = Payload::new(&definition.format)?;
         let (mut value, mut key) = (Wanted::default(), Wanted::default());
         let (mut values, mut keys) = (Vec::new(), 0);
@@ -175,7 +175,7 @@ impl TableDecoder {
                 output.rejected.push(Rejected::new(record, partition, reason));
             }
         }
-        Ok(self.finish(output, partition).map_err(|error| DefinitionError::new(error.to_string()))?)
+        Ok(self.finish(output, partition).map_err(|error| SqlError::syntax(error.to_string()))?)
     }
 
     fn take(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Misfit> {
@@ -372,9 +372,9 @@ impl TableDecoder {
 }
 
 impl Growing {
-    fn new(column: &Column, source: Source) -> Result<Self, DefinitionError> {
+    fn new(column: &Column, source: Source) -> Result<Self, SqlError> {
         let builder = Builder::new(&column.data_type, column.pg_type).ok_or_else(|| {
-            DefinitionError::new(format!("column \"{}\" can't have the type {}", column.name, column.data_type))
+            SqlError::syntax(format!("column \"{}\" can't have the type {}", column.name, column.data_type))
         })?;
         Ok(Self { name: column.name.clone(), nullable: column.nullable, source, builder })
     }
@@ -393,10 +393,10 @@ impl KeyFrom {
 }
 
 impl Keys {
-    fn new(definition: &TableDefinition, schema: &SchemaRef) -> Result<Self, DefinitionError> {
+    fn new(definition: &TableDefinition, schema: &SchemaRef) -> Result<Self, SqlError> {
         let Some(indexes) = definition.key_columns() else { return Ok(Self::OfRecord) };
         let fields = indexes.iter().map(|index| SortField::new(schema.field(*index).data_type().clone())).collect();
-        let converter = RowConverter::new(fields).map_err(|error| DefinitionError::new(error.to_string()))?;
+        let converter = RowConverter::new(fields).map_err(|error| SqlError::syntax(error.to_string()))?;
         Ok(Self::Columns { indexes: indexes.to_vec(), converter })
     }
 

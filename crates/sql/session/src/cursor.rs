@@ -5,7 +5,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
-use daybook_query::SqlError;
+use daybook_query::{SqlError, to_sql_error};
 use futures::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
@@ -46,9 +46,14 @@ impl Cursor {
         while count < max {
             let next = match self.rest.take() {
                 Some(rest) => Some(rest),
-                None if !self.is_endless => self.rows.next().await.transpose()?,
-                None if count > 0 => self.rows.next().now_or_never().flatten().transpose()?,
-                None => tokio::time::timeout_at(deadline, self.rows.next()).await.ok().flatten().transpose()?,
+                None if !self.is_endless => self.rows.next().await.transpose().map_err(to_sql_error)?,
+                None if count > 0 => self.rows.next().now_or_never().flatten().transpose().map_err(to_sql_error)?,
+                None => tokio::time::timeout_at(deadline, self.rows.next())
+                    .await
+                    .ok()
+                    .flatten()
+                    .transpose()
+                    .map_err(to_sql_error)?,
             };
             let Some(batch) = next else { break };
             let wanted = (max - count).min(batch.num_rows());

@@ -2,23 +2,6 @@
 
 use daybook_command::{DefinitionRefusal, ProposeError};
 use daybook_query::SqlError;
-use daybook_relation::DefinitionError;
-use daybook_source::SourceError;
-
-pub(crate) fn table_error(error: &DefinitionError) -> SqlError {
-    let mut own = SqlError::new("42601", error.message.clone());
-    own.hint = error.hint.clone();
-    own.position = error.position.map(|position| position + 1);
-    own
-}
-
-pub(crate) fn source_error(error: &SourceError) -> SqlError {
-    // What has no place in the text was found out elsewhere.
-    let mut own = SqlError::new(if error.at.is_some() { "42601" } else { "22023" }, error.what.clone());
-    own.hint = error.hint.clone();
-    own.position = error.at.map(|at| at + 1);
-    own
-}
 
 pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
     let message = refusal.to_string();

@@ -17,7 +17,6 @@ use daybook_view::Views;
 use parking_lot::Mutex;
 
 use crate::Session;
-use crate::define_error::table_error;
 
 /// What the engine works with.
 #[derive(Clone)]
@@ -120,7 +119,7 @@ impl Shared {
         {
             return Ok(Arc::clone(relation));
         }
-        let table = TableDefinition::parse(&definition.text).map_err(|error| table_error(&error))?;
+        let table = TableDefinition::parse(&definition.text)?;
         let relation = Arc::new(Relation::table(table));
         relations.insert(definition.name.clone(), (definition.altered, Arc::clone(&relation)));
         let definitions = self.reader.definitions();

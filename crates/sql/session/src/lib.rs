@@ -22,7 +22,7 @@ mod settings;
 mod statement;
 
 pub use answer::{Answer, CopyFormat, Described, RowsTag, TransactionState};
-pub use daybook_query::{STACK_BYTES, SqlError, bytea_of_text};
+pub use daybook_query::{STACK_BYTES, SqlError, bytea_of_text, to_sql_error};
 pub use engine::{Sql, SqlOptions, SqlParts};
 pub use session::Session;
 pub use statement::Statement;

@@ -10,7 +10,9 @@ use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable, Limit, LogicalPlan};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::Query;
-use daybook_query::{AsOf, QueryContext, SqlError, cast_parameters, transform_plan, visit_plan_expressions};
+use daybook_query::{
+    AsOf, QueryContext, SqlError, cast_parameters, to_sql_error, transform_plan, visit_plan_expressions,
+};
 use daybook_shards::Definitions;
 
 use crate::catalog::pg::{fill, nothing};
@@ -194,7 +196,7 @@ fn give_position(as_of: Option<&AsOf>, given: &mut Vec<Option<DataType>>) {
 
 /// The types of all parameters, and whether each was given or inferred.
 fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldRef>, bool), SqlError> {
-    let found = plan.get_parameter_fields()?;
+    let found = plan.get_parameter_fields().map_err(to_sql_error)?;
     let mut types = known;
     for (name, field) in &found {
         let number = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
@@ -237,7 +239,8 @@ fn arrays(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
             found.push((number, Arc::new(Field::new("", array, true))));
         }
         Ok(TreeNodeRecursion::Continue)
-    })?;
+    })
+    .map_err(to_sql_error)?;
     Ok(found)
 }
 
@@ -255,18 +258,20 @@ pub(crate) fn bind(planned: &Planned, parameters: &[ScalarValue]) -> Result<Logi
     }
     let values = parameters.iter().zip(&planned.parameters).map(|(value, field)| {
         let kind = field.data_type();
-        let value = if value.data_type() == *kind { value.clone() } else { value.cast_to(kind)? };
+        let value =
+            if value.data_type() == *kind { value.clone() } else { value.cast_to(kind).map_err(to_sql_error)? };
         Ok(ScalarAndMetadata::new(value, None))
     });
     let values = values.collect::<Result<Vec<_>, SqlError>>()?;
-    let plan = planned.plan.clone().with_param_values(ParamValues::List(values))?;
+    let plan = planned.plan.clone().with_param_values(ParamValues::List(values)).map_err(to_sql_error)?;
     let plain = transform_plan(plan, &mut |node| match node {
         LogicalPlan::Limit(Limit { skip, fetch, input }) => {
             let limit = Limit { skip: skip.map(number), fetch: fetch.map(number), input };
             Ok(Transformed::yes(LogicalPlan::Limit(limit)))
         }
         other => Ok(Transformed::no(other)),
-    })?;
+    })
+    .map_err(to_sql_error)?;
     Ok(plain.data)
 }
 

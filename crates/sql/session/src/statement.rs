@@ -14,10 +14,9 @@ mod tests;
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::tokenizer::Token;
-use daybook_query::words::{Word, Words, is_keyword, tokenize};
 use daybook_query::{CreateView, SqlError};
 use daybook_source::SourceStatement;
+use daybook_sql_text::{SpannedToken, Token, TokenCursor, is_keyword, tokenize};
 
 pub(crate) use copy::CopyOut;
 pub(crate) use cursor::{Count, CursorStatement};
@@ -96,14 +95,16 @@ impl Statement {
     }
 
     /// The statement whose words are `part` of the text's.
-    fn of(text: &str, part: &[Word]) -> Result<Self, SqlError> {
+    fn of(text: &str, part: &[SpannedToken]) -> Result<Self, SqlError> {
         let start = part.first().map_or(0, |word| word.start);
         let end = part.last().map_or(0, |word| word.end);
         let own = &text[start..end];
         let offset = text[..start].chars().count();
-        let moved: Vec<Word> =
-            part.iter().map(|word| Word { start: word.start - start, end: word.end - start, ..word.clone() }).collect();
-        let kind = parse(Words::new(own, &moved)).map_err(|error| error.moved_by(offset))?;
+        let moved: Vec<SpannedToken> = part
+            .iter()
+            .map(|word| SpannedToken { start: word.start - start, end: word.end - start, ..word.clone() })
+            .collect();
+        let kind = parse(TokenCursor::new(own, &moved)).map_err(|error| error.moved_by(offset))?;
         Ok(Self { text: own.into(), offset, kind: Arc::new(kind) })
     }
 
@@ -123,7 +124,7 @@ impl Statement {
     }
 }
 
-fn parse(words: Words<'_>) -> Result<Kind, SqlError> {
+fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     let Some(first) = words.peek() else { return Ok(Kind::Empty) };
     let Token::Word(word) = &first.token else {
         // A parenthesized SELECT, or something that sqlparser explains.
@@ -155,7 +156,7 @@ fn parse(words: Words<'_>) -> Result<Kind, SqlError> {
     }
 }
 
-fn refused(verb: &str, words: &Words<'_>) -> SqlError {
+fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {
     let unsupported = |what: &str, hint: &str| SqlError::unsupported(what).with_hint(hint).at_byte(words.text, 0);
     match verb {
         "INSERT" | "UPDATE" | "DELETE" | "MERGE" | "TRUNCATE" => {
@@ -184,10 +185,10 @@ fn refused(verb: &str, words: &Words<'_>) -> SqlError {
     }
 }
 
-fn explain(mut words: Words<'_>) -> Result<Kind, SqlError> {
+fn explain(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     words.expect("EXPLAIN")?;
     let (mut analyze, mut verbose) = (false, false);
-    let is_options = |words: &Words<'_>| {
+    let is_options = |words: &TokenCursor<'_>| {
         let starts = ["SELECT", "WITH", "VALUES", "("];
         let second = words.remaining().get(1).map(|word| word.token.to_string().to_ascii_uppercase());
         words.peek().is_some_and(|word| word.token == Token::LParen)
@@ -216,7 +217,7 @@ fn explain(mut words: Words<'_>) -> Result<Kind, SqlError> {
         return Ok(Kind::ExplainView(name));
     }
     let shift = words.byte();
-    let inner = parse(Words::new(words.rest(), &rebased(words.remaining(), shift)));
+    let inner = parse(TokenCursor::new(words.rest(), &rebased(words.remaining(), shift)));
     let inner = inner.map_err(|error| error.moved_by(words.text[..shift].chars().count()))?;
     match inner {
         Kind::Query(_) | Kind::CreateView(_) | Kind::Subscribe(_) => {
@@ -229,13 +230,13 @@ fn explain(mut words: Words<'_>) -> Result<Kind, SqlError> {
     }
 }
 
-/// Words of a text that begins `shift` bytes later.
-pub(crate) fn rebased(words: &[Word], shift: usize) -> Vec<Word> {
-    let moved = |word: &Word| Word { start: word.start - shift, end: word.end - shift, ..word.clone() };
+/// TokenCursor of a text that begins `shift` bytes later.
+pub(crate) fn rebased(words: &[SpannedToken], shift: usize) -> Vec<SpannedToken> {
+    let moved = |word: &SpannedToken| SpannedToken { start: word.start - shift, end: word.end - shift, ..word.clone() };
     words.iter().map(moved).collect()
 }
 
-fn prepare(mut words: Words<'_>) -> Result<Kind, SqlError> {
+fn prepare(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     words.expect("PREPARE")?;
     let name = words.identifier()?;
     if words.peek().is_some_and(|word| word.token == Token::LParen) {
@@ -251,7 +252,7 @@ fn prepare(mut words: Words<'_>) -> Result<Kind, SqlError> {
     }
 }
 
-fn execute(mut words: Words<'_>) -> Result<Kind, SqlError> {
+fn execute(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     words.expect("EXECUTE")?;
     let name = words.identifier()?;
     let arguments = if words.is_end() {
@@ -264,7 +265,7 @@ fn execute(mut words: Words<'_>) -> Result<Kind, SqlError> {
     Ok(Kind::Execute { name, arguments })
 }
 
-fn deallocate(mut words: Words<'_>) -> Result<Kind, SqlError> {
+fn deallocate(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     words.expect("DEALLOCATE")?;
     words.accept(&["PREPARE"]);
     let name = if words.accept(&["ALL"]) { None } else { Some(words.identifier()?) };
@@ -272,7 +273,7 @@ fn deallocate(mut words: Words<'_>) -> Result<Kind, SqlError> {
     Ok(Kind::Setting(SettingStatement::Deallocate(name)))
 }
 
-fn discard(mut words: Words<'_>) -> Result<Kind, SqlError> {
+fn discard(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     words.expect("DISCARD")?;
     if words.accept(&["ALL"]) {
         return Ok(Kind::Setting(SettingStatement::DiscardAll));

@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
-use crate::cursor::quoted;
+use daybook_sql_text::quoted;
+
 use crate::options::Options;
 use crate::selection::list;
-use crate::{ColumnName, SourceError, TableName, TableSelection};
+use crate::{ColumnName, SqlError, TableName, TableSelection};
 
 /// The longest name of a slot or a publication, in bytes (PostgreSQL's `NAMEDATALEN` less one).
 const PG_NAME_BYTES_MAX: usize = 63;
@@ -87,10 +88,7 @@ pub struct SkippedOperations {
 
 impl SourceDefinition {
     /// Of options by name, as the configuration file gives them. What isn't given has its default.
-    pub fn from_options<'a>(
-        name: &str,
-        given: impl IntoIterator<Item = (&'a str, String)>,
-    ) -> Result<Self, SourceError> {
+    pub fn from_options<'a>(name: &str, given: impl IntoIterator<Item = (&'a str, String)>) -> Result<Self, SqlError> {
         let mut options = Options::default();
         for (option, value) in given {
             options.set(option, value)?;
@@ -98,11 +96,11 @@ impl SourceDefinition {
         Self::of(name, options)
     }
 
-    pub(crate) fn of(name: &str, options: Options) -> Result<Self, SourceError> {
+    pub(crate) fn of(name: &str, options: Options) -> Result<Self, SqlError> {
         let own_name = pg_name(name);
         let connection = options.text("connection").ok_or_else(|| {
-            SourceError::new("a source needs a connection")
-                .hint("connection = 'postgresql://user@host:5432/database?sslmode=require'")
+            SqlError::invalid_parameter("a source needs a connection")
+                .with_hint("connection = 'postgresql://user@host:5432/database?sslmode=require'")
         })?;
         let outbox = outbox(&options)?;
         let outbox_messages = options.text("outbox_messages").map(str::to_owned);
@@ -113,12 +111,14 @@ impl SourceDefinition {
         let mask = list(&options.text_or("mask", ""), ColumnName::read);
         let topic = options.text_or("topic", "{source}.{schema}.{table}");
         if !topic.contains("{table}") {
-            return Err(SourceError::new("topic must contain {table}: every table has a topic of its own"));
+            return Err(SqlError::invalid_parameter("topic must contain {table}: every table has a topic of its own"));
         }
         let snapshot = match options.text_or("snapshot", "initial").to_ascii_lowercase().as_str() {
             "initial" => SnapshotMode::Initial,
             "never" => SnapshotMode::Never,
-            other => return Err(SourceError::new(format!("snapshot must be initial or never, not '{other}'"))),
+            other => {
+                return Err(SqlError::invalid_parameter(format!("snapshot must be initial or never, not '{other}'")));
+            }
         };
         Ok(Self {
             name: name.to_owned(),
@@ -181,13 +181,13 @@ impl SourceDefinition {
     }
 
     /// The same with other tables.
-    pub(crate) fn with_tables(&self, tables: &[TableSelection]) -> Result<Self, SourceError> {
+    pub(crate) fn with_tables(&self, tables: &[TableSelection]) -> Result<Self, SqlError> {
         let listed: Vec<_> = tables.iter().map(TableSelection::to_string).collect();
         self.with("tables", Some(listed.join(", ")))
     }
 
     /// The same with another value of an option, or with its default.
-    pub(crate) fn with(&self, option: &str, value: Option<String>) -> Result<Self, SourceError> {
+    pub(crate) fn with(&self, option: &str, value: Option<String>) -> Result<Self, SqlError> {
         let mut options = self.options.clone();
         match value {
             Some(value) => options.set(option, value)?,
@@ -217,11 +217,15 @@ fn legal_topic(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' }).collect()
 }
 
-fn option_error(name: &str, error: SourceError) -> SourceError {
-    SourceError { what: format!("{name}: {}", error.what), hint: error.hint, at: None }
+fn option_error(name: &str, error: SqlError) -> SqlError {
+    SqlError {
+        detail: error.detail,
+        hint: error.hint,
+        ..SqlError::invalid_parameter(format!("{name}: {}", error.message))
+    }
 }
 
-fn outbox(options: &Options) -> Result<Option<Outbox>, SourceError> {
+fn outbox(options: &Options) -> Result<Option<Outbox>, SqlError> {
     let Some(table) = options.text("outbox") else { return Ok(None) };
     Ok(Some(Outbox {
         table: TableName::parse(table).map_err(|error| option_error("outbox", error))?,
@@ -234,7 +238,7 @@ fn outbox(options: &Options) -> Result<Option<Outbox>, SourceError> {
     }))
 }
 
-fn skipped(text: &str) -> Result<SkippedOperations, SourceError> {
+fn skipped(text: &str) -> Result<SkippedOperations, SqlError> {
     let mut skip = SkippedOperations::default();
     for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
         match word.to_ascii_lowercase().as_str() {
@@ -244,7 +248,7 @@ fn skipped(text: &str) -> Result<SkippedOperations, SourceError> {
             "truncate" => skip.truncate = true,
             other => {
                 let what = format!("skip accepts insert, update, delete and truncate, not '{other}'");
-                return Err(SourceError::new(what));
+                return Err(SqlError::invalid_parameter(what));
             }
         }
     }
@@ -252,12 +256,12 @@ fn skipped(text: &str) -> Result<SkippedOperations, SourceError> {
 }
 
 /// A slot's name may have small letters, digits and underscores only.
-fn slot(name: String) -> Result<String, SourceError> {
+fn slot(name: String) -> Result<String, SqlError> {
     let is_legal = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
     if name.len() > PG_NAME_BYTES_MAX || !is_legal {
         let what = format!("'{name}' is not a valid slot name");
         let hint = format!("Use at most {PG_NAME_BYTES_MAX} lowercase letters, digits and underscores.");
-        return Err(SourceError::new(what).hint(hint));
+        return Err(SqlError::invalid_parameter(what).with_hint(hint));
     }
     Ok(name)
 }

@@ -3,18 +3,15 @@
 //! Pure: no connection is made here. A definition is kept in the log as the text that `SourceDefinition::text` writes, and read back from it.
 
 mod control;
-mod cursor;
 mod definition;
-mod error;
 mod options;
 mod selection;
 mod statement;
 mod status;
 
 pub use control::{SourceColumn, SourceControl};
-pub use cursor::quote_identifier;
+pub use daybook_sql_text::{SqlError, quote_identifier};
 pub use definition::{Outbox, SkippedOperations, SnapshotMode, SourceDefinition, shown_option};
-pub use error::SourceError;
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};
 pub use status::{CopyingRows, SourceState, SourceStatus, SourceTable};

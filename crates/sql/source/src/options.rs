@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use crate::SourceError;
+use crate::SqlError;
 
 /// Every option, as `CREATE SOURCE` and the configuration file know it.
 pub(crate) const NAMES: &[&str] = &[
@@ -41,10 +41,10 @@ pub(crate) const NAMES: &[&str] = &[
 pub(crate) struct Options(BTreeMap<String, String>);
 
 impl Options {
-    pub fn set(&mut self, name: &str, value: String) -> Result<(), SourceError> {
+    pub fn set(&mut self, name: &str, value: String) -> Result<(), SqlError> {
         if !NAMES.contains(&name) {
-            let error = SourceError::new(format!("a source has no option {name}"));
-            return Err(error.hint(format!("The options are {}.", NAMES.join(", "))));
+            let error = SqlError::invalid_parameter(format!("a source has no option {name}"));
+            return Err(error.with_hint(format!("The options are {}.", NAMES.join(", "))));
         }
         self.0.insert(name.to_owned(), value);
         Ok(())
@@ -70,12 +70,12 @@ impl Options {
         self.text(name).unwrap_or(default).to_owned()
     }
 
-    pub fn flag(&self, name: &str, default: bool) -> Result<bool, SourceError> {
+    pub fn flag(&self, name: &str, default: bool) -> Result<bool, SqlError> {
         match self.text(name).map(str::to_ascii_lowercase).as_deref() {
             None => Ok(default),
             Some("true" | "on" | "yes" | "1") => Ok(true),
             Some("false" | "off" | "no" | "0") => Ok(false),
-            Some(other) => Err(SourceError::new(format!("{name} must be true or false, not '{other}'"))),
+            Some(other) => Err(SqlError::invalid_parameter(format!("{name} must be true or false, not '{other}'"))),
         }
     }
 
@@ -85,11 +85,13 @@ impl Options {
         default: T,
         least: T,
         most: T,
-    ) -> Result<T, SourceError> {
+    ) -> Result<T, SqlError> {
         let Some(text) = self.text(name) else { return Ok(default) };
         match text.parse::<T>() {
             Ok(number) if number >= least && number <= most => Ok(number),
-            _ => Err(SourceError::new(format!("{name} must be an integer from {least} to {most}, not '{text}'"))),
+            _ => Err(SqlError::invalid_parameter(format!(
+                "{name} must be an integer from {least} to {most}, not '{text}'"
+            ))),
         }
     }
 }

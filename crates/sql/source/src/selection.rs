@@ -11,10 +11,9 @@
 
 use std::fmt;
 
-use sqlparser::tokenizer::Token;
+use daybook_sql_text::{Token, TokenCursor, quoted, tokenize};
 
-use crate::SourceError;
-use crate::cursor::{Cursor, quoted};
+use crate::SqlError;
 
 /// A table by its full name, as the database has it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,16 +44,17 @@ pub struct TableSelection {
 
 impl TableName {
     /// Reads `table` or `schema.table`.
-    pub fn parse(text: &str) -> Result<Self, SourceError> {
-        let mut cursor = Cursor::new(text)?;
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
+        let tokens = tokenize(text)?;
+        let mut cursor = TokenCursor::new(text, &tokens);
         let name = Self::read(&mut cursor)?;
         cursor.expect_end()?;
         Ok(name)
     }
 
-    pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, SourceError> {
+    pub(crate) fn read(cursor: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
         let first = cursor.identifier()?;
-        if cursor.take(&Token::Period) {
+        if cursor.accept_token(&Token::Period) {
             return Ok(Self { schema: first, table: cursor.identifier()? });
         }
         Ok(Self { schema: "public".to_owned(), table: first })
@@ -62,9 +62,9 @@ impl TableName {
 }
 
 impl ColumnName {
-    pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, SourceError> {
+    pub(crate) fn read(cursor: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
         let mut parts = vec![cursor.identifier()?];
-        while cursor.take(&Token::Period) {
+        while cursor.accept_token(&Token::Period) {
             parts.push(cursor.identifier()?);
         }
         let column = parts.pop().unwrap_or_default();
@@ -95,32 +95,32 @@ impl TableSelection {
             && self.table.as_ref().is_none_or(|table| *table == name.table)
     }
 
-    pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, SourceError> {
-        if cursor.take(&Token::Mul) {
-            if cursor.take(&Token::Period) {
-                cursor.expect(&Token::Mul)?;
+    pub(crate) fn read(cursor: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
+        if cursor.accept_token(&Token::Mul) {
+            if cursor.accept_token(&Token::Period) {
+                cursor.expect_token(&Token::Mul)?;
             }
             return Ok(Self { schema: None, table: None, columns: Vec::new(), filter: None });
         }
         let first = cursor.identifier()?;
-        let mut selection = if !cursor.take(&Token::Period) {
+        let mut selection = if !cursor.accept_token(&Token::Period) {
             Self::of(TableName { schema: "public".to_owned(), table: first })
-        } else if cursor.take(&Token::Mul) {
+        } else if cursor.accept_token(&Token::Mul) {
             return Ok(Self { schema: Some(first), table: None, columns: Vec::new(), filter: None });
         } else {
             Self::of(TableName { schema: first, table: cursor.identifier()? })
         };
-        if cursor.take(&Token::LParen) {
+        if cursor.accept_token(&Token::LParen) {
             loop {
                 selection.columns.push(cursor.identifier()?);
-                if !cursor.take(&Token::Comma) {
+                if !cursor.accept_token(&Token::Comma) {
                     break;
                 }
             }
-            cursor.expect(&Token::RParen)?;
+            cursor.expect_token(&Token::RParen)?;
         }
-        if cursor.take_words(&["WHERE"]) {
-            selection.filter = Some(cursor.parenthesized()?.to_owned());
+        if cursor.accept(&["WHERE"]) {
+            selection.filter = Some(cursor.parenthesized()?.0.trim().to_owned());
         }
         Ok(selection)
     }
@@ -129,13 +129,14 @@ impl TableSelection {
 /// A text as a list of what `read` reads.
 pub(crate) fn list<T>(
     text: &str,
-    read: impl Fn(&mut Cursor<'_>) -> Result<T, SourceError>,
-) -> Result<Vec<T>, SourceError> {
-    let mut cursor = Cursor::new(text)?;
+    read: impl Fn(&mut TokenCursor<'_>) -> Result<T, SqlError>,
+) -> Result<Vec<T>, SqlError> {
+    let tokens = tokenize(text)?;
+    let mut cursor = TokenCursor::new(text, &tokens);
     let mut items = Vec::new();
     while !cursor.is_end() {
         items.push(read(&mut cursor)?);
-        if !cursor.take(&Token::Comma) {
+        if !cursor.accept_token(&Token::Comma) {
             cursor.expect_end()?;
         }
     }

@@ -10,11 +10,10 @@
 //! DROP SOURCE [IF EXISTS] name;
 //! ```
 
-use sqlparser::tokenizer::Token;
+use daybook_sql_text::{Token, TokenCursor, quoted, tokenize};
 
-use crate::cursor::{Cursor, quoted};
 use crate::options::Options;
-use crate::{SourceDefinition, SourceError, TableName, TableSelection};
+use crate::{SourceDefinition, SqlError, TableName, TableSelection};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceStatement {
@@ -37,19 +36,24 @@ pub enum Alteration {
 
 impl SourceStatement {
     /// Reads one statement. Places in errors are characters of `text`.
-    pub fn parse(text: &str) -> Result<Self, SourceError> {
-        let cursor = &mut Cursor::new(text)?;
-        let statement = if cursor.take_words(&["CREATE", "SOURCE"]) {
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
+        let tokens = tokenize(text)?;
+        // Inside a statement, an invalid option is reported as a syntax error.
+        Self::read(&mut TokenCursor::new(text, &tokens)).map_err(|error| SqlError { sqlstate: "42601", ..error })
+    }
+
+    fn read(cursor: &mut TokenCursor<'_>) -> Result<Self, SqlError> {
+        let statement = if cursor.accept(&["CREATE", "SOURCE"]) {
             create(cursor)?
-        } else if cursor.take_words(&["ALTER", "SOURCE"]) {
+        } else if cursor.accept(&["ALTER", "SOURCE"]) {
             Self::Alter { name: cursor.identifier()?, alteration: alteration(cursor)? }
-        } else if cursor.take_words(&["DROP", "SOURCE"]) {
-            let if_exists = cursor.take_words(&["IF", "EXISTS"]);
+        } else if cursor.accept(&["DROP", "SOURCE"]) {
+            let if_exists = cursor.accept(&["IF", "EXISTS"]);
             Self::Drop { if_exists, name: cursor.identifier()? }
         } else {
             return Err(cursor.unexpected("CREATE SOURCE, ALTER SOURCE or DROP SOURCE"));
         };
-        cursor.take(&Token::SemiColon);
+        cursor.accept_token(&Token::SemiColon);
         cursor.expect_end()?;
         Ok(statement)
     }
@@ -57,14 +61,14 @@ impl SourceStatement {
 
 impl SourceDefinition {
     /// Reads what `text` wrote.
-    pub fn parse(text: &str) -> Result<Self, SourceError> {
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
         match SourceStatement::parse(text)? {
             SourceStatement::Create { definition, .. } => Ok(*definition),
-            _ => Err(SourceError::new("the statement is not a CREATE SOURCE")),
+            _ => Err(SqlError::invalid_parameter("the statement is not a CREATE SOURCE")),
         }
     }
 
-    pub fn altered(&self, alteration: &Alteration) -> Result<Self, SourceError> {
+    pub fn altered(&self, alteration: &Alteration) -> Result<Self, SqlError> {
         match alteration {
             Alteration::AddTable(selection) => {
                 let mut tables = self.tables.clone();
@@ -79,14 +83,15 @@ impl SourceDefinition {
                 if !gone.is_empty() {
                     return self.with_tables(&kept);
                 }
-                let error = SourceError::new(format!("source {} does not list the table {name}", self.name));
+                let error = SqlError::invalid_parameter(format!("source {} does not list the table {name}", self.name));
                 let listed: Vec<_> = self.tables.iter().map(TableSelection::to_string).collect();
                 let taken = if listed.is_empty() { "no tables".to_owned() } else { listed.join(", ") };
-                Err(error.hint(format!("The source captures {taken}. Use SET (tables = '…') to replace the list.")))
+                Err(error
+                    .with_hint(format!("The source captures {taken}. Use SET (tables = '…') to replace the list.")))
             }
             Alteration::CopyTable(name) if !self.takes(name) => {
-                let error = SourceError::new(format!("the source {} does not capture {name}", self.name));
-                Err(error.hint(format!("ALTER SOURCE {} ADD TABLE {name}", quoted(&self.name))))
+                let error = SqlError::invalid_parameter(format!("the source {} does not capture {name}", self.name));
+                Err(error.with_hint(format!("ALTER SOURCE {} ADD TABLE {name}", quoted(&self.name))))
             }
             Alteration::CopyTable(name) => {
                 let all = self.copied_again.iter().chain([name]).map(TableName::to_string);
@@ -97,7 +102,7 @@ impl SourceDefinition {
                 for (option, value) in options {
                     if ["slot", "outbox_messages", "snapshot"].contains(&option.as_str()) {
                         let what = format!("{option} can't be changed after the source is created");
-                        return Err(SourceError::new(what).hint("Drop the source and create it again."));
+                        return Err(SqlError::invalid_parameter(what).with_hint("Drop the source and create it again."));
                     }
                     altered = altered.with(option, Some(value.clone()))?;
                 }
@@ -109,18 +114,18 @@ impl SourceDefinition {
     }
 }
 
-fn create(cursor: &mut Cursor<'_>) -> Result<SourceStatement, SourceError> {
-    let if_not_exists = cursor.take_words(&["IF", "NOT", "EXISTS"]);
+fn create(cursor: &mut TokenCursor<'_>) -> Result<SourceStatement, SqlError> {
+    let if_not_exists = cursor.accept(&["IF", "NOT", "EXISTS"]);
     let name = cursor.identifier()?;
-    cursor.expect_words(&["FROM"])?;
-    let at = cursor.at();
-    if !cursor.take_words(&["POSTGRES"]) && !cursor.take_words(&["POSTGRESQL"]) {
-        return Err(SourceError::new("only sources FROM POSTGRES are supported").at(at));
+    cursor.expect("FROM")?;
+    let at = cursor.position();
+    if !cursor.accept(&["POSTGRES"]) && !cursor.accept(&["POSTGRESQL"]) {
+        return Err(SqlError::invalid_parameter("only sources FROM POSTGRES are supported").at(at));
     }
     let mut options = Options::default();
     for (name, value, at) in read_options(cursor)? {
         if options.contains(&name) {
-            return Err(SourceError::new(format!("the option {name} is given twice")).at(at));
+            return Err(SqlError::invalid_parameter(format!("the option {name} is given twice")).at(at));
         }
         options.set(&name, value).map_err(|error| error.at(at))?;
     }
@@ -128,19 +133,19 @@ fn create(cursor: &mut Cursor<'_>) -> Result<SourceStatement, SourceError> {
     Ok(SourceStatement::Create { definition, if_not_exists })
 }
 
-fn alteration(cursor: &mut Cursor<'_>) -> Result<Alteration, SourceError> {
-    if cursor.take_words(&["ADD", "TABLE"]) {
+fn alteration(cursor: &mut TokenCursor<'_>) -> Result<Alteration, SqlError> {
+    if cursor.accept(&["ADD", "TABLE"]) {
         Ok(Alteration::AddTable(TableSelection::read(cursor)?))
-    } else if cursor.take_words(&["DROP", "TABLE"]) {
+    } else if cursor.accept(&["DROP", "TABLE"]) {
         Ok(Alteration::DropTable(TableName::read(cursor)?))
-    } else if cursor.take_words(&["COPY", "TABLE"]) {
+    } else if cursor.accept(&["COPY", "TABLE"]) {
         Ok(Alteration::CopyTable(TableName::read(cursor)?))
-    } else if cursor.take_words(&["SET"]) {
+    } else if cursor.accept(&["SET"]) {
         let options = read_options(cursor)?.into_iter().map(|(name, value, _)| (name, value));
         Ok(Alteration::Set(options.collect()))
-    } else if cursor.take_words(&["PAUSE"]) {
+    } else if cursor.accept(&["PAUSE"]) {
         Ok(Alteration::Pause)
-    } else if cursor.take_words(&["RESUME"]) {
+    } else if cursor.accept(&["RESUME"]) {
         Ok(Alteration::Resume)
     } else {
         Err(cursor.unexpected("ADD TABLE, DROP TABLE, COPY TABLE, SET, PAUSE or RESUME"))
@@ -148,16 +153,16 @@ fn alteration(cursor: &mut Cursor<'_>) -> Result<Alteration, SourceError> {
 }
 
 /// Names, values, and where they stand.
-fn read_options(cursor: &mut Cursor<'_>) -> Result<Vec<(String, String, usize)>, SourceError> {
+fn read_options(cursor: &mut TokenCursor<'_>) -> Result<Vec<(String, String, usize)>, SqlError> {
     let mut options = Vec::new();
-    cursor.expect(&Token::LParen)?;
-    while !cursor.take(&Token::RParen) {
-        let at = cursor.at();
+    cursor.expect_token(&Token::LParen)?;
+    while !cursor.accept_token(&Token::RParen) {
+        let at = cursor.position();
         let name = cursor.identifier()?;
-        cursor.take(&Token::Eq);
-        options.push((name, cursor.value()?, at));
-        if !cursor.take(&Token::Comma) {
-            cursor.expect(&Token::RParen)?;
+        cursor.accept_token(&Token::Eq);
+        options.push((name, cursor.literal()?, at));
+        if !cursor.accept_token(&Token::Comma) {
+            cursor.expect_token(&Token::RParen)?;
             break;
         }
     }

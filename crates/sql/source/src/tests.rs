@@ -13,7 +13,7 @@ fn parse(text: &str) -> SourceDefinition {
 
 fn fault(text: &str) -> String {
     let error = SourceStatement::parse(text).expect_err("the statement is wrong");
-    format!("{:?}: {error}{}", error.at, error.hint.clone().map_or_else(String::new, |hint| format!(" | {hint}")))
+    format!("{:?}: {error}", error.position)
 }
 
 fn name(schema: &str, table: &str) -> TableName {
@@ -85,14 +85,14 @@ fn an_outbox_alone_takes_no_tables() {
 #[test]
 fn faults_are_named_with_their_place() {
     let cases = [
-        ("CREATE SOURCE s FROM MYSQL ()", "Some(21): only sources FROM POSTGRES are supported"),
-        ("CREATE SOURCE s FROM POSTGRES ()", "Some(21): a source needs a connection | connection = "),
-        ("CREATE SOURCE s FROM POSTGRES (conection = 'x')", "Some(31): a source has no option conection | The options"),
+        ("CREATE SOURCE s FROM MYSQL ()", "Some(22): only sources FROM POSTGRES are supported"),
+        ("CREATE SOURCE s FROM POSTGRES ()", "Some(22): a source needs a connection. connection = "),
+        ("CREATE SOURCE s FROM POSTGRES (conection = 'x')", "Some(32): a source has no option conection. The options"),
         ("CREATE SOURCE s FROM POSTGRES (connection 'x', partitions 0)", "partitions must be an integer from 1 to"),
         ("CREATE SOURCE s FROM POSTGRES (connection 'x', tables 'a b')", "tables: syntax error at or near \"b\""),
-        ("CREATE SOURCE s FROM POSTGRES (connection 'x', connection 'y')", "Some(47): the option connection is given"),
+        ("CREATE SOURCE s FROM POSTGRES (connection 'x', connection 'y')", "Some(48): the option connection is given"),
         ("CREATE SOURCE s FROM POSTGRES (connection 'x', slot 'Ä')", "'Ä' is not a valid slot name"),
-        ("ALTER SOURCE s STOP", "Some(15): syntax error at or near \"STOP\": expected ADD TABLE, DROP TABLE"),
+        ("ALTER SOURCE s STOP", "Some(16): syntax error at or near \"STOP\". expected ADD TABLE, DROP TABLE"),
         ("DROP SOURCE s t", "expected the end"),
     ];
     for (text, expected) in cases {

@@ -7,7 +7,7 @@ use datafusion::logical_expr::{LogicalPlan, TableScan};
 use daybook_dataflow::{
     CompileError, Dataflow, OperatorStatus, Source, SourceId, StateTables, compile, optimize_for_maintenance,
 };
-use daybook_query::{QueryContext, SqlError};
+use daybook_query::{QueryContext, SqlError, to_sql_error};
 use daybook_relation::Relation;
 use daybook_shards::Definitions;
 
@@ -77,7 +77,7 @@ impl Compiled {
 /// Why a query can't be kept up, as an SQL error.
 pub(crate) fn refused(error: CompileError) -> SqlError {
     match error {
-        CompileError::Plan(error) => error.into(),
+        CompileError::Plan(error) => to_sql_error(error),
         CompileError::State(error) => SqlError::internal(error.to_string()),
         error => SqlError::unsupported(error.to_string()),
     }

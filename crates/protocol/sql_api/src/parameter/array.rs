@@ -1,7 +1,7 @@
 //! Arrays as parameters, of one dimension.
 
 use datafusion::scalar::ScalarValue;
-use daybook_session::SqlError;
+use daybook_session::{SqlError, to_sql_error};
 use daybook_sql_value::data_type_of;
 use postgres_types::Type;
 
@@ -118,7 +118,7 @@ pub(super) fn array_of_binary(
 fn list(element: &Type, items: Vec<Option<ScalarValue>>, time_zone: &str) -> Result<ScalarValue, SqlError> {
     let data_type = data_type_of(element, time_zone).ok_or_else(|| unsupported(element))?;
     let items = items.into_iter().map(|item| match item {
-        None => ScalarValue::try_from(&data_type).map_err(SqlError::from),
+        None => ScalarValue::try_from(&data_type).map_err(to_sql_error),
         Some(item) => match fit_decimal(&item, &data_type) {
             Some(fitted) if fitted.data_type() == data_type => Ok(fitted),
             Some(_) => Err(SqlError::new("22003", format!("{item} has too many digits for an array of numeric"))),

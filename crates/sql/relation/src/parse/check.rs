@@ -1,22 +1,22 @@
 //! What a definition must hold to besides its grammar.
 
 use datafusion::arrow::datatypes::DataType;
+use daybook_sql_text::SqlError;
 
 use crate::definition::{Column, Envelope, Format, Place, TableDefinition};
-use crate::error::DefinitionError;
 use crate::path::JsonPath;
 use crate::payload::Payload;
 
-pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, DefinitionError> {
+pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, SqlError> {
     if definition.envelope == Envelope::Append && !definition.primary_key.is_empty() {
-        let error = DefinitionError::new("an append-only table cannot have a PRIMARY KEY");
-        return Err(error.hint("Use ENVELOPE UPSERT to keep the last row of each key."));
+        let error = SqlError::syntax("an append-only table cannot have a PRIMARY KEY");
+        return Err(error.with_hint("Use ENVELOPE UPSERT to keep the last row of each key."));
     }
     if let Some(watermark) = definition.watermark {
         let column = &definition.columns[watermark.column];
         if !matches!(column.data_type, DataType::Timestamp(..)) {
             let what = format!("the watermark column \"{}\" must be a TIMESTAMP or TIMESTAMPTZ", column.name);
-            return Err(DefinitionError::new(what));
+            return Err(SqlError::syntax(what));
         }
     }
     for column in &definition.columns {
@@ -30,7 +30,7 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
     Ok(definition)
 }
 
-fn check_place(column: &Column) -> Result<(), DefinitionError> {
+fn check_place(column: &Column) -> Result<(), SqlError> {
     let fits = match column.place {
         Place::Timestamp => matches!(column.data_type, DataType::Timestamp(..) | DataType::Date32 | DataType::Int64),
         Place::Partition => matches!(column.data_type, DataType::Int32 | DataType::Int64),
@@ -50,26 +50,26 @@ fn check_place(column: &Column) -> Result<(), DefinitionError> {
     };
     match column.place {
         _ if fits => Ok(()),
-        Place::Timestamp => Err(DefinitionError::new(what("timestamp"))),
-        Place::Partition => Err(DefinitionError::new(what("partition"))),
-        _ => Err(DefinitionError::new(what("offset"))),
+        Place::Timestamp => Err(SqlError::syntax(what("timestamp"))),
+        Place::Partition => Err(SqlError::syntax(what("partition"))),
+        _ => Err(SqlError::syntax(what("offset"))),
     }
 }
 
 /// One column is the whole value.
-fn check_whole(definition: &mut TableDefinition) -> Result<(), DefinitionError> {
+fn check_whole(definition: &mut TableDefinition) -> Result<(), SqlError> {
     if definition.envelope == Envelope::Debezium {
-        return Err(DefinitionError::new("ENVELOPE DEBEZIUM needs values with fields: FORMAT JSON, AVRO or PROTOBUF"));
+        return Err(SqlError::syntax("ENVELOPE DEBEZIUM needs values with fields: FORMAT JSON, AVRO or PROTOBUF"));
     }
     let is_value = |column: &&mut Column| matches!(column.place, Place::Value(_));
     let mut values: Vec<_> = definition.columns.iter_mut().filter(is_value).collect();
     let [value] = &mut values[..] else {
         let what = "FORMAT TEXT and BYTES read the value into one column; other columns need a clause such as FROM KEY";
-        return Err(DefinitionError::new(what));
+        return Err(SqlError::syntax(what));
     };
     value.place = Place::Value(JsonPath::default());
     if definition.format == Format::Bytes && !matches!(value.data_type, DataType::Binary) {
-        return Err(DefinitionError::new(format!("FORMAT BYTES: column \"{}\" must be a BYTEA", value.name)));
+        return Err(SqlError::syntax(format!("FORMAT BYTES: column \"{}\" must be a BYTEA", value.name)));
     }
     Ok(())
 }

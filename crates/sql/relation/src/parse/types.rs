@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, DataType as SqlType, ExactNumberInfo, TimezoneInfo};
+use daybook_sql_text::SqlError;
 
 use crate::definition::PG_TYPE_KEY;
-use crate::error::DefinitionError;
 
 /// `NUMERIC` without precision and scale.
 const NUMERIC: DataType = DataType::Decimal128(38, 10);
 
 /// The type in Arrow, and PostgreSQL's where that says too little.
-pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static str>), DefinitionError> {
+pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static str>), SqlError> {
     let plain = |data_type| Ok((data_type, None));
     let marked = |pg_type| Ok((DataType::Utf8, Some(pg_type)));
     let timestamp = |zone: Option<&str>| plain(DataType::Timestamp(TimeUnit::Microsecond, zone.map(Into::into)));
@@ -64,7 +64,7 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
     }
 }
 
-fn decimal(info: &ExactNumberInfo) -> Result<DataType, DefinitionError> {
+fn decimal(info: &ExactNumberInfo) -> Result<DataType, SqlError> {
     let (precision, scale) = match *info {
         ExactNumberInfo::None => return Ok(NUMERIC),
         ExactNumberInfo::Precision(precision) => (precision, 0),
@@ -74,12 +74,12 @@ fn decimal(info: &ExactNumberInfo) -> Result<DataType, DefinitionError> {
     match (u8::try_from(precision), scale) {
         (Ok(precision @ 1..=38), Some(scale)) => Ok(DataType::Decimal128(precision, scale)),
         (Ok(precision @ 39..=76), Some(scale)) => Ok(DataType::Decimal256(precision, scale)),
-        _ => Err(DefinitionError::new("NUMERIC precision must be 1 to 76, and scale must be 0 to the precision")),
+        _ => Err(SqlError::syntax("NUMERIC precision must be 1 to 76, and scale must be 0 to the precision")),
     }
 }
 
-fn unknown(sql: &SqlType) -> DefinitionError {
-    DefinitionError::new(format!("a column can't have the type {sql}")).hint(
+fn unknown(sql: &SqlType) -> SqlError {
+    SqlError::syntax(format!("a column can't have the type {sql}")).with_hint(
         "Types are SMALLINT, INT, BIGINT, REAL, DOUBLE PRECISION, NUMERIC, TEXT, VARCHAR, BOOLEAN, DATE, TIME, TIMESTAMP, \
          TIMESTAMPTZ, INTERVAL, UUID, JSON, JSONB, BYTEA, and arrays of these.",
     )

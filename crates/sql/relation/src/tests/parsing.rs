@@ -6,7 +6,8 @@ use crate::{Envelope, Format, JsonPath, Place, TableDefinition, Watermark};
 
 fn refusal(sql: &str) -> (String, Option<usize>) {
     let error = TableDefinition::parse(sql).unwrap_err();
-    (error.message, error.position)
+    let detail = error.detail.map(|detail| format!(": {detail}")).unwrap_or_default();
+    (error.message + &detail, error.position)
 }
 
 #[test]
@@ -60,34 +61,34 @@ fn format_and_envelope_have_defaults() {
 fn a_refusal_names_the_place() {
     assert_eq!(
         refusal("CREATE TABLE t (a INT,\n b MONEY) FROM TOPIC x"),
-        ("a column can't have the type MONEY".into(), Some(26))
+        ("a column can't have the type MONEY".into(), Some(27))
     );
     assert_eq!(
         refusal("CREATE TABLE t (a INT FROM TOPIC x"),
         (
             "a column comes FROM KEY, HEADER 'name', TIMESTAMP, PARTITION or OFFSET, or from a PATH of the value"
                 .into(),
-            Some(27)
+            Some(28)
         )
     );
-    assert_eq!(refusal("CREATE TABLE t (a INT)"), ("syntax error at end of input: expected FROM".into(), Some(22)));
+    assert_eq!(refusal("CREATE TABLE t (a INT)"), ("syntax error at end of input: expected FROM".into(), Some(23)));
     assert_eq!(
         refusal("CREATE TABLE t (a INT, a INT) FROM TOPIC x"),
-        ("column \"a\" is defined twice".into(), Some(23))
+        ("column \"a\" is defined twice".into(), Some(24))
     );
     assert_eq!(
         refusal("CREATE TABLE t (a INT, PRIMARY KEY (b)) FROM TOPIC x ENVELOPE UPSERT"),
-        ("column \"b\" is not defined".into(), Some(36))
+        ("column \"b\" is not defined".into(), Some(37))
     );
     assert_eq!(
         refusal("CREATE TABLE t (a INT) FROM TOPIC x ENVELOPE NOTHING"),
-        ("the envelope must be APPEND, UPSERT or DEBEZIUM".into(), Some(45))
+        ("the envelope must be APPEND, UPSERT or DEBEZIUM".into(), Some(46))
     );
     assert_eq!(
         refusal("CREATE TABLE t (a INT PATH 'a.b') FROM TOPIC x"),
-        ("the path \"a.b\" does not begin with $".into(), Some(27))
+        ("the path \"a.b\" does not begin with $".into(), Some(28))
     );
-    assert_eq!(refusal("CREATE TABLE s.t (a INT) FROM TOPIC x").1, Some(13));
+    assert_eq!(refusal("CREATE TABLE s.t (a INT) FROM TOPIC x").1, Some(14));
     for (sql, what) in [
         ("CREATE TABLE t (a INT PRIMARY KEY) FROM TOPIC x", "cannot have a PRIMARY KEY"),
         ("CREATE TABLE t (a INT, WATERMARK FOR a AS a) FROM TOPIC x", "must be a TIMESTAMP"),

@@ -9,7 +9,7 @@ use daybook_query::{CreateView, SqlError};
 use daybook_relation::{Relation, TableDefinition};
 use daybook_types::Lsn;
 
-use crate::define_error::{propose, refusal, table_error};
+use crate::define_error::{propose, refusal};
 use crate::execute::done;
 use crate::plan::plan;
 use crate::session::Session;
@@ -19,7 +19,7 @@ use crate::{Answer, TransactionState};
 impl Session {
     pub(super) async fn create_table(&mut self, text: &str) -> Result<Answer, SqlError> {
         self.refuse_in_transaction("CREATE TABLE")?;
-        let table = TableDefinition::parse(text).map_err(|error| table_error(&error))?;
+        let table = TableDefinition::parse(text)?;
         let (name, if_not_exists) = (table.name.clone(), table.if_not_exists);
         refuse_system_name(&name)?;
         let relation = Relation::table(table);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::physical_plan::display::DisplayableExecutionPlan;
 use datafusion::physical_plan::execute_stream;
 use datafusion::scalar::ScalarValue;
-use daybook_query::SqlError;
+use daybook_query::{SqlError, to_sql_error};
 use futures::TryStreamExt;
 
 use crate::plan::{bind, plan};
@@ -57,9 +57,11 @@ impl Session {
         let started = std::time::Instant::now();
         let physical = self.physical(&context, &planned, &bound, wanted).await?;
         if analyze {
-            let rows: usize = execute_stream(Arc::clone(&physical), context.task())?
+            let rows: usize = execute_stream(Arc::clone(&physical), context.task())
+                .map_err(to_sql_error)?
                 .try_fold(0, |rows, batch| async move { Ok(rows + batch.num_rows()) })
-                .await?;
+                .await
+                .map_err(to_sql_error)?;
             let elapsed = started.elapsed();
             text.extend(
                 DisplayableExecutionPlan::with_metrics(&*physical)

@@ -9,7 +9,7 @@ use datafusion::execution::SendableRecordBatchStream;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::scalar::ScalarValue;
-use daybook_query::{AsOf, QueryContext, SqlError};
+use daybook_query::{AsOf, QueryContext, SqlError, to_sql_error};
 use daybook_shards::Cut;
 use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
@@ -91,7 +91,7 @@ impl Session {
             planned = Arc::new(plan(&context, &names, query, &given)?);
             physical = self.physical_in_time(&context, &planned, parameters, wanted).await;
         }
-        let rows = execute_stream(physical?, context.task())?;
+        let rows = execute_stream(physical?, context.task()).map_err(to_sql_error)?;
         Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout)))
     }
 
@@ -135,7 +135,8 @@ impl Session {
             let physical = match by_key::rows(bound, context.state()) {
                 Some(rows) => {
                     let schema = rows.schema();
-                    Ok(MemorySourceConfig::try_new_exec(&[vec![rows]], schema, None)? as Arc<dyn ExecutionPlan>)
+                    Ok(MemorySourceConfig::try_new_exec(&[vec![rows]], schema, None).map_err(to_sql_error)?
+                        as Arc<dyn ExecutionPlan>)
                 }
                 None => context.physical(bound).await,
             };
@@ -203,13 +204,13 @@ impl Session {
         if let Some(number) = text.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) {
             let value = parameters.get(number.wrapping_sub(1));
             let value = value.ok_or_else(|| SqlError::new("42P02", format!("there is no parameter ${number}")))?;
-            return Ok(value.cast_to(&kind)?);
+            return value.cast_to(&kind).map_err(to_sql_error);
         }
         let sql_type = if kind == DataType::Int64 { "BIGINT" } else { "TIMESTAMPTZ" };
         let query = QueryStatement::from_text(&format!("SELECT CAST({text} AS {sql_type})"))?;
         let row = self.row_of(&query).await?;
         let value = row.into_iter().next().unwrap_or(ScalarValue::Null);
-        Ok(value.cast_to(&kind)?)
+        value.cast_to(&kind).map_err(to_sql_error)
     }
 
     /// The first row of a query that reads nothing.
@@ -218,11 +219,16 @@ impl Session {
         let names = Arc::new(self.names());
         let planned = plan(&context, &names, query, &[])?;
         let physical = context.physical(&planned.plan).await?;
-        let rows = output::rows(&planned.schema, execute_stream(physical, context.task())?, None);
-        let batches: Vec<_> = rows.try_collect().await?;
+        let rows = output::rows(&planned.schema, execute_stream(physical, context.task()).map_err(to_sql_error)?, None);
+        let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
         let first = batches.iter().find(|batch| batch.num_rows() > 0);
         let Some(first) = first else { return Ok(vec![]) };
-        Ok(first.columns().iter().map(|column| ScalarValue::try_from_array(column, 0)).collect::<Result<_, _>>()?)
+        first
+            .columns()
+            .iter()
+            .map(|column| ScalarValue::try_from_array(column, 0))
+            .collect::<Result<_, _>>()
+            .map_err(to_sql_error)
     }
 }
 

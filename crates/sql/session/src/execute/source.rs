@@ -11,7 +11,7 @@ use daybook_source::{Alteration, SourceControl, SourceDefinition, SourceState, S
 
 use super::define::refuse_system_name;
 use crate::Answer;
-use crate::define_error::{refusal, source_error};
+use crate::define_error::refusal;
 use crate::session::Session;
 use crate::statement::TableOfSource;
 
@@ -35,7 +35,7 @@ impl Session {
         refuse_system_name(&source.name)?;
         let mut notice = None;
         if self.shared.reader.definitions().get(&source.name).is_none() {
-            let warnings = self.source_control()?.examine(source, true).await.map_err(|error| source_error(&error))?;
+            let warnings = self.source_control()?.examine(source, true).await?;
             notice = (!warnings.is_empty()).then(|| warnings.join("; "));
         }
         let (kind, name, text) = (DefinitionKind::Source, source.name.clone(), source.text());
@@ -75,12 +75,12 @@ impl Session {
     async fn alter_source(&mut self, name: &str, alteration: &Alteration) -> Result<Answer, SqlError> {
         const TAG: &str = "ALTER SOURCE";
         self.refuse_in_transaction(TAG)?;
-        let source = self.defined_source(name)?.altered(alteration).map_err(|error| source_error(&error))?;
+        let source = self.defined_source(name)?.altered(alteration)?;
         match alteration {
             Alteration::Pause | Alteration::Resume => {}
             Alteration::CopyTable(table) => {
                 let columns = self.source_control()?.columns(&source, table).await;
-                if !columns.map_err(|error| source_error(&error))?.iter().any(|column| column.is_key) {
+                if !columns?.iter().any(|column| column.is_key) {
                     let error = SqlError::unsupported(format!("{table} has no key: its rows would be duplicated"));
                     return Err(error.with_hint(
                         "Add a primary key to the upstream table; its rows are then copied again automatically.",
@@ -88,7 +88,7 @@ impl Session {
                 }
             }
             _ => {
-                self.source_control()?.examine(&source, false).await.map_err(|error| source_error(&error))?;
+                self.source_control()?.examine(&source, false).await?;
             }
         }
         let (kind, name, text) = (DefinitionKind::Source, source.name.clone(), source.text());
@@ -117,9 +117,9 @@ impl Session {
             }
             Ok(removed) => done(removed.join("; ")),
             Err(error) => done(format!(
-                "its database could not be cleaned up: {error}. The database retains WAL until you run SELECT \
+                "its database could not be cleaned up: {}. The database retains WAL until you run SELECT \
                  pg_drop_replication_slot('{}') there",
-                source.slot
+                error.message, source.slot
             )),
         }
     }
@@ -132,7 +132,7 @@ impl Session {
             let error = SqlError::new("42P01", format!("the source {} does not capture {table}", source.name));
             return Err(error.with_hint(format!("ALTER SOURCE {} ADD TABLE {table}", source.name)));
         }
-        let columns = self.source_control()?.columns(&source, table).await.map_err(|error| source_error(&error))?;
+        let columns = self.source_control()?.columns(&source, table).await?;
         let selected = source.selection(table).map(|selection| selection.columns.clone()).unwrap_or_default();
         let taken =
             columns.iter().filter(|column| column.is_key || selected.is_empty() || selected.contains(&column.name));

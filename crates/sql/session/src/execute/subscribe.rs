@@ -13,7 +13,7 @@ use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
-use daybook_query::SqlError;
+use daybook_query::{SqlError, to_sql_error};
 use daybook_types::Lsn;
 use daybook_view::{Subscription, SubscriptionError, SubscriptionEvent, TemporaryView, ViewHandle};
 
@@ -195,7 +195,7 @@ impl Changes {
         if rows.num_rows() == 0 {
             return Ok(());
         }
-        let rows = output::convert(&self.rows, rows)?;
+        let rows = output::convert(&self.rows, rows).map_err(to_sql_error)?;
         let count = rows.num_rows();
         let mut columns: Vec<ArrayRef> = vec![
             Arc::new(Int64Array::from(vec![as_bigint(lsn); count])),
@@ -203,7 +203,7 @@ impl Changes {
             Arc::new(BooleanArray::from(vec![false; count])),
         ];
         columns.extend(rows.columns().iter().cloned());
-        self.ready.push_back(RecordBatch::try_new(Arc::clone(&self.schema), columns)?);
+        self.ready.push_back(RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(to_sql_error)?);
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl Changes {
             Arc::new(BooleanArray::from(vec![true])),
         ];
         columns.extend(self.rows.fields().iter().map(|field| new_null_array(field.data_type(), 1)));
-        self.ready.push_back(RecordBatch::try_new(Arc::clone(&self.schema), columns)?);
+        self.ready.push_back(RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(to_sql_error)?);
         Ok(())
     }
 }

@@ -1,11 +1,10 @@
 //! `COPY (query) TO STDOUT` and `COPY name [(columns)] TO STDOUT`.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use daybook_query::SqlError;
+use daybook_sql_text::{Token, TokenCursor};
 
 use super::query::QueryStatement;
 use crate::CopyFormat;
-use daybook_query::words::Words;
 
 /// Rows to be written out.
 #[derive(Debug)]
@@ -15,7 +14,7 @@ pub(crate) struct CopyOut {
 }
 
 impl CopyOut {
-    pub fn parse(mut words: Words<'_>) -> Result<Self, SqlError> {
+    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         words.expect("COPY")?;
         let query = if words.peek().is_some_and(|word| word.token == Token::LParen) {
             let (text, shift) = words.parenthesized()?;
@@ -44,7 +43,7 @@ impl CopyOut {
     }
 }
 
-fn format(words: &mut Words<'_>) -> Result<CopyFormat, SqlError> {
+fn format(words: &mut TokenCursor<'_>) -> Result<CopyFormat, SqlError> {
     words.accept(&["WITH"]);
     let mut options = Options { csv: false, header: false, delimiter: None };
     if words.accept_token(&Token::LParen) {
@@ -77,7 +76,7 @@ struct Options {
 }
 
 impl Options {
-    fn take(&mut self, words: &mut Words<'_>) -> Result<(), SqlError> {
+    fn take(&mut self, words: &mut TokenCursor<'_>) -> Result<(), SqlError> {
         let start = words.byte();
         let name = words.identifier()?;
         match name.as_str() {

@@ -1,9 +1,9 @@
 //! DECLARE, FETCH, MOVE and CLOSE.
 
 use daybook_query::SqlError;
+use daybook_sql_text::TokenCursor;
 
 use super::{Kind, Statement};
-use daybook_query::words::Words;
 
 /// A statement about a cursor.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(crate) enum Count {
 }
 
 impl CursorStatement {
-    pub fn parse(mut words: Words<'_>) -> Result<Self, SqlError> {
+    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         if words.accept(&["DECLARE"]) {
             return declare(words);
         }
@@ -42,7 +42,7 @@ impl CursorStatement {
     }
 }
 
-fn count(words: &mut Words<'_>) -> Result<Count, SqlError> {
+fn count(words: &mut TokenCursor<'_>) -> Result<Count, SqlError> {
     let start = words.byte();
     if words.accept(&["NEXT"]) {
         return Ok(Count::Rows(1));
@@ -63,7 +63,7 @@ fn count(words: &mut Words<'_>) -> Result<Count, SqlError> {
     }
 }
 
-fn declare(mut words: Words<'_>) -> Result<CursorStatement, SqlError> {
+fn declare(mut words: TokenCursor<'_>) -> Result<CursorStatement, SqlError> {
     let name = words.identifier()?;
     loop {
         if words.accept(&["CURSOR"]) {

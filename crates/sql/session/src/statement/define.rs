@@ -1,8 +1,7 @@
 //! CREATE and DROP.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
-use daybook_query::words::{Words, is_keyword};
 use daybook_query::{CreateView, SqlError};
+use daybook_sql_text::{Token, TokenCursor, is_keyword};
 
 use super::Kind;
 use super::source::{self, TableOfSource};
@@ -33,7 +32,7 @@ impl DropKind {
     }
 }
 
-pub(crate) fn create(mut words: Words<'_>) -> Result<Kind, SqlError> {
+pub(crate) fn create(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     let whole = words.clone();
     words.expect("CREATE")?;
     let or_replace = words.accept(&["OR", "REPLACE"]);
@@ -58,7 +57,7 @@ pub(crate) fn create(mut words: Words<'_>) -> Result<Kind, SqlError> {
     Err(SqlError::unsupported(format!("CREATE {what} is not supported")).with_hint(hint).at_byte(words.text, at))
 }
 
-fn table(words: Words<'_>, or_replace: bool) -> Result<Kind, SqlError> {
+fn table(words: TokenCursor<'_>, or_replace: bool) -> Result<Kind, SqlError> {
     let at = words.byte();
     let unsupported =
         |message: &str, hint: &str| Err(SqlError::unsupported(message).with_hint(hint).at_byte(words.text, at));
@@ -93,7 +92,7 @@ fn table(words: Words<'_>, or_replace: bool) -> Result<Kind, SqlError> {
 }
 
 impl Drop {
-    pub fn parse(mut words: Words<'_>) -> Result<Self, SqlError> {
+    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         words.expect("DROP")?;
         let kind = if words.accept(&["TABLE"]) {
             DropKind::Table

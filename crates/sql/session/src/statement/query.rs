@@ -1,8 +1,8 @@
 //! SELECT, VALUES and WITH, with the position in the log that they are to be read at.
 
 use datafusion::sql::sqlparser::ast::Query;
-use daybook_query::words::{Words, tokenize};
 use daybook_query::{AsOf, SqlError, cut_as_of, parse_query};
+use daybook_sql_text::{TokenCursor, tokenize};
 
 /// A query, and as of when.
 #[derive(Debug)]
@@ -14,13 +14,13 @@ pub(crate) struct QueryStatement {
 }
 
 impl QueryStatement {
-    pub fn parse(words: Words<'_>) -> Result<Self, SqlError> {
+    pub fn parse(words: TokenCursor<'_>) -> Result<Self, SqlError> {
         let mut text = words.text.to_owned();
         let as_of = cut_as_of(&mut text, words.remaining())?;
         Ok(Self { query: Box::new(parse_query(&text)?), text, as_of })
     }
 
     pub fn from_text(text: &str) -> Result<Self, SqlError> {
-        Self::parse(Words::new(text, &tokenize(text)?))
+        Self::parse(TokenCursor::new(text, &tokenize(text)?))
     }
 }

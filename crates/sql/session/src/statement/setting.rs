@@ -1,10 +1,9 @@
 //! SET, SHOW and RESET.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use daybook_query::SqlError;
+use daybook_sql_text::{Token, TokenCursor};
 
 use super::Kind;
-use daybook_query::words::Words;
 
 /// A statement about settings, or about what the session keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +21,7 @@ pub(crate) enum SettingStatement {
     DiscardAll,
 }
 
-pub(crate) fn parse(mut words: Words<'_>) -> Result<Kind, SqlError> {
+pub(crate) fn parse(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     if words.accept(&["SHOW"]) {
         return show(words).map(Kind::Setting);
     }
@@ -35,7 +34,7 @@ pub(crate) fn parse(mut words: Words<'_>) -> Result<Kind, SqlError> {
     set(words)
 }
 
-fn show(mut words: Words<'_>) -> Result<SettingStatement, SqlError> {
+fn show(mut words: TokenCursor<'_>) -> Result<SettingStatement, SqlError> {
     if words.accept(&["ALL"]) {
         words.expect_end()?;
         return Ok(SettingStatement::ShowAll);
@@ -46,7 +45,7 @@ fn show(mut words: Words<'_>) -> Result<SettingStatement, SqlError> {
 }
 
 /// A setting's name, some of which are several words.
-fn name(words: &mut Words<'_>) -> Result<String, SqlError> {
+fn name(words: &mut TokenCursor<'_>) -> Result<String, SqlError> {
     if words.accept(&["TIME", "ZONE"]) {
         return Ok("timezone".to_owned());
     }
@@ -59,7 +58,7 @@ fn name(words: &mut Words<'_>) -> Result<String, SqlError> {
     words.dotted()
 }
 
-fn set(mut words: Words<'_>) -> Result<Kind, SqlError> {
+fn set(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     if words.accept(&["SESSION", "CHARACTERISTICS"]) || words.sees(&["TRANSACTION"]) || words.sees(&["CONSTRAINTS"]) {
         return Ok(Kind::Nothing { tag: "SET" });
     }
@@ -84,7 +83,7 @@ fn set(mut words: Words<'_>) -> Result<Kind, SqlError> {
     Ok(Kind::Setting(SettingStatement::Set { name, value, local }))
 }
 
-fn value(words: &mut Words<'_>) -> Result<Option<String>, SqlError> {
+fn value(words: &mut TokenCursor<'_>) -> Result<Option<String>, SqlError> {
     if words.accept(&["DEFAULT"]) || words.accept(&["LOCAL"]) {
         return Ok(None);
     }

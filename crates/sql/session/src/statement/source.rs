@@ -1,11 +1,10 @@
 //! Statements about sources, and tables made of theirs.
 
 use daybook_query::SqlError;
-use daybook_query::words::Words;
 use daybook_source::{SourceStatement, TableName};
+use daybook_sql_text::TokenCursor;
 
 use super::Kind;
-use crate::define_error::source_error;
 
 /// `CREATE TABLE [IF NOT EXISTS] name FROM SOURCE source TABLE schema.table`: its columns are those upstream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,13 +15,13 @@ pub(crate) struct TableOfSource {
     pub table: TableName,
 }
 
-pub(crate) fn parse(words: &Words<'_>) -> Result<Kind, SqlError> {
-    SourceStatement::parse(words.text).map(Kind::Source).map_err(|error| source_error(&error))
+pub(crate) fn parse(words: &TokenCursor<'_>) -> Result<Kind, SqlError> {
+    SourceStatement::parse(words.text).map(Kind::Source)
 }
 
 impl TableOfSource {
     /// From behind `CREATE TABLE`.
-    pub fn parse(mut words: Words<'_>) -> Result<Self, SqlError> {
+    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
         let name = words.relation_name()?;
         words.expect("FROM")?;
@@ -30,7 +29,7 @@ impl TableOfSource {
         let source = words.identifier()?;
         words.expect("TABLE")?;
         let shift = words.text[..words.byte()].chars().count();
-        let table = TableName::parse(words.rest()).map_err(|error| source_error(&error).moved_by(shift))?;
+        let table = TableName::parse(words.rest()).map_err(|error| error.moved_by(shift))?;
         Ok(Self { name, if_not_exists, source, table })
     }
 }

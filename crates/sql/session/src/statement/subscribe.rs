@@ -1,10 +1,9 @@
 //! `SUBSCRIBE [TO] (SELECT …) | name [WITH (SNAPSHOT, PROGRESS)] [AS OF LSN n]`.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
 use daybook_query::{AsOf, SqlError};
+use daybook_sql_text::{Token, TokenCursor};
 
 use super::query::QueryStatement;
-use daybook_query::words::Words;
 
 /// A request for the changes of a query's answer.
 #[derive(Debug)]
@@ -27,7 +26,7 @@ pub(crate) struct SubscribeOptions {
 }
 
 impl Subscribe {
-    pub fn parse(mut words: Words<'_>) -> Result<Self, SqlError> {
+    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         words.expect("SUBSCRIBE")?;
         words.accept(&["TO"]);
         let select = if words.peek().is_some_and(|word| word.token == Token::LParen) {
@@ -58,7 +57,7 @@ impl Subscribe {
     }
 }
 
-fn from(words: &mut Words<'_>) -> Result<AsOf, SqlError> {
+fn from(words: &mut TokenCursor<'_>) -> Result<AsOf, SqlError> {
     let is_lsn = words.accept(&["LSN"]);
     if !is_lsn {
         words.expect("TIMESTAMP")?;
@@ -75,7 +74,7 @@ fn from(words: &mut Words<'_>) -> Result<AsOf, SqlError> {
     Ok(if is_lsn { AsOf::Lsn(expression) } else { AsOf::Timestamp(expression) })
 }
 
-fn options(words: &mut Words<'_>) -> Result<SubscribeOptions, SqlError> {
+fn options(words: &mut TokenCursor<'_>) -> Result<SubscribeOptions, SqlError> {
     let mut options = SubscribeOptions { snapshot: true, progress: false };
     words.expect_token(&Token::LParen)?;
     loop {

@@ -1,8 +1,7 @@
 //! BEGIN and what ends it.
 
 use daybook_query::SqlError;
-
-use daybook_query::words::Words;
+use daybook_sql_text::TokenCursor;
 
 /// A statement about the session's transaction: a snapshot at one LSN.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +15,7 @@ pub(crate) enum TransactionStatement {
 }
 
 impl TransactionStatement {
-    pub fn parse(mut words: Words<'_>) -> Result<Self, SqlError> {
+    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         if words.accept(&["SAVEPOINT"]) {
             return words.identifier().map(Self::Savepoint);
         }
@@ -50,7 +49,7 @@ impl TransactionStatement {
 }
 
 /// Modes are accepted: every transaction reads one snapshot, which is as strict as any of them asks for.
-fn begin(mut words: Words<'_>) -> Result<TransactionStatement, SqlError> {
+fn begin(mut words: TokenCursor<'_>) -> Result<TransactionStatement, SqlError> {
     while let Some(word) = words.peek() {
         let known = [
             "ISOLATION",

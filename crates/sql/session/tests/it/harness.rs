@@ -12,7 +12,7 @@ use datafusion::scalar::ScalarValue;
 use daybook_apply::ShardState;
 use daybook_command::{AppendBatch, Command, CreateTopic, Outcome};
 use daybook_record::{BatchBuilder, Compression, Record};
-use daybook_session::{Answer, Session, Sql, SqlError, SqlOptions, SqlParts};
+use daybook_session::{Answer, Session, Sql, SqlError, SqlOptions, SqlParts, to_sql_error};
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
 use daybook_shards::Reader;
 use daybook_types::{Lsn, NodeId, Offset, PartitionId, PartitionIndex, ShardId, TimestampMs, TopicId, TopicName};
@@ -127,7 +127,9 @@ impl Client {
 
     pub async fn rows_of(&mut self, text: &str, parameters: &[ScalarValue]) -> Result<Vec<String>, SqlError> {
         match self.answer(text, parameters).await? {
-            Answer::Rows { rows, .. } | Answer::CopyOut { rows, .. } => Ok(lines(&rows.try_collect::<Vec<_>>().await?)),
+            Answer::Rows { rows, .. } | Answer::CopyOut { rows, .. } => {
+                Ok(lines(&rows.try_collect::<Vec<_>>().await.map_err(to_sql_error)?))
+            }
             other => panic!("{text}: {other:?}"),
         }
     }
@@ -159,7 +161,7 @@ impl Client {
 
     async fn rows_or_done(&mut self, text: &str) -> Result<Vec<String>, SqlError> {
         match self.answer(text, &[]).await? {
-            Answer::Rows { rows, .. } => Ok(lines(&rows.try_collect::<Vec<_>>().await?)),
+            Answer::Rows { rows, .. } => Ok(lines(&rows.try_collect::<Vec<_>>().await.map_err(to_sql_error)?)),
             other => Ok(vec![format!("{other:?}")]),
         }
     }

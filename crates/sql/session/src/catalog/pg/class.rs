@@ -3,7 +3,7 @@
 use datafusion::arrow::array::{ArrayRef, Int16Builder, ListBuilder};
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
-use daybook_query::SqlError;
+use daybook_query::{SqlError, to_sql_error};
 use std::sync::Arc;
 
 use super::oids::{Oids, int, key_name, name, oid, schema_oid};
@@ -264,7 +264,7 @@ fn numbers(values: impl Iterator<Item = i16>) -> Result<ScalarValue, SqlError> {
     values.for_each(|value| list.values().append_value(value));
     list.append(true);
     let list: ArrayRef = Arc::new(list.finish());
-    Ok(ScalarValue::try_from_array(&list, 0)?)
+    ScalarValue::try_from_array(&list, 0).map_err(to_sql_error)
 }
 
 /// Primary keys: of tables that declare one, of materialized views that have one.
@@ -303,7 +303,7 @@ pub(super) fn pg_constraint(names: &SessionNames) -> SystemTable {
 
 fn constraint_row(relation: &RelationInfo, oid: i32, of: i32) -> Result<Row, SqlError> {
     let key = key_columns(relation)?;
-    let none = ScalarValue::try_new_null(&key.data_type())?;
+    let none = ScalarValue::try_new_null(&key.data_type()).map_err(to_sql_error)?;
     Ok(vec![
         int(oid),
         texts(key_name(relation)),

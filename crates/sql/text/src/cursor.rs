@@ -1,72 +1,24 @@
-//! A statement's tokens with the bytes they stand at, and how a parser walks over them.
+//! The cursor with which statement parsers read tokens.
+//!
+//! The `accept` methods consume tokens only if they match. The `expect` methods return a syntax error (42601) otherwise.
 
-use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, TokenizerError};
+use sqlparser::ast::DataType;
+use sqlparser::dialect::PostgreSqlDialect;
+use sqlparser::parser::Parser;
+use sqlparser::tokenizer::Token;
 
-use crate::{SqlError, byte_of};
-
-/// A token and where it stands.
-#[derive(Clone, Debug)]
-pub struct Word {
-    pub token: Token,
-    pub start: usize,
-    pub end: usize,
-}
-
-/// The tokens of `text` without spaces and comments.
-pub fn tokenize(text: &str) -> Result<Vec<Word>, SqlError> {
-    let tokens =
-        Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().map_err(|error| failed(text, &error))?;
-    let mut place = Place { text, byte: 0, line: 1, column: 1 };
-    let starts: Vec<usize> = tokens.iter().map(|token| place.advance_to(token)).collect();
-    let ends = starts.iter().skip(1).copied().chain([text.len()]);
-    let words = tokens.into_iter().zip(starts.iter().copied().zip(ends.collect::<Vec<_>>()));
-    Ok(words
-        .filter(|(token, _)| !matches!(token.token, Token::Whitespace(_) | Token::EOF))
-        .map(|(token, (start, end))| Word { token: token.token, start, end })
-        .collect())
-}
-
-fn failed(text: &str, error: &TokenizerError) -> SqlError {
-    let at = byte_of(text, error.location.line, error.location.column);
-    SqlError::syntax(error.message.clone()).at_byte(text, at)
-}
-
-/// Turns the tokenizer's lines and columns into bytes, forwards only.
-struct Place<'a> {
-    text: &'a str,
-    byte: usize,
-    line: u64,
-    column: u64,
-}
-
-impl Place<'_> {
-    fn advance_to(&mut self, token: &TokenWithSpan) -> usize {
-        let wanted = (token.span.start.line, token.span.start.column);
-        while (self.line, self.column) < wanted {
-            let Some(character) = self.text[self.byte..].chars().next() else { break };
-            self.byte += character.len_utf8();
-            if character == '\n' {
-                self.line += 1;
-                self.column = 1;
-            } else {
-                self.column += 1;
-            }
-        }
-        self.byte
-    }
-}
+use crate::{SpannedToken, SqlError, is_keyword};
 
 /// A parser's place in the words of one statement.
 #[derive(Clone, Debug)]
-pub struct Words<'a> {
+pub struct TokenCursor<'a> {
     pub text: &'a str,
-    words: &'a [Word],
+    words: &'a [SpannedToken],
     at: usize,
 }
 
-impl<'a> Words<'a> {
-    pub fn new(text: &'a str, words: &'a [Word]) -> Self {
+impl<'a> TokenCursor<'a> {
+    pub fn new(text: &'a str, words: &'a [SpannedToken]) -> Self {
         Self { text, words, at: 0 }
     }
 
@@ -74,11 +26,15 @@ impl<'a> Words<'a> {
         self.at >= self.words.len()
     }
 
-    pub fn peek(&self) -> Option<&'a Word> {
+    pub fn peek(&self) -> Option<&'a SpannedToken> {
         self.words.get(self.at)
     }
 
-    pub fn advance(&mut self) -> Option<&'a Word> {
+    fn peek_token(&self) -> Option<&'a Token> {
+        self.peek().map(|word| &word.token)
+    }
+
+    pub fn advance(&mut self) -> Option<&'a SpannedToken> {
         let word = self.words.get(self.at)?;
         self.at += 1;
         Some(word)
@@ -89,12 +45,17 @@ impl<'a> Words<'a> {
         self.peek().map_or(self.text.len(), |word| word.start)
     }
 
+    /// The position of the next token for [`SqlError::at`], in characters counted from 1.
+    pub fn position(&self) -> usize {
+        self.text[..self.byte()].chars().count() + 1
+    }
+
     /// What stands from here to the end.
     pub fn rest(&self) -> &'a str {
         &self.text[self.byte()..]
     }
 
-    pub fn remaining(&self) -> &'a [Word] {
+    pub fn remaining(&self) -> &'a [SpannedToken] {
         &self.words[self.at.min(self.words.len())..]
     }
 
@@ -129,6 +90,10 @@ impl<'a> Words<'a> {
         if self.accept(&[keyword]) { Ok(()) } else { Err(self.unexpected(keyword)) }
     }
 
+    pub fn expect_all(&mut self, keywords: &[&str]) -> Result<(), SqlError> {
+        keywords.iter().try_for_each(|keyword| self.expect(keyword))
+    }
+
     pub fn expect_token(&mut self, token: &Token) -> Result<(), SqlError> {
         if self.accept_token(token) { Ok(()) } else { Err(self.unexpected(&token.to_string())) }
     }
@@ -139,7 +104,7 @@ impl<'a> Words<'a> {
 
     /// An identifier; unquoted ones in lower case.
     pub fn identifier(&mut self) -> Result<String, SqlError> {
-        match self.peek().map(|word| &word.token) {
+        match self.peek_token() {
             Some(Token::Word(word)) => {
                 self.at += 1;
                 Ok(if word.quote_style.is_some() { word.value.clone() } else { word.value.to_lowercase() })
@@ -199,7 +164,7 @@ impl<'a> Words<'a> {
     pub fn integer(&mut self) -> Option<i64> {
         let before = self.at;
         let negative = self.accept_token(&Token::Minus);
-        if let Some(Token::Number(number, _)) = self.peek().map(|word| &word.token)
+        if let Some(Token::Number(number, _)) = self.peek_token()
             && let Ok(number) = number.parse::<i64>()
         {
             self.at += 1;
@@ -211,22 +176,68 @@ impl<'a> Words<'a> {
 
     /// A value of a setting or an option: a string, a number, a word.
     pub fn value(&mut self) -> Result<String, SqlError> {
-        if self.accept_token(&Token::Minus) {
-            return Ok(format!("-{}", self.value()?));
+        let mut value = String::new();
+        while self.accept_token(&Token::Minus) {
+            value.push('-');
         }
-        let value = match self.peek().map(|word| &word.token) {
-            Some(
-                Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) | Token::DoubleQuotedString(text),
-            ) => text.clone(),
-            Some(Token::DollarQuotedString(text)) => text.value.clone(),
-            Some(Token::Number(number, _)) => number.clone(),
-            Some(Token::Word(word)) => word.value.clone(),
-            _ => return Err(self.unexpected("a value")),
-        };
-        self.at += 1;
+        let is_quoted = matches!(self.peek_token(), Some(Token::Word(word)) if word.quote_style.is_some());
+        value.push_str(&if is_quoted { self.identifier()? } else { self.literal()? });
         Ok(value)
     }
 
+    /// Reads a string constant, an unsigned number, or an unquoted word with its case preserved.
+    pub fn literal(&mut self) -> Result<String, SqlError> {
+        let value = match self.peek_token() {
+            Some(Token::Number(number, _)) => number.as_str(),
+            Some(Token::Word(word)) if word.quote_style.is_none() => &word.value,
+            _ => self.peek_string().ok_or_else(|| self.unexpected("a value"))?,
+        };
+        self.at += 1;
+        Ok(value.to_owned())
+    }
+
+    /// The content of the next token if it is a string constant: `'…'`, `E'…'` or `$$…$$`.
+    pub fn peek_string(&self) -> Option<&'a str> {
+        match self.peek_token()? {
+            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => Some(text),
+            Token::DollarQuotedString(text) => Some(&text.value),
+            _ => None,
+        }
+    }
+
+    /// Reads a string constant and returns its content.
+    pub fn string(&mut self) -> Result<String, SqlError> {
+        let text = self.peek_string().ok_or_else(|| self.unexpected("a quoted string"))?;
+        self.at += 1;
+        Ok(text.to_owned())
+    }
+
+    /// Reads a type name such as `numeric(10, 2)[]`.
+    pub fn data_type(&mut self) -> Result<DataType, SqlError> {
+        // Copy only the tokens of this list item, so that a list of columns is read in linear time.
+        let mut depth = 0_isize;
+        let mut tokens = Vec::new();
+        for SpannedToken { token, .. } in self.remaining() {
+            tokens.push(token.clone());
+            match token {
+                Token::LParen => depth += 1,
+                Token::RParen => depth -= 1,
+                Token::Comma if depth <= 0 => break,
+                _ => {}
+            }
+        }
+        let count = tokens.len();
+        let mut parser = Parser::new(&PostgreSqlDialect {}).with_tokens(tokens);
+        let data_type = parser.parse_data_type().map_err(|error| {
+            let reason = error.to_string();
+            let reason = reason.trim_start_matches("sql parser error: ");
+            SqlError::syntax(format!("syntax error: {reason}")).at(self.position())
+        })?;
+        self.at += parser.index().min(count);
+        Ok(data_type)
+    }
+
+    /// A syntax error at the next token. Its detail names what was `expected`.
     pub fn unexpected(&self, expected: &str) -> SqlError {
         let error = match self.peek() {
             Some(word) => SqlError::syntax(format!("syntax error at or near \"{}\"", word.token)),
@@ -236,6 +247,5 @@ impl<'a> Words<'a> {
     }
 }
 
-pub fn is_keyword(token: &Token, keyword: &str) -> bool {
-    matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(keyword))
-}
+#[cfg(test)]
+mod tests;

@@ -1,127 +1,13 @@
-//! An error as a PostgreSQL client sees it, and which SQLSTATE DataFusion's errors have.
-
-use std::fmt;
+//! Maps the errors of DataFusion and Arrow to SQLSTATE codes and messages.
 
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::{DataFusionError, SchemaError};
 
-/// What went wrong with a statement.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SqlError {
-    pub sqlstate: &'static str,
-    pub message: String,
-    pub detail: Option<String>,
-    pub hint: Option<String>,
-    /// The character of the text it is about, counted from 1.
-    pub position: Option<usize>,
-}
+use crate::SqlError;
 
-impl fmt::Display for SqlError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.message)?;
-        if let Some(detail) = &self.detail {
-            write!(f, ". {detail}")?;
-        }
-        if let Some(hint) = &self.hint {
-            write!(f, ". {hint}")?;
-        }
-        Ok(())
-    }
-}
-
-impl std::error::Error for SqlError {}
-
-impl SqlError {
-    pub fn new(sqlstate: &'static str, message: impl Into<String>) -> Self {
-        Self { sqlstate, message: message.into(), detail: None, hint: None, position: None }
-    }
-
-    pub fn syntax(message: impl Into<String>) -> Self {
-        Self::new("42601", message)
-    }
-
-    pub fn unsupported(message: impl Into<String>) -> Self {
-        Self::new("0A000", message)
-    }
-
-    pub fn invalid_parameter(message: impl Into<String>) -> Self {
-        Self::new("22023", message)
-    }
-
-    pub fn unknown_relation(name: &str) -> Self {
-        Self::new("42P01", format!("relation \"{name}\" does not exist"))
-    }
-
-    pub fn internal(message: impl Into<String>) -> Self {
-        Self::new("XX000", message)
-    }
-
-    #[must_use]
-    pub fn with_detail(mut self, detail: impl Into<String>) -> Self {
-        self.detail = Some(detail.into());
-        self
-    }
-
-    #[must_use]
-    pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(hint.into());
-        self
-    }
-
-    /// Says where in `text` it is, by a byte offset, unless that is known already.
-    #[must_use]
-    pub fn at_byte(mut self, text: &str, byte: usize) -> Self {
-        let before = text.get(..byte).unwrap_or(text);
-        self.position.get_or_insert(before.chars().count() + 1);
-        self
-    }
-
-    /// Finds the first of the names the error is about in `text`, if it has no position yet.
-    #[must_use]
-    pub fn located_in(self, text: &str) -> Self {
-        if self.position.is_some() {
-            return self;
-        }
-        let Some(name) = self.message.split('"').nth(1).map(str::to_owned) else { return self };
-        let name = name.rsplit('.').next().unwrap_or(&name).to_owned();
-        match find_word(text, &name) {
-            Some(byte) => self.at_byte(text, byte),
-            None => self,
-        }
-    }
-
-    /// Moves the position by what stands before the statement in the whole text.
-    #[must_use]
-    pub fn moved_by(mut self, characters: usize) -> Self {
-        self.position = self.position.map(|position| position + characters);
-        self
-    }
-}
-
-fn find_word(text: &str, word: &str) -> Option<usize> {
-    if word.is_empty() {
-        return None;
-    }
-    let lower = text.to_ascii_lowercase();
-    let word = word.to_ascii_lowercase();
-    let is_part = |c: char| c.is_alphanumeric() || c == '_';
-    lower.match_indices(&word).map(|(at, _)| at).find(|at| {
-        let before = lower[..*at].chars().next_back();
-        let after = lower[at + word.len()..].chars().next();
-        !before.is_some_and(is_part) && !after.is_some_and(is_part)
-    })
-}
-
-impl From<DataFusionError> for SqlError {
-    fn from(error: DataFusionError) -> Self {
-        from_datafusion(&error)
-    }
-}
-
-impl From<ArrowError> for SqlError {
-    fn from(error: ArrowError) -> Self {
-        from_arrow(&error)
-    }
+/// Converts an error of DataFusion or Arrow. A [`SqlError`] that is wrapped in it is returned unchanged.
+pub fn to_sql_error(error: impl Into<DataFusionError>) -> SqlError {
+    from_datafusion(&error.into())
 }
 
 fn from_datafusion(error: &DataFusionError) -> SqlError {

@@ -1,0 +1,14 @@
+//! SQL text: tokens, the cursor that statement parsers use, and the error of a statement.
+//!
+//! This crate must not depend on DataFusion or Arrow, because PostgreSQL capture uses it and builds without them.
+
+mod cursor;
+mod error;
+mod identifier;
+mod token;
+
+pub use cursor::TokenCursor;
+pub use error::SqlError;
+pub use identifier::{quote_identifier, quoted};
+pub use sqlparser::tokenizer::Token;
+pub use token::{SpannedToken, byte_of, is_keyword, tokenize};
