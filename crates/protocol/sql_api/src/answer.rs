@@ -8,10 +8,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::connection::Connection;
 use crate::copy_out;
-use crate::end::Failure;
 use crate::error_response::notice;
 use crate::portal::{Progress, Rows};
 use crate::row_description::row_description;
+use crate::termination::Failure;
 
 /// Statements after which those prepared by the protocol are gone too.
 const FORGETTING: [&str; 2] = ["DEALLOCATE ALL", "DISCARD ALL"];

@@ -12,15 +12,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
 use crate::cancel::{CancelKey, Cancels};
-use crate::end::{End, Failure};
 use crate::error_response;
 use crate::frame::Input;
-use crate::guard::Guard;
+use crate::interrupt::Guard;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::output::Output;
 use crate::prepared::{Named, Portal, Prepared};
 use crate::startup::{self, Arrival, Client};
+use crate::termination::{End, Failure};
 
 /// How long a client has for the last words it is sent.
 const FAREWELL: Duration = Duration::from_secs(1);

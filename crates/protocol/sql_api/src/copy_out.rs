@@ -10,10 +10,10 @@ use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::data_row::RowEncoder;
-use crate::end::Failure;
-use crate::guard::Guard;
+use crate::interrupt::Guard;
 use crate::output::Output;
 use crate::portal::next_batch;
+use crate::termination::Failure;
 
 const TEXT: i8 = 0;
 

@@ -4,8 +4,8 @@ use bytes::{Buf, BytesMut};
 use pgwire::messages::{DecodeContext, PgWireFrontendMessage, ProtocolVersion};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::end::End;
-use crate::shape;
+use crate::message_validation;
+use crate::termination::End;
 
 /// Type and length.
 const HEAD_BYTES: usize = 5;
@@ -46,7 +46,8 @@ impl<R: AsyncRead + Unpin> Input<R> {
             return Ok(None);
         }
         let mut frame = self.buffer.split_to(1 + length);
-        shape::check(kind, &frame[HEAD_BYTES..]).map_err(|misshapen| End::protocol(misshapen.to_string()))?;
+        message_validation::check(kind, &frame[HEAD_BYTES..])
+            .map_err(|misshapen| End::protocol(misshapen.to_string()))?;
         match PgWireFrontendMessage::decode(&mut frame, &decode_context()) {
             Ok(Some(message)) => Ok(Some(message)),
             Ok(None) => Err(End::protocol("message contents do not match the message length")),

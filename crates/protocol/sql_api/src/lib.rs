@@ -2,9 +2,9 @@
 //!
 //! A connection is one task: it reads a message, has the engine's session do what it says, and writes the answer. Nobody waits for
 //! an answer that lies in a buffer: before the task waits for anything, what it has to say is sent. What a statement waits for
-//! (the engine, the socket) it waits for under a [`guard`], which ends the wait when the client cancels, leaves, or the node stops.
+//! (the engine, the socket) it waits for under a [`interrupt`], which ends the wait when the client cancels, leaves, or the node stops.
 //!
-//! pgwire has the messages; [`shape`] looks at every frame before pgwire's decoder sees it, because that trusts the lengths in it.
+//! pgwire has the messages; [`message_validation`] looks at every frame before pgwire's decoder sees it, because that trusts the lengths in it.
 //! Rows are encoded here ([`data_row`]), straight from Arrow into the buffer that goes to the socket.
 //!
 //! [`subscribe`] is the same subscription for HTTP clients: a router with server-sent events.
@@ -14,11 +14,11 @@ mod cancel;
 mod connection;
 mod copy_out;
 mod data_row;
-mod end;
 mod error_response;
-mod extended;
+mod extended_query;
 mod frame;
-mod guard;
+mod interrupt;
+mod message_validation;
 mod meter;
 mod options;
 mod output;
@@ -27,10 +27,10 @@ mod portal;
 mod prepared;
 mod row_description;
 mod server;
-mod shape;
-mod simple;
+mod simple_query;
 mod startup;
 pub mod subscribe;
+mod termination;
 #[cfg(test)]
 mod tests;
 

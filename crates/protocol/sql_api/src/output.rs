@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use pgwire::messages::PgWireBackendMessage;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-use crate::end::{End, Failure};
+use crate::termination::{End, Failure};
 
 /// So much is gathered before it is sent.
 const FULL_BYTES: usize = 64 * 1024;

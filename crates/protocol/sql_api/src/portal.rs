@@ -11,9 +11,9 @@ use futures::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::data_row::{Format, RowEncoder};
-use crate::end::Failure;
-use crate::guard::Guard;
+use crate::interrupt::Guard;
 use crate::output::Output;
+use crate::termination::Failure;
 
 /// A running statement's rows.
 pub struct Rows {

@@ -14,9 +14,9 @@ use tracing::{debug, error, info, warn};
 
 use crate::cancel::Cancels;
 use crate::connection::{self, Shared};
-use crate::end::End;
 use crate::meter::Meter;
 use crate::options::Options;
+use crate::termination::End;
 
 /// After accept failed: most likely this process has no file descriptor left, and needs a moment to get some back.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -8,9 +8,9 @@ use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::startup::NegotiateProtocolVersion;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::end::{End, Failure};
 use crate::frame::Input;
 use crate::output::Output;
+use crate::termination::{End, Failure};
 
 /// PostgreSQL's own limit on what comes before a client is known.
 const PACKET_BYTES_MAX: usize = 10_000;

@@ -23,9 +23,9 @@ use futures::{StreamExt, stream};
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::end::sql_error;
 use crate::meter::Meter;
 use crate::options::Options;
+use crate::termination::sql_error;
 
 /// The columns before the result's own: `daybook_lsn`, `daybook_diff`, `daybook_progress`.
 const OWN_COLUMNS: usize = 3;

@@ -20,6 +20,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::unnest::{ListUnnest, UnnestExec};
 use hashbrown::HashMap;
 
+use crate::batch_plan::SlotPlan;
 use crate::codec::RowCodec;
 use crate::operator::constant::Constant;
 use crate::operator::filter::Filter;
@@ -29,7 +30,6 @@ use crate::operator::source::SourceOperator;
 use crate::operator::union::Union;
 use crate::operator::{Operator, recompute};
 use crate::optimize::{for_maintenance, refuse_changing_functions};
-use crate::slot::SlotPlan;
 use crate::state::{Cache, Entry};
 use crate::{CompileError, Source, SourceId, StateTables};
 

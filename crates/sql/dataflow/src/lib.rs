@@ -9,6 +9,7 @@
 
 mod arena;
 mod batch;
+mod batch_plan;
 mod codec;
 mod compile;
 mod dataflow;
@@ -17,7 +18,6 @@ mod exact_sum;
 mod input;
 mod operator;
 mod optimize;
-mod slot;
 mod state;
 mod state_tables;
 mod varint;

@@ -1,8 +1,8 @@
 //! State by key: a cache in memory over a table, with what changed since the last commit.
 
 mod group;
+pub(crate) mod key_layout;
 mod keyed;
-pub(crate) mod place;
 
 use datafusion::arrow::error::ArrowError;
 use daybook_kv::{Table, TablesBatch, TablesError};
@@ -146,7 +146,7 @@ impl<E: Entry> Cache<E> {
             let mut last = Vec::new();
             for pair in table.scan(&[]) {
                 let (place, value) = pair?;
-                let key = place::key(&place, &value).ok_or(StateError::Malformed)?;
+                let key = key_layout::key(&place, &value).ok_or(StateError::Malformed)?;
                 if *key != *last {
                     self.slot(key)?;
                     last = key.to_vec();

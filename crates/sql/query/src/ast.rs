@@ -7,7 +7,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 use daybook_sql_text::byte_of;
 
 use crate::dialect::Postgres;
-use crate::{SqlError, chains};
+use crate::{SqlError, operator_chains};
 
 /// Nesting of expressions and queries; deeper would need more stack than there is.
 const NESTING_MAX: usize = 64;
@@ -17,7 +17,7 @@ pub fn parse_statement(text: &str) -> Result<Statement, SqlError> {
     let dialect = Postgres(PostgreSqlDialect {});
     let tokens = Tokenizer::new(&dialect, text).tokenize_with_location();
     let tokens = tokens.map_err(|error| syntax(text, &error.into()))?;
-    chains::refuse_long(&tokens)?;
+    operator_chains::refuse_long(&tokens)?;
     let mut parser = Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
     let statement = parser.parse_statement().map_err(|error| syntax(text, &error))?;
     let next = parser.next_token();

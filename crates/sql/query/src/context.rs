@@ -20,8 +20,8 @@ use crate::constants::PostgresConstants;
 use crate::provider::Provider;
 use crate::types::PostgresTypes;
 use crate::{
-    Names, QuerySettings, SqlError, arithmetic, ast, averages, correlated, functions, operators, rewrite, sets,
-    to_sql_error, volatility,
+    Names, QuerySettings, SqlError, arithmetic, ast, averages, correlated_subqueries, except_intersect, functions,
+    operators, rewrite, to_sql_error, volatility,
 };
 
 /// Functions and types that a context has besides its own.
@@ -121,8 +121,8 @@ impl QueryContext {
             .map_err(to_sql_error)?;
         averages::as_quotients(plan)
             .and_then(arithmetic::widen_sums)
-            .and_then(sets::count_equal_rows)
-            .and_then(correlated::join_subqueries)
+            .and_then(except_intersect::count_equal_rows)
+            .and_then(correlated_subqueries::join_subqueries)
             .map_err(to_sql_error)
     }
 

@@ -1,13 +1,12 @@
 //! Functions that PostgreSQL has and DataFusion lacks or means otherwise.
 
 mod decimals;
-mod expand;
+mod expand_array;
 mod input;
 mod json;
 mod json_operators;
 mod lengths;
 mod numbers;
-mod numerals;
 mod optional;
 mod ordered_sets;
 mod session;
@@ -15,7 +14,8 @@ mod session_window;
 mod text;
 mod time;
 mod to_char;
-mod windows;
+mod to_char_number;
+mod tumble_hop;
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -43,7 +43,7 @@ pub(crate) use time::{DIVIDED, TIMES, difference};
 pub(crate) fn register(state: &mut SessionState, settings: &QuerySettings) {
     let all = [
         decimals::functions(),
-        expand::functions(),
+        expand_array::functions(),
         input::functions(),
         json::functions(),
         json_operators::functions(),
@@ -55,7 +55,7 @@ pub(crate) fn register(state: &mut SessionState, settings: &QuerySettings) {
         text::functions(),
         time::functions(&settings.time_zone),
         to_char::functions(),
-        windows::functions(),
+        tumble_hop::functions(),
     ];
     for function in all.into_iter().flatten() {
         state.register_udf(function).expect("a state takes every scalar function");

@@ -2,12 +2,12 @@
 
 mod casts;
 mod from;
+mod join_using;
 mod literals;
-mod merged;
-mod naming;
 mod parameters;
-mod spellings;
+mod result_names;
 mod subqueries;
+mod synonyms;
 
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
@@ -19,14 +19,14 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use crate::walk_ast::{EachRelation, Pass, walk};
-use crate::{SqlError, chains};
+use crate::{SqlError, operator_chains};
 pub(crate) use literals::with_seconds;
-pub use naming::{column_names, output_name};
 pub use parameters::cast_parameters;
+pub use result_names::{column_names, output_name};
 
 /// `may_repeat`: a column beside a wildcard may have the name of one that the wildcard stands for. Nothing can refer to it then.
 pub(crate) fn rewrite(query: &mut Query, may_repeat: bool) -> Result<(), SqlError> {
-    let _ = walk(query, &mut chains::Balance);
+    let _ = walk(query, &mut operator_chains::Balance);
     match walk(query, &mut Rewriter { may_repeat, elements: HashSet::new(), typed: 0 }) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(error),
@@ -104,7 +104,7 @@ impl Pass for Rewriter {
             let hint = "a query in WITH counts each time it is referred to; make it a materialized view";
             return ControlFlow::Break(SqlError::new("54001", message).with_hint(hint));
         }
-        spellings::fetch_first(query);
+        synonyms::fetch_first(query);
         if let SetExpr::Values(values) = &mut *query.body {
             casts::cast_alike(&mut values.rows);
         }
@@ -115,10 +115,10 @@ impl Pass for Rewriter {
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
-        if let Err(error) = merged::refuse(select) {
+        if let Err(error) = join_using::refuse(select) {
             return ControlFlow::Break(error);
         }
-        naming::name_columns(&mut select.projection, self.may_repeat);
+        result_names::name_columns(&mut select.projection, self.may_repeat);
         let joined = select.from.iter().flat_map(|from| from.joins.iter().map(|join| &join.relation));
         let factors = select.from.iter().map(|from| &from.relation).chain(joined);
         self.elements.extend(factors.filter_map(from::name_of_elements));
@@ -156,7 +156,7 @@ impl Pass for Rewriter {
                     return ControlFlow::Break(error);
                 }
             }
-            Expr::Extract { .. } => spellings::extract(expr),
+            Expr::Extract { .. } => synonyms::extract(expr),
             Expr::TypedString(typed) => literals::literal(&typed.data_type, &mut typed.value.value),
             Expr::Interval(interval) => literals::interval_literal(&mut interval.value),
             Expr::AtTimeZone { timestamp, time_zone } => {
@@ -167,7 +167,7 @@ impl Pass for Rewriter {
                 unqualify(&mut function.name);
                 if let Some(query) = subqueries::as_array(function) {
                     *expr = Expr::Subquery(Box::new(query));
-                } else if let Some(other) = spellings::function(function) {
+                } else if let Some(other) = synonyms::function(function) {
                     *expr = other;
                 }
             }
@@ -183,8 +183,8 @@ impl Pass for Rewriter {
             Expr::Collate { expr: inner, .. } => *expr = std::mem::replace(inner, Expr::value(Value::Null)),
             Expr::BinaryOp { op, right, .. } => {
                 plain_operator(op);
-                spellings::negative_index(op, right);
-                spellings::rows_by_columns(expr);
+                synonyms::negative_index(op, right);
+                synonyms::rows_by_columns(expr);
             }
             Expr::InSubquery { .. } => subqueries::row_in(expr),
             Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
@@ -194,7 +194,7 @@ impl Pass for Rewriter {
                     **pattern = call("like_escape", vec![given, Expr::Value(escape)]);
                 }
             }
-            Expr::SimilarTo { .. } => spellings::similar_to(expr),
+            Expr::SimilarTo { .. } => synonyms::similar_to(expr),
             Expr::CompoundFieldAccess { root, access_chain } => {
                 if let Some(field) = field(root, access_chain) {
                     *expr = field;
@@ -211,7 +211,7 @@ impl Pass for Rewriter {
             }
             Expr::Value(ValueWithSpan { value: Value::Number(number, _), .. }) if literals::is_far(number) => {
                 let text = Expr::value(Value::SingleQuotedString(std::mem::take(number)));
-                *expr = spellings::cast(text, DataType::DoublePrecision);
+                *expr = synonyms::cast(text, DataType::DoublePrecision);
             }
             _ => {}
         }

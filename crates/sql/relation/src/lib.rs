@@ -12,8 +12,6 @@ mod decode;
 mod definition;
 mod events;
 mod json;
-mod keyed;
-mod late;
 mod parse;
 mod path;
 mod payload;
@@ -21,7 +19,9 @@ mod protobuf;
 mod relation;
 mod scan;
 mod table;
+mod upsert;
 mod value;
+mod watermark;
 
 pub use decode::{Change, Decoded, Decoder, Rejected, StoredDecoderError};
 pub use definition::{Column, Envelope, Format, PG_TYPE_KEY, Place, TableDefinition, Watermark};

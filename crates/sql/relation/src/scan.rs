@@ -18,8 +18,8 @@ use daybook_types::PartitionId;
 use tokio::sync::mpsc::Sender;
 
 use crate::decode::Decoder;
-use crate::keyed::LastRows;
 use crate::relation::{Relation, RelationError, RelationId};
+use crate::upsert::LastRows;
 
 /// Batches that wait for whoever asks for them.
 const BATCHES_AHEAD: usize = 2;

@@ -18,9 +18,9 @@ use crate::debezium::{Debezium, Operation};
 use crate::decode::{Change, Decoded, Rejected, Remembered};
 use crate::definition::{Column, Envelope, Place, TableDefinition};
 use crate::json::{self, Slot, Wanted};
-use crate::late::Late;
 use crate::payload::Payload;
 use crate::relation::RelationError;
+use crate::watermark::Late;
 
 #[derive(Debug)]
 pub(crate) struct TableDecoder {

@@ -4,13 +4,13 @@
 //! executes them, and answers with rows, with changes that go on, or with a tag. It knows no wire: doors encode what it answers.
 
 mod answer;
-mod by_key;
 mod catalog;
 mod cursor;
 mod define_error;
 mod engine;
 mod execute;
 mod functions;
+mod key_lookup;
 mod names;
 mod output;
 mod plan;
@@ -20,6 +20,7 @@ mod relations;
 mod session;
 mod settings;
 mod statement;
+mod statement_timeout;
 
 pub use answer::{Answer, CopyFormat, Described, RowsTag, TransactionState};
 pub use daybook_query::{STACK_BYTES, SqlError, bytea_of_text, to_sql_error};

@@ -9,9 +9,10 @@ use datafusion::arrow::datatypes::{DataType, Field, IntervalUnit, Schema, Schema
 use datafusion::common::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use daybook_query::{SqlError, output_name};
-use futures::{Stream, StreamExt};
-use tokio::time::Instant;
+use daybook_query::output_name;
+use futures::StreamExt;
+
+use crate::statement_timeout;
 
 /// The schema that clients see for a plan's.
 pub(crate) fn schema(planned: &Schema) -> SchemaRef {
@@ -55,7 +56,10 @@ pub(crate) fn rows(
     let converted = rows.map(move |batch| convert(&to, &batch?));
     match timeout {
         None => Box::pin(RecordBatchStreamAdapter::new(Arc::clone(schema), converted)),
-        Some(timeout) => Box::pin(RecordBatchStreamAdapter::new(Arc::clone(schema), limited(converted, timeout))),
+        Some(timeout) => Box::pin(RecordBatchStreamAdapter::new(
+            Arc::clone(schema),
+            statement_timeout::limit_rows(converted, timeout),
+        )),
     }
 }
 
@@ -71,25 +75,6 @@ pub(crate) fn convert(schema: &SchemaRef, batch: &RecordBatch) -> Result<RecordB
     let columns = columns.collect::<Result<Vec<_>, _>>()?;
     let rows = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
     Ok(RecordBatch::try_new_with_options(Arc::clone(schema), columns, &rows)?)
-}
-
-fn limited(
-    rows: impl Stream<Item = Result<RecordBatch, DataFusionError>> + Send + 'static,
-    timeout: Duration,
-) -> impl Stream<Item = Result<RecordBatch, DataFusionError>> + Send {
-    let deadline = Instant::now() + timeout;
-    futures::stream::unfold(Some(Box::pin(rows)), move |rows| async move {
-        let mut rows = rows?;
-        match tokio::time::timeout_at(deadline, rows.next()).await {
-            Ok(next) => next.map(|batch| (batch, Some(rows))),
-            Err(_) => Some((Err(DataFusionError::External(Box::new(timed_out()))), None)),
-        }
-    })
-}
-
-pub(crate) fn timed_out() -> SqlError {
-    SqlError::new("57014", "canceling statement due to statement timeout")
-        .with_hint("SET statement_timeout to a higher value, or keep the result up to date as a materialized view")
 }
 
 /// One batch as a stream.

@@ -11,6 +11,7 @@ use daybook_dataflow::{CompileError, DataflowError, StateTables, ZBatch};
 use daybook_kv::{Table, Tables, TablesBatch, TablesError, TablesOptions};
 use daybook_types::{Lsn, TimestampMs, TopicId};
 
+use crate::change_history::{Change, Window};
 use crate::changelog::Changelog;
 use crate::compiled::{output_schema, refused};
 use crate::position::Position;
@@ -20,7 +21,6 @@ use crate::row_codec::RowCodec;
 use crate::runner::{RunError, Runner};
 use crate::shared::Kept;
 use crate::step::{InputRelation, Live, cannot_encode, relation_failed, state_failed};
-use crate::window::{Change, Window};
 
 const META: &str = "view";
 const RESULT: &str = "result";

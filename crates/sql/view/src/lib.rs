@@ -8,6 +8,7 @@
 //! Invariants: what is read as of an LSN is what the query gives as a batch over the log at that LSN; state, result and the cut they
 //! are of reach the disk in one batch; what can't be kept right stops in a named state and answers nothing.
 
+mod change_history;
 mod changelog;
 mod checkpoint;
 mod compiled;
@@ -29,8 +30,8 @@ mod status;
 mod step;
 mod subscription;
 mod views;
-mod window;
 
+pub use change_history::Change;
 pub use definition::ViewDefinition;
 pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use handle::{TemporaryView, ViewHandle};
@@ -42,7 +43,6 @@ pub use snapshot::Snapshot;
 pub use status::{ViewState, ViewStatus};
 pub use subscription::{Subscription, SubscriptionEvent};
 pub use views::{Checked, Views};
-pub use window::Change;
 
 #[cfg(test)]
 mod tests;

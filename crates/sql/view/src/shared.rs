@@ -12,12 +12,12 @@ use daybook_world::Clock;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
+use crate::change_history::{Gone, Window};
 use crate::error::SnapshotError;
 use crate::rejected::RejectedRecords;
 use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
 use crate::status::ViewState;
-use crate::window::{Gone, Window};
 
 /// One view, between its runner, which writes, and any number of readers.
 pub(crate) struct Shared {

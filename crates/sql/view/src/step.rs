@@ -14,6 +14,7 @@ use daybook_relation::{Decoded, Decoder, Relation, RelationError};
 use daybook_shards::{Cut, PartitionCut, ReadError, VisibleError};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
+use crate::change_history::Change;
 use crate::changelog::Changelog;
 use crate::metrics::Gauges;
 use crate::position::Position;
@@ -21,7 +22,6 @@ use crate::rejected::RejectedRecord;
 use crate::row_codec::RowCodec;
 use crate::runner::{RunError, Runner, TICK};
 use crate::status::ViewState;
-use crate::window::Change;
 
 /// Changes of one step that are gathered in memory. A step that makes more is shown in parts, in between which the view can't be read.
 const CHANGES_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use daybook_types::Lsn;
 use tokio::sync::watch;
 
+use crate::change_history::{Change, Gone};
 use crate::error::{SnapshotError, SubscriptionError};
 use crate::shared::Shared;
-use crate::window::{Change, Gone};
 
 /// Changes that are taken from the window at once.
 const TAKEN_MAX: usize = 256;

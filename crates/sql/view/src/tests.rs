@@ -1,3 +1,3 @@
+mod change_history;
 mod result;
 mod retain;
-mod window;

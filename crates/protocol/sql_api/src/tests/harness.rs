@@ -19,9 +19,9 @@ use tokio::time::timeout;
 
 use crate::cancel::Cancels;
 use crate::connection::{Shared, serve};
-use crate::end::End;
 use crate::meter::Meter;
 use crate::options::Options;
+use crate::termination::End;
 
 /// No test waits longer for anything; it is no measure of anything.
 pub const PATIENCE: Duration = Duration::from_secs(60);

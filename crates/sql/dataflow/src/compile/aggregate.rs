@@ -12,7 +12,7 @@ use datafusion::physical_expr::expressions::{Column as PhysicalColumn, Literal};
 
 use super::{About, Compiler, list, row_codec};
 use crate::operator::aggregate::{Aggregate as AggregateOperator, Call, Extreme, Kind};
-use crate::{CompileError, slot};
+use crate::{CompileError, batch_plan};
 
 impl Compiler<'_> {
     pub(super) fn aggregate(&mut self, aggregate: &Aggregate, input: usize) -> Result<usize, CompileError> {
@@ -29,7 +29,7 @@ impl Compiler<'_> {
             detail = format!("{detail} GROUP BY {}", list(&groups)).trim_start().to_owned();
         }
         let Some(linear_calls) = calls else {
-            let leaf = Arc::new(slot::leaf(Arc::clone(schema)));
+            let leaf = Arc::new(batch_plan::leaf(Arc::clone(schema)));
             let node = Aggregate::try_new(leaf, aggregate.group_expr.clone(), aggregate.aggr_expr.clone())?;
             let about = About::new("AggregateByGroup", detail);
             return self.recompute(&LogicalPlan::Aggregate(node), schema, &groups, input, key, about);

@@ -7,7 +7,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, Window};
 
 use super::{About, Compiler, list};
 use crate::CompileError;
-use crate::slot;
+use crate::batch_plan;
 
 impl Compiler<'_> {
     pub(super) fn window(&mut self, window: &Window, input: usize) -> Result<usize, CompileError> {
@@ -18,7 +18,7 @@ impl Compiler<'_> {
             common.retain(|expression| partition.contains(expression));
         }
         let schema = window.input.schema();
-        let leaf = slot::leaf(Arc::clone(schema));
+        let leaf = batch_plan::leaf(Arc::clone(schema));
         let node = Window::try_new(window.window_expr.clone(), Arc::new(leaf))?;
         let key = self.nodes[input].key.clone();
         let about = About::new("Window", list(&window.window_expr));

@@ -6,8 +6,8 @@ use datafusion::arrow::array::{ArrayRef, AsArray, Int64Array};
 use datafusion::arrow::datatypes::{ArrowPrimitiveType, Field, Int64Type, Schema, SchemaRef};
 
 use super::Operator;
+use crate::batch_plan::SlotPlan;
 use crate::codec::batch_of;
-use crate::slot::SlotPlan;
 use crate::{DataflowError, ZBatch};
 
 pub(crate) struct FlatMap {

@@ -11,8 +11,8 @@ use hashbrown::HashMap;
 use super::Operator;
 use super::project::evaluate;
 use crate::batch::expand;
+use crate::batch_plan::SlotPlan;
 use crate::codec::RowCodec;
-use crate::slot::SlotPlan;
 use crate::state::{Cache, Group, State};
 use crate::{DataflowError, ZBatch};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use daybook_kv::{Table, TablesBatch};
 
-use super::{Entry, StateError, place};
+use super::{Entry, StateError, key_layout};
 use crate::varint;
 
 /// Up to so many rows a sorted array is faster and smaller than a tree.
@@ -135,15 +135,15 @@ impl Group {
 
 impl Entry for Group {
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
-        let prefix = place::of_key(key);
+        let prefix = key_layout::of_key(key);
         let mut group = Self::default();
         let mut rows: Vec<(Box<[u8]>, Tally)> = Vec::new();
         for pair in table.scan(&prefix) {
             let (entry, value) = pair?;
-            let (_, row, mut value) = place::split(&entry, &value).ok_or(StateError::Malformed)?;
+            let (_, row, mut value) = key_layout::split(&entry, &value).ok_or(StateError::Malformed)?;
             let weight = varint::take_i64(&mut value).ok_or(StateError::Malformed)?;
             let matches = varint::take_i64(&mut value).ok_or(StateError::Malformed)?;
-            let row = place::row(row, value).ok_or(StateError::Malformed)?;
+            let row = key_layout::row(row, value).ok_or(StateError::Malformed)?;
             group.bytes += row.len() + ROW_BYTES;
             group.weight += weight;
             rows.push((Box::from(row), Tally { weight, matches, dirty: false }));
@@ -156,18 +156,18 @@ impl Entry for Group {
     }
 
     fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
-        let prefix = place::of_key(key);
+        let prefix = key_layout::of_key(key);
         let mut save = |row: &[u8], tally: &mut Tally| -> Result<(), StateError> {
             tally.dirty = false;
-            let place = place::of_row(&prefix, row);
+            let place = key_layout::of_row(&prefix, row);
             if tally.weight == 0 {
                 batch.remove(table, &place)?;
                 return Ok(());
             }
-            let mut value = place::begin_value(key);
+            let mut value = key_layout::begin_value(key);
             varint::put_signed(&mut value, tally.weight.into());
             varint::put_signed(&mut value, tally.matches.into());
-            place::end_value(&mut value, row);
+            key_layout::end_value(&mut value, row);
             batch.put(table, &place, value)?;
             Ok(())
         };

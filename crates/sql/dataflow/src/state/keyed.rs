@@ -2,7 +2,7 @@
 
 use daybook_kv::{Table, TablesBatch};
 
-use super::{Entry, StateError, place};
+use super::{Entry, StateError, key_layout};
 use crate::varint;
 
 /// Nothing was seen of a key before the first offset.
@@ -22,20 +22,20 @@ impl Default for LastRow {
 
 impl Entry for LastRow {
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
-        let place = place::of_key(key);
+        let place = key_layout::of_key(key);
         let Some(value) = table.get(&place)? else { return Ok(Self::default()) };
-        let (_, _, mut value) = place::split(&place, &value).ok_or(StateError::Malformed)?;
+        let (_, _, mut value) = key_layout::split(&place, &value).ok_or(StateError::Malformed)?;
         let offset = varint::take_i64(&mut value).ok_or(StateError::Malformed)?;
         let (tag, row) = value.split_first().ok_or(StateError::Malformed)?;
         Ok(Self { offset, row: (*tag == 1).then(|| row.into()) })
     }
 
     fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
-        let mut value = place::begin_value(key);
+        let mut value = key_layout::begin_value(key);
         varint::put_signed(&mut value, self.offset.into());
         value.push(u8::from(self.row.is_some()));
         value.extend_from_slice(self.row.as_deref().unwrap_or_default());
-        batch.put(table, &place::of_key(key), value)?;
+        batch.put(table, &key_layout::of_key(key), value)?;
         Ok(())
     }
 

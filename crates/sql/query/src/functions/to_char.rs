@@ -1,4 +1,4 @@
-//! `to_char` with PostgreSQL's patterns for times; those for numbers are in `numerals`.
+//! `to_char` with PostgreSQL's patterns for times; those for numbers are in `to_char_number`.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -15,8 +15,8 @@ use datafusion::common::{Result, exec_datafusion_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
 
 use super::Function;
-use super::numerals::Numerals;
 use super::text::text_field;
+use super::to_char_number::Numerals;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let to_char = Function::new(

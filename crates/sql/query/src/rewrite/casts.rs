@@ -64,7 +64,7 @@ pub(super) fn cast_alike(rows: &mut [Parens<Vec<Expr>>]) {
         let Some(named) = rows.iter().find_map(|row| type_of(row.content.get(column)?)) else { continue };
         for value in rows.iter_mut().filter_map(|row| row.content.get_mut(column)) {
             if let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(_) | Value::Null, .. }) = value {
-                *value = super::spellings::cast(value.clone(), named.clone());
+                *value = super::synonyms::cast(value.clone(), named.clone());
             }
         }
     }

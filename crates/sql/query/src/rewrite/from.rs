@@ -5,7 +5,7 @@ use datafusion::sql::sqlparser::ast::{
     TableFactor, TableFunctionArgs, UnaryOperator, Value,
 };
 
-use super::{call, casts, spellings};
+use super::{call, casts, synonyms};
 use crate::ast::parse_query;
 
 /// Functions that return a list for what PostgreSQL returns as rows.
@@ -94,7 +94,7 @@ fn unnest(factor: &mut TableFactor) {
     if is_numbered {
         let number = |number: &str| Expr::value(Value::Number(number.to_owned(), false));
         let count = call("array_length", vec![lists[0].clone(), number("1")]);
-        lists.push(call("generate_series", vec![number("1"), spellings::cast(count, DataType::BigInt(None))]));
+        lists.push(call("generate_series", vec![number("1"), synonyms::cast(count, DataType::BigInt(None))]));
     }
     let has_names = alias.as_ref().is_some_and(|alias| !alias.columns.is_empty());
     if !has_names && (is_numbered || !names.is_empty()) {
@@ -156,7 +156,7 @@ fn series(mut arguments: Vec<Expr>) -> Vec<Expr> {
     let types = [None, first, Some(DataType::Interval { fields: None, precision: None })];
     for (argument, data_type) in arguments.iter_mut().zip(types) {
         if let Some(data_type) = data_type.filter(|_| is_text(argument)) {
-            *argument = spellings::cast(argument.clone(), data_type);
+            *argument = synonyms::cast(argument.clone(), data_type);
         }
     }
     arguments

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::decoding::{decoder, partition, reasons, record, rows};
 use crate::Change;
 use crate::decode::Decoded;
-use crate::keyed::LastRows;
+use crate::upsert::LastRows;
 
 /// Offset, key, row of each change.
 fn changes(decoded: &Decoded) -> Vec<(i64, String, Option<usize>)> {

@@ -3,7 +3,7 @@
 mod attribute;
 mod class;
 mod empty;
-mod nothing;
+mod empty_queries;
 mod oids;
 mod small;
 mod types;
@@ -15,7 +15,7 @@ use daybook_query::SqlError;
 
 use crate::names::SessionNames;
 
-pub(crate) use nothing::{fill, nothing};
+pub(crate) use empty_queries::{fill, nothing};
 pub(crate) use oids::{Oids, pg_type};
 pub(crate) use types::{type_name, type_oid};
 

@@ -19,7 +19,8 @@ use crate::position::{Patience, Wanted, find, reach, token_lsn};
 use crate::relations::{NOT_YET, PASSED};
 use crate::session::Session;
 use crate::statement::{CopyOut, Kind, QueryStatement};
-use crate::{Answer, RowsTag, TransactionState, by_key, output};
+use crate::statement_timeout::limit_planning;
+use crate::{Answer, RowsTag, TransactionState, key_lookup, output};
 
 /// Between two looks for a position that all views can be read as of.
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
@@ -105,10 +106,7 @@ impl Session {
         let bound = bind(planned, parameters)?;
         let timeout = self.settings.statement_timeout();
         let physical = self.physical(context, planned, &bound, wanted);
-        match timeout {
-            Some(timeout) => tokio::time::timeout(timeout, physical).await.map_err(|_| output::timed_out())?,
-            None => physical.await,
-        }
+        limit_planning(physical, timeout).await
     }
 
     /// The physical plan at a position where everything it reads can be read.
@@ -132,7 +130,7 @@ impl Session {
                 None => find(&self.shared.reader, &planned.uses, wanted, patience, attempt).await?,
             };
             self.at.set(cut.clone());
-            let physical = match by_key::rows(bound, context.state()) {
+            let physical = match key_lookup::rows(bound, context.state()) {
                 Some(rows) => {
                     let schema = rows.schema();
                     Ok(MemorySourceConfig::try_new_exec(&[vec![rows]], schema, None).map_err(to_sql_error)?

@@ -3,7 +3,7 @@
 use daybook_kv::{Table, TablesBatch};
 
 use crate::exact_sum::ExactSum;
-use crate::state::{Entry, StateError, place};
+use crate::state::{Entry, StateError, key_layout};
 use crate::varint;
 
 #[derive(Default)]
@@ -39,19 +39,19 @@ impl Sum {
 
 impl Entry for Totals {
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
-        let place = place::of_key(key);
+        let place = key_layout::of_key(key);
         let Some(value) = table.get(&place)? else { return Ok(Self::default()) };
-        let (_, _, mut value) = place::split(&place, &value).ok_or(StateError::Malformed)?;
+        let (_, _, mut value) = key_layout::split(&place, &value).ok_or(StateError::Malformed)?;
         read(&mut value).ok_or(StateError::Malformed)
     }
 
     fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
-        let place = place::of_key(key);
+        let place = key_layout::of_key(key);
         if self.is_empty() {
             batch.remove(table, &place)?;
             return Ok(());
         }
-        let mut value = place::begin_value(key);
+        let mut value = key_layout::begin_value(key);
         varint::put_signed(&mut value, self.rows.into());
         varint::put_unsigned(&mut value, self.sums.len() as u128);
         for sum in &self.sums {

@@ -9,8 +9,8 @@ use futures::FutureExt;
 use tokio::io::AsyncRead;
 use tokio::sync::watch;
 
-use crate::end::{End, Failure};
 use crate::frame::Input;
+use crate::termination::{End, Failure};
 
 /// What can end a wait.
 #[derive(Debug)]

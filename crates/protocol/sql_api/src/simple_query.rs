@@ -5,7 +5,7 @@ use pgwire::messages::response::EmptyQueryResponse;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::connection::Connection;
-use crate::end::Failure;
+use crate::termination::Failure;
 
 impl<R, W> Connection<R, W>
 where

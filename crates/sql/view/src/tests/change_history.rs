@@ -7,7 +7,7 @@ use datafusion::arrow::datatypes::Schema;
 use daybook_dataflow::ZBatch;
 use daybook_types::{Lsn, TimestampMs};
 
-use crate::window::{Gone, Window};
+use crate::change_history::{Gone, Window};
 use crate::{Change, Retain};
 
 fn change(after: u64, lsn: u64, is_leap: bool) -> Arc<Change> {

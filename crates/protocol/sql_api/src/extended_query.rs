@@ -16,11 +16,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::connection::Connection;
 use crate::data_row::Format;
-use crate::end::{End, Failure};
 use crate::parameter::{self, Bound};
 use crate::portal::{Progress, Rows};
 use crate::prepared::{Parameter, Portal, PortalState, Prepared};
 use crate::row_description::{row_description, types};
+use crate::termination::{End, Failure};
 
 impl<R, W> Connection<R, W>
 where
