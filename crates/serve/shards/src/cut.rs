@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use daybook_apply::{Cuts, StepChanges};
+use daybook_codec::DecodeError;
 use daybook_partition::PartitionCut;
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, ProducerId, TimestampMs, TopicId};
-use thiserror::Error;
 
 use crate::reader::Reader;
 
@@ -24,15 +24,6 @@ pub struct Cut {
     /// When the last entry was proposed that changed a partition at or before it; none where that isn't known any more.
     pub time: TimestampMs,
     partitions: Arc<Cuts>,
-}
-
-/// Why a stored cut can't be read.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-pub enum StoredCutError {
-    #[error("the stored cut has format version {found}, this program knows up to {known}")]
-    NewerFormat { found: u8, known: u8 },
-    #[error("the stored cut is malformed")]
-    Malformed,
 }
 
 impl Cut {
@@ -69,48 +60,33 @@ impl Cut {
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        out.put_u8(FORMAT_VERSION);
-        out.put_u64(self.lsn.0);
-        out.put_i64(self.time.0);
-        out.put_u32(self.partitions.len() as u32);
-        for (id, cut) in self.partitions.iter() {
-            out.put_slice(id.topic.as_bytes());
-            out.put_i32(id.index.0);
-            out.put_i64(cut.end.0);
-            out.put_u32(cut.open.len() as u32);
-            for (producer, first) in &cut.open {
-                out.put_i64(producer.0);
-                out.put_i64(first.0);
+        daybook_codec::encode(FORMAT_VERSION, |out| {
+            out.u64(self.lsn.0);
+            out.i64(self.time.0);
+            out.count(self.partitions.len());
+            for (id, cut) in self.partitions.iter() {
+                out.partition(*id);
+                out.i64(cut.end.0);
+                out.count(cut.open.len());
+                for (producer, first) in &cut.open {
+                    out.i64(producer.0);
+                    out.i64(first.0);
+                }
             }
-        }
-        out.freeze()
+        })
     }
 
-    pub fn decode(mut bytes: Bytes) -> Result<Self, StoredCutError> {
-        let version = bytes.try_get_u8().map_err(|_| StoredCutError::Malformed)?;
-        if version > FORMAT_VERSION {
-            return Err(StoredCutError::NewerFormat { found: version, known: FORMAT_VERSION });
-        }
-        read(&mut bytes).filter(|_| bytes.is_empty()).ok_or(StoredCutError::Malformed)
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
+            let (lsn, time) = (Lsn(from.u64()?), TimestampMs(from.i64()?));
+            let partitions = from.list(|from| {
+                let (id, end) = (from.partition()?, Offset(from.i64()?));
+                let open = from.list(|from| Ok((ProducerId(from.i64()?), Offset(from.i64()?))))?;
+                Ok((id, PartitionCut { end, open }))
+            })?;
+            Ok(Self::new(lsn, time, partitions.into_iter().collect()))
+        })
     }
-}
-
-fn read(bytes: &mut Bytes) -> Option<Cut> {
-    let (lsn, time) = (Lsn(bytes.try_get_u64().ok()?), TimestampMs(bytes.try_get_i64().ok()?));
-    let mut partitions = Cuts::new();
-    for _ in 0..bytes.try_get_u32().ok()? {
-        let mut topic = [0; 16];
-        bytes.try_copy_to_slice(&mut topic).ok()?;
-        let index = PartitionIndex(bytes.try_get_i32().ok()?);
-        let end = Offset(bytes.try_get_i64().ok()?);
-        let mut open = Vec::new();
-        for _ in 0..bytes.try_get_u32().ok()? {
-            open.push((ProducerId(bytes.try_get_i64().ok()?), Offset(bytes.try_get_i64().ok()?)));
-        }
-        partitions.insert(PartitionId { topic: TopicId::from_bytes(topic), index }, PartitionCut { end, open });
-    }
-    Some(Cut::new(lsn, time, partitions))
 }
 
 impl Reader {

@@ -10,7 +10,7 @@ mod records;
 mod visible;
 mod watch;
 
-pub use cut::{Cut, StoredCutError};
+pub use cut::Cut;
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets};
 pub use daybook_definition::{Definition, DefinitionKind, Definitions};
 pub use daybook_event_stream::{Located, Order, Place, Stream, StreamId, StreamIndex};

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
+use daybook_codec::DecodeError;
 use daybook_record::Record;
 use daybook_shards::Reader;
 use daybook_sql_text::SqlError;
-use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
-use thiserror::Error;
+use daybook_types::{Offset, PartitionId, TimestampMs};
 
 use crate::definition::TableDefinition;
 use crate::events::EventsDecoder;
@@ -72,15 +72,6 @@ pub struct Rejected {
     pub value: Option<Bytes>,
 }
 
-/// Why a decoder's stored state can't be read.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-pub enum StoredDecoderError {
-    #[error("the stored state of a table has format version {found}, this program knows up to {known}")]
-    NewerFormat { found: u8, known: u8 },
-    #[error("the stored state of a table is malformed")]
-    Malformed,
-}
-
 impl Decoder {
     pub(crate) fn table(definition: &TableDefinition, schema: SchemaRef) -> Result<Self, SqlError> {
         Ok(Self(Kind::Table(Box::new(TableDecoder::new(definition, schema)?))))
@@ -104,23 +95,19 @@ impl Decoder {
             Kind::Table(table) => table.remembered(),
             Kind::Events(events) => events.remembered(),
         };
-        let mut out = BytesMut::new();
-        out.put_u8(FORMAT_VERSION);
-        out.put_u32(remembered.len() as u32);
-        for (partition, value) in remembered {
-            out.put_slice(partition.topic.as_bytes());
-            out.put_i32(partition.index.0);
-            out.put_i64(value);
-        }
-        out.freeze()
+        daybook_codec::encode(FORMAT_VERSION, |out| {
+            out.count(remembered.len());
+            for (partition, value) in remembered {
+                out.partition(partition);
+                out.i64(value);
+            }
+        })
     }
 
-    pub fn restore(&mut self, mut state: Bytes) -> Result<(), StoredDecoderError> {
-        let version = state.try_get_u8().map_err(|_| StoredDecoderError::Malformed)?;
-        if version > FORMAT_VERSION {
-            return Err(StoredDecoderError::NewerFormat { found: version, known: FORMAT_VERSION });
-        }
-        let remembered = read(&mut state).filter(|_| state.is_empty()).ok_or(StoredDecoderError::Malformed)?;
+    pub fn restore(&mut self, state: Bytes) -> Result<(), DecodeError> {
+        let remembered: Remembered = daybook_codec::decode(state, FORMAT_VERSION, |from| {
+            Ok(from.list(|from| Ok((from.partition()?, from.i64()?)))?.into_iter().collect())
+        })?;
         match &mut self.0 {
             Kind::Table(table) => table.remember(remembered),
             Kind::Events(events) => events.remember(remembered),
@@ -131,17 +118,6 @@ impl Decoder {
 
 /// One number a partition: the latest event time seen, or the position reached.
 pub(crate) type Remembered = BTreeMap<PartitionId, i64>;
-
-fn read(state: &mut Bytes) -> Option<Remembered> {
-    let mut remembered = Remembered::new();
-    for _ in 0..state.try_get_u32().ok()? {
-        let mut topic = [0; 16];
-        state.try_copy_to_slice(&mut topic).ok()?;
-        let index = PartitionIndex(state.try_get_i32().ok()?);
-        remembered.insert(PartitionId { topic: TopicId::from_bytes(topic), index }, state.try_get_i64().ok()?);
-    }
-    Some(remembered)
-}
 
 impl Rejected {
     pub(crate) fn new(record: &Record, partition: PartitionId, mut reason: String) -> Self {

@@ -23,7 +23,7 @@ mod upsert;
 mod value;
 mod watermark;
 
-pub use decode::{Change, Decoded, Decoder, Rejected, StoredDecoderError};
+pub use decode::{Change, Decoded, Decoder, Rejected};
 pub use definition::{Column, Envelope, Format, PG_TYPE_KEY, Place, TableDefinition, Watermark};
 pub use path::{JsonPath, Step};
 pub use relation::{Relation, RelationError, RelationId};

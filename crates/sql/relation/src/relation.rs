@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_catalog::Catalog;
+use daybook_codec::DecodeError;
 use daybook_shards::{ReadError, Reader, VisibleError};
 use daybook_sql_text::SqlError;
 use daybook_types::TopicId;
 use thiserror::Error;
 
-use crate::decode::{Decoder, StoredDecoderError};
+use crate::decode::Decoder;
 use crate::definition::TableDefinition;
 use crate::events;
 
@@ -49,8 +50,8 @@ pub enum RelationError {
     Index { cause: String },
     #[error(transparent)]
     Definition(#[from] SqlError),
-    #[error(transparent)]
-    Decoder(#[from] StoredDecoderError),
+    #[error("cannot read the stored state of a table: {0}")]
+    Decoder(#[from] DecodeError),
 }
 
 impl Relation {

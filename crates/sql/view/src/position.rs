@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_shards::{Cut, PartitionCut, StoredCutError};
+use daybook_codec::DecodeError;
+use daybook_shards::{Cut, PartitionCut};
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,7 +47,7 @@ impl Position {
         self.to_cut().encode()
     }
 
-    pub fn decode(bytes: Bytes) -> Result<Self, StoredCutError> {
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         Cut::decode(bytes).map(|cut| Self::of_cut(&cut))
     }
 }

@@ -10,26 +10,26 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use daybook_catalog::{Catalog, DynamicConfigs, StoredTopicError, Topic};
+use daybook_catalog::{Catalog, DynamicConfigs, Topic};
+use daybook_codec::DecodeError;
 use daybook_command::{ConfigResource, ResourceKind};
 use daybook_consumer_group::{
-    GroupConfigs, Groups, StoredGroupError, decode_configs, decode_offset, decode_pending, encode_configs,
-    encode_offset, encode_pending,
+    GroupConfigs, Groups, decode_configs, decode_offset, decode_pending, encode_configs, encode_offset, encode_pending,
 };
-use daybook_definition::{Definition, Definitions, StoredDefinitionError};
+use daybook_definition::{Definition, Definitions};
 use daybook_event_stream::EventStreams;
 use daybook_kv::{KvError, Op, Space, Store};
 use daybook_partition::{
     AbortedIndex, AbortedTransaction, Compaction, Partition, PartitionChanges, PartitionLog, ProducerWindow,
-    StoredPartition, StoredPartitionError, TailBatch,
+    StoredPartition, TailBatch,
 };
-use daybook_progress::{Progress, SourceProgress, StoredProgressError};
+use daybook_progress::{Progress, SourceProgress};
 use daybook_record::BatchHeader;
 use daybook_segment::{Roll, StampedBatch};
-use daybook_share_group::{ShareGroups, StoredShareError, decode_state, encode_state};
+use daybook_share_group::{ShareGroups, decode_state, encode_state};
 use daybook_state_machine::{CheckpointContent, PartitionAppend};
 use daybook_subscription::Subscriptions;
-use daybook_transaction::{StoredTransactionError, Transactional, Transactions};
+use daybook_transaction::{Transactional, Transactions};
 use daybook_types::{
     FaultKind, GroupId, Lsn, Offset, PartitionId, PartitionIndex, ProducerId, TopicId, TransactionalId,
 };
@@ -55,21 +55,21 @@ pub enum RestoreError {
     #[error(transparent)]
     Index(#[from] KvError),
     #[error("topic {topic}: {source}")]
-    Topic { topic: TopicId, source: StoredTopicError },
+    Topic { topic: TopicId, source: DecodeError },
     #[error("configs of {resource}: {source}")]
-    Configs { resource: ConfigResource, source: StoredTopicError },
+    Configs { resource: ConfigResource, source: DecodeError },
     #[error("partition {partition}: {source}")]
-    Partition { partition: PartitionId, source: StoredPartitionError },
+    Partition { partition: PartitionId, source: DecodeError },
     #[error("group {group}: {source}")]
-    Group { group: GroupId, source: StoredGroupError },
+    Group { group: GroupId, source: DecodeError },
     #[error("share group {group}: {source}")]
-    ShareGroup { group: GroupId, source: StoredShareError },
+    ShareGroup { group: GroupId, source: DecodeError },
     #[error("transactional id {id}: {source}")]
-    Transaction { id: TransactionalId, source: StoredTransactionError },
+    Transaction { id: TransactionalId, source: DecodeError },
     #[error("definition {name:?}: {source}")]
-    Definition { name: String, source: StoredDefinitionError },
+    Definition { name: String, source: DecodeError },
     #[error("progress of source {name:?}: {source}")]
-    Source { name: String, source: StoredProgressError },
+    Source { name: String, source: DecodeError },
     #[error(transparent)]
     Streams(#[from] daybook_event_stream::RestoreError),
     #[error("the index store has a malformed key in the space of {space}")]

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use daybook_codec::DecodeError;
 use daybook_command::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
 
-use crate::StoredTopicError;
-use crate::topic::{get_text, put_text};
+use crate::topic::{read_configs, write_configs};
 
 const FORMAT_VERSION: u8 = 1;
 /// Quotas are as many as somebody configures; this keeps a runaway script from filling memory.
@@ -77,30 +77,14 @@ impl DynamicConfigs {
     /// As a checkpoint keeps it; none if the resource has no config.
     pub fn encode(&self, resource: &ConfigResource) -> Option<Bytes> {
         let configs = self.resources.get(resource)?;
-        let mut out = BytesMut::new();
-        out.put_u8(FORMAT_VERSION);
-        out.put_u32(configs.len() as u32);
-        for (name, value) in configs {
-            put_text(&mut out, name);
-            put_text(&mut out, value);
-        }
-        Some(out.freeze())
+        Some(daybook_codec::encode(FORMAT_VERSION, |out| write_configs(out, configs)))
     }
 
     /// Takes what [`Self::encode`] made.
-    pub fn restore(&mut self, resource: ConfigResource, mut bytes: Bytes) -> Result<(), StoredTopicError> {
-        let from = &mut bytes;
-        let version = from.try_get_u8().map_err(|_| StoredTopicError::Malformed)?;
-        if version > FORMAT_VERSION {
-            return Err(StoredTopicError::NewerFormat { found: version, known: FORMAT_VERSION });
-        }
-        let count = from.try_get_u32().map_err(|_| StoredTopicError::Malformed)?;
-        let mut configs = BTreeMap::new();
-        for _ in 0..count {
-            configs.insert(get_text(from)?, get_text(from)?);
-        }
-        if !from.is_empty() || configs.is_empty() {
-            return Err(StoredTopicError::Malformed);
+    pub fn restore(&mut self, resource: ConfigResource, bytes: Bytes) -> Result<(), DecodeError> {
+        let configs = daybook_codec::decode(bytes, FORMAT_VERSION, read_configs)?;
+        if configs.is_empty() {
+            return Err(DecodeError::Malformed);
         }
         self.resources.insert(resource, configs);
         Ok(())

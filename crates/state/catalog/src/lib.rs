@@ -11,7 +11,7 @@ pub mod topic_config;
 pub use catalog::Catalog;
 pub use dynamic_configs::DynamicConfigs;
 pub use settings::{RetentionIsOwn, TimestampKind, TopicSettings};
-pub use topic::{StoredTopicError, Topic};
+pub use topic::Topic;
 pub use topic_config::{ConfigKind, ConfigRefusal, Definition};
 
 #[cfg(test)]

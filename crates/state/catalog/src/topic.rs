@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{PartitionId, PartitionIndex, TopicId, TopicName};
-use thiserror::Error;
 
 use crate::TopicSettings;
 
@@ -19,15 +19,6 @@ pub struct Topic {
     pub configs: BTreeMap<String, String>,
     /// What the configs amount to, with what brokers were told for all topics.
     pub settings: TopicSettings,
-}
-
-/// A stored topic, or stored configs, that can't be read.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-pub enum StoredTopicError {
-    #[error("what was stored has format version {found}, this program knows up to {known}")]
-    NewerFormat { found: u8, known: u8 },
-    #[error("what was stored is malformed")]
-    Malformed,
 }
 
 impl Topic {
@@ -46,44 +37,29 @@ impl Topic {
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        out.put_u8(FORMAT_VERSION);
-        put_text(&mut out, self.name.as_str());
-        out.put_i32(self.partitions);
-        out.put_u32(self.configs.len() as u32);
-        for (name, value) in &self.configs {
-            put_text(&mut out, name);
-            put_text(&mut out, value);
-        }
-        out.freeze()
+        daybook_codec::encode(FORMAT_VERSION, |out| {
+            out.text(self.name.as_str());
+            out.i32(self.partitions);
+            write_configs(out, &self.configs);
+        })
     }
 
-    pub fn decode(id: TopicId, mut bytes: Bytes) -> Result<Self, StoredTopicError> {
-        let from = &mut bytes;
-        let version = from.try_get_u8().map_err(|_| StoredTopicError::Malformed)?;
-        if version > FORMAT_VERSION {
-            return Err(StoredTopicError::NewerFormat { found: version, known: FORMAT_VERSION });
-        }
-        let name = TopicName::new(&get_text(from)?).map_err(|_| StoredTopicError::Malformed)?;
-        let partitions = from.try_get_i32().map_err(|_| StoredTopicError::Malformed)?;
-        let count = from.try_get_u32().map_err(|_| StoredTopicError::Malformed)?;
-        let mut configs = BTreeMap::new();
-        for _ in 0..count {
-            configs.insert(get_text(from)?, get_text(from)?);
-        }
-        if from.is_empty() { Ok(Self::new(id, name, partitions, configs)) } else { Err(StoredTopicError::Malformed) }
+    pub fn decode(id: TopicId, bytes: Bytes) -> Result<Self, DecodeError> {
+        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
+            let name = TopicName::new(&from.text()?).map_err(|_| DecodeError::Malformed)?;
+            Ok(Self::new(id, name, from.i32()?, read_configs(from)?))
+        })
     }
 }
 
-pub(crate) fn put_text(out: &mut BytesMut, text: &str) {
-    out.put_u32(text.len() as u32);
-    out.put_slice(text.as_bytes());
+pub(crate) fn write_configs(out: &mut Writer, configs: &BTreeMap<String, String>) {
+    out.count(configs.len());
+    for (name, value) in configs {
+        out.text(name);
+        out.text(value);
+    }
 }
 
-pub(crate) fn get_text(from: &mut Bytes) -> Result<String, StoredTopicError> {
-    let length = from.try_get_u32().map_err(|_| StoredTopicError::Malformed)? as usize;
-    if length > from.len() {
-        return Err(StoredTopicError::Malformed);
-    }
-    String::from_utf8(from.split_to(length).into()).map_err(|_| StoredTopicError::Malformed)
+pub(crate) fn read_configs(from: &mut Reader) -> Result<BTreeMap<String, String>, DecodeError> {
+    Ok(from.list(|from| Ok((from.text()?, from.text()?)))?.into_iter().collect())
 }

@@ -10,9 +10,7 @@ mod stored;
 pub use configs::{ConfigsOfGroup, GroupConfigs};
 pub use groups::{Change, GroupOffsets, Groups};
 pub use pending::{PendingChange, PendingOffset};
-pub use stored::{
-    StoredGroupError, decode_configs, decode_offset, decode_pending, encode_configs, encode_offset, encode_pending,
-};
+pub use stored::{decode_configs, decode_offset, decode_pending, encode_configs, encode_offset, encode_pending};
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ mod definition;
 mod definitions;
 
 pub use daybook_command::DefinitionKind;
-pub use definition::{Definition, StoredDefinitionError};
+pub use definition::Definition;
 pub use definitions::{DEFINITIONS_MAX, Definitions};
 
 #[cfg(test)]

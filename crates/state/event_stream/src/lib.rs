@@ -19,7 +19,7 @@ mod topics;
 pub use decide::IDEMPOTENCE_WINDOW;
 pub use index::{Located, StreamIndex};
 pub use lookup::{Order, ReadLimit};
-pub use stored::{Place, StoredStreamError, Stream, StreamId};
+pub use stored::{Place, Stream, StreamId};
 pub use streams::{Decided, Decision, EventStreams, FrozenIndex, PostedBatch, RestoreError};
 pub use topics::{EventTopic, TopicNumber};
 

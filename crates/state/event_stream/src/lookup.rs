@@ -3,12 +3,13 @@
 //! Memory is looked at first, under its lock, and tells where it begins; what is older is read from the store afterwards. A generation
 //! that is let go in between is in the store by then.
 
+use daybook_codec::DecodeError;
 use daybook_kv::{KvError, Space, Store};
 use daybook_types::{Offset, PartitionIndex, Position, StreamVersion, TopicId};
 
 use crate::generation::{CHUNK_FORMAT_VERSION, Run, number_key, pair_key, stream_key};
 use crate::index::{Located, StreamIndex, malformed};
-use crate::stored::{Place, StoredStreamError, Stream, StreamId, place, read_format, signed, varint};
+use crate::stored::{Place, Stream, StreamId, place, read_format, signed, varint};
 use crate::topics::TopicNumber;
 
 /// How many items a look-up returns at most.
@@ -103,7 +104,7 @@ impl StreamIndex {
             let mut bytes = &value[..];
             let mut version = StreamVersion(first);
             let mut before = Place::ORIGIN;
-            let mut read = || -> Result<(), StoredStreamError> {
+            let mut read = || -> Result<(), DecodeError> {
                 read_format(&mut bytes, CHUNK_FORMAT_VERSION)?;
                 while !bytes.is_empty() {
                     before = place(&mut bytes, &before)?;
@@ -373,15 +374,15 @@ fn for_each_run(key: &[u8], value: &[u8], mut each: impl FnMut(&Run, &[Option<St
     let mut bytes = value;
     let mut before = 0;
     let mut versions = Vec::new();
-    let mut read = || -> Result<(), StoredStreamError> {
+    let mut read = || -> Result<(), DecodeError> {
         read_format(&mut bytes, CHUNK_FORMAT_VERSION)?;
         while !bytes.is_empty() {
-            let topic = u32::try_from(varint(&mut bytes)?).map_err(|_| StoredStreamError::Malformed)?;
-            let partition = i32::try_from(varint(&mut bytes)?).map_err(|_| StoredStreamError::Malformed)?;
-            let offset = signed(&mut bytes)?.checked_add(before).ok_or(StoredStreamError::Malformed)?;
+            let topic = u32::try_from(varint(&mut bytes)?).map_err(|_| DecodeError::Malformed)?;
+            let partition = i32::try_from(varint(&mut bytes)?).map_err(|_| DecodeError::Malformed)?;
+            let offset = signed(&mut bytes)?.checked_add(before).ok_or(DecodeError::Malformed)?;
             let count = varint(&mut bytes)?;
             if count > bytes.len() as u64 {
-                return Err(StoredStreamError::Malformed);
+                return Err(DecodeError::Malformed);
             }
             versions.clear();
             for _ in 0..count {
@@ -401,10 +402,10 @@ fn term_chunk(key: &[u8], value: &[u8]) -> Result<Vec<Position>, KvError> {
     let mut position = second_of_pair(key).ok_or_else(|| bad_key(Space::Terms))?;
     let mut bytes = value;
     let mut found = Vec::new();
-    let mut read = || -> Result<(), StoredStreamError> {
+    let mut read = || -> Result<(), DecodeError> {
         read_format(&mut bytes, CHUNK_FORMAT_VERSION)?;
         while !bytes.is_empty() {
-            position = position.checked_add(varint(&mut bytes)?).ok_or(StoredStreamError::Malformed)?;
+            position = position.checked_add(varint(&mut bytes)?).ok_or(DecodeError::Malformed)?;
             found.push(Position(position));
         }
         Ok(())

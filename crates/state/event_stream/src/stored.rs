@@ -1,10 +1,10 @@
 //! A stream, the place of an event, and both as bytes. Layouts and keys are disk format (`docs/formats/events.md`).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use daybook_codec::DecodeError;
 use daybook_command::ActualVersion;
 use daybook_event::StreamSettings;
 use daybook_types::{Offset, PartitionIndex, Position, StreamVersion};
-use thiserror::Error;
 
 const STREAM_FORMAT_VERSION: u8 = 1;
 
@@ -33,14 +33,6 @@ pub struct Stream {
     pub settings: StreamSettings,
     pub is_tombstoned: bool,
     pub last: Option<Place>,
-}
-
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-pub enum StoredStreamError {
-    #[error("the index of streams has a value of format version {found}, this program knows up to {known}")]
-    NewerFormat { found: u8, known: u8 },
-    #[error("the index of streams has a malformed value")]
-    Malformed,
 }
 
 impl Stream {
@@ -96,10 +88,10 @@ impl Stream {
         out.freeze()
     }
 
-    pub(crate) fn decode(mut bytes: &[u8]) -> Result<Self, StoredStreamError> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Result<Self, DecodeError> {
         let from = &mut bytes;
         read_format(from, STREAM_FORMAT_VERSION)?;
-        let flags = from.try_get_u8().map_err(|_| StoredStreamError::Malformed)?;
+        let flags = from.try_get_u8().map_err(|_| DecodeError::Malformed)?;
         let (id, next, born) = (varint(from)?, varint(from)?, varint(from)?);
         let mut optional = |bit: u8| (flags & bit != 0).then(|| varint(from)).transpose();
         let settings = StreamSettings {
@@ -109,7 +101,7 @@ impl Stream {
         };
         let last = (flags & 16 != 0).then(|| place(from, &Place::ORIGIN)).transpose()?;
         if !from.is_empty() {
-            return Err(StoredStreamError::Malformed);
+            return Err(DecodeError::Malformed);
         }
         let (next, born) = (StreamVersion(next), StreamVersion(born));
         Ok(Self { id: StreamId(id), next, born, settings, is_tombstoned: flags & 1 != 0, last })
@@ -122,11 +114,11 @@ impl Place {
         Self { partition: PartitionIndex(0), offset: Offset(0), position: Position(0), id: 0 };
 }
 
-pub(crate) fn read_format(from: &mut &[u8], known: u8) -> Result<(), StoredStreamError> {
+pub(crate) fn read_format(from: &mut &[u8], known: u8) -> Result<(), DecodeError> {
     match from.try_get_u8() {
-        Ok(found) if found > known => Err(StoredStreamError::NewerFormat { found, known }),
+        Ok(found) if found > known => Err(DecodeError::NewerFormat { found, known }),
         Ok(_) => Ok(()),
-        Err(_) => Err(StoredStreamError::Malformed),
+        Err(_) => Err(DecodeError::Malformed),
     }
 }
 
@@ -138,11 +130,11 @@ pub(crate) fn put_place(out: &mut BytesMut, place: &Place, before: &Place) {
     out.put_u64_le(place.id);
 }
 
-pub(crate) fn place(from: &mut &[u8], before: &Place) -> Result<Place, StoredStreamError> {
-    let partition = i32::try_from(varint(from)?).map_err(|_| StoredStreamError::Malformed)?;
-    let offset = before.offset.0.checked_add(signed(from)?).ok_or(StoredStreamError::Malformed)?;
-    let position = before.position.0.checked_add(varint(from)?).ok_or(StoredStreamError::Malformed)?;
-    let id = from.try_get_u64_le().map_err(|_| StoredStreamError::Malformed)?;
+pub(crate) fn place(from: &mut &[u8], before: &Place) -> Result<Place, DecodeError> {
+    let partition = i32::try_from(varint(from)?).map_err(|_| DecodeError::Malformed)?;
+    let offset = before.offset.0.checked_add(signed(from)?).ok_or(DecodeError::Malformed)?;
+    let position = before.position.0.checked_add(varint(from)?).ok_or(DecodeError::Malformed)?;
+    let id = from.try_get_u64_le().map_err(|_| DecodeError::Malformed)?;
     Ok(Place { partition: PartitionIndex(partition), offset: Offset(offset), position: Position(position), id })
 }
 
@@ -154,16 +146,16 @@ pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
     out.put_u8(value as u8);
 }
 
-pub(crate) fn varint(from: &mut &[u8]) -> Result<u64, StoredStreamError> {
+pub(crate) fn varint(from: &mut &[u8]) -> Result<u64, DecodeError> {
     let mut value = 0;
     for place in 0..10 {
-        let byte = from.try_get_u8().map_err(|_| StoredStreamError::Malformed)?;
+        let byte = from.try_get_u8().map_err(|_| DecodeError::Malformed)?;
         value |= u64::from(byte & 0x7f) << (7 * place);
         if byte & 0x80 == 0 {
             return Ok(value);
         }
     }
-    Err(StoredStreamError::Malformed)
+    Err(DecodeError::Malformed)
 }
 
 /// Zigzag, for what may go back.
@@ -171,7 +163,7 @@ pub(crate) fn put_signed(out: &mut BytesMut, value: i64) {
     put_varint(out, ((value << 1) ^ (value >> 63)) as u64);
 }
 
-pub(crate) fn signed(from: &mut &[u8]) -> Result<i64, StoredStreamError> {
+pub(crate) fn signed(from: &mut &[u8]) -> Result<i64, DecodeError> {
     let value = varint(from)?;
     Ok((value >> 1) as i64 ^ -((value & 1) as i64))
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use daybook_codec::DecodeError;
 use daybook_command::{
     ActualVersion, AppendEvents, AppendRefusal, EventsAppended, EventsRefusal, ExpectedVersion, StreamConflict,
     StreamSpan,
@@ -19,7 +20,7 @@ use crate::condition::{id_term, tag_term, type_term};
 use crate::decide::{Verdict, fits, judge};
 use crate::generation::{Generation, Touched};
 use crate::index::{Memory, StreamIndex};
-use crate::stored::{Place, StoredStreamError, Stream, StreamId};
+use crate::stored::{Place, Stream, StreamId};
 use crate::topics::{EventTopic, EventTopics, TopicNumber};
 
 const COUNTERS_KEY: &[u8] = b"events";
@@ -62,7 +63,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Index(#[from] KvError),
     #[error("event topic {topic}: {source}")]
-    Topic { topic: TopicId, source: StoredStreamError },
+    Topic { topic: TopicId, source: DecodeError },
     #[error("the counters of the index of streams are malformed or of a newer format")]
     Counters,
     #[error("the index store has a malformed key in the space of event topics")]
@@ -109,7 +110,7 @@ impl EventStreams {
             let (key, value) = item?;
             let id = <[u8; 16]>::try_from(key.as_ref()).map_err(|_| RestoreError::Key)?;
             let topic = TopicId::from_bytes(id);
-            topics.put(topic, EventTopic::decode(&value).map_err(|source| RestoreError::Topic { topic, source })?);
+            topics.put(topic, EventTopic::decode(value).map_err(|source| RestoreError::Topic { topic, source })?);
         }
         let (counters, dropped) = match kv.get(Space::Meta, COUNTERS_KEY)? {
             Some(bytes) => decode_counters(bytes).ok_or(RestoreError::Counters)?,

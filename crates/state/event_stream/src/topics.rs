@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use daybook_codec::DecodeError;
 use daybook_types::{Offset, PartitionIndex, TopicId};
-
-use crate::stored::{StoredStreamError, read_format};
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -27,26 +26,21 @@ impl EventTopic {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        out.put_u8(FORMAT_VERSION);
-        out.put_u32(self.number.0);
-        for (partition, offset) in &self.pending {
-            out.put_i32(partition.0);
-            out.put_i64(offset.0);
-        }
-        out.freeze()
+        daybook_codec::encode(FORMAT_VERSION, |out| {
+            out.u32(self.number.0);
+            for (partition, offset) in &self.pending {
+                out.i32(partition.0);
+                out.i64(offset.0);
+            }
+        })
     }
 
-    pub(crate) fn decode(mut bytes: &[u8]) -> Result<Self, StoredStreamError> {
-        read_format(&mut bytes, FORMAT_VERSION)?;
-        let number = TopicNumber(bytes.try_get_u32().map_err(|_| StoredStreamError::Malformed)?);
-        let mut pending = BTreeMap::new();
-        while !bytes.is_empty() {
-            let partition = bytes.try_get_i32().map_err(|_| StoredStreamError::Malformed)?;
-            let offset = bytes.try_get_i64().map_err(|_| StoredStreamError::Malformed)?;
-            pending.insert(PartitionIndex(partition), Offset(offset));
-        }
-        Ok(Self { number, pending })
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
+            let number = TopicNumber(from.u32()?);
+            let pending = from.list_to_end(|from| Ok((PartitionIndex(from.i32()?), Offset(from.i64()?))))?;
+            Ok(Self { number, pending: pending.into_iter().collect() })
+        })
     }
 }
 

@@ -4,10 +4,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use daybook_codec::DecodeError;
 use daybook_types::{Offset, ProducerId};
-
-use crate::StoredPartitionError;
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -88,28 +87,22 @@ impl AbortedIndex {
 
 impl AbortedTransaction {
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        out.put_u8(FORMAT_VERSION);
-        out.put_i64(self.producer.0);
-        out.put_i64(self.first_offset.0);
-        out.put_i64(self.last_offset.0);
-        out.put_i64(self.stable.0);
-        out.freeze()
+        daybook_codec::encode(FORMAT_VERSION, |out| {
+            out.i64(self.producer.0);
+            out.i64(self.first_offset.0);
+            out.i64(self.last_offset.0);
+            out.i64(self.stable.0);
+        })
     }
 
-    pub fn decode(mut bytes: Bytes) -> Result<Self, StoredPartitionError> {
-        let version = bytes.try_get_u8().map_err(|_| StoredPartitionError::Malformed)?;
-        if version > FORMAT_VERSION {
-            return Err(StoredPartitionError::NewerFormat { found: version, known: FORMAT_VERSION });
-        }
-        if bytes.len() != 32 {
-            return Err(StoredPartitionError::Malformed);
-        }
-        Ok(Self {
-            producer: ProducerId(bytes.get_i64()),
-            first_offset: Offset(bytes.get_i64()),
-            last_offset: Offset(bytes.get_i64()),
-            stable: Offset(bytes.get_i64()),
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
+            Ok(Self {
+                producer: ProducerId(from.i64()?),
+                first_offset: Offset(from.i64()?),
+                last_offset: Offset(from.i64()?),
+                stable: Offset(from.i64()?),
+            })
         })
     }
 }

@@ -4,15 +4,12 @@
 //! it went. Apache Kafka notes that time in each batch (KIP-534). Here it follows from the log, which says when each compaction was
 //! decided: batches stay as they are, and every member comes to the same answer.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use daybook_codec::DecodeError;
 use daybook_command::CompactionBounds;
 use daybook_types::{Offset, TimestampMs};
 
-use crate::StoredPartitionError;
-
 const FORMAT_VERSION: u8 = 1;
-const HEAD_BYTES: usize = 16;
-const PASS_BYTES: usize = 24;
 /// A time of grace is told by so many steps: passes that are closer together count as one, at the time of the later one.
 const STEPS: i64 = 16;
 /// More than steps only if the topic's time of grace was shortened; then the earliest two are taken for one.
@@ -63,33 +60,25 @@ impl Compaction {
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(1 + HEAD_BYTES + PASS_BYTES * self.passes.len());
-        out.put_u8(FORMAT_VERSION);
-        out.put_i64(self.bounds.to.0);
-        out.put_i64(self.bounds.tombstones_below.0);
-        for pass in &self.passes {
-            out.put_i64(pass.to.0);
-            out.put_i64(pass.since.0);
-            out.put_i64(pass.time.0);
-        }
-        out.freeze()
+        daybook_codec::encode(FORMAT_VERSION, |out| {
+            out.i64(self.bounds.to.0);
+            out.i64(self.bounds.tombstones_below.0);
+            for pass in &self.passes {
+                out.i64(pass.to.0);
+                out.i64(pass.since.0);
+                out.i64(pass.time.0);
+            }
+        })
     }
 
-    pub fn decode(mut bytes: Bytes) -> Result<Self, StoredPartitionError> {
-        let version = bytes.try_get_u8().map_err(|_| StoredPartitionError::Malformed)?;
-        if version > FORMAT_VERSION {
-            return Err(StoredPartitionError::NewerFormat { found: version, known: FORMAT_VERSION });
-        }
-        if bytes.len() < HEAD_BYTES || !(bytes.len() - HEAD_BYTES).is_multiple_of(PASS_BYTES) {
-            return Err(StoredPartitionError::Malformed);
-        }
-        let bounds = CompactionBounds { to: Offset(bytes.get_i64()), tombstones_below: Offset(bytes.get_i64()) };
-        let mut passes = Vec::new();
-        while !bytes.is_empty() {
-            let to = Offset(bytes.get_i64());
-            passes.push(Pass { to, since: TimestampMs(bytes.get_i64()), time: TimestampMs(bytes.get_i64()) });
-        }
-        Ok(Self { bounds, passes })
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
+            let bounds = CompactionBounds { to: Offset(from.i64()?), tombstones_below: Offset(from.i64()?) };
+            let passes = from.list_to_end(|from| {
+                Ok(Pass { to: Offset(from.i64()?), since: TimestampMs(from.i64()?), time: TimestampMs(from.i64()?) })
+            })?;
+            Ok(Self { bounds, passes })
+        })
     }
 }
 

@@ -21,7 +21,7 @@ pub use cut::PartitionCut;
 pub use log::{Appearance, Fate, PartitionLog, Tail, TailBatch};
 pub use partition::{Circumstances, Partition, PartitionChanges};
 pub use producer::{PRODUCERS_MAX, ProducerWindow};
-pub use stored::{StoredPartition, StoredPartitionError};
+pub use stored::StoredPartition;
 pub use transaction::{UnseenEnd, show};
 
 #[cfg(test)]

@@ -4,12 +4,11 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader};
 use daybook_command::{AppendRefusal, Appended};
 use daybook_record::{BatchHeader, NO_SEQUENCE, sequence_plus};
 use daybook_types::{Offset, ProducerEpoch, TimestampMs};
-
-use crate::StoredPartitionError;
 
 /// Producers a partition remembers. Beyond it those that were silent longest are forgotten: ids are never reused, so a
 /// forgotten producer that returns is only unknown, and its next batch is taken as Kafka takes it. One that has a transaction open
@@ -141,42 +140,34 @@ impl ProducerWindow {
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        out.put_u8(FORMAT_VERSION);
-        out.put_i16(self.epoch);
-        out.put_i64(self.last_time.0);
-        out.put_i64(self.open_from.unwrap_or(Offset::NONE).0);
-        for sent in &self.batches {
-            out.put_i32(sent.first_sequence);
-            out.put_i32(sent.last_sequence);
-            out.put_i64(sent.base_offset.0);
-            out.put_i64(sent.next_offset.0);
-            out.put_i64(sent.log_append_time.0);
-        }
-        out.freeze()
+        daybook_codec::encode(FORMAT_VERSION, |out| {
+            out.i16(self.epoch);
+            out.i64(self.last_time.0);
+            out.i64(self.open_from.unwrap_or(Offset::NONE).0);
+            for sent in &self.batches {
+                out.i32(sent.first_sequence);
+                out.i32(sent.last_sequence);
+                out.i64(sent.base_offset.0);
+                out.i64(sent.next_offset.0);
+                out.i64(sent.log_append_time.0);
+            }
+        })
     }
 
-    pub fn decode(mut bytes: Bytes) -> Result<Self, StoredPartitionError> {
-        let version = bytes.try_get_u8().map_err(|_| StoredPartitionError::Malformed)?;
-        if version > FORMAT_VERSION {
-            return Err(StoredPartitionError::NewerFormat { found: version, known: FORMAT_VERSION });
-        }
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        let mut from = Reader::new(bytes);
+        let version = from.format_version(FORMAT_VERSION)?;
         let skipped = if version <= POSITIONS_UNTIL { 8 } else { 0 };
-        let batch_bytes = 32 + skipped;
-        let head_bytes = if version >= TRANSACTIONS_FROM { 18 } else { 10 };
-        if bytes.len() < head_bytes || !(bytes.len() - head_bytes).is_multiple_of(batch_bytes) {
-            return Err(StoredPartitionError::Malformed);
-        }
-        let epoch = bytes.get_i16();
-        let last_time = TimestampMs(bytes.get_i64());
-        let open_from = if version >= TRANSACTIONS_FROM { bytes.get_i64() } else { Offset::NONE.0 };
+        let epoch = from.i16()?;
+        let last_time = TimestampMs(from.i64()?);
+        let open_from = if version >= TRANSACTIONS_FROM { from.i64()? } else { Offset::NONE.0 };
         let open_from = (open_from != Offset::NONE.0).then_some(Offset(open_from));
         let mut batches = VecDeque::new();
-        while !bytes.is_empty() {
-            let (first_sequence, last_sequence) = (bytes.get_i32(), bytes.get_i32());
-            let (base_offset, next_offset) = (Offset(bytes.get_i64()), Offset(bytes.get_i64()));
-            bytes.advance(skipped);
-            let log_append_time = TimestampMs(bytes.get_i64());
+        while !from.is_at_end() {
+            let (first_sequence, last_sequence) = (from.i32()?, from.i32()?);
+            let (base_offset, next_offset) = (Offset(from.i64()?), Offset(from.i64()?));
+            from.take(skipped)?;
+            let log_append_time = TimestampMs(from.i64()?);
             batches.push_back(SentBatch { first_sequence, last_sequence, base_offset, next_offset, log_append_time });
         }
         Ok(Self { epoch, batches, open_from, last_time })

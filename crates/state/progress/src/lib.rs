@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use daybook_codec::DecodeError;
 use daybook_command::AdvanceRefusal;
-use thiserror::Error;
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -23,15 +23,6 @@ pub struct Progress {
 pub struct SourceProgress {
     by_name: BTreeMap<String, Progress>,
     changed: BTreeSet<String>,
-}
-
-/// Why stored progress can't be read.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-pub enum StoredProgressError {
-    #[error("the stored progress has format version {found}, this program knows up to {known}")]
-    NewerFormat { found: u8, known: u8 },
-    #[error("the stored progress is malformed")]
-    Malformed,
 }
 
 impl SourceProgress {
@@ -81,20 +72,14 @@ impl SourceProgress {
 
 impl Progress {
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(9 + self.body.len());
-        out.put_u8(FORMAT_VERSION);
-        out.put_u64(self.step);
-        out.put_slice(&self.body);
-        out.freeze()
+        daybook_codec::encode(FORMAT_VERSION, |out| {
+            out.u64(self.step);
+            out.raw(&self.body);
+        })
     }
 
-    pub fn decode(mut bytes: Bytes) -> Result<Self, StoredProgressError> {
-        let version = bytes.try_get_u8().map_err(|_| StoredProgressError::Malformed)?;
-        if version > FORMAT_VERSION {
-            return Err(StoredProgressError::NewerFormat { found: version, known: FORMAT_VERSION });
-        }
-        let step = bytes.try_get_u64().map_err(|_| StoredProgressError::Malformed)?;
-        Ok(Self { step, body: bytes })
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        daybook_codec::decode(bytes, FORMAT_VERSION, |from| Ok(Self { step: from.u64()?, body: from.rest() }))
     }
 }
 

@@ -7,7 +7,7 @@ mod groups;
 mod stored;
 
 pub use groups::{Change, ShareGroups, SharePartitions};
-pub use stored::{StoredShareError, decode_state, encode_state};
+pub use stored::{decode_state, encode_state};
 
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,6 @@ mod transactional;
 mod transactions;
 
 pub use ending::Ending;
-pub use stored::StoredTransactionError;
 pub use transactional::{Open, Phase, Transactional};
 pub use transactions::{GROUPS_MAX, TRANSACTIONAL_IDS_MAX, Transactions};
 

@@ -1,10 +1,11 @@
 //! What a checkpoint keeps comes back, and damage is an error.
 
 use bytes::Bytes;
+use daybook_codec::DecodeError;
 use daybook_types::{GroupId, PartitionId, ProducerEpoch, ProducerId, TimestampMs};
 use proptest::prelude::*;
 
-use crate::{Open, Phase, StoredTransactionError, Transactional};
+use crate::{Open, Phase, Transactional};
 
 fn phases() -> impl Strategy<Value = Phase> {
     let open = (any::<i64>(), 0..3usize, proptest::collection::vec("[a-z]{0,5}", 0..3)).prop_map(
@@ -37,7 +38,7 @@ proptest! {
         let whole = kept.encode();
         prop_assert_eq!(
             Transactional::decode(whole.slice(..whole.len() - 1)),
-            Err(StoredTransactionError::Malformed)
+            Err(DecodeError::Short)
         );
     }
 
