@@ -11,13 +11,11 @@ mod visible;
 mod watch;
 
 pub use cut::Cut;
-pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets};
-pub use daybook_definition::{Definition, DefinitionKind, Definitions};
+pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, SharePartitions};
+pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress};
 pub use daybook_event_stream::{Located, Order, Place, Stream, StreamId, StreamIndex};
 pub use daybook_partition::{AbortedTransaction, PartitionCut, ProducerWindow};
-pub use daybook_progress::Progress;
 pub use daybook_segment::FileSlice;
-pub use daybook_share_group::SharePartitions;
 pub use daybook_transaction::{Open, Phase, Transactional, Transactions};
 pub use picked::RecordPicker;
 pub use reader::{PartitionEnds, Reader};

@@ -5,7 +5,7 @@
 //! log what must survive before it answers, and gives back what was held too long.
 //!
 //! What survives a restart: of each share-partition its start offset, which records above it are settled, and how often the others
-//! were delivered (`daybook_share_group`); and the configs of groups. Members, sessions and acquisition locks are soft: after a restart
+//! were delivered (`daybook_consumer_group`); and the configs of groups. Members, sessions and acquisition locks are soft: after a restart
 //! a member is told `UnknownMember` and joins again, and what was acquired is to be had again.
 //!
 //! Where this goes further than Apache Kafka 4.4: a start offset is kept when it is first found, so that a group that starts at

@@ -14,21 +14,19 @@ use daybook_catalog::{Catalog, DynamicConfigs, Topic};
 use daybook_codec::DecodeError;
 use daybook_command::{ConfigResource, ResourceKind};
 use daybook_consumer_group::{
-    GroupConfigs, Groups, decode_configs, decode_offset, decode_pending, encode_configs, encode_offset, encode_pending,
+    GroupConfigs, Groups, ShareGroups, Subscriptions, decode_configs, decode_offset, decode_pending,
+    decode_share_partition, encode_configs, encode_offset, encode_pending, encode_share_partition,
 };
-use daybook_definition::{Definition, Definitions};
+use daybook_definition::{Definition, Definitions, Progress, SourceProgress};
 use daybook_event_stream::EventStreams;
 use daybook_kv::{KvError, Op, Space, Store};
 use daybook_partition::{
     AbortedIndex, AbortedTransaction, Compaction, Partition, PartitionChanges, PartitionLog, ProducerWindow,
     StoredPartition, TailBatch,
 };
-use daybook_progress::{Progress, SourceProgress};
 use daybook_record::BatchHeader;
 use daybook_segment::{Roll, StampedBatch};
-use daybook_share_group::{ShareGroups, decode_state, encode_state};
 use daybook_state_machine::{CheckpointContent, PartitionAppend};
-use daybook_subscription::Subscriptions;
 use daybook_transaction::{Transactional, Transactions};
 use daybook_types::{
     FaultKind, GroupId, Lsn, Offset, PartitionId, PartitionIndex, ProducerId, TopicId, TransactionalId,
@@ -203,7 +201,7 @@ impl ShardState {
             ops.push(put_or_remove(Space::Subscriptions, Bytes::from(name), body));
         }
         for change in self.posted.share_groups.write().take_changes() {
-            let value = change.state.as_ref().map(encode_state);
+            let value = change.state.as_ref().map(encode_share_partition);
             ops.push(put_or_remove(Space::ShareGroups, group_key(&change.group, change.partition), value));
         }
         for (group, configs) in self.posted.group_configs.write().take_changes() {
@@ -302,7 +300,8 @@ fn restore_share_groups(kv: &Store) -> Result<ShareGroups, RestoreError> {
     for item in kv.scan(Space::ShareGroups, &[]) {
         let (key, value) = item?;
         let (group, partition) = split_group_key(&key).ok_or(RestoreError::Key { space: Space::ShareGroups })?;
-        let state = decode_state(value).map_err(|source| RestoreError::ShareGroup { group: group.clone(), source })?;
+        let state = decode_share_partition(value)
+            .map_err(|source| RestoreError::ShareGroup { group: group.clone(), source })?;
         groups.restore(group, partition, state);
     }
     Ok(groups)

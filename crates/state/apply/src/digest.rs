@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hasher};
 
-use daybook_consumer_group::{encode_configs, encode_offset, encode_pending};
-use daybook_share_group::encode_state;
+use daybook_consumer_group::{encode_configs, encode_offset, encode_pending, encode_share_partition};
 
 use crate::state::ShardState;
 
@@ -92,7 +91,7 @@ impl ShardState {
                     out.write(group.as_str().as_bytes());
                     for (partition, state) in partitions {
                         out.write(partition.to_string().as_bytes());
-                        out.write(&encode_state(state));
+                        out.write(&encode_share_partition(state));
                     }
                 }
             }),

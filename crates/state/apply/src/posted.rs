@@ -7,13 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use daybook_catalog::Catalog;
 use daybook_command::SharePartitionState;
-use daybook_consumer_group::{ConfigsOfGroup, GroupConfigs, GroupOffsets, Groups};
-use daybook_definition::Definitions;
+use daybook_consumer_group::{
+    ConfigsOfGroup, GroupConfigs, GroupOffsets, Groups, ShareGroups, SharePartitions, Subscriptions,
+};
+use daybook_definition::{Definitions, Progress, SourceProgress};
 use daybook_event_stream::StreamIndex;
 use daybook_partition::PartitionLog;
-use daybook_progress::{Progress, SourceProgress};
-use daybook_share_group::{ShareGroups, SharePartitions};
-use daybook_subscription::Subscriptions;
 use daybook_transaction::Transactions;
 use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, Term};
 use parking_lot::RwLock;

@@ -1,16 +1,23 @@
 //! What consumer groups have committed, and the configs of groups of any kind. Membership is not here: it is soft state of the group coordinator.
 //!
+//! Share groups and persistent subscriptions store their progress here as well.
+//!
 //! Invariant: a group exists while it has at least one committed offset; offsets that wait for the end of a transaction don't count.
 
 mod configs;
 mod groups;
 mod pending;
+mod share_groups;
 mod stored;
+mod subscriptions;
 
 pub use configs::{ConfigsOfGroup, GroupConfigs};
 pub use groups::{Change, GroupOffsets, Groups};
 pub use pending::{PendingChange, PendingOffset};
+pub use share_groups::stored::{decode_share_partition, encode_share_partition};
+pub use share_groups::{ShareChange, ShareGroups, SharePartitions};
 pub use stored::{decode_configs, decode_offset, decode_pending, encode_configs, encode_offset, encode_pending};
+pub use subscriptions::Subscriptions;
 
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use daybook_types::Offset;
 
 const FORMAT_VERSION: u8 = 1;
 
-pub fn encode_state(state: &SharePartitionState) -> Bytes {
+pub fn encode_share_partition(state: &SharePartitionState) -> Bytes {
     daybook_codec::encode(FORMAT_VERSION, |out| {
         out.i32(state.epoch);
         out.i64(state.start.0);
@@ -20,7 +20,7 @@ pub fn encode_state(state: &SharePartitionState) -> Bytes {
     })
 }
 
-pub fn decode_state(bytes: Bytes) -> Result<SharePartitionState, DecodeError> {
+pub fn decode_share_partition(bytes: Bytes) -> Result<SharePartitionState, DecodeError> {
     daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
         let (epoch, start) = (from.i32()?, Offset(from.i64()?));
         let runs = from.list_to_end(|from| {

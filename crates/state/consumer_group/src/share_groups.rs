@@ -1,4 +1,9 @@
-//! All share groups of a shard.
+//! What share groups (KIP-932) have kept: how far each has come in each partition, and what of its window was settled or
+//! delivered before. Members, sessions and acquisition locks are not here: they are soft state of the engine.
+//!
+//! Invariants: a group exists while it has kept at least one partition; within one state epoch a start offset never falls.
+
+pub(crate) mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +21,7 @@ pub struct ShareGroups {
 
 /// A state that a checkpoint has yet to keep, or to drop (`None`).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub struct ShareChange {
     pub group: GroupId,
     pub partition: PartitionId,
     pub state: Option<SharePartitionState>,
@@ -76,13 +81,13 @@ impl ShareGroups {
     }
 
     /// What changed since the last call, in order.
-    pub fn take_changes(&mut self) -> Vec<Change> {
+    pub fn take_changes(&mut self) -> Vec<ShareChange> {
         let changed = std::mem::take(&mut self.changed);
         changed
             .into_iter()
             .map(|(group, partition)| {
                 let state = self.partition(&group, partition).cloned();
-                Change { group, partition, state }
+                ShareChange { group, partition, state }
             })
             .collect()
     }
@@ -101,3 +106,6 @@ impl ShareGroups {
         self.groups.retain(|_, partitions| !partitions.is_empty());
     }
 }
+
+#[cfg(test)]
+mod tests;

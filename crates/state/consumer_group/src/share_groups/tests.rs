@@ -1,7 +1,7 @@
 use daybook_command::{DeleteShareState, PutSharePartition, SharePartitionState, ShareRefusal, ShareRun};
 use daybook_types::{GroupId, Offset, PartitionId, PartitionIndex, TopicId};
 
-use crate::{ShareGroups, decode_state, encode_state};
+use crate::{ShareGroups, decode_share_partition, encode_share_partition};
 
 fn partition(topic: u8, index: i32) -> PartitionId {
     PartitionId { topic: TopicId::from_bytes([topic; 16]), index: PartitionIndex(index) }
@@ -41,7 +41,7 @@ fn what_goes_is_told_once_and_an_empty_group_goes_with_it() {
     assert_eq!(kept.len(), 3);
     for change in kept {
         let state = change.state.unwrap();
-        assert_eq!(decode_state(encode_state(&state)), Ok(state));
+        assert_eq!(decode_share_partition(encode_share_partition(&state)), Ok(state));
     }
     groups.forget_topic(TopicId::from_bytes([2; 16]));
     let group = GroupId::new("g");
