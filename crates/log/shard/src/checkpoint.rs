@@ -43,7 +43,7 @@ fn write(
     files: &PartitionStore,
 ) -> Result<u64, CheckpointError> {
     let fail = |cause: &dyn std::fmt::Display| CheckpointError { cause: cause.to_string().into() };
-    let CheckpointContent { appends, mut ops, deferred_ops, removed, trims, published } = content;
+    let CheckpointContent { appends, mut ops, deferred_ops, removed, trims, on_published } = content;
 
     let mut touched: Vec<Arc<PartitionFiles>> = Vec::with_capacity(appends.len());
     let mut bytes = 0;
@@ -75,13 +75,15 @@ fn write(
         ops.push(Op::Remove { space: Space::Partitions, key: ends_key(*partition) });
     }
     ops.push(Op::Put { space: Space::Meta, key: Bytes::from_static(key::RAFT), value: meta.0.clone() });
-    ops.extend(deferred_ops(kv).map_err(|error| fail(&error))?);
+    for deferred in deferred_ops {
+        ops.extend(deferred(kv).map_err(|error| fail(&error))?);
+    }
     kv.commit(ops).map_err(|error| fail(&error))?;
 
     for partition in &touched {
         partition.publish();
     }
-    published();
+    on_published.into_iter().for_each(|notify| notify());
     for (id, start) in &starts {
         // The checkpoint no longer names them: should this fail, the next start removes them.
         if let Some(Err(error)) = files.get(*id).map(|partition| partition.trim(*start)) {

@@ -32,19 +32,20 @@ pub struct EntryId {
 pub type DeferredOps = Box<dyn FnOnce(&Store) -> Result<Vec<Op>, KvError> + Send + Sync>;
 
 /// What a checkpoint writes.
+#[derive(Default)]
 pub struct CheckpointContent {
     /// Records for partition files, in offset order.
     pub appends: Vec<PartitionAppend>,
     /// Changes of the index store.
     pub ops: Vec<Op>,
     /// Further changes, which would take too long to encode on the shard's thread.
-    pub deferred_ops: DeferredOps,
+    pub deferred_ops: Vec<DeferredOps>,
     /// Partitions that exist no more.
     pub removed: Vec<PartitionId>,
     /// Partitions that begin later than before, and where: files wholly below are removed.
     pub trims: Vec<(PartitionId, Offset)>,
     /// Called when files and index store hold all this and readers can find it there.
-    pub published: Box<dyn FnOnce() + Send + Sync>,
+    pub on_published: Vec<Box<dyn FnOnce() + Send + Sync>>,
 }
 
 /// New batches of one partition.

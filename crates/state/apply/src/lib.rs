@@ -9,10 +9,12 @@ mod checkpoint;
 mod definitions;
 mod digest;
 mod events;
+mod kinds;
 mod posted;
 mod sources;
 mod state;
 mod steps;
+mod stored;
 mod transactions;
 
 pub use checkpoint::RestoreError;

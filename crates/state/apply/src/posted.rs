@@ -33,33 +33,26 @@ pub struct Posted {
     pub(crate) definitions: watch::Sender<Arc<Definitions>>,
     pub(crate) sources: RwLock<SourceProgress>,
     pub(crate) steps: RwLock<Steps>,
-    streams: Arc<StreamIndex>,
+    pub(crate) streams: Arc<StreamIndex>,
     applied: watch::Sender<Lsn>,
     term: AtomicU64,
 }
 
 impl Posted {
-    pub(crate) fn new(
-        catalog: Catalog,
-        groups: Groups,
-        subscriptions: Subscriptions,
-        transactions: Transactions,
-        streams: Arc<StreamIndex>,
-        applied: Lsn,
-    ) -> Self {
+    pub(crate) fn new(streams: Arc<StreamIndex>) -> Self {
         Self {
-            catalog: RwLock::new(Arc::new(catalog)),
+            catalog: RwLock::default(),
             logs: RwLock::default(),
-            groups: RwLock::new(groups),
-            subscriptions: RwLock::new(subscriptions),
+            groups: RwLock::default(),
+            subscriptions: RwLock::default(),
             share_groups: RwLock::default(),
             group_configs: RwLock::default(),
-            transactions: RwLock::new(transactions),
+            transactions: RwLock::default(),
             definitions: watch::Sender::default(),
             sources: RwLock::default(),
-            steps: RwLock::new(Steps::new(applied, std::iter::empty())),
+            steps: RwLock::new(Steps::new(Lsn(0), std::iter::empty())),
             streams,
-            applied: watch::Sender::new(applied),
+            applied: watch::Sender::new(Lsn(0)),
             term: AtomicU64::new(0),
         }
     }

@@ -95,14 +95,7 @@ impl ShardState {
         let streams = EventStreams::empty();
         let index = Arc::clone(streams.index());
         Self {
-            posted: Arc::new(Posted::new(
-                Catalog::default(),
-                Default::default(),
-                Default::default(),
-                Default::default(),
-                index,
-                Lsn(0),
-            )),
+            posted: Arc::new(Posted::new(index)),
             partitions: HashMap::new(),
             streams,
             counters: Counters::default(),

@@ -22,7 +22,7 @@ fn apply(bencher: Bencher<'_, '_>) {
         lsn = lsn.next();
         if lsn.0.is_multiple_of(512) {
             // As a checkpoint does, or memory fills; its cost is spread over the entries.
-            (state.take_checkpoint().published)();
+            state.take_checkpoint().on_published.into_iter().for_each(|notify| notify());
         }
         state.apply(EntryId { term: Term(1), lsn }, &entry)
     });

@@ -1,0 +1,34 @@
+//! Configs of groups, by group.
+
+use bytes::Bytes;
+use daybook_codec::DecodeError;
+use daybook_consumer_group::{decode_configs, encode_configs};
+use daybook_kv::Space;
+use daybook_types::GroupId;
+
+use super::MapKind;
+use crate::state::ShardState;
+
+pub(super) struct GroupConfigsKind;
+
+impl MapKind for GroupConfigsKind {
+    const NAME: &'static str = "group configs";
+    const SPACE: Space = Space::GroupConfigs;
+    type Key = GroupId;
+
+    fn restore_value(state: &mut ShardState, group: Self::Key, value: Bytes) -> Result<(), DecodeError> {
+        state.posted.group_configs.write().restore(group, decode_configs(value)?);
+        Ok(())
+    }
+
+    fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
+        let changes = state.posted.group_configs.write().take_changes().into_iter();
+        changes.map(|(group, configs)| (group, configs.as_ref().map(encode_configs))).collect()
+    }
+
+    fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
+        for (group, configs) in state.posted.group_configs.read().groups() {
+            visit(group.clone(), encode_configs(configs));
+        }
+    }
+}

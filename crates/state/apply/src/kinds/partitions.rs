@@ -1,0 +1,146 @@
+//! Partitions: offsets, compaction progress, producer windows, aborted transactions, and the records not yet in files.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{DefaultHasher, Hash};
+use std::sync::Arc;
+
+use daybook_catalog::Topic;
+use daybook_kv::{Space, Store};
+use daybook_partition::{
+    AbortedIndex, AbortedTransaction, Compaction, Partition, PartitionChanges, ProducerWindow, StoredPartition,
+    TailBatch,
+};
+use daybook_record::BatchHeader;
+use daybook_segment::{Roll, StampedBatch};
+use daybook_state_machine::{CheckpointContent, PartitionAppend};
+use daybook_types::{Offset, PartitionId, ProducerId};
+
+use super::Kind;
+use crate::RestoreError;
+use crate::state::ShardState;
+use crate::stored::{put_or_remove, scan};
+
+/// The last byte of the key of a partition's offsets. The shard uses 1 for the ends of its files.
+const STATE: u8 = 0;
+/// The last byte of the key of a partition's compaction progress.
+const COMPACTION: u8 = 2;
+
+pub(super) struct PartitionsKind;
+
+impl Kind for PartitionsKind {
+    fn name(&self) -> &'static str {
+        "partitions"
+    }
+
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        let mut producers: HashMap<PartitionId, BTreeMap<ProducerId, ProducerWindow>> = HashMap::new();
+        scan(kv, Space::Producers, |(id, producer), value| {
+            producers.entry(id).or_default().insert(producer, ProducerWindow::decode(value)?);
+            Ok(())
+        })?;
+        // Key order is the order of the markers, which `AbortedIndex` requires.
+        let mut aborted: HashMap<PartitionId, Vec<AbortedTransaction>> = HashMap::new();
+        scan(kv, Space::Aborted, |(id, _): (PartitionId, Offset), value| {
+            aborted.entry(id).or_default().push(AbortedTransaction::decode(value)?);
+            Ok(())
+        })?;
+        let (mut partitions, mut compactions) = (Vec::new(), HashMap::new());
+        scan(kv, Space::Partitions, |(id, which): (PartitionId, u8), value| {
+            if which == STATE {
+                partitions.push((id, StoredPartition::decode(value)?));
+            } else if which == COMPACTION {
+                compactions.insert(id, Compaction::decode(value)?);
+            }
+            Ok(())
+        })?;
+        for (id, stored) in partitions {
+            if state.posted.catalog.read().topic_by_id(id.topic).is_none() {
+                return Err(RestoreError::Stray { partition: id });
+            }
+            let partition = Partition::restore(
+                id,
+                stored,
+                producers.remove(&id).unwrap_or_default(),
+                compactions.remove(&id).unwrap_or_default(),
+                AbortedIndex::restore(aborted.remove(&id).unwrap_or_default()),
+            );
+            state.posted.logs.write().insert(id, Arc::clone(partition.log()));
+            state.partitions.insert(id, partition);
+        }
+        Ok(())
+    }
+
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        for (id, removed) in std::mem::take(&mut state.changed.removed) {
+            for which in [STATE, COMPACTION] {
+                content.ops.push(put_or_remove(Space::Partitions, &(id, which), None));
+            }
+            for producer in removed.producers {
+                content.ops.push(put_or_remove(Space::Producers, &(id, producer), None));
+            }
+            for marker in removed.aborted {
+                content.ops.push(put_or_remove(Space::Aborted, &(id, marker), None));
+            }
+            content.removed.push(id);
+        }
+        let catalog = state.posted.catalog();
+        for id in std::mem::take(&mut state.changed.partitions) {
+            let Some(partition) = state.partitions.get_mut(&id) else { continue };
+            let Some(changes) = partition.take_changes() else { continue };
+            let (log, end) = (Arc::clone(partition.log()), changes.stored.end);
+            add_changes(id, changes, content);
+            let Some(topic) = catalog.topic_by_id(id.topic) else { continue };
+            let batches: Vec<StampedBatch> = log.look(|tail| tail.batches.iter().filter_map(stamped).collect());
+            if !batches.is_empty() {
+                content.appends.push(PartitionAppend { partition: id, batches, roll: roll(topic) });
+                content.on_published.push(Box::new(move || log.forget_below(end)));
+            }
+        }
+    }
+
+    fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
+        for (id, partition) in state.partitions.iter().collect::<BTreeMap<_, _>>() {
+            (id, partition.stored().encode(), partition.compaction().encode()).hash(out);
+            for (producer, window) in partition.producers() {
+                (producer.0, window.encode()).hash(out);
+            }
+            partition.log().look(|tail| {
+                tail.stable.0.hash(out);
+                tail.aborted.iter().for_each(|aborted| aborted.encode().hash(out));
+            });
+        }
+    }
+}
+
+fn add_changes(id: PartitionId, changes: PartitionChanges, content: &mut CheckpointContent) {
+    let PartitionChanges { stored, producers, aborted, compaction, is_trimmed } = changes;
+    if is_trimmed {
+        content.trims.push((id, stored.start));
+    }
+    if compaction.is_some() {
+        content.ops.push(put_or_remove(Space::Partitions, &(id, COMPACTION), compaction));
+    }
+    content.ops.push(put_or_remove(Space::Partitions, &(id, STATE), Some(stored.encode())));
+    for (producer, window) in producers {
+        content.ops.push(put_or_remove(Space::Producers, &(id, producer), window));
+    }
+    for (marker, transaction) in aborted {
+        content.ops.push(put_or_remove(Space::Aborted, &(id, marker), transaction));
+    }
+}
+
+fn roll(topic: &Topic) -> Roll {
+    Roll {
+        segment_bytes: topic.settings.segment_bytes,
+        segment_ms: topic.settings.segment_ms_max(),
+        index_interval_bytes: topic.settings.index_interval_bytes.into(),
+    }
+}
+
+/// The batch with the offsets it got. Every batch in a tail has been read by apply, so none is left out.
+fn stamped(batch: &TailBatch) -> Option<StampedBatch> {
+    let mut header = BatchHeader::read(&batch.bytes).ok()?;
+    header.base_offset = batch.base_offset;
+    header.leader_epoch = batch.leader_epoch;
+    Some(StampedBatch { head: batch.head(), header, bytes: batch.bytes.clone() })
+}

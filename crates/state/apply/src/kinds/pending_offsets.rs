@@ -1,0 +1,41 @@
+//! Offsets that open transactions will commit, by group, partition and producer.
+
+use bytes::Bytes;
+use daybook_codec::DecodeError;
+use daybook_consumer_group::{decode_pending, encode_pending};
+use daybook_kv::Space;
+use daybook_types::ProducerId;
+
+use super::MapKind;
+use crate::state::ShardState;
+use crate::stored::GroupPartition;
+
+pub(super) struct PendingOffsetsKind;
+
+impl MapKind for PendingOffsetsKind {
+    const NAME: &'static str = "pending offsets";
+    const SPACE: Space = Space::PendingOffsets;
+    type Key = (GroupPartition, ProducerId);
+
+    fn restore_value(state: &mut ShardState, key: Self::Key, value: Bytes) -> Result<(), DecodeError> {
+        let (GroupPartition(group, partition), producer) = key;
+        state.posted.groups.write().restore_pending(group, partition, producer, decode_pending(value)?);
+        Ok(())
+    }
+
+    fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
+        let changes = state.posted.groups.write().take_pending_changes().into_iter();
+        changes
+            .map(|change| {
+                let key = (GroupPartition(change.group, change.partition), change.producer);
+                (key, change.offset.as_ref().map(encode_pending))
+            })
+            .collect()
+    }
+
+    fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
+        for (group, partition, producer, pending) in state.posted.groups.read().pending() {
+            visit((GroupPartition(group.clone(), partition), producer), encode_pending(pending));
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The delivery state of share groups, by group and partition.
+
+use bytes::Bytes;
+use daybook_codec::DecodeError;
+use daybook_consumer_group::{decode_share_partition, encode_share_partition};
+use daybook_kv::Space;
+
+use super::MapKind;
+use crate::state::ShardState;
+use crate::stored::GroupPartition;
+
+pub(super) struct ShareGroupsKind;
+
+impl MapKind for ShareGroupsKind {
+    const NAME: &'static str = "share groups";
+    const SPACE: Space = Space::ShareGroups;
+    type Key = GroupPartition;
+
+    fn restore_value(
+        state: &mut ShardState,
+        GroupPartition(group, partition): Self::Key,
+        value: Bytes,
+    ) -> Result<(), DecodeError> {
+        state.posted.share_groups.write().restore(group, partition, decode_share_partition(value)?);
+        Ok(())
+    }
+
+    fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
+        let changes = state.posted.share_groups.write().take_changes().into_iter();
+        changes
+            .map(|change| {
+                (GroupPartition(change.group, change.partition), change.state.as_ref().map(encode_share_partition))
+            })
+            .collect()
+    }
+
+    fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
+        for (group, partitions) in state.posted.share_groups.read().groups() {
+            for (partition, value) in partitions {
+                visit(GroupPartition(group.clone(), *partition), encode_share_partition(value));
+            }
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The stream index. Most of it stays in the index store; `daybook-event-stream` defines its keys and values.
+
+use std::hash::{DefaultHasher, Hash};
+use std::sync::Arc;
+
+use daybook_event_stream::EventStreams;
+use daybook_kv::Store;
+use daybook_state_machine::CheckpointContent;
+
+use super::Kind;
+use crate::RestoreError;
+use crate::state::ShardState;
+
+pub(super) struct StreamsKind;
+
+impl Kind for StreamsKind {
+    fn name(&self) -> &'static str {
+        "streams"
+    }
+
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        state.streams = EventStreams::restore(kv)?;
+        let shared = Arc::get_mut(&mut state.posted).expect("the state has no readers until it is restored");
+        shared.streams = Arc::clone(state.streams.index());
+        Ok(())
+    }
+
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        let frozen = state.streams.freeze();
+        let mut written = frozen.clone();
+        content.deferred_ops.push(Box::new(move |kv| written.ops(kv)));
+        content.on_published.push(Box::new(move || frozen.let_go()));
+    }
+
+    fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
+        state.streams.digest().hash(out);
+    }
+}

@@ -1,0 +1,33 @@
+//! Transactional ids, each with its producer and its open transaction.
+
+use bytes::Bytes;
+use daybook_codec::DecodeError;
+use daybook_kv::Space;
+use daybook_transaction::Transactional;
+use daybook_types::TransactionalId;
+
+use super::MapKind;
+use crate::state::ShardState;
+
+pub(super) struct TransactionsKind;
+
+impl MapKind for TransactionsKind {
+    const NAME: &'static str = "transactions";
+    const SPACE: Space = Space::Transactions;
+    type Key = TransactionalId;
+
+    fn restore_value(state: &mut ShardState, id: Self::Key, value: Bytes) -> Result<(), DecodeError> {
+        state.posted.transactions.write().restore(id, Transactional::decode(value)?);
+        Ok(())
+    }
+
+    fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
+        state.posted.transactions.write().take_changes()
+    }
+
+    fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
+        for (id, transactional) in state.posted.transactions.read().all() {
+            visit(id.clone(), transactional.encode());
+        }
+    }
+}
