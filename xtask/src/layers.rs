@@ -1,7 +1,7 @@
 //! Rule: a crate uses its own layer or earlier ones. Cargo refuses cycles; this refuses arrows that point the wrong way.
 
 use crate::finding::Finding;
-use crate::tree::{Crate, Tree};
+use crate::tree::{Section, Tree};
 
 /// Earlier to later.
 pub const LAYERS: [&str; 9] = ["base", "log", "state", "serve", "sql", "service", "protocol", "app", "test"];
@@ -28,15 +28,15 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
             findings.push(Finding::new(&manifest, 1, message));
         }
         for dependency in &one.dependencies {
-            if !dependency.package.starts_with("daybook-") {
+            if dependency.package != "daybook" && !dependency.package.starts_with("daybook-") {
                 continue;
             }
             let mut say = |message: String| findings.push(Finding::new(&manifest, dependency.line, message));
-            let Some((target_dir, target)) = find(tree, &dependency.package) else {
+            let Some((target_dir, target)) = tree.package(&dependency.package) else {
                 say(format!("{} is no crate of this tree", dependency.package));
                 continue;
             };
-            let may_be_later = dependency.is_dev && target.layer == "test";
+            let may_be_later = dependency.section == Section::Dev && target.layer == "test";
             if rank(&target.layer).is_some_and(|rank| rank > own) && !may_be_later {
                 say(format!(
                     "a {} crate can't use {}, which is of the later layer {}",
@@ -44,7 +44,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
                 ));
             }
             let strangers = one.layer == "state" && target.layer == "state" && dir != APPLY && target_dir != dir;
-            if strangers && !dependency.is_dev {
+            if strangers && dependency.section != Section::Dev {
                 say(format!("state crates are strangers to each other; only apply may use {}", dependency.package));
             }
         }
@@ -54,8 +54,4 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
 
 fn rank(layer: &str) -> Option<usize> {
     LAYERS.iter().position(|known| *known == layer)
-}
-
-fn find<'a>(tree: &'a Tree, package: &str) -> Option<(&'a str, &'a Crate)> {
-    tree.crates.iter().find(|(_, one)| one.package == package).map(|(dir, one)| (dir.as_str(), one))
 }

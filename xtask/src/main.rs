@@ -1,19 +1,22 @@
-//! Chores of this repository that are code: `cargo xtask tidy` holds the tree to the house rules of CONTRIBUTING.md.
+//! Development tasks. `cargo xtask tidy` checks the repository against the style rules of CONTRIBUTING.md.
 //!
-//! One file a rule: [`layers`], [`purity`], [`sources`], [`map`], [`links`], [`formats`]. Each is a pure function from the [`tree::Tree`]
-//! that was read once to [`finding::Finding`]s, so that each is tested on trees made in memory.
+//! Each rule has its own file and is listed in [`check`]. A rule is a pure function from the [`tree::Tree`] to
+//! [`finding::Finding`]s, so tests can run it on trees built in memory.
 
 mod finding;
 mod formats;
+mod language;
 mod layers;
 mod links;
 mod map;
 mod purity;
+mod rebuild;
 mod rust_text;
 mod sources;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod unused;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -21,13 +24,16 @@ use std::process::ExitCode;
 use crate::finding::Finding;
 use crate::tree::Tree;
 
-const USAGE: &str = "usage: cargo xtask tidy
-  tidy   check layers, purity, sources, the map in ARCHITECTURE.md, links in pages, and docs/formats";
+const USAGE: &str = "usage: cargo xtask COMMAND
+  tidy              check layers, dependencies, source files, documents and language
+  rebuild [CRATE]   list the crates that a change in CRATE recompiles (default: daybook-wal)";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["tidy"] => tidy(),
+        ["tidy"] => with_tree(tidy),
+        ["rebuild"] => with_tree(|tree| print_rebuild(tree, rebuild::WAL)),
+        ["rebuild", package] => with_tree(|tree| print_rebuild(tree, package)),
         ["help" | "--help" | "-h"] => {
             println!("{USAGE}");
             ExitCode::SUCCESS
@@ -39,17 +45,29 @@ fn main() -> ExitCode {
     }
 }
 
-fn tidy() -> ExitCode {
+fn with_tree(command: impl FnOnce(&Tree) -> ExitCode) -> ExitCode {
     // This package stands directly below the root.
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."));
-    let tree = match Tree::read(root) {
-        Ok(tree) => tree,
+    match Tree::read(root) {
+        Ok(tree) => command(&tree),
         Err(error) => {
             eprintln!("error: {error}");
-            return ExitCode::FAILURE;
+            ExitCode::FAILURE
         }
+    }
+}
+
+fn print_rebuild(tree: &Tree, package: &str) -> ExitCode {
+    let Some(report) = rebuild::report(tree, package) else {
+        eprintln!("error: crate {package} does not exist; use a package name such as {}", rebuild::WAL);
+        return ExitCode::FAILURE;
     };
-    let mut findings = check(&tree);
+    println!("{report}");
+    ExitCode::SUCCESS
+}
+
+fn tidy(tree: &Tree) -> ExitCode {
+    let mut findings = check(tree);
     findings.sort();
     for finding in &findings {
         println!("{finding}");
@@ -65,6 +83,16 @@ fn tidy() -> ExitCode {
 }
 
 fn check(tree: &Tree) -> Vec<Finding> {
-    let rules = [layers::check, purity::check, sources::check, map::check, links::check, formats::check];
+    let rules = [
+        layers::check,
+        purity::check,
+        sources::check,
+        map::check,
+        links::check,
+        formats::check,
+        unused::check,
+        rebuild::check,
+        language::check,
+    ];
     rules.iter().flat_map(|rule| rule(tree)).collect()
 }

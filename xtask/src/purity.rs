@@ -2,7 +2,7 @@
 
 use crate::finding::Finding;
 use crate::rust_text::{Code, Path};
-use crate::tree::Tree;
+use crate::tree::{Section, Tree};
 
 /// A library, and the places that may name it: files, or directories with everything below.
 struct Kept {
@@ -65,13 +65,14 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         let manifest = format!("{dir}/Cargo.toml");
         for dependency in &one.dependencies {
             let package = dependency.package.as_str();
+            let is_dev = dependency.section == Section::Dev;
             let may_name = |kept: &Kept| kept.places.iter().any(|place| place.starts_with(&format!("{dir}/")));
-            let kept = KEPT.iter().find(|kept| kept.package == package && !may_name(kept) && !dependency.is_dev);
+            let kept = KEPT.iter().find(|kept| kept.package == package && !may_name(kept) && !is_dev);
             if let Some(Kept { home, .. }) = kept {
                 let message = format!("{package} is kept behind {home}");
                 findings.push(Finding::new(&manifest, dependency.line, message));
             }
-            if one.layer == "state" && !dependency.is_dev && WORLDLY_PACKAGES.contains(&package) {
+            if one.layer == "state" && !is_dev && WORLDLY_PACKAGES.contains(&package) {
                 let message = format!("a state crate is pure: it can't use {package}");
                 findings.push(Finding::new(&manifest, dependency.line, message));
             }

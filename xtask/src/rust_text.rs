@@ -46,6 +46,21 @@ impl Code {
         self.text.lines().enumerate().map(|(index, line)| (index + 1, line))
     }
 
+    /// The names that can refer to a crate: `a` in `a::b`, `::a::b` and `use a`.
+    pub fn path_roots(&self) -> Vec<&str> {
+        let is_word = |c: char| c == '_' || c.is_alphanumeric();
+        let mut roots = Vec::new();
+        for (at, _) in self.text.match_indices("::") {
+            let before = self.text[..at].trim_end_matches(is_word);
+            let is_inner = before.strip_suffix("::").is_some_and(|parent| parent.ends_with(is_word));
+            if !is_inner && !self.text[at..].starts_with("::<") {
+                roots.push(&self.text[before.len()..at]);
+            }
+        }
+        roots.extend(self.text.split("use ").skip(1).filter_map(|rest| rest.split(|c| !is_word(c)).next()));
+        roots
+    }
+
     /// Every path, those of `use` trees written out. A path ends where its generics begin.
     pub fn paths(&self) -> Vec<Path> {
         let mut paths = Vec::new();

@@ -7,18 +7,18 @@ use crate::rust_text::Code;
 use crate::tree::{Tree, TreeError};
 use crate::{formats, layers, links, map, purity, sources};
 
-fn tree(files: &[(&str, &str)]) -> Tree {
+pub fn tree(files: &[(&str, &str)]) -> Tree {
     let files: BTreeMap<String, String> =
         files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect();
     Tree::of(files).unwrap()
 }
 
-fn manifest(package: &str, rest: &str) -> String {
+pub fn manifest(package: &str, rest: &str) -> String {
     format!("[package]\nname = \"{package}\"\n\n[dependencies]\n{rest}")
 }
 
 #[track_caller]
-fn expect(findings: &[Finding], expected: &[(&str, usize, &str)]) {
+pub fn expect(findings: &[Finding], expected: &[(&str, usize, &str)]) {
     let places: Vec<(&str, usize)> = findings.iter().map(|found| (found.path.as_str(), found.line)).collect();
     let wanted: Vec<(&str, usize)> = expected.iter().map(|(path, line, _)| (*path, *line)).collect();
     assert_eq!(places, wanted, "{findings:#?}");
@@ -125,9 +125,9 @@ fn a_large_library_stands_behind_its_one_place() {
     expect(
         &found,
         &[
-            ("crates/protocol/kafka_api/src/answer.rs", 2, "kept behind the wire modules"),
             ("crates/log/shard/Cargo.toml", 5, "openraft is kept behind crates/log/consensus"),
             ("crates/log/shard/src/lib.rs", 3, "kept behind crates/log/consensus"),
+            ("crates/protocol/kafka_api/src/answer.rs", 2, "kept behind the wire modules"),
         ],
     );
 }

@@ -22,6 +22,8 @@ pub struct Tree {
     pub paths: BTreeSet<String>,
     /// By directory.
     pub crates: BTreeMap<String, Crate>,
+    /// The entries of `[workspace.dependencies]` in the root manifest.
+    pub workspace_dependencies: Vec<Dependency>,
 }
 
 /// A crate under `crates/<layer>/<folder>`.
@@ -39,10 +41,30 @@ pub struct Crate {
 pub struct Dependency {
     /// The package, whatever name it is given.
     pub package: String,
-    /// Only for tests, benches and examples.
-    pub is_dev: bool,
+    /// The key in the manifest. Source code uses it with `_` for `-`.
+    pub name: String,
+    pub section: Section,
     /// From 1.
     pub line: usize,
+}
+
+/// The section of a manifest that lists a dependency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Section {
+    Normal,
+    Build,
+    /// Only for tests, benchmarks and examples.
+    Dev,
+}
+
+impl Section {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Normal => "dependencies",
+            Self::Build => "build-dependencies",
+            Self::Dev => "dev-dependencies",
+        }
+    }
 }
 
 /// Why the tree can't be read.
@@ -78,7 +100,19 @@ impl Tree {
             crates.insert(format!("crates/{layer}/{folder}"), found);
         }
         let paths = files.keys().cloned().collect();
-        Ok(Self { files, paths, crates })
+        let mut workspace_dependencies = Vec::new();
+        if let Some(text) = files.get("Cargo.toml")
+            && let Some(workspace) = parse("Cargo.toml", text)?.get("workspace")
+            && let Some(workspace) = workspace.get_ref().as_table()
+        {
+            read_sections(text, workspace, &mut workspace_dependencies);
+        }
+        Ok(Self { files, paths, crates, workspace_dependencies })
+    }
+
+    /// The crate with this package name, and its directory.
+    pub fn package(&self, package: &str) -> Option<(&str, &Crate)> {
+        self.crates.iter().find(|(_, one)| one.package == package).map(|(dir, one)| (dir.as_str(), one))
     }
 
     /// Whether there is a file or a folder of that name.
@@ -127,19 +161,16 @@ fn collect(
 }
 
 fn read_manifest(path: &str, text: &str) -> Result<(String, Vec<Dependency>), TreeError> {
-    let fail = |at: usize, reason: &str| TreeError::Manifest {
-        path: path.to_owned(),
-        line: line_of(text, at),
-        reason: reason.to_owned(),
-    };
-    let manifest = DeTable::parse(text)
-        .map_err(|error| fail(error.span().map_or(0, |span| span.start), error.message()))?
-        .into_inner();
+    let manifest = parse(path, text)?;
     let package = manifest
         .get("package")
         .and_then(|package| package.get_ref().get("name"))
         .and_then(|name| name.get_ref().as_str().map(str::to_owned))
-        .ok_or_else(|| fail(0, "the manifest names no package"))?;
+        .ok_or_else(|| TreeError::Manifest {
+            path: path.to_owned(),
+            line: 1,
+            reason: "the manifest has no package name".to_owned(),
+        })?;
     let mut dependencies = Vec::new();
     read_sections(text, &manifest, &mut dependencies);
     let targets = manifest.get("target").and_then(|targets| targets.get_ref().as_table());
@@ -152,13 +183,22 @@ fn read_manifest(path: &str, text: &str) -> Result<(String, Vec<Dependency>), Tr
     Ok((package, dependencies))
 }
 
+fn parse<'a>(path: &str, text: &'a str) -> Result<DeTable<'a>, TreeError> {
+    DeTable::parse(text).map(Spanned::into_inner).map_err(|error| TreeError::Manifest {
+        path: path.to_owned(),
+        line: line_of(text, error.span().map_or(0, |span| span.start)),
+        reason: error.message().to_owned(),
+    })
+}
+
 fn read_sections(text: &str, table: &DeTable<'_>, dependencies: &mut Vec<Dependency>) {
-    for (section, is_dev) in [("dependencies", false), ("build-dependencies", false), ("dev-dependencies", true)] {
-        let Some(named) = table.get(section).and_then(|value| value.get_ref().as_table()) else { continue };
+    for section in [Section::Normal, Section::Build, Section::Dev] {
+        let Some(named) = table.get(section.name()).and_then(|value| value.get_ref().as_table()) else { continue };
         for (name, value) in named {
             dependencies.push(Dependency {
                 package: renamed(value).unwrap_or(name.get_ref()).to_owned(),
-                is_dev,
+                name: name.get_ref().to_string(),
+                section,
                 line: line_of(text, name.span().start),
             });
         }
