@@ -8,6 +8,7 @@ use crate::error::SettingsError;
 use crate::file::{self, Form};
 use crate::key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
 use crate::keys::{KEYS, Settings, SourceOption, SourceSettings};
+use crate::kubernetes::is_service_link;
 
 /// What a process was given. `Default` is nothing: all defaults.
 #[derive(Clone, Debug, Default)]
@@ -86,6 +87,9 @@ impl Layers {
         }
         for (variable, value) in &self.environment {
             let Some(key) = KEYS.iter().find(|key| key.environment_name() == *variable) else {
+                if is_service_link(variable, value) {
+                    continue;
+                }
                 return Err(self.unknown_variable(variable));
             };
             set(&mut entries, key.name, value, Form::Quoted, Source::Environment { variable: variable.clone() })?;

@@ -11,6 +11,7 @@ mod error;
 mod file;
 mod key;
 mod keys;
+mod kubernetes;
 mod layers;
 #[cfg(test)]
 mod tests;

@@ -169,3 +169,23 @@ fn printed_values_are_read_back() {
     assert_eq!(ByteSize(1536).print(), "1536");
     assert_eq!(ByteSize(5 << 20).print(), "5MiB");
 }
+
+#[test]
+fn service_link_variables_of_kubernetes_are_ignored() {
+    let settings = with_environment(&[
+        ("DAYBOOK_SERVICE_HOST", "10.96.12.7"),
+        ("DAYBOOK_SERVICE_PORT", "9092"),
+        ("DAYBOOK_SERVICE_PORT_KAFKA", "9092"),
+        ("DAYBOOK_PORT", "tcp://10.96.12.7:9092"),
+        ("DAYBOOK_PORT_9092_TCP", "tcp://10.96.12.7:9092"),
+        ("DAYBOOK_PORT_9092_TCP_PROTO", "tcp"),
+        ("DAYBOOK_PORT_9092_TCP_PORT", "9092"),
+        ("DAYBOOK_SQL_PORT", "tcp://10.96.12.8:5433"),
+        ("DAYBOOK_SQL_PORT_5433_TCP_ADDR", "10.96.12.8"),
+        ("DAYBOOK_WAL_SYNC", "os"),
+    ]);
+    assert_eq!(settings.expect("accepted").wal.sync, WalSync::Os);
+    for mistake in ["DAYBOOK_PORT", "DAYBOOK_KAFKA_PORT", "DAYBOOK_PORT_KAFKA_TCP", "DAYBOOK_SERVICE"] {
+        assert!(message(with_environment(&[(mistake, "9092")])).contains(mistake));
+    }
+}
