@@ -4,10 +4,12 @@ use clap::{Parser, Subcommand};
 
 use crate::bench::BenchArguments;
 use crate::commands::category::CategoryArguments;
+use crate::commands::completions::CompletionsArguments;
 use crate::commands::config::ConfigArguments;
 use crate::commands::consume::ConsumeArguments;
 use crate::commands::group::GroupArguments;
 use crate::commands::log::LogArguments;
+use crate::commands::man_pages::ManPagesArguments;
 use crate::commands::produce::ProduceArguments;
 use crate::commands::serve::ServeArguments;
 use crate::commands::sql::SqlArguments;
@@ -63,4 +65,8 @@ pub enum Command {
     Log(LogArguments),
     /// Measure a Kafka server, this one or another, always with the same client code.
     Bench(BenchArguments),
+    /// Print a completion script for a shell.
+    Completions(CompletionsArguments),
+    /// Write man pages to a directory.
+    ManPages(ManPagesArguments),
 }

@@ -1,10 +1,12 @@
 //! The commands, one a file. `bench` has a folder of its own.
 
 pub mod category;
+pub mod completions;
 pub mod config;
 pub mod consume;
 pub mod group;
 pub mod log;
+pub mod man_pages;
 pub mod produce;
 pub mod serve;
 pub mod sql;

@@ -53,6 +53,8 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Stream(arguments) => commands::stream::run(&session, arguments),
         Command::Category(arguments) => commands::category::run(&session, &arguments),
         Command::Sql(arguments) => commands::sql::run(&session, &arguments),
+        Command::Completions(arguments) => commands::completions::run(&arguments),
+        Command::ManPages(arguments) => commands::man_pages::run(&arguments),
         Command::Topic(arguments) => session::block_on(commands::topic::run(&session, arguments)),
         Command::Produce(arguments) => session::block_on(commands::produce::run(&session, arguments)),
         Command::Consume(arguments) => session::block_on(commands::consume::run(&session, arguments)),

@@ -4,6 +4,7 @@ mod bench;
 mod follow;
 mod groups;
 mod harness;
+mod installing;
 mod records;
 mod serving;
 mod sql;
