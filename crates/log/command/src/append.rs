@@ -4,6 +4,7 @@ use bytes::Bytes;
 use daybook_types::{Offset, PartitionId, TimestampMs, TopicId};
 use thiserror::Error;
 
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 use crate::{ActualVersion, ExpectedVersion, TransactionRefusal};
 
@@ -47,16 +48,17 @@ pub enum AppendRefusal {
     Transaction(#[from] TransactionRefusal),
 }
 
-impl AppendBatch {
-    /// Bytes of an encoded append before its batch.
-    pub(crate) const HEAD_BYTES: usize = 20;
+impl Body for AppendBatch {
+    fn bytes(&self) -> usize {
+        self.batch.len()
+    }
 
-    pub(crate) fn write(&self, out: &mut Writer) {
+    fn write(&self, out: &mut Writer) {
         out.partition(self.partition);
         out.rest(self.batch.clone());
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { partition: from.partition()?, batch: from.rest() })
     }
 }

@@ -3,6 +3,7 @@
 use daybook_types::{Offset, PartitionId};
 use thiserror::Error;
 
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 
 /// From now on a reader below `to` finds each key's latest record there, and of the earlier ones perhaps none: they go from the files
@@ -34,14 +35,14 @@ pub enum CompactionRefusal {
     OutOfRange { partition: PartitionId, asked: Offset, end: Offset },
 }
 
-impl CompactedTo {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for CompactedTo {
+    fn write(&self, out: &mut Writer) {
         out.partition(self.partition);
         out.i64(self.to.0);
         out.i64(self.done_to.0);
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { partition: from.partition()?, to: Offset(from.i64()?), done_to: Offset(from.i64()?) })
     }
 }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use thiserror::Error;
 
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 
 /// What configs can belong to besides topics and groups. The tags are disk format: never change or reuse one.
@@ -71,13 +72,13 @@ impl fmt::Display for ConfigResource {
     }
 }
 
-impl AlterConfigs {
-    pub(crate) fn bytes(&self) -> usize {
+impl Body for AlterConfigs {
+    fn bytes(&self) -> usize {
         let of = |(name, value): &(String, Option<String>)| name.len() + value.as_ref().map_or(0, String::len) + 10;
         self.resource.name.len() + self.changes.iter().map(of).sum::<usize>()
     }
 
-    pub(crate) fn write(&self, out: &mut Writer) {
+    fn write(&self, out: &mut Writer) {
         out.u8(self.resource.kind.tag());
         out.text(&self.resource.name);
         out.count(self.changes.len());
@@ -87,7 +88,7 @@ impl AlterConfigs {
         }
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let kind = ResourceKind::from_tag(from.u8()?).ok_or(DecodeError::Malformed)?;
         let resource = ConfigResource { kind, name: from.text()? };
         let changes = from.list(|from| Ok((from.text()?, from.optional_text()?)))?;

@@ -4,6 +4,7 @@ use std::fmt;
 
 use thiserror::Error;
 
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 
 /// What can be defined. The tags are disk format: never change or reuse one.
@@ -99,48 +100,48 @@ fn listed(names: &[String]) -> String {
     names.iter().map(|name| format!("\"{name}\"")).collect::<Vec<_>>().join(", ")
 }
 
-impl CreateDefinition {
-    pub(crate) fn bytes(&self) -> usize {
+impl Body for CreateDefinition {
+    fn bytes(&self) -> usize {
         bytes(&self.name, &self.text, &self.uses)
     }
 
-    pub(crate) fn write(&self, out: &mut Writer) {
+    fn write(&self, out: &mut Writer) {
         write(self.kind, &self.name, &self.text, &self.uses, out);
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let (kind, name, text) = (DefinitionKind::read(from)?, from.text()?, from.text()?);
         Ok(Self { kind, name, text, uses: from.list(Reader::text)? })
     }
 }
 
-impl AlterDefinition {
-    pub(crate) fn bytes(&self) -> usize {
+impl Body for AlterDefinition {
+    fn bytes(&self) -> usize {
         bytes(&self.name, &self.text, &self.uses)
     }
 
-    pub(crate) fn write(&self, out: &mut Writer) {
+    fn write(&self, out: &mut Writer) {
         write(self.kind, &self.name, &self.text, &self.uses, out);
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let (kind, name, text) = (DefinitionKind::read(from)?, from.text()?, from.text()?);
         Ok(Self { kind, name, text, uses: from.list(Reader::text)? })
     }
 }
 
-impl DropDefinition {
-    pub(crate) fn bytes(&self) -> usize {
+impl Body for DropDefinition {
+    fn bytes(&self) -> usize {
         self.name.len()
     }
 
-    pub(crate) fn write(&self, out: &mut Writer) {
+    fn write(&self, out: &mut Writer) {
         out.u8(self.kind.tag());
         out.text(&self.name);
         out.u8(self.cascade.into());
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let (kind, name) = (DefinitionKind::read(from)?, from.text()?);
         let cascade = match from.u8()? {
             0 => false,

@@ -21,9 +21,11 @@ pub enum DecodeError {
 
 #[derive(Default)]
 pub(crate) struct Writer {
-    parts: Vec<Bytes>,
+    /// Everything except the shared parts.
     open: BytesMut,
-    closed_bytes: usize,
+    /// Byte strings that are not copied, each with the offset in `open` before which it belongs.
+    shared: Vec<(usize, Bytes)>,
+    shared_bytes: usize,
 }
 
 impl Writer {
@@ -61,10 +63,6 @@ impl Writer {
         self.open.put_slice(bytes);
     }
 
-    pub fn raw(&mut self, bytes: &[u8]) {
-        self.open.put_slice(bytes);
-    }
-
     pub fn optional_text(&mut self, text: Option<&str>) {
         self.u8(text.is_some().into());
         if let Some(text) = text {
@@ -83,29 +81,36 @@ impl Writer {
 
     /// Bytes whose length the reader knows, kept as a part of their own.
     pub fn rest(&mut self, bytes: Bytes) {
-        let open = self.open.split().freeze();
-        self.closed_bytes += open.len() + bytes.len();
-        self.parts.push(open);
-        self.parts.push(bytes);
+        self.shared_bytes += bytes.len();
+        self.shared.push((self.open.len(), bytes));
     }
 
-    /// Writes `body` behind its own length, which `body_bytes` foretells.
-    pub fn sized(&mut self, body_bytes: usize, body: impl FnOnce(&mut Self)) {
-        self.count(body_bytes);
+    /// Writes `body` with its length in bytes (u32) before it.
+    pub fn sized(&mut self, body: impl FnOnce(&mut Self)) {
+        let length_at = self.open.len();
+        self.u32(0);
         let before = self.len();
         body(self);
-        assert_eq!(self.len() - before, body_bytes, "a command's computed length equals its encoded length");
+        let length = u32::try_from(self.len() - before).expect("a command is shorter than 4 GiB");
+        self.open[length_at..length_at + 4].copy_from_slice(&length.to_be_bytes());
     }
 
-    pub fn len(&self) -> usize {
-        self.closed_bytes + self.open.len()
+    fn len(&self) -> usize {
+        self.shared_bytes + self.open.len()
     }
 
-    pub fn finish(mut self) -> Vec<Bytes> {
-        if !self.open.is_empty() {
-            self.parts.push(self.open.freeze());
+    pub fn finish(self) -> Vec<Bytes> {
+        let copied = self.open.freeze();
+        let mut parts = Vec::with_capacity(2 * self.shared.len() + 1);
+        let mut start = 0;
+        for (end, shared) in self.shared {
+            parts.extend([copied.slice(start..end), shared]);
+            start = end;
         }
-        self.parts
+        if start < copied.len() {
+            parts.push(copied.slice(start..));
+        }
+        parts
     }
 }
 

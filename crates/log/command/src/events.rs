@@ -6,6 +6,7 @@ use bytes::Bytes;
 use daybook_types::{Offset, PartitionId, Position, StreamVersion, TopicId};
 use thiserror::Error;
 
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 
 /// All of it or nothing.
@@ -153,9 +154,8 @@ impl fmt::Display for ActualVersion {
     }
 }
 
-impl AppendEvents {
-    fn head(&self) -> Writer {
-        let mut out = Writer::default();
+impl Body for AppendEvents {
+    fn write(&self, out: &mut Writer) {
         out.count(self.streams.len());
         for stream in &self.streams {
             out.topic(stream.topic);
@@ -188,20 +188,10 @@ impl AppendEvents {
             out.partition(batch.partition);
             out.count(batch.batch.len());
         }
-        out
+        self.batches.iter().for_each(|batch| out.rest(batch.batch.clone()));
     }
 
-    /// Writes the command behind its length; batches stay parts of their own.
-    pub(crate) fn write_sized(&self, out: &mut Writer) {
-        let head = self.head();
-        let batches: usize = self.batches.iter().map(|batch| batch.batch.len()).sum();
-        out.sized(head.len() + batches, |out| {
-            head.finish().iter().for_each(|part| out.raw(part));
-            self.batches.iter().for_each(|batch| out.rest(batch.batch.clone()));
-        });
-    }
-
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let streams = from.list(|from| {
             let (topic, name) = (from.topic()?, from.slice()?);
             let expected = match from.u8()? {
@@ -232,7 +222,7 @@ impl AppendEvents {
         Ok(Self { streams, condition, batches })
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         const STREAM_BYTES: usize = 32;
         let streams: usize = self.streams.iter().map(|stream| stream.name.len() + STREAM_BYTES).sum();
         let terms =
@@ -243,17 +233,19 @@ impl AppendEvents {
     }
 }
 
-impl IndexRecords {
-    pub(crate) const HEAD_BYTES: usize = 36;
+impl Body for IndexRecords {
+    fn bytes(&self) -> usize {
+        self.batch.len() + 36
+    }
 
-    pub(crate) fn write(&self, out: &mut Writer) {
+    fn write(&self, out: &mut Writer) {
         out.partition(self.partition);
         out.i64(self.from.0);
         out.i64(self.to.0);
         out.rest(self.batch.clone());
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let partition = from.partition()?;
         Ok(Self { partition, from: Offset(from.i64()?), to: Offset(from.i64()?), batch: from.rest() })
     }

@@ -7,6 +7,7 @@
 mod append;
 mod compaction;
 mod config;
+mod declare;
 mod definition;
 mod door;
 mod encoding;
@@ -24,10 +25,11 @@ mod trim;
 pub use append::{AppendBatch, AppendRefusal, Appended};
 pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal};
 pub use config::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
+pub use declare::Proposable;
 pub use definition::{AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition};
 pub use door::{Applied, Door, Inbox, Pending, Proposal, ProposeError, Stage, Waiter};
 pub use encoding::DecodeError;
-pub use entry::{Command, Entry, Outcome};
+pub use entry::Entry;
 pub use events::{
     ActualVersion, AppendCondition, AppendEvents, EventBatch, EventsAppended, EventsRefusal, ExpectedVersion,
     IndexRecords, StreamCheck, StreamConflict, StreamSpan, TermQuery,
@@ -46,3 +48,40 @@ pub use transaction::{
     TransactionRefusal, TransactionalProducer,
 };
 pub use trim::{TrimPartition, TrimRefusal};
+
+// Every command: its tag on disk, its name in `daybook log dump`, its type, and the answer of apply.
+declare::commands! {
+    1 "append_batch" AppendBatch -> Result<Appended, AppendRefusal>;
+    2 "create_topic" CreateTopic -> Result<(), TopicRefusal>;
+    3 "delete_topic" DeleteTopic -> Result<(), TopicRefusal>;
+    4 "alter_topic_configs" AlterTopicConfigs -> Result<(), TopicRefusal>;
+    5 "create_partitions" CreatePartitions -> Result<(), TopicRefusal>;
+    6 "allocate_producer_id" AllocateProducerId -> ProducerIdAllocated;
+    7 "commit_offsets" CommitOffsets -> ();
+    8 "delete_group" DeleteGroup -> Result<(), GroupRefusal>;
+    9 "delete_offsets" DeleteOffsets -> Result<(), GroupRefusal>;
+    10 "append_events" AppendEvents -> Result<EventsAppended, EventsRefusal>;
+    11 "index_records" IndexRecords -> ();
+    12 "put_subscription" PutSubscription -> Result<(), SubscriptionRefusal>;
+    13 "delete_subscription" DeleteSubscription -> Result<(), SubscriptionRefusal>;
+    14 "append_to_transaction" AppendToTransaction -> Result<Appended, AppendRefusal>;
+    15 "init_producer" InitProducer -> Result<ProducerIdAllocated, TransactionRefusal>;
+    16 "add_to_transaction" AddToTransaction -> Result<(), TransactionRefusal>;
+    17 "commit_offsets_in_transaction" CommitOffsetsInTransaction -> Result<(), TransactionRefusal>;
+    /// The id and epoch that the producer must use next.
+    18 "end_transaction" EndTransaction -> Result<ProducerIdAllocated, TransactionRefusal>;
+    19 "sweep_transaction" SweepTransaction -> Result<(), TransactionRefusal>;
+    /// The start offset of the partition after the command.
+    20 "trim_partition" TrimPartition -> Result<daybook_types::Offset, TrimRefusal>;
+    /// The bounds after the command. They never move back.
+    21 "compacted_to" CompactedTo -> Result<CompactionBounds, CompactionRefusal>;
+    27 "put_share_partition" PutSharePartition -> Result<(), ShareRefusal>;
+    28 "delete_share_state" DeleteShareState -> Result<(), ShareRefusal>;
+    29 "alter_group_configs" AlterGroupConfigs -> Result<(), GroupConfigsRefusal>;
+    30 "alter_configs" AlterConfigs -> Result<(), ConfigsRefusal>;
+    31 "create_definition" CreateDefinition -> Result<(), DefinitionRefusal>;
+    /// The names of all dropped definitions.
+    32 "drop_definition" DropDefinition -> Result<Vec<String>, DefinitionRefusal>;
+    33 "alter_definition" AlterDefinition -> Result<(), DefinitionRefusal>;
+    34 "advance_source" AdvanceSource -> Result<Advanced, AdvanceRefusal>;
+}

@@ -3,6 +3,7 @@
 use daybook_types::{GroupId, Offset, PartitionId, TimestampMs};
 use thiserror::Error;
 
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,8 +63,8 @@ impl OffsetToCommit {
     }
 }
 
-impl CommitOffsets {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for CommitOffsets {
+    fn write(&self, out: &mut Writer) {
         out.text(self.group.as_str());
         out.text(&self.protocol_type);
         out.count(self.offsets.len());
@@ -76,11 +77,11 @@ impl CommitOffsets {
     }
 
     /// About how many bytes it takes in an entry.
-    pub(crate) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.offsets.iter().map(|offset| offset.metadata.len() + 40).sum()
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self {
             group: GroupId::new(&from.text()?),
             protocol_type: from.text()?,
@@ -96,18 +97,22 @@ impl CommitOffsets {
     }
 }
 
-impl DeleteGroup {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for DeleteGroup {
+    fn write(&self, out: &mut Writer) {
         out.text(self.group.as_str());
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { group: GroupId::new(&from.text()?) })
     }
 }
 
-impl DeleteOffsets {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for DeleteOffsets {
+    fn bytes(&self) -> usize {
+        self.partitions.len() * 20
+    }
+
+    fn write(&self, out: &mut Writer) {
         out.text(self.group.as_str());
         out.count(self.partitions.len());
         for partition in &self.partitions {
@@ -115,7 +120,7 @@ impl DeleteOffsets {
         }
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { group: GroupId::new(&from.text()?), partitions: from.list(Reader::partition)? })
     }
 }

@@ -2,6 +2,9 @@
 
 use daybook_types::{ProducerEpoch, ProducerId};
 
+use crate::declare::Body;
+use crate::encoding::{DecodeError, Reader, Writer};
+
 /// A producer id never given before, epoch 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AllocateProducerId;
@@ -10,4 +13,12 @@ pub struct AllocateProducerId;
 pub struct ProducerIdAllocated {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
+}
+
+impl Body for AllocateProducerId {
+    fn write(&self, _: &mut Writer) {}
+
+    fn read(_: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self)
+    }
 }

@@ -3,6 +3,7 @@
 use daybook_types::{GroupId, Offset, PartitionId};
 use thiserror::Error;
 
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 
 /// Keeps how far a share group has come in a partition.
@@ -71,15 +72,14 @@ pub enum GroupConfigsRefusal {
     TooManyGroups { max: usize },
 }
 
-impl PutSharePartition {
-    const HEAD_BYTES: usize = 60;
-    const RUN_BYTES: usize = 19;
-
-    pub(crate) fn bytes(&self) -> usize {
-        Self::HEAD_BYTES + self.group.as_str().len() + self.state.runs.len() * Self::RUN_BYTES
+impl Body for PutSharePartition {
+    fn bytes(&self) -> usize {
+        const HEAD_BYTES: usize = 60;
+        const RUN_BYTES: usize = 19;
+        HEAD_BYTES + self.group.as_str().len() + self.state.runs.len() * RUN_BYTES
     }
 
-    pub(crate) fn write(&self, out: &mut Writer) {
+    fn write(&self, out: &mut Writer) {
         out.text(self.group.as_str());
         out.partition(self.partition);
         out.u8(self.only_if.is_some().into());
@@ -95,7 +95,7 @@ impl PutSharePartition {
         }
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let group = GroupId::new(&from.text()?);
         let partition = from.partition()?;
         let is_expected = flag(from)?;
@@ -114,12 +114,12 @@ impl PutSharePartition {
     }
 }
 
-impl DeleteShareState {
-    pub(crate) fn bytes(&self) -> usize {
+impl Body for DeleteShareState {
+    fn bytes(&self) -> usize {
         self.group.as_str().len() + self.partitions.as_ref().map_or(0, Vec::len) * 20
     }
 
-    pub(crate) fn write(&self, out: &mut Writer) {
+    fn write(&self, out: &mut Writer) {
         out.text(self.group.as_str());
         out.u8(self.partitions.is_some().into());
         let partitions = self.partitions.as_deref().unwrap_or_default();
@@ -127,7 +127,7 @@ impl DeleteShareState {
         partitions.iter().for_each(|partition| out.partition(*partition));
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let group = GroupId::new(&from.text()?);
         let names_some = flag(from)?;
         let partitions = from.list(Reader::partition)?;
@@ -139,13 +139,13 @@ impl DeleteShareState {
     }
 }
 
-impl AlterGroupConfigs {
-    pub(crate) fn bytes(&self) -> usize {
+impl Body for AlterGroupConfigs {
+    fn bytes(&self) -> usize {
         let change = |(name, value): &(String, Option<String>)| name.len() + value.as_ref().map_or(0, String::len);
         self.group.as_str().len() + self.changes.iter().map(change).sum::<usize>()
     }
 
-    pub(crate) fn write(&self, out: &mut Writer) {
+    fn write(&self, out: &mut Writer) {
         out.text(self.group.as_str());
         out.count(self.changes.len());
         for (name, value) in &self.changes {
@@ -154,7 +154,7 @@ impl AlterGroupConfigs {
         }
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let group = GroupId::new(&from.text()?);
         let changes = from.list(|from| Ok((from.text()?, from.optional_text()?)))?;
         Ok(Self { group, changes })

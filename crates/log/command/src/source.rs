@@ -4,6 +4,7 @@ use bytes::Bytes;
 use daybook_types::{PartitionId, TopicId};
 use thiserror::Error;
 
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 use crate::{AppendBatch, AppendEvents, EndTransaction, EventsAppended, EventsRefusal, TransactionRefusal};
 
@@ -45,29 +46,26 @@ pub enum AdvanceRefusal {
     Transaction(#[from] TransactionRefusal),
 }
 
-impl AdvanceSource {
-    /// Writes the command behind its length; batches stay parts of their own.
-    pub(crate) fn write_sized(&self, out: &mut Writer) {
-        let mut body = Writer::default();
-        body.text(&self.source);
-        body.u64(self.step);
-        body.bytes(&self.progress);
-        body.u8(self.end.is_some().into());
+impl Body for AdvanceSource {
+    fn write(&self, out: &mut Writer) {
+        out.text(&self.source);
+        out.u64(self.step);
+        out.bytes(&self.progress);
+        out.u8(self.end.is_some().into());
         if let Some(end) = &self.end {
-            end.write(&mut body);
+            end.write(out);
         }
-        body.count(self.batches.len());
+        out.count(self.batches.len());
         for append in &self.batches {
-            body.partition(append.partition);
-            body.count(append.batch.len());
-            body.rest(append.batch.clone());
+            out.partition(append.partition);
+            out.count(append.batch.len());
+            out.rest(append.batch.clone());
         }
-        body.count(self.events.len());
-        self.events.iter().for_each(|events| events.write_sized(&mut body));
-        out.sized(body.len(), |out| body.finish().into_iter().for_each(|part| out.rest(part)));
+        out.count(self.events.len());
+        self.events.iter().for_each(|events| out.sized(|out| events.write(out)));
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let (source, step, progress) = (from.text()?, from.u64()?, from.slice()?);
         let end = match from.u8()? {
             0 => None,
@@ -83,7 +81,7 @@ impl AdvanceSource {
         Ok(Self { source, step, progress, end, batches, events })
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         const BATCH_HEAD_BYTES: usize = 24;
         let batches: usize = self.batches.iter().map(|append| append.batch.len() + BATCH_HEAD_BYTES).sum();
         let events: usize = self.events.iter().map(AppendEvents::bytes).sum();

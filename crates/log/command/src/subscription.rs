@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 
 /// Keeps `body` under `name`. A progress report is one of these too.
@@ -34,14 +35,18 @@ pub enum SubscriptionRefusal {
     Unknown,
 }
 
-impl PutSubscription {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for PutSubscription {
+    fn bytes(&self) -> usize {
+        self.name.len() + self.body.len()
+    }
+
+    fn write(&self, out: &mut Writer) {
         out.text(&self.name);
         out.u8((self.only_if == SubscriptionMustBe::Known).into());
         out.rest(self.body.clone());
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let name = from.text()?;
         let only_if = match from.u8()? {
             0 => SubscriptionMustBe::New,
@@ -52,12 +57,16 @@ impl PutSubscription {
     }
 }
 
-impl DeleteSubscription {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for DeleteSubscription {
+    fn bytes(&self) -> usize {
+        self.name.len()
+    }
+
+    fn write(&self, out: &mut Writer) {
         out.text(&self.name);
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { name: from.text()? })
     }
 }

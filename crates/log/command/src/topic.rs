@@ -3,6 +3,7 @@
 use daybook_types::{TopicId, TopicName};
 use thiserror::Error;
 
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,8 +48,12 @@ pub enum TopicRefusal {
     OpenTransaction { id: TopicId },
 }
 
-impl CreateTopic {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for CreateTopic {
+    fn bytes(&self) -> usize {
+        self.configs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() + 300
+    }
+
+    fn write(&self, out: &mut Writer) {
         out.topic(self.id);
         out.text(self.name.as_str());
         out.i32(self.partitions);
@@ -59,7 +64,7 @@ impl CreateTopic {
         }
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let id = from.topic()?;
         let name = TopicName::new(&from.text()?).map_err(|_| DecodeError::Malformed)?;
         let partitions = from.i32()?;
@@ -68,18 +73,22 @@ impl CreateTopic {
     }
 }
 
-impl DeleteTopic {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for DeleteTopic {
+    fn write(&self, out: &mut Writer) {
         out.topic(self.id);
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { id: from.topic()? })
     }
 }
 
-impl AlterTopicConfigs {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for AlterTopicConfigs {
+    fn bytes(&self) -> usize {
+        self.changes.iter().map(|(name, value)| name.len() + value.as_ref().map_or(0, String::len)).sum()
+    }
+
+    fn write(&self, out: &mut Writer) {
         out.topic(self.id);
         out.count(self.changes.len());
         for (name, value) in &self.changes {
@@ -88,18 +97,18 @@ impl AlterTopicConfigs {
         }
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { id: from.topic()?, changes: from.list(|from| Ok((from.text()?, from.optional_text()?)))? })
     }
 }
 
-impl CreatePartitions {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for CreatePartitions {
+    fn write(&self, out: &mut Writer) {
         out.topic(self.id);
         out.i32(self.total);
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { id: from.topic()?, total: from.i32()? })
     }
 }

@@ -7,6 +7,7 @@ use daybook_types::{GroupId, PartitionId, ProducerEpoch, ProducerId, TimestampMs
 use thiserror::Error;
 
 use crate::CommitOffsets;
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 
 /// A producer with a transactional id, as it calls itself.
@@ -124,18 +125,15 @@ impl TransactionalProducer {
     }
 }
 
-impl AppendToTransaction {
-    /// The batch stays a part of its own, so the length before it is foretold.
-    pub(crate) fn write_sized(&self, out: &mut Writer) {
-        out.sized(self.head_bytes() + self.batch.len(), |out| {
-            out.text(self.transactional_id.as_str());
-            out.partition(self.partition);
-            out.u8(self.joins.into());
-            out.rest(self.batch.clone());
-        });
+impl Body for AppendToTransaction {
+    fn write(&self, out: &mut Writer) {
+        out.text(self.transactional_id.as_str());
+        out.partition(self.partition);
+        out.u8(self.joins.into());
+        out.rest(self.batch.clone());
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self {
             transactional_id: TransactionalId::new(&from.text()?),
             partition: from.partition()?,
@@ -144,17 +142,13 @@ impl AppendToTransaction {
         })
     }
 
-    pub(crate) fn bytes(&self) -> usize {
-        self.head_bytes() + self.batch.len()
-    }
-
-    fn head_bytes(&self) -> usize {
-        4 + self.transactional_id.as_str().len() + 20 + 1
+    fn bytes(&self) -> usize {
+        self.transactional_id.as_str().len() + 25 + self.batch.len()
     }
 }
 
-impl InitProducer {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for InitProducer {
+    fn write(&self, out: &mut Writer) {
         out.text(self.transactional_id.as_str());
         out.i32(self.timeout_ms);
         out.u8(self.expected.is_some().into());
@@ -164,7 +158,7 @@ impl InitProducer {
         }
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self {
             transactional_id: TransactionalId::new(&from.text()?),
             timeout_ms: from.i32()?,
@@ -172,13 +166,13 @@ impl InitProducer {
         })
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.transactional_id.as_str().len() + 24
     }
 }
 
-impl AddToTransaction {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for AddToTransaction {
+    fn write(&self, out: &mut Writer) {
         self.producer.write(out);
         out.count(self.partitions.len());
         self.partitions.iter().for_each(|partition| out.partition(*partition));
@@ -186,7 +180,7 @@ impl AddToTransaction {
         self.groups.iter().for_each(|group| out.text(group.as_str()));
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self {
             producer: TransactionalProducer::read(from)?,
             partitions: from.list(Reader::partition)?,
@@ -194,20 +188,20 @@ impl AddToTransaction {
         })
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         let groups: usize = self.groups.iter().map(|group| group.as_str().len() + 4).sum();
         self.producer.bytes() + self.partitions.len() * 20 + groups
     }
 }
 
-impl CommitOffsetsInTransaction {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for CommitOffsetsInTransaction {
+    fn write(&self, out: &mut Writer) {
         self.producer.write(out);
         out.u8(self.joins.into());
         self.commit.write(out);
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self {
             producer: TransactionalProducer::read(from)?,
             joins: flag(from)?,
@@ -215,29 +209,29 @@ impl CommitOffsetsInTransaction {
         })
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.producer.bytes() + self.commit.bytes()
     }
 }
 
-impl EndTransaction {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for EndTransaction {
+    fn write(&self, out: &mut Writer) {
         self.producer.write(out);
         out.u8(self.commits.into());
         out.u8(self.bumps_epoch.into());
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { producer: TransactionalProducer::read(from)?, commits: flag(from)?, bumps_epoch: flag(from)? })
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.producer.bytes() + 2
     }
 }
 
-impl SweepTransaction {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for SweepTransaction {
+    fn write(&self, out: &mut Writer) {
         match self {
             Self::TimedOut { producer, started } => {
                 out.u8(0);
@@ -258,7 +252,7 @@ impl SweepTransaction {
         }
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         match from.u8()? {
             0 => Ok(Self::TimedOut { producer: TransactionalProducer::read(from)?, started: TimestampMs(from.i64()?) }),
             1 => Ok(Self::Unused { transactional_id: TransactionalId::new(&from.text()?), unused_ms: from.i64()? }),
@@ -271,7 +265,7 @@ impl SweepTransaction {
         }
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         match self {
             Self::TimedOut { producer, .. } => producer.bytes() + 9,
             Self::Unused { transactional_id, .. } => transactional_id.as_str().len() + 13,

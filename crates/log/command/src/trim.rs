@@ -3,6 +3,7 @@
 use daybook_types::{Offset, PartitionId};
 use thiserror::Error;
 
+use crate::declare::Body;
 use crate::encoding::{DecodeError, Reader, Writer};
 
 /// Moves a partition's start. It only moves forward: a start that lies further already stays.
@@ -28,13 +29,13 @@ pub enum TrimRefusal {
 /// What stands for `None`.
 const ALL: i64 = -1;
 
-impl TrimPartition {
-    pub(crate) fn write(&self, out: &mut Writer) {
+impl Body for TrimPartition {
+    fn write(&self, out: &mut Writer) {
         out.partition(self.partition);
         out.i64(self.to.map_or(ALL, |to| to.0));
     }
 
-    pub(crate) fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         let partition = from.partition()?;
         let to = match from.i64()? {
             ALL => None,

@@ -115,7 +115,7 @@ impl ShardState {
             Command::AppendEvents(append) => Outcome::AppendEvents(self.append_events(at, time, append)?),
             Command::IndexRecords(index) => {
                 self.index_records(index)?;
-                Outcome::IndexRecords
+                Outcome::IndexRecords(())
             }
             Command::CreateTopic(create) => {
                 let created = self.change_catalog(|catalog| catalog.create(create));
@@ -151,7 +151,7 @@ impl ShardState {
                 let partitions = &self.partitions;
                 let exists = |partition| partitions.contains_key(&partition);
                 self.posted.groups.write().commit(commit, time, exists);
-                Outcome::CommitOffsets
+                Outcome::CommitOffsets(())
             }
             Command::DeleteGroup(delete) => Outcome::DeleteGroup(self.posted.groups.write().delete(delete)),
             Command::DeleteOffsets(delete) => Outcome::DeleteOffsets(self.posted.groups.write().delete_offsets(delete)),
