@@ -49,7 +49,7 @@ fn look(bytes: &Bytes) -> Verdict {
 fn look_at(header: &BatchHeader, batch: &Bytes) -> Verdict {
     let is_whole = verify(batch).is_ok();
     let checked = check(batch);
-    assert!(is_whole || checked.is_err(), "what may be written is whole");
+    assert!(is_whole || checked.is_err(), "a batch accepted for writing is intact");
 
     let walked = check_records(batch, DECOMPRESSED_BYTES_MAX);
     if let Ok(walked) = &walked {
@@ -62,12 +62,12 @@ fn look_at(header: &BatchHeader, batch: &Bytes) -> Verdict {
             let latest = latest_record(batch).expect("the records were walked");
             assert_eq!(latest.map(|(_, timestamp)| timestamp), Some(*max), "the latest is the largest");
             let found = offset_for_timestamp(batch, *max, Offset(i64::MIN)).expect("the records were walked");
-            assert_eq!(found, latest, "the first of the latest is found by its time");
+            assert_eq!(found, latest, "a timestamp lookup finds the first record with the maximum timestamp");
         }
     }
     for stamped in [with_log_append_time(batch, TimestampMs(1)), with_max_timestamp(batch, TimestampMs(2))] {
-        assert_eq!(stamped.len(), batch.len(), "a time takes no room");
-        assert!(!is_whole || verify(&stamped).is_ok(), "a whole batch stays whole");
+        assert_eq!(stamped.len(), batch.len(), "setting the timestamp does not change the length");
+        assert!(!is_whole || verify(&stamped).is_ok(), "an intact batch stays intact");
     }
     if checked.is_ok() { Verdict::of(&walked) } else { Verdict::Refused }
 }

@@ -26,7 +26,7 @@ fn look(bytes: &[u8]) -> Verdict {
         assert!(recovered.bytes <= length, "{} bytes of records in {length}", recovered.bytes);
         assert!(recovered.entries <= recovered.bytes / RECORD_HEADER_BYTES as u64, "each entry has a header");
         if let Some(cut) = &recovered.cut {
-            assert!(cut.byte + cut.bytes <= length, "what is cut is there");
+            assert!(cut.byte + cut.bytes <= length, "the truncated range is within the file");
         }
     }
     Verdict::of(&recovered)

@@ -118,7 +118,10 @@ impl Running {
             if let Some(commits) = acknowledged.decided.ended.get(&(*partition, *offset)) {
                 let header = BatchHeader::read(&whole(*offset, content)).expect("the batch is readable");
                 let is_aborted = self.is_aborted(*partition, &header);
-                assert_eq!(is_aborted, !commits, "the transaction's end at {offset} of {partition} is told otherwise");
+                assert_eq!(
+                    is_aborted, !commits,
+                    "the transaction marker at {offset} of {partition} has a different outcome"
+                );
             }
         }
     }
@@ -148,7 +151,7 @@ impl Running {
                 assert_eq!(located.position, at.plus(number as u64), "positions have a gap");
                 if let Some(partition) = located.partition_id().filter(|id| ready(id.topic)) {
                     let before = indexed.insert((partition, located.offset), located.version);
-                    assert_eq!(before, None, "a record stands twice in the index");
+                    assert_eq!(before, None, "a record appears twice in the index");
                 }
             }
             at = last.position.next();
@@ -170,7 +173,7 @@ impl Running {
                 }
             }
         }
-        assert!(indexed.is_empty(), "the index names records that are not there: {indexed:?}");
+        assert!(indexed.is_empty(), "the index refers to missing records: {indexed:?}");
         for ((topic, name), mut versions) in streams {
             versions.sort();
             let expected: Vec<StreamVersion> = (0..versions.len() as u64).map(StreamVersion).collect();

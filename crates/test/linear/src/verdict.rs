@@ -16,39 +16,39 @@ use crate::tag_model::{After, TagModel, TagOp, TagRet};
 pub enum Violation {
     #[error("$all has position {found} where {expected} should be")]
     Position { found: u64, expected: u64 },
-    #[error("event {id} stands at position {first} and again at {second}")]
+    #[error("event {id} appears at position {first} and again at {second}")]
     Doubled { id: String, first: u64, second: u64 },
     #[error("its version should be {expected:?}: {event:?}")]
     Version { event: Event, expected: Option<u64> },
-    #[error("stream {stream} is in $all, but nobody wrote to it")]
+    #[error("stream {stream} is in $all, but no client wrote to it")]
     UnknownStream { stream: String },
     #[error("stream {stream} read by itself differs from $all from version {version} on")]
     StreamDiffers { stream: String, version: u64 },
     #[error("{topic} partition {partition} has offset {found} where {expected} should be")]
     Offset { topic: String, partition: i32, found: i64, expected: i64 },
-    #[error("{event:?} is, to a Kafka consumer, {record:?}")]
+    #[error("a Kafka consumer reads {event:?} as {record:?}")]
     Record { event: Event, record: Option<TopicRecord> },
     #[error("$all has {events} events, the topics have {records} records")]
     Records { events: usize, records: usize },
-    #[error("it is not as it was sent: {event:?}")]
+    #[error("the event differs from the one sent: {event:?}")]
     Altered { event: Event },
-    #[error("nobody sent it: {event:?}")]
+    #[error("no client sent this event: {event:?}")]
     Stranger { event: Event },
-    #[error("request {request} stands in part: {missing} is missing")]
+    #[error("request {request} is partially stored: {missing} is missing")]
     Torn { request: u32, missing: String },
-    #[error("request {request} does not stand in one piece")]
+    #[error("request {request} is not stored contiguously")]
     Scattered { request: u32 },
-    #[error("request {request} was answered {answer:?} and is not there")]
+    #[error("request {request} was answered {answer:?} but is not stored")]
     Lost { request: u32, answer: Outcome },
-    #[error("request {request} was answered {answer:?} and stands elsewhere")]
+    #[error("request {request} was answered {answer:?} but is stored at another position")]
     Elsewhere { request: u32, answer: Outcome },
-    #[error("request {request} was refused and is there")]
+    #[error("request {request} was refused but is stored")]
     RefusedStands { request: u32 },
-    #[error("request {later} was sent after {earlier} was answered, but stands at {before}, before {at}")]
+    #[error("request {later} was sent after {earlier} was answered, but is stored at {before}, before {at}")]
     RealTime { earlier: u32, at: u64, later: u32, before: u64 },
-    #[error("the answers about stream {stream} fit no order: {operations}")]
+    #[error("the history of stream {stream} is not linearizable: {operations}")]
     Stream { stream: String, operations: String },
-    #[error("the answers about tag {tag} fit no order: {operations}")]
+    #[error("the history of tag {tag} is not linearizable: {operations}")]
     Tag { tag: String, operations: String },
 }
 

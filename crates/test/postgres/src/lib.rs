@@ -117,7 +117,7 @@ impl Postgres {
         ready.args(["--quiet", "--host=127.0.0.1", "--port"]).arg(self.port.to_string());
         while !ready.status().expect("pg_isready can be started").success() {
             let log = || std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
-            assert!(Instant::now() < deadline, "PostgreSQL did not start; it said:\n{}", log());
+            assert!(Instant::now() < deadline, "PostgreSQL did not start; its log:\n{}", log());
             std::thread::sleep(Duration::from_millis(20));
         }
     }

@@ -42,11 +42,11 @@ pub struct Exit {
 pub enum StartError {
     #[error("can't start the server: {source}")]
     Spawn { source: io::Error },
-    #[error("the server ended with {} instead of becoming ready; it said:\n{}{}", .0.status, .0.stdout, .0.stderr)]
+    #[error("the server ended with {} instead of becoming ready; its output:\n{}{}", .0.status, .0.stdout, .0.stderr)]
     Ended(Exit),
-    #[error("the server was not ready within {START_PATIENCE:?}; it said:\n{stderr}")]
+    #[error("the server was not ready within {START_PATIENCE:?}; its output:\n{stderr}")]
     NotReady { stderr: String },
-    #[error("the server's first line is no ready line: {line:?}")]
+    #[error("the server's first line is not a ready line: {line:?}")]
     Line { line: String },
 }
 
@@ -132,7 +132,7 @@ impl Drop for Process {
             let log = self.stderr.whole_text();
             let lines: Vec<_> = log.lines().collect();
             let shown = &lines[lines.len().saturating_sub(SHOWN_LINES)..];
-            eprintln!("the server's last words:\n{}", shown.join("\n"));
+            eprintln!("the end of the server's log:\n{}", shown.join("\n"));
         }
     }
 }
@@ -186,7 +186,7 @@ impl Server {
         let log = self.log();
         match self.process.wait() {
             Some(exit) => exit,
-            None => panic!("the server didn't end within {STOP_PATIENCE:?} of {signal:?}; it had said:\n{log}"),
+            None => panic!("the server didn't end within {STOP_PATIENCE:?} of {signal:?}; its log:\n{log}"),
         }
     }
 }

@@ -23,5 +23,5 @@ pub fn wait_until<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) ->
 pub fn eventually<T>(what: &str, patience: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
     let mut last = String::new();
     let seen = wait_until(patience, || look().map_err(|reason| last = reason).ok());
-    seen.unwrap_or_else(|| panic!("{what}: not within {patience:?}; at last: {last}"))
+    seen.unwrap_or_else(|| panic!("{what}: timed out after {patience:?}; last result: {last}"))
 }

@@ -8,19 +8,19 @@ use crate::{consumed, fate, moments, placed};
 /// A rule that was broken.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Violation {
-    #[error("place {place}: offset {offset} comes after {after}")]
+    #[error("partition {place}: offset {offset} comes after {after}")]
     Offset { place: usize, offset: i64, after: i64 },
-    #[error("place {place}: nobody sent it, not so or not there: {record:?}")]
+    #[error("partition {place}: no client sent this record to this partition: {record:?}")]
     Stranger { place: usize, record: FoundRecord },
-    #[error("{id:?} stands at {first} and again at {second}")]
+    #[error("{id:?} appears at {first} and again at {second}")]
     Doubled { id: RecordId, first: i64, second: i64 },
-    #[error("place {place}: {after:?} comes after {before:?}")]
+    #[error("partition {place}: {after:?} comes after {before:?}")]
     Order { place: usize, before: RecordId, after: RecordId },
     #[error("{id:?} was acknowledged at {answered}; read_uncommitted finds it at {stands:?}")]
     Missing { id: RecordId, answered: i64, stands: Option<i64> },
-    #[error("place {place}: read_committed shows what read_uncommitted doesn't: {record:?}")]
+    #[error("partition {place}: read_committed returns a record that read_uncommitted does not: {record:?}")]
     OnlyCommitted { place: usize, record: FoundRecord },
-    #[error("place {place}: a {isolation:?} follower got {polled:?}, where {expected:?} is")]
+    #[error("partition {place}: a {isolation:?} follower got {polled:?}, expected {expected:?}")]
     Followed { isolation: Isolation, place: usize, polled: FoundRecord, expected: Option<FoundRecord> },
     #[error("transaction {transaction} ended {ending:?}; read_committed shows {shown} of its records")]
     AbortedShown { transaction: usize, ending: Ending, shown: usize },
@@ -30,13 +30,13 @@ pub enum Violation {
     Torn { transaction: usize, ending: Ending, shown: usize, sent: usize },
     #[error("transaction {transaction} had ended by {ended_by} ({ended:?}) and was open at {open_at} ({open:?})")]
     Moments { transaction: usize, open_at: u64, open: Evidence, ended_by: u64, ended: Evidence },
-    #[error("place {place}: no transaction left the group at {offset:?}, as it was seen at {begin}")]
+    #[error("partition {place}: no transaction left the group at {offset:?}, as it was seen at {begin}")]
     GroupOffset { place: usize, offset: Option<i64>, begin: u64 },
-    #[error("transaction {transaction} consumed {found} of place {place}, where {expected:?} was next")]
+    #[error("transaction {transaction} consumed {found} of partition {place}, where {expected:?} was next")]
     Consumed { transaction: usize, place: usize, found: i64, expected: Option<i64> },
-    #[error("transaction {transaction} consumed {offset} of place {place}, which isn't committed")]
+    #[error("transaction {transaction} consumed {offset} of partition {place}, which isn't committed")]
     Input { transaction: usize, place: usize, offset: i64 },
-    #[error("place {place}: the group is at {found:?}, its transactions left it at {expected:?}")]
+    #[error("partition {place}: the group is at {found:?}, its transactions left it at {expected:?}")]
     GroupEnd { place: usize, found: Option<i64>, expected: Option<i64> },
 }
 

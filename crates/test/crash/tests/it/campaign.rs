@@ -92,7 +92,7 @@ struct Running {
 
 fn number_from_environment(variable: &str) -> Option<u64> {
     let text = std::env::var(variable).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{variable}={text} is no number")))
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable}={text} is not a number")))
 }
 
 impl Campaign {
@@ -144,9 +144,12 @@ impl Campaign {
             checkpoints += log.matches("checkpoint written").count();
             kills_in_stop += u32::from(log.contains(" stopping") && !log.contains(" stopped"));
             kill += 1;
-            clients = running.join().await.map_err(|fault| format!("before kill {kill}: {fault}; it said:\n{log}"))?;
+            clients =
+                running.join().await.map_err(|fault| format!("before kill {kill}: {fault}; server log:\n{log}"))?;
             if !is_working {
-                return Err(format!("before kill {kill} a client took the server for gone; it said:\n{log}"));
+                return Err(format!(
+                    "before kill {kill} a client considered the server unreachable; server log:\n{log}"
+                ));
             }
 
             // Killed again before it has recovered.
@@ -176,7 +179,7 @@ impl Campaign {
         }
         let exit = server.terminate();
         if !exit.status.success() {
-            return Err(format!("it ended with {} in the end; it said:\n{}", exit.status, exit.stderr));
+            return Err(format!("the server finally exited with {}; server log:\n{}", exit.status, exit.stderr));
         }
         let server = launch.start().map_err(|error| format!("after an orderly stop: {error}"))?;
         clients.verify(&shared, true).await.map_err(|fault| explain("after an orderly stop", fault, &server))?;
@@ -191,7 +194,7 @@ impl Campaign {
 }
 
 fn explain(when: &str, fault: String, server: &Server) -> String {
-    format!("{when}: {fault}; the server said:\n{}", server.log())
+    format!("{when}: {fault}; server log:\n{}", server.log())
 }
 
 async fn make_places(address: &str) -> Result<Shared, String> {

@@ -46,7 +46,7 @@ impl Campaign {
         let number = |name: &str, default: u64| {
             let variable = format!("DAYBOOK_LINEAR_{name}");
             let text = std::env::var(&variable).ok();
-            text.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{variable}={text} is no number")))
+            text.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{variable}={text} is not a number")))
         };
         Self {
             writers: number("WRITERS", 200),
@@ -115,7 +115,7 @@ impl Campaign {
             writer.await.map_err(|error| error.to_string())?;
         }
         if let Some(fault) = shared.fault.lock().take() {
-            return Err(format!("{fault}; the server said:\n{}", server.log()));
+            return Err(format!("{fault}; server log:\n{}", server.log()));
         }
         let (loading, begin) = (begin.elapsed(), Instant::now());
         let mut history = shared.recorder.take();
@@ -123,7 +123,7 @@ impl Campaign {
         println!("{loading:.1?} under load, {:.1?} reading", begin.elapsed());
         let exit = server.terminate();
         if !exit.status.success() {
-            return Err(format!("it ended with {} in the end; it said:\n{}", exit.status, exit.stderr));
+            return Err(format!("the server finally exited with {}; server log:\n{}", exit.status, exit.stderr));
         }
         Ok(history)
     }

@@ -91,7 +91,7 @@ impl Campaign {
         let number = |name: &str, default: u64| {
             let variable = format!("DAYBOOK_TRANSACTIONS_{name}");
             let text = std::env::var(&variable).ok();
-            text.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{variable}={text} is no number")))
+            text.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{variable}={text} is not a number")))
         };
         Self {
             writers: number("WRITERS", 5),
@@ -145,7 +145,7 @@ impl Campaign {
             worker.join().map_err(|_| "a worker panicked".to_owned())?;
         }
         if let Some(fault) = fault.lock().take() {
-            return Err(format!("{fault}; the server said:\n{}", server.log()));
+            return Err(format!("{fault}; server log:\n{}", server.log()));
         }
         println!("{} transactions in {:.1?}", shared.recorder.ended(), begin.elapsed());
         // Whoever takes a transactional id ends what was left open.
@@ -155,7 +155,7 @@ impl Campaign {
         let found = reading::find(&shared)?;
         let exit = server.terminate();
         if !exit.status.success() {
-            return Err(format!("it ended with {} in the end; it said:\n{}", exit.status, exit.stderr));
+            return Err(format!("the server finally exited with {}; server log:\n{}", exit.status, exit.stderr));
         }
         Ok(History { found, ..shared.recorder.take() })
     }
