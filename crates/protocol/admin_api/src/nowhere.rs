@@ -11,7 +11,7 @@ pub async fn unknown_path(headers: HeaderMap) -> Response {
     if is_grpc(&headers) {
         return unimplemented_service();
     }
-    let text = r#"{"type":"urn:daybook:problem:unknown-path","title":"nothing is served at this path; /openapi.json describes what is","status":404}"#;
+    let text = r#"{"type":"urn:daybook:problem:unknown-path","title":"this path does not exist; /openapi.json lists the available paths","status":404}"#;
     (StatusCode::NOT_FOUND, [(header::CONTENT_TYPE, PROBLEM)], text).into_response()
 }
 
@@ -19,7 +19,7 @@ pub async fn unknown_method(headers: HeaderMap) -> Response {
     if is_grpc(&headers) {
         return unimplemented_service();
     }
-    let text = r#"{"type":"urn:daybook:problem:method-not-allowed","title":"this path has other methods, see the header allow","status":405}"#;
+    let text = r#"{"type":"urn:daybook:problem:method-not-allowed","title":"the method is not allowed for this path; see the Allow header","status":405}"#;
     (StatusCode::METHOD_NOT_ALLOWED, [(header::CONTENT_TYPE, PROBLEM)], text).into_response()
 }
 
@@ -33,7 +33,7 @@ fn unimplemented_service() -> Response {
     let headers = [
         (header::CONTENT_TYPE.as_str(), "application/grpc"),
         ("grpc-status", GRPC_UNIMPLEMENTED),
-        ("grpc-message", "this server has no such service or method"),
+        ("grpc-message", "this server does not implement the requested service or method"),
     ];
     (headers, ()).into_response()
 }

@@ -50,7 +50,7 @@ async fn ready(State(options): State<OperatorOptions>) -> Response {
         if let Some(failure) = &status.failure {
             is_ready = false;
             reasons += &format!(
-                "shard {number} takes no writes: {failure}\nreads go on; free space or replace the disk, then restart\n"
+                "shard {number} does not accept writes: {failure}\nreads continue; free space or replace the disk, then restart\n"
             );
         } else if !status.serving {
             is_ready = false;
@@ -58,7 +58,7 @@ async fn ready(State(options): State<OperatorOptions>) -> Response {
         }
         let (term, checkpoint) = (status.term, status.checkpoint);
         writeln!(shards, "shard {number}: wal.sync={}, term {term}, checkpoint lsn {checkpoint}", shard.wal_sync)
-            .expect("a String takes all");
+            .expect("writing to a String cannot fail");
     }
     match is_ready {
         true => format!("ready\n{shards}").into_response(),

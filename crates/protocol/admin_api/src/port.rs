@@ -74,7 +74,7 @@ impl HttpPort {
                 accepted = self.listener.accept() => match accepted {
                     Ok((_, peer)) if connections.len() >= self.options.connections_max => {
                         let connections_max = self.options.connections_max;
-                        debug!(%peer, connections_max, "refused an HTTP connection: there are as many as may be");
+                        debug!(%peer, connections_max, "refused an HTTP connection: the connection limit is reached");
                         metrics::counter!("daybook_http_connections_refused_total").increment(1);
                     }
                     Ok((stream, peer)) => {
@@ -96,7 +96,7 @@ impl HttpPort {
         }
         drop(self.listener);
         if timeout(self.options.shutdown_grace, graceful.shutdown()).await.is_err() {
-            info!(connections = connections.len(), "closing HTTP connections whose requests are not answered yet");
+            info!(connections = connections.len(), "closing HTTP connections that still have unanswered requests");
         }
         connections.shutdown().await;
     }
@@ -105,7 +105,7 @@ impl HttpPort {
 async fn serve(stream: TcpStream, peer: SocketAddr, router: Router, head_timeout: Duration, watcher: Watcher) {
     // Answers are written whole, so waiting for more bytes to fill a packet only delays them.
     if let Err(fault) = stream.set_nodelay(true) {
-        debug!(%peer, %fault, "can't switch delays off");
+        debug!(%peer, %fault, "cannot set TCP_NODELAY");
     }
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(head_timeout);
@@ -121,7 +121,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, router: Router, head_timeout
     match timeout(head_timeout, stream.peek(&mut [0])).await {
         Ok(Ok(_)) => {}
         Ok(Err(fault)) => return debug!(%peer, %fault, "closed an HTTP connection"),
-        Err(_) => return debug!(%peer, "closed an HTTP connection on which nothing came"),
+        Err(_) => return debug!(%peer, "closed an HTTP connection that sent no request"),
     }
     let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
     if let Err(fault) = watcher.watch(connection.into_owned()).await {

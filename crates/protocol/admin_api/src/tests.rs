@@ -50,7 +50,7 @@ async fn readiness_tells_each_shards_contract_and_state() {
     let shards = [status(true, None), status(true, Some("no space")), status(false, None)];
     let (status_code, _, text) = ask(router(&shards), get_of("/readyz")).await;
     assert_eq!(status_code, StatusCode::SERVICE_UNAVAILABLE);
-    assert!(text.starts_with("shard 1 takes no writes: no space\n"), "{text}");
+    assert!(text.starts_with("shard 1 does not accept writes: no space\n"), "{text}");
     assert!(text.contains("shard 2 is replaying its log\n"), "{text}");
     assert_eq!(text.matches("wal.sync=always").count(), 3);
 }

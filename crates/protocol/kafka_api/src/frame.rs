@@ -18,9 +18,9 @@ pub enum FrameError {
     Size { bytes: i32, bytes_max: usize },
     #[error("the request's header is malformed")]
     Header,
-    #[error("no api has the key {key}, or it is not answered here")]
+    #[error("api key {key} is unknown or not supported")]
     UnknownApi { key: i16 },
-    #[error("{api} is not answered in version {version}, only from {first} to {last}", api = row.name, first = row.first_version, last = row.last_version)]
+    #[error("{api} version {version} is not supported; the supported versions are {first} to {last}", api = row.name, first = row.first_version, last = row.last_version)]
     UnsupportedVersion { row: &'static Row, version: i16 },
     #[error("{api} version {version}: {source}", api = row.name)]
     Body { row: &'static Row, version: i16, source: BodyError },

@@ -107,7 +107,7 @@ impl Server {
             }
         };
         if timeout(self.broker.options.shutdown_grace, rest).await.is_err() {
-            info!(connections = sessions.len(), "closing connections whose requests are not answered yet");
+            info!(connections = sessions.len(), "closing connections that still have unanswered requests");
             sessions.shutdown().await;
         }
     }
@@ -117,14 +117,14 @@ impl Server {
         if sessions.len() >= connections_max {
             self.broker.meter.connections_refused.increment(1);
             self.about_bad_peer(|suppressed| {
-                warn!(%peer, connections_max, suppressed, "refused a connection: there are as many as may be");
+                warn!(%peer, connections_max, suppressed, "refused a connection: the connection limit is reached");
             });
             return;
         }
         debug!(%peer, "accept");
         // Answers are written whole, so waiting for more bytes to fill a packet only delays them.
         if let Err(fault) = stream.set_nodelay(true) {
-            debug!(%peer, %fault, "can't switch delays off");
+            debug!(%peer, %fault, "cannot set TCP_NODELAY");
         }
         let broker = Arc::clone(&self.broker);
         let held_ms = broker.quotas.record_connection(&broker.reader.catalog(), peer.ip(), broker.monotonic_ms());

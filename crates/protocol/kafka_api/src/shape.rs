@@ -26,7 +26,7 @@ pub enum ShapeError {
     Varint { field: &'static str },
     #[error("the lists have more than {items_max} items")]
     Items { items_max: usize },
-    #[error("tagged field {field} is not as long as it says")]
+    #[error("tagged field {field} does not have its declared length")]
     TaggedSize { field: &'static str },
 }
 

@@ -55,7 +55,7 @@ async fn sweep(broker: &Broker, sweeps: Vec<SweepTransaction>) {
     for sweep in &sweeps {
         if let SweepTransaction::TimedOut { producer, .. } = sweep {
             let (id, producer, epoch) = (&producer.transactional_id, producer.id.0, producer.epoch.0);
-            warn!(transactional_id = %id, producer, epoch, "aborting a transaction whose time is over");
+            warn!(transactional_id = %id, producer, epoch, "aborting a transaction that timed out");
             metrics::counter!("daybook_transactions_timed_out_total").increment(1);
         }
     }
@@ -65,6 +65,6 @@ async fn sweep(broker: &Broker, sweeps: Vec<SweepTransaction>) {
         Err(error) => Err(error),
     };
     if let Err(error) = applied {
-        debug!(%error, "can't sweep transactions now; trying again");
+        debug!(%error, "cannot expire transactions now; trying again");
     }
 }

@@ -111,7 +111,7 @@ fn file_ended() -> io::Error {
 
 async fn writable(stream: &TcpStream, stall_max: Duration) -> io::Result<()> {
     timeout(stall_max, stream.writable()).await.map_err(|_| {
-        io::Error::new(io::ErrorKind::TimedOut, format!("the peer took nothing for {} seconds", stall_max.as_secs()))
+        io::Error::new(io::ErrorKind::TimedOut, format!("the peer read no data for {} seconds", stall_max.as_secs()))
     })?
 }
 

@@ -75,11 +75,11 @@ pub enum WireError {
     Closed { address: Arc<str> },
     #[error("no answer from {address} within {timeout_ms} ms")]
     AnswerTimeout { address: Arc<str>, timeout_ms: u64 },
-    #[error("{address} sent a frame of {length} bytes, of which at most {max} are taken: is it a Kafka listener?")]
+    #[error("{address} sent a frame of {length} bytes, the maximum is {max}: is it a Kafka listener?")]
     FrameLength { address: Arc<str>, length: i64, max: usize },
-    #[error("{address} answered request {got} where {expected} was next")]
+    #[error("{address} answered request {got}, but request {expected} was expected")]
     Correlation { address: Arc<str>, got: i32, expected: i32 },
-    #[error("{address} and this client share no version of {api} (it has {theirs:?}, we {ours:?})")]
+    #[error("{address} and this client share no version of {api} (server: {theirs:?}, client: {ours:?})")]
     Unsupported { address: Arc<str>, api: &'static str, theirs: Option<(i16, i16)>, ours: (i16, i16) },
     #[error("{address} refused the negotiation of versions: {code}")]
     Negotiation { address: Arc<str>, code: KafkaCode },
@@ -109,7 +109,7 @@ impl WireError {
 pub enum ClientError {
     #[error(transparent)]
     Wire(#[from] WireError),
-    #[error("{address:?} is no address: HOST:PORT is expected")]
+    #[error("{address:?} is not an address: HOST:PORT is expected")]
     Address { address: String },
     #[error("none of the brokers {addresses} could be reached: {last}")]
     NoBroker { addresses: String, last: WireError },
@@ -125,7 +125,7 @@ pub enum ClientError {
     Group { group: String, code: KafkaCode, message: Option<String> },
     #[error("{api}: {code}")]
     Request { api: &'static str, code: KafkaCode },
-    #[error("the answer to {api} leaves out {what}")]
+    #[error("the response to {api} does not include {what}")]
     Incomplete { api: &'static str, what: String },
 }
 

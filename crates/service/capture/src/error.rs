@@ -10,19 +10,19 @@ use thiserror::Error;
 pub(crate) enum Ended {
     #[error(transparent)]
     Capture(#[from] CaptureError),
-    #[error("the log: {0}")]
+    #[error("cannot write to the log: {0}")]
     Propose(#[from] ProposeError),
-    #[error("the log refuses the step: {0}")]
+    #[error("the log refused the step: {0}")]
     Advance(#[from] AdvanceRefusal),
-    #[error("the log refuses records: {0}")]
+    #[error("the log refused records: {0}")]
     Append(#[from] AppendRefusal),
-    #[error("the log refuses the transaction: {0}")]
+    #[error("the log refused the transaction: {0}")]
     Transaction(#[from] TransactionRefusal),
-    #[error("the topic's name: {0}")]
+    #[error("invalid topic name: {0}")]
     TopicName(#[from] IllegalName),
-    #[error("an event: {0}")]
+    #[error("invalid event: {0}")]
     Event(#[from] AppendError),
-    #[error("a change is larger than a record may be")]
+    #[error("a change exceeds the maximum record size")]
     TooLarge,
     #[error("the log answered another question")]
     Answer,

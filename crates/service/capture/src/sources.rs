@@ -109,7 +109,7 @@ impl Sources {
         if let Some(supervisor) = supervisor
             && tokio::time::timeout(ENDS_WITHIN, supervisor).await.is_err()
         {
-            error!("a source did not end in time; it goes on from what is kept at the next start");
+            error!("a source did not stop in time; it resumes from its stored progress at the next start");
         }
         if let Some(runtime) = self.inner.runtime.lock().take() {
             runtime.shutdown_background();
@@ -173,7 +173,7 @@ impl Inner {
         let source = match SourceDefinition::parse(&definition.text) {
             Ok(source) => Arc::new(source),
             Err(error) => {
-                error!(source = definition.name, %error, "the kept definition can't be read");
+                error!(source = definition.name, %error, "cannot read the stored definition of the source");
                 return;
             }
         };
@@ -201,7 +201,7 @@ impl Inner {
         });
         let Some(mut task) = ending else { return };
         if tokio::time::timeout(ENDS_WITHIN, &mut task).await.is_err() {
-            error!(source = name, "the source did not end in time");
+            error!(source = name, "the source did not stop in time");
             task.abort();
         }
         self.running.send_modify(|all| {

@@ -53,7 +53,7 @@ impl Task {
                 self.stopped().await;
                 return;
             }
-            warn!(source = name, reason, remedy, "the source begins again");
+            warn!(source = name, reason, remedy, "restarting the source");
             self.is(SourceState::Retrying { reason, remedy });
             if started.elapsed() > SOUND_AFTER {
                 pause = PAUSE_MIN;

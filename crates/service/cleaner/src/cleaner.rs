@@ -112,7 +112,9 @@ impl Worker {
         let ended = self.serve();
         match ended {
             Err(error) if error.is_end() => {}
-            Err(error) => tracing::error!(%error, "retention and compaction have ended; restart the node to go on"),
+            Err(error) => {
+                tracing::error!(%error, "retention and compaction have stopped; restart the node to resume them")
+            }
             Ok(()) => {}
         }
     }

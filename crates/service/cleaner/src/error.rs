@@ -25,13 +25,12 @@ pub enum Broken {
     #[error("a batch can't be read: {0}")]
     Batch(#[from] BatchError),
     #[error(
-        "the batch at offset {offset} of partition {partition} has more keys than the map of keys has room for; \
-         raise cleaner.key_map_bytes_max"
+        "the batch at offset {offset} of partition {partition} has more keys than the key map can hold; raise cleaner.key_map_bytes_max"
     )]
     MapTooSmall { partition: PartitionId, offset: Offset },
-    #[error("segments of partition {partition} are being rewritten by somebody else")]
+    #[error("segments of partition {partition} are being rewritten by another task")]
     Busy { partition: PartitionId },
-    #[error("a segment needs {need} bytes to be written anew, the disk has {free}; free space by other means first")]
+    #[error("rewriting a segment needs {need} bytes, but only {free} are free; free disk space first")]
     NoRoom { need: u64, free: u64 },
 }
 

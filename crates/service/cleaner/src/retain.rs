@@ -32,7 +32,7 @@ impl Worker {
                 // A refusal: the topic was deleted, or its policy changed.
                 if let Outcome::TrimPartition(Ok(_)) = outcome {
                     trimmed += 1;
-                    tracing::info!(partition = %id, start = to.0, "retention moved a partition's start");
+                    tracing::info!(partition = %id, start = to.0, "retention advanced the start offset of a partition");
                 }
             }
         }

@@ -127,20 +127,20 @@ pub struct Conflict {
 pub enum AppendError {
     #[error("{}", conflicts_text(.0))]
     Conflict(Vec<Conflict>),
-    #[error("stream {stream} was deleted for ever; write to another one")]
+    #[error("stream {stream} was permanently deleted; write to another stream")]
     Tombstoned { stream: StreamName },
-    #[error("an event at position {position} matches the append's condition; read on from there and decide again")]
+    #[error("an event at position {position} matches the append's condition; read from that position and decide again")]
     ConditionFailed { position: Position },
     /// Some events were appended by an earlier request, others not.
     #[error("stream {stream} has some of these events already, but not all in this order; send new ids for new events")]
     PartlyRepeated { stream: StreamName },
-    #[error("the id {id} stands twice in one append; every event needs its own")]
+    #[error("the id {id} appears twice in one append; every event needs a unique id")]
     RepeatedId { id: String },
-    #[error("stream {stream} stands twice in one append")]
+    #[error("stream {stream} appears twice in one append")]
     RepeatedStream { stream: StreamName },
-    #[error("the append has {bytes} bytes, at most {bytes_max} are possible; send it in parts")]
+    #[error("the append has {bytes} bytes, the maximum is {bytes_max}; send it in parts")]
     TooLarge { bytes: usize, bytes_max: usize },
-    #[error("the header {name} has a meaning of its own; set the event's field instead")]
+    #[error("the header {name} is reserved; set the event's field instead")]
     ReservedHeader { name: String },
     #[error("topic {topic} has no stream index; set its config daybook.streams to true")]
     NoEventTopic { topic: String },
@@ -260,7 +260,7 @@ impl EventStore {
                 }
                 None => (streamless.as_ref(), &[][..]),
             };
-            let topic = topic.expect("every stream of a payload stands among the checks");
+            let topic = topic.expect("every stream of a payload is among the checks");
             PartitionId { topic: topic.id, index: partition_of_key(key, topic.partitions) }
         };
         let batches = gather(payloads, place)?;
@@ -532,7 +532,7 @@ fn conflicts_text(conflicts: &[Conflict]) -> String {
             StreamState::None => "does not exist".to_owned(),
             StreamState::At(version) => format!("is at version {version}"),
             StreamState::SoftDeleted(version) => format!("is deleted, its last version was {version}"),
-            StreamState::Tombstoned => "was deleted for ever".to_owned(),
+            StreamState::Tombstoned => "was permanently deleted".to_owned(),
         };
         format!("stream {}: expected {expected}, but it {actual}", conflict.stream)
     };

@@ -125,7 +125,7 @@ pub enum ReadError {
     Indexing { stream: StreamName, topic: String },
     #[error("stream {stream} was deleted")]
     SoftDeleted { stream: StreamName },
-    #[error("stream {stream} was deleted for ever")]
+    #[error("stream {stream} was permanently deleted")]
     Tombstoned { stream: StreamName },
     #[error(transparent)]
     Log(#[from] daybook_shards::ReadError),
@@ -224,7 +224,7 @@ impl EventStore {
         let store = self.clone();
         match tokio::task::spawn_blocking(move || read(&store)).await {
             Ok(result) => result,
-            Err(error) => Err(ReadError::Index { cause: format!("the read was broken off: {error}") }),
+            Err(error) => Err(ReadError::Index { cause: format!("the read was interrupted: {error}") }),
         }
     }
 

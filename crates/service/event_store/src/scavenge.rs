@@ -211,7 +211,7 @@ impl Run {
         let (elapsed, skipped) = (began.elapsed(), report.segments_skipped);
         match &state {
             ScavengeState::Failed { cause } => {
-                tracing::error!(%cause, events, bytes, segments, skipped, ?elapsed, "scavenge failed; what was done stays done");
+                tracing::error!(%cause, events, bytes, segments, skipped, ?elapsed, "scavenge failed; the work completed so far is kept");
             }
             state => {
                 tracing::info!(events, bytes, segments, skipped, ?elapsed, "scavenge {}", state.name());
@@ -304,7 +304,7 @@ impl Run {
                 Err(error) => return Err(Broken::Files(error.to_string())),
             }
         }
-        tracing::info!(%partition, base = base.0, "a segment was not scavenged, it is being appended to all the time");
+        tracing::info!(%partition, base = base.0, "a segment was not scavenged because it is continuously appended to");
         self.report(|report| report.segments_skipped += 1);
         Ok(None)
     }

@@ -141,11 +141,11 @@ impl ConsumerGroup {
         while let Some(timer) = self.timers.pop_due(now) {
             match timer {
                 Timer::Rebalance(id) => {
-                    self.fence(&id, "it did not give up partitions within its rebalance timeout", now)
+                    self.fence(&id, "it did not release partitions within its rebalance timeout", now)
                 }
                 Timer::Join(id) => self.fence(&id, "it did not join again within its rebalance timeout", now),
                 Timer::Sync(id) => self.fence(&id, "it did not sync within its rebalance timeout", now),
-                Timer::Session(id) => self.fence(&id, "it has been silent for its session timeout", now),
+                Timer::Session(id) => self.fence(&id, "it sent no heartbeat within its session timeout", now),
                 Timer::Retire => self.is_dead = self.members.is_empty(),
             }
         }

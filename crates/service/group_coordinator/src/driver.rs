@@ -318,7 +318,7 @@ impl Coordinator {
     /// Requests that come at once may exceed the limit together by what they carry; connections are limited elsewhere.
     fn check_bytes(&self, bytes: usize) -> Result<(), GroupError> {
         if self.inner.held.bytes.load(Ordering::Relaxed).saturating_add(bytes) > self.inner.settings.total_bytes_max {
-            warn!(bytes, limit = self.inner.settings.total_bytes_max, "groups take as much memory as they may");
+            warn!(bytes, limit = self.inner.settings.total_bytes_max, "the memory limit for groups is reached");
             return Err(GroupError::CoordinatorNotAvailable);
         }
         Ok(())

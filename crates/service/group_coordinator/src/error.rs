@@ -13,7 +13,7 @@ pub enum GroupError {
     /// Not a failure: the refusal carries the id with which to ask again (KIP-394).
     #[error("join again with the member id given here")]
     MemberIdRequired,
-    #[error("the group has no such member")]
+    #[error("the member is not in the group")]
     UnknownMemberId,
     #[error("the group is in another generation")]
     IllegalGeneration,
@@ -23,30 +23,30 @@ pub enum GroupError {
     FencedInstanceId,
     #[error("the member shares no protocol with the group, or is of another protocol type")]
     InconsistentGroupProtocol,
-    #[error("the group has as many members as it may")]
+    #[error("the group has reached its maximum number of members")]
     GroupMaxSizeReached,
     /// What members said about themselves, or were assigned, is more than the server keeps; Kafka answers UNKNOWN_SERVER_ERROR
     /// where the group no longer fits a record.
-    #[error("the group's members describe themselves in more bytes than the server keeps for a group")]
+    #[error("the metadata of the group's members exceeds the size limit for a group")]
     GroupTooLarge,
     #[error("the group has members")]
     NonEmptyGroup,
     /// The coordinator is shutting down, or it holds as many groups, or as many bytes of all groups, as it may.
-    #[error("the coordinator can't take this now")]
+    #[error("the coordinator is not available; try again")]
     CoordinatorNotAvailable,
-    #[error("the group is not a consumer group, and can't become one while it has the members it has")]
+    #[error("the group is not a consumer group and cannot be converted with its current members")]
     NotConsumerGroup,
-    #[error("the member's epoch is not the one the group knows; give up all partitions and join again with epoch 0")]
+    #[error("the member epoch is fenced; release all partitions and join again with epoch 0")]
     FencedMemberEpoch,
-    #[error("the member's epoch is not its current one; take the next heartbeat's and try again")]
+    #[error("the member epoch is stale; try again with the epoch from the next heartbeat")]
     StaleMemberEpoch,
     #[error("another member has this instance id and has not left")]
     UnreleasedInstanceId,
-    #[error("the server assignor is unknown; there are: uniform, range")]
+    #[error("the server assignor is unknown; supported assignors: uniform, range")]
     UnsupportedAssignor,
-    #[error("SubscribedTopicRegex is not a valid regular expression of RE2's syntax, or a too large one")]
+    #[error("SubscribedTopicRegex is not a valid regular expression in RE2 syntax, or is too large")]
     InvalidRegex,
-    #[error("members of consumer groups commit with OffsetCommit version 9 or later")]
+    #[error("members of consumer groups must commit with OffsetCommit version 9 or later")]
     UnsupportedVersion,
     #[error("{reason}")]
     InvalidRequest { reason: &'static str },

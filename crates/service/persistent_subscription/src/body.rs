@@ -20,11 +20,11 @@ pub(crate) struct Progress {
 
 #[derive(Debug, Error)]
 pub(crate) enum BodyFault {
-    #[error("it has {bytes} bytes, too few")]
+    #[error("it is too short: {bytes} bytes")]
     Short { bytes: usize },
-    #[error("its format version is {version}, this server knows {VERSION}")]
+    #[error("its format version is {version}, this server supports {VERSION}")]
     Version { version: u8 },
-    #[error("its flags are {flags:#x}, which means nothing to this server")]
+    #[error("it has unknown flags {flags:#x}")]
     Flags { flags: u8 },
     #[error("its definition can't be read: {0}")]
     Definition(#[from] serde_json::Error),

@@ -135,7 +135,7 @@ impl Group {
         let held = self.roster.remove(id);
         self.pins.remove(id);
         for item in held {
-            let (_, until) = self.held(item).expect("an item and its holder know each other");
+            let (_, until) = self.held(item).expect("an item and its holder refer to each other");
             self.forget_deadline(item, until);
             let may_park = self.policy.departure_may_park;
             self.give_back(item, may_park);
@@ -196,7 +196,7 @@ impl Group {
         while let Some((deadline, item)) = self.deadlines.first().copied()
             && deadline <= now
         {
-            let (by, until) = self.held(item).expect("a deadline is that of a held item");
+            let (by, until) = self.held(item).expect("every deadline belongs to a held item");
             self.let_go(by, item, until);
             self.give_back(item, true);
         }
@@ -273,7 +273,7 @@ impl Group {
             self.pins.give(affinity, consumer);
         }
         self.deadlines.extend(until.map(|until| (until, item)));
-        let found = self.ledger_mut(item.lane).get_mut(item.number).expect("what is ready is open");
+        let found = self.ledger_mut(item.lane).get_mut(item.number).expect("every ready item is open");
         let retry = found.deliveries;
         found.deliveries = retry.saturating_add(1);
         found.place = Place::Held { by: consumer, until };
@@ -344,7 +344,7 @@ impl Group {
     }
 
     fn set_place(&mut self, item: ItemId, place: Place) {
-        self.ledger_mut(item.lane).get_mut(item.number).expect("only an open item has a place").place = place;
+        self.ledger_mut(item.lane).get_mut(item.number).expect("only an open item has a delivery state").place = place;
     }
 
     fn forget_deadline(&mut self, item: ItemId, until: Option<MonotonicMs>) {

@@ -123,17 +123,17 @@ pub struct Definition {
 pub enum Invalid {
     #[error("the group has no name")]
     NoGroup,
-    #[error("{name:?} is no name of a stream: {cause}")]
+    #[error("{name:?} is not a valid stream name: {cause}")]
     StreamName { name: String, cause: String },
-    #[error("the names of stream and group are together too long: {cause}")]
+    #[error("the combined stream and group name is too long: {cause}")]
     LongName { cause: String },
     #[error("the regular expression {text:?} can't be used: {cause}")]
     Regex { text: String, cause: String },
-    #[error("the filter has {bytes} bytes, at most {FILTER_BYTES_MAX} are possible")]
+    #[error("the filter has {bytes} bytes, the maximum is {FILTER_BYTES_MAX}")]
     LongFilter { bytes: usize },
     #[error("the read batch ({read_batch_size}) must be smaller than the history buffer ({history_buffer_size})")]
     ReadBatch { read_batch_size: u32, history_buffer_size: u32 },
-    #[error("{name} is {value}, at most {max} is possible")]
+    #[error("{name} is {value}, the maximum is {max}")]
     TooLarge { name: &'static str, value: u64, max: u64 },
     #[error("the start position {position} is after the end, {end}")]
     StartAfterEnd { position: u64, end: u64 },

@@ -118,7 +118,9 @@ impl Subscriptions {
         match self.inner.store.delete(delete).await {
             // Nothing was ever parked.
             Ok(_) | Err(AppendError::Conflict(_) | AppendError::Tombstoned { .. }) => {}
-            Err(error) => warn!(subscription = %name, %error, "what a deleted subscription had parked is still there"),
+            Err(error) => {
+                warn!(subscription = %name, %error, "the parked events of a deleted subscription were not removed")
+            }
         }
         Ok(())
     }
@@ -191,8 +193,12 @@ impl Subscriptions {
             let body = body::encode(progress, &running.definition);
             match self.inner.store.put_subscription(&name.to_string(), SubscriptionMustBe::Known, body).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => warn!(subscription = %name, %error, "its last checkpoint was not kept"),
-                Err(error) => warn!(subscription = %name, %error, "its last checkpoint was not kept"),
+                Ok(Err(error)) => {
+                    warn!(subscription = %name, %error, "the last checkpoint of a subscription was not stored")
+                }
+                Err(error) => {
+                    warn!(subscription = %name, %error, "the last checkpoint of a subscription was not stored")
+                }
             }
         }
     }
@@ -203,7 +209,7 @@ impl Subscriptions {
             let (progress, definition) = match body::decode(&body) {
                 Ok(decoded) => decoded,
                 Err(error) => {
-                    error!(subscription = name, %error, "a subscription can't be read; it stands still");
+                    error!(subscription = name, %error, "cannot read a stored subscription; it is not running");
                     continue;
                 }
             };
@@ -211,7 +217,7 @@ impl Subscriptions {
                 continue;
             }
             if let Err(error) = self.run(definition, progress) {
-                error!(subscription = name, %error, "a subscription can't be taken up; it stands still");
+                error!(subscription = name, %error, "cannot start a subscription; it is not running");
             }
         }
     }

@@ -8,11 +8,11 @@ use crate::definition::{Invalid, SLOTS_MAX, SubscriptionName};
 
 #[derive(Debug, Error)]
 pub enum ManageError {
-    #[error("the subscription {0} exists")]
+    #[error("the subscription {0} already exists")]
     Exists(SubscriptionName),
-    #[error("there is no subscription {0}")]
+    #[error("the subscription {0} does not exist")]
     Unknown(SubscriptionName),
-    #[error("there are {max} subscriptions, as many as there may be; delete one")]
+    #[error("the limit of {max} subscriptions is reached; delete one")]
     TooMany { max: usize },
     #[error(transparent)]
     Invalid(#[from] Invalid),
@@ -39,11 +39,11 @@ impl ManageError {
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum JoinError {
-    #[error("there is no subscription {0}")]
+    #[error("the subscription {0} does not exist")]
     Unknown(SubscriptionName),
-    #[error("the subscription {0} has as many consumers as it may")]
+    #[error("the subscription {0} has reached its maximum number of consumers")]
     Full(SubscriptionName),
-    #[error("a consumer holds between 1 and {SLOTS_MAX} events, not {slots}")]
+    #[error("the buffer of a consumer must hold between 1 and {SLOTS_MAX} events, not {slots}")]
     Slots { slots: usize },
     #[error("the subscription is closing; try again")]
     Closed,
@@ -55,6 +55,6 @@ pub enum Ended {
     /// The subscription was changed, deleted or restarted, or the consumer asked to be stopped.
     #[error("the consumer was dropped from its subscription")]
     Dropped,
-    #[error("the server is closing")]
+    #[error("the server is shutting down")]
     Closed,
 }

@@ -402,7 +402,7 @@ impl Assembly {
                 // It will never be one, so it is kept as what it is.
                 Err(error) => {
                     let remedy = error.remedy.as_deref();
-                    error!(source = source.name, topic = &*table.topic, %error, remedy, "a row of the outbox is no event");
+                    error!(source = source.name, topic = &*table.topic, %error, remedy, "a row of the outbox is not a valid event");
                     let place = self.place(oid, lsn);
                     self.part.push(self.envelope.record(&table, Operation::Create, None, Some(&row), place));
                 }
@@ -478,7 +478,7 @@ impl Assembly {
             // It will never be one, so it is kept as what it is.
             Err(error) => {
                 let (source, topic) = (&self.source.name, self.source.description_topic());
-                error!(source, topic, %error, remedy = error.remedy.as_deref(), "a message is no event");
+                error!(source, topic, %error, remedy = error.remedy.as_deref(), "a message is not a valid event");
                 let time_ms = self.open.as_ref().map_or(0, |open| open.committed_us / 1000);
                 let value = Some(Bytes::copy_from_slice(content));
                 let topic = topic.into();

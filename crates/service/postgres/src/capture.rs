@@ -72,8 +72,11 @@ impl Capture {
         let is_new = progress.system.is_empty();
         if !is_new && progress.system != system {
             return Err(CaptureError::lost(
-                format!("the connection leads to another database cluster, {system}, than before, {}", progress.system),
-                "Correct the connection; or DROP SOURCE and CREATE SOURCE to take everything from the new one.",
+                format!(
+                    "connected to another database cluster than before: its system identifier is {system}, expected {}",
+                    progress.system
+                ),
+                "Correct the connection, or run DROP SOURCE and CREATE SOURCE to copy everything from the new cluster.",
             ));
         }
         progress.system = system;
@@ -242,7 +245,7 @@ impl Capture {
         let retained = slot.retained_bytes;
         if retained > self.source.wal_retained_warning_bytes {
             warnings.push(format!(
-                "the database keeps {} MiB of its log for this source: see whether the source keeps up, or whether a transaction there stays open",
+                "the database retains {} MiB of WAL for this source: check whether the source is lagging, or whether the database has a long-running transaction",
                 retained >> 20
             ));
         }
@@ -289,10 +292,7 @@ impl Capture {
                 known => {
                     if known.is_some() {
                         let (source, table) = (&self.source.name, table.name.to_string());
-                        warn!(
-                            source,
-                            table, "the table is published in another way than before; its rows are taken anew"
-                        );
+                        warn!(source, table, "the publication of the table has changed; copying its rows again");
                     }
                     let begun = assembly.begin(table)?;
                     assembly.progress.tables.insert(*oid, TableProgress { entry, asked, ..begun });
@@ -308,7 +308,7 @@ impl Capture {
             if let Some(other) = topics.insert(self.source.topic_of(&table.name), &table.name) {
                 let (name, topic) = (&table.name, self.source.topic_of(&table.name));
                 warnings.push(format!(
-                    "{name} and {other} both go to the topic {topic}: tell them apart with the option topic"
+                    "{name} and {other} both map to the topic {topic}: give them different topics with the option topic"
                 ));
             }
         }
@@ -332,7 +332,10 @@ impl Capture {
             }
             if table.key().is_empty() {
                 let (source, table) = (&self.source.name, table.name.to_string());
-                warn!(source, table, partition, "rows that came with the partition are not told: the table has no key");
+                warn!(
+                    source,
+                    table, partition, "existing rows of the attached partition are not captured: the table has no key"
+                );
                 continue;
             }
             known.again.push(Again { partition: Some(partition), after: fence(connection)?, ..Again::default() });

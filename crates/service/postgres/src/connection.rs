@@ -118,7 +118,7 @@ fn percent_encoded(value: &str) -> String {
     value.bytes().fold(String::new(), |mut text, byte| {
         match byte.is_ascii_alphanumeric() {
             true => text.push(byte.into()),
-            false => write!(text, "%{byte:02X}").expect("a String takes all"),
+            false => write!(text, "%{byte:02X}").expect("writing to a String cannot fail"),
         }
         text
     })

@@ -155,7 +155,7 @@ impl Envelope {
 }
 
 fn put(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
-    out.write_fmt(text).expect("a vector takes all");
+    out.write_fmt(text).expect("writing to a Vec cannot fail");
 }
 
 /// After a delete: lets compaction forget the key.

@@ -71,7 +71,7 @@ impl Feed {
 /// The database can't tell what was changed while there was no publication, nor go past it.
 fn judged(error: CaptureError) -> CaptureError {
     match error.is("42704") && error.what.contains("publication") {
-        true => CaptureError::lost(format!("{}: somebody has dropped it", error.what), ANEW),
+        true => CaptureError::lost(format!("{}: the publication was dropped", error.what), ANEW),
         false => error,
     }
 }

@@ -56,7 +56,7 @@ fn stream(aggregate_type: &str, aggregate_id: &str) -> Result<StreamName, Captur
 fn checked(event: OutboxEvent) -> Result<OutboxEvent, CaptureError> {
     let bytes = event.id.len() + event.event_type.len() + event.data.len() + event.metadata.len();
     if bytes > EVENT_BYTES_MAX {
-        return Err(CaptureError::new(format!("it has {bytes} bytes; an event has at most {EVENT_BYTES_MAX}")));
+        return Err(CaptureError::new(format!("it has {bytes} bytes; an event may have at most {EVENT_BYTES_MAX}")));
     }
     Ok(event)
 }
@@ -78,7 +78,7 @@ struct Message<'m> {
 /// `fallback_id` names the message if it doesn't name itself.
 pub(crate) fn message(content: &[u8], fallback_id: impl FnOnce() -> String) -> Result<OutboxEvent, CaptureError> {
     let message: Message<'_> = serde_json::from_slice(content).map_err(|error| {
-        CaptureError::new(format!("a message is no event: {error}")).remedy(
+        CaptureError::new(format!("a message is not a valid event: {error}")).remedy(
             r#"Write {"aggregatetype": …, "aggregateid": …, "type": …, "payload": …} with pg_logical_emit_message."#,
         )
     })?;

@@ -59,8 +59,8 @@ impl Progress {
         }
         serde_json::from_slice(kept).map_err(|error| {
             CaptureError::lost(
-                format!("the kept progress of the source can't be read: {error}"),
-                "Update this program if a newer one has run before; else DROP SOURCE and create it anew.",
+                format!("cannot read the stored progress of the source: {error}"),
+                "If a newer version of Daybook wrote it, upgrade; otherwise run DROP SOURCE and create the source again.",
             )
         })
     }

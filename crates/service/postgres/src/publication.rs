@@ -78,12 +78,12 @@ pub(crate) fn keep_up(
             let is_named = source.tables.iter().any(|selection| selection.name().as_ref() == Some(&table.name));
             if table.is_partitioned && !through_roots {
                 warnings.push(format!(
-                    "{} is partitioned, and the publication {publication} tells each partition as a table: ALTER PUBLICATION {publication} SET (publish_via_partition_root = true)",
+                    "{} is partitioned, and the publication {publication} publishes each partition as a separate table: ALTER PUBLICATION {publication} SET (publish_via_partition_root = true)",
                     table.name
                 ));
             } else if is_named || is_outbox(source, table) {
                 warnings.push(format!(
-                    "{} is not in the publication {publication}, so its changes are not told: ALTER PUBLICATION {publication} ADD TABLE {}",
+                    "{} is not in the publication {publication}, so its changes are not captured: ALTER PUBLICATION {publication} ADD TABLE {}",
                     table.name, table.name
                 ));
             }
@@ -101,14 +101,14 @@ fn missing(source: &SourceDefinition, tables: &BTreeMap<u32, CatalogTable>) -> V
     let named = source.tables.iter().filter_map(TableSelection::name);
     let named = named.chain(source.outbox.as_ref().map(|outbox| outbox.table.clone()));
     let missing = named.filter(|name| tables.values().all(|table| table.name != *name));
-    missing.map(|name| format!("{name} is not there; it is taken as soon as it is made")).collect()
+    missing.map(|name| format!("{name} does not exist; it will be captured as soon as it is created")).collect()
 }
 
 pub(crate) fn identity_warning(table: &CatalogTable) -> Option<String> {
     (!table.tells_changes()).then(|| {
         let name = &table.name;
         format!(
-            "only inserts of {name} are told, since its rows have no identity: add a primary key, or ALTER TABLE {name} REPLICA IDENTITY FULL"
+            "only inserts of {name} are captured, because it has no replica identity: add a primary key, or ALTER TABLE {name} REPLICA IDENTITY FULL"
         )
     })
 }
@@ -118,8 +118,8 @@ pub(crate) fn identity_warning(table: &CatalogTable) -> Option<String> {
 fn published(connection: &mut Connection, name: &str) -> Result<(BTreeMap<u32, u32>, bool), CaptureError> {
     let found = format!("SELECT pubviaroot FROM pg_publication WHERE pubname = {}", literal(name));
     let Some(through_roots) = connection.value(&found)? else {
-        return Err(CaptureError::new(format!("there is no publication \"{name}\"")).remedy(format!(
-            "CREATE PUBLICATION {} FOR TABLE …, or leave the option out and one is made.",
+        return Err(CaptureError::new(format!("publication \"{name}\" does not exist")).remedy(format!(
+            "CREATE PUBLICATION {} FOR TABLE …, or omit the option to have a publication created automatically.",
             quote_identifier(name)
         )));
     };
@@ -217,8 +217,10 @@ impl Own<'_> {
         let add = format!("ALTER PUBLICATION {} ADD TABLE {only}{}", quote_identifier(publication), sql_name(table));
         let Some(filter) = filter(self.source, table) else { return self.change(&add) };
         if self.connection.version() < FILTERS_SINCE {
-            let what = format!("{}: rows can be filtered from PostgreSQL {FILTERS_SINCE} on", table.name);
-            return Err(CaptureError::new(what).remedy("Leave the WHERE out, or put it into a view over the table."));
+            let what = format!("{}: row filters require PostgreSQL {FILTERS_SINCE} or later", table.name);
+            return Err(
+                CaptureError::new(what).remedy("Remove the WHERE clause, or put it into a view over the table.")
+            );
         }
         self.change(&format!("{add} WHERE ({filter})"))?;
         self.check_filter(publication, table)
@@ -253,7 +255,7 @@ impl Own<'_> {
         match self.connection.query(sql) {
             Ok(_) => Ok(()),
             Err(error) if error.is("42501") => Err(error.remedy(format!(
-                "Publishing a table is its owner's right. Let the owner run: {sql}; or name a publication of theirs with the option publication."
+                "Only the owner of a table can publish it. Ask the owner to run: {sql}; or name an existing publication with the option publication."
             ))),
             Err(error) => Err(error),
         }

@@ -159,7 +159,7 @@ impl Shape {
 
 /// A text as JSON. The connection's encoding is UTF-8, so that nothing is replaced.
 pub(crate) fn string(text: &[u8], out: &mut Vec<u8>) {
-    serde_json::to_writer(out, &*String::from_utf8_lossy(text)).expect("a vector takes all");
+    serde_json::to_writer(out, &*String::from_utf8_lossy(text)).expect("writing to a Vec cannot fail");
 }
 
 /// `2026-01-31 12:00:00.5+00` becomes `2026-01-31T12:00:00.5Z`.

@@ -23,7 +23,8 @@ pub(crate) struct Slot {
 }
 
 /// What is left to do when changes are lost.
-pub(crate) const ANEW: &str = "DROP SOURCE and CREATE SOURCE take everything anew; the topics keep what is there.";
+pub(crate) const ANEW: &str =
+    "DROP SOURCE and CREATE SOURCE copy everything again; the topics keep their existing records.";
 
 /// Where the database's log ends, for a primary and for a standby.
 const CURRENT: &str = "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END";
@@ -90,7 +91,7 @@ pub(crate) fn check(
     let (name, lsn) = (&source.slot, format_lsn(progress.lsn));
     let Some(slot) = slot else {
         return Err(CaptureError::lost(
-            format!("the replication slot {name} is gone, and with it the changes after {lsn}"),
+            format!("the replication slot {name} no longer exists; changes after {lsn} are lost"),
             ANEW,
         ));
     };
@@ -98,12 +99,14 @@ pub(crate) fn check(
         let what = format!(
             "the database has invalidated the replication slot {name} ({reason}); changes after {lsn} are lost"
         );
-        return Err(CaptureError::lost(what, format!("{ANEW} Look at max_slot_wal_keep_size before.")));
+        return Err(CaptureError::lost(what, format!("{ANEW} Check max_slot_wal_keep_size first.")));
     }
     if slot.confirmed_lsn > progress.lsn {
         let confirmed = format_lsn(slot.confirmed_lsn);
         return Err(CaptureError::lost(
-            format!("the replication slot {name} was read by somebody else up to {confirmed}; we have come to {lsn}"),
+            format!(
+                "the replication slot {name} was read by another client up to {confirmed}; this source has only reached {lsn}"
+            ),
             ANEW,
         ));
     }
@@ -111,7 +114,7 @@ pub(crate) fn check(
         let server = format_lsn(server_lsn);
         return Err(CaptureError::lost(
             format!(
-                "the database's log ends at {server}, before {lsn}, to which we have come: it was restored or failed over"
+                "the database's WAL ends at {server}, but this source has already reached {lsn}: the database was restored or failed over"
             ),
             ANEW,
         ));

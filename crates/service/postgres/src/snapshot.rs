@@ -29,7 +29,7 @@ impl FromStr for Snapshot {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let malformed = || format!("{text:?} is no snapshot");
+        let malformed = || format!("{text:?} is not a valid snapshot");
         let mut parts = text.split(':');
         let mut number = || parts.next().and_then(|part| part.parse().ok()).ok_or_else(malformed);
         let (xmin, xmax) = (number()?, number()?);

@@ -28,8 +28,8 @@ pub fn examine(source: &SourceDefinition, is_new: bool) -> Result<Examined, Capt
     for selection in &source.tables {
         let Some(name) = selection.name() else { continue };
         let table = find(name.clone()).ok_or_else(|| {
-            CaptureError::new(format!("{name} is no table of the database")).remedy(
-                "Tables are named schema.table; without a schema it is public. A partition is taken with its root.",
+            CaptureError::new(format!("table {name} does not exist in the database")).remedy(
+                "Tables are named schema.table; the default schema is public. To capture a partition, name its root table.",
             )
         })?;
         check_columns(selection, table)?;
@@ -40,8 +40,9 @@ pub fn examine(source: &SourceDefinition, is_new: bool) -> Result<Examined, Capt
         }
     }
     if let Some(outbox) = &source.outbox {
-        let table = find(outbox.table.clone())
-            .ok_or_else(|| CaptureError::new(format!("the outbox {} is no table of the database", outbox.table)))?;
+        let table = find(outbox.table.clone()).ok_or_else(|| {
+            CaptureError::new(format!("the outbox table {} does not exist in the database", outbox.table))
+        })?;
         for name in [&outbox.id, &outbox.aggregate_type, &outbox.aggregate_id, &outbox.event_type, &outbox.payload] {
             check_column(table, name)?;
         }
@@ -75,20 +76,22 @@ pub fn drop_upstream(source: &SourceDefinition) -> Result<Vec<String>, CaptureEr
 fn check_server(connection: &mut Connection, source: &SourceDefinition) -> Result<(), CaptureError> {
     let level = connection.value("SHOW wal_level")?.unwrap_or_default();
     if level != "logical" {
-        return Err(CaptureError::new(format!("the database's wal_level is {level}, which doesn't tell changes"))
-            .remedy("ALTER SYSTEM SET wal_level = logical, then restart PostgreSQL."));
+        return Err(CaptureError::new(format!(
+            "the database's wal_level is {level}, which does not support logical decoding"
+        ))
+        .remedy("ALTER SYSTEM SET wal_level = logical, then restart PostgreSQL."));
     }
     let may = connection.value("SELECT rolreplication OR rolsuper FROM pg_roles WHERE rolname = current_user")?;
     // Managed services have a role for it instead.
     let may_by_role = "SELECT pg_has_role(current_user, oid, 'member') FROM pg_roles WHERE rolname = 'rds_replication'";
     if may.as_deref() != Some("t") && connection.value(may_by_role)?.as_deref() != Some("t") {
         let user = connection.value("SELECT quote_ident(current_user)")?.unwrap_or_default();
-        return Err(CaptureError::new(format!("the user {user} may not replicate"))
+        return Err(CaptureError::new(format!("the user {user} does not have the REPLICATION attribute"))
             .remedy(format!("ALTER ROLE {user} REPLICATION")));
     }
     if source.failover && connection.version() < slot::FAILOVER_SINCE {
-        let what = format!("slots follow a failover from PostgreSQL {} on", slot::FAILOVER_SINCE);
-        return Err(CaptureError::new(what).remedy("Leave the option failover out."));
+        let what = format!("failover slots require PostgreSQL {} or later", slot::FAILOVER_SINCE);
+        return Err(CaptureError::new(what).remedy("Remove the option failover."));
     }
     Ok(())
 }
@@ -98,8 +101,8 @@ fn check_slot(connection: &mut Connection, source: &SourceDefinition) -> Result<
         return Ok(());
     }
     let name = &source.slot;
-    Err(CaptureError::new(format!("there is a replication slot {name} already, which somebody may need"))
-        .remedy(format!("Name another with the option slot, or SELECT pg_drop_replication_slot('{name}').")))
+    Err(CaptureError::new(format!("the replication slot {name} already exists and may belong to another client"))
+        .remedy(format!("Choose another name with the option slot, or SELECT pg_drop_replication_slot('{name}').")))
 }
 
 /// The columns of a table, with types of our SQL.
@@ -109,7 +112,7 @@ pub fn columns(source: &SourceDefinition, name: &TableName) -> Result<Vec<Source
     let table = tables
         .values()
         .find(|table| table.name == *name)
-        .ok_or_else(|| CaptureError::new(format!("{name} is no table of the database")))?;
+        .ok_or_else(|| CaptureError::new(format!("table {name} does not exist in the database")))?;
     let mut types = Types::default();
     types.learn(connection, table.columns.iter().map(|column| column.type_oid))?;
     let key = table.key();

@@ -12,7 +12,7 @@ const NAP_MAX: Duration = Duration::from_millis(100);
 
 /// The work was told to stop.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-#[error("told to stop")]
+#[error("stopped on request")]
 pub struct Stopped;
 
 /// A word by which others stop the work. Clones are one word.

@@ -25,7 +25,7 @@ pub enum TakeoverError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     #[error(
-        "no checkpoint came within {} seconds to take in what was rewritten; the next one does",
+        "no checkpoint installed the rewritten segments within {} seconds; the next checkpoint will install them",
         CHECKPOINT_WAIT_MAX.as_secs()
     )]
     NoCheckpoint,

@@ -34,9 +34,9 @@ enum Value {
 /// Why a value can't be set.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum InvalidConfig {
-    #[error("groups have no config {name}")]
+    #[error("unknown group config {name}")]
     Unknown { name: String },
-    #[error("{value} is not a legal value of {name}: {wanted}")]
+    #[error("{value} is not a valid value of {name}: expected {wanted}")]
     Value { name: &'static str, value: String, wanted: String },
 }
 
@@ -77,14 +77,14 @@ pub const TABLE: &[Definition] = &[
         name: "consumer.heartbeat.interval.ms",
         kind: Kind::Int,
         synonym: Some("group.consumer.heartbeat.interval.ms"),
-        documentation: "How often a member of a consumer group is to send a heartbeat.",
+        documentation: "The heartbeat interval for members of a consumer group.",
         value: Value::Number { default: |_| 5_000, min: |_| 5_000, max: |_| 15_000 },
     },
     Definition {
         name: "consumer.session.timeout.ms",
         kind: Kind::Int,
         synonym: Some("group.consumer.session.timeout.ms"),
-        documentation: "A member of a consumer group that isn't heard of for so long is put out.",
+        documentation: "A member of a consumer group is removed if it sends no heartbeat for this long.",
         value: Value::Number { default: |_| 45_000, min: |_| 45_000, max: |_| 60_000 },
     },
     Definition {
@@ -98,14 +98,14 @@ pub const TABLE: &[Definition] = &[
         name: LIMIT,
         kind: Kind::Int,
         synonym: Some("group.share.delivery.count.limit"),
-        documentation: "How often a record is delivered before it is given up.",
+        documentation: "The maximum number of delivery attempts for a record.",
         value: Value::Number { default: |settings| settings.delivery_count_limit.into(), min: |_| 2, max: |_| 10 },
     },
     Definition {
         name: HEARTBEAT,
         kind: Kind::Int,
         synonym: Some("group.share.heartbeat.interval.ms"),
-        documentation: "How often a member of a share group is to send a heartbeat.",
+        documentation: "The heartbeat interval for members of a share group.",
         value: Value::Number { default: |settings| settings.heartbeat_interval_ms, min: |_| 5_000, max: |_| 15_000 },
     },
     Definition {
@@ -119,7 +119,7 @@ pub const TABLE: &[Definition] = &[
         name: LOCKS,
         kind: Kind::Int,
         synonym: Some("group.share.partition.max.record.locks"),
-        documentation: "New records of a partition are delivered while fewer than these are between its start offset and the last one delivered.",
+        documentation: "New records of a partition are delivered only while fewer than this number lie between its start offset and the last delivered record.",
         value: Value::Number { default: |settings| settings.locks_max, min: |_| 100, max: |_| 4_000 },
     },
     Definition {
@@ -144,7 +144,7 @@ pub const TABLE: &[Definition] = &[
         name: SESSION,
         kind: Kind::Int,
         synonym: Some("group.share.session.timeout.ms"),
-        documentation: "A member of a share group that isn't heard of for so long is put out.",
+        documentation: "A member of a share group is removed if it sends no heartbeat for this long.",
         value: Value::Number { default: |settings| settings.session_timeout_ms, min: |_| 45_000, max: |_| 60_000 },
     },
 ];

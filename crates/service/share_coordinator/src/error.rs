@@ -23,7 +23,7 @@ pub enum ShareError {
     NotEmpty,
     #[error("the partition does not exist")]
     UnknownPartition,
-    #[error("as many groups or share-partitions as there may be; try again later")]
+    #[error("the maximum number of groups or share-partitions is reached; try again later")]
     Full,
     #[error(transparent)]
     Read(#[from] ReadError),
@@ -31,8 +31,8 @@ pub enum ShareError {
     Propose(#[from] ProposeError),
     #[error(transparent)]
     Refused(#[from] ShareRefusal),
-    #[error("another state of the share-partition came into force meanwhile; try again")]
+    #[error("the state of the share-partition was changed concurrently; try again")]
     Fenced,
-    #[error("a task ended without a result; it is a fault of the server")]
+    #[error("internal error: a task ended without a result")]
     Lost,
 }

@@ -180,7 +180,7 @@ fn expected_of(value: &Value) -> Result<Expected, Problem> {
     match value {
         Value::String(text) => expected_of_text(text),
         Value::Number(number) => expected_of_text(&number.to_string()),
-        _ => Err(Problem::malformed(format!("expected is {EXPECTED_ACCEPTED}"))),
+        _ => Err(Problem::malformed(format!("expected must be {EXPECTED_ACCEPTED}"))),
     }
 }
 
@@ -207,14 +207,16 @@ impl QueryIn {
     pub fn into_query(self) -> Result<Query, Problem> {
         if self.items.len() > QUERY_ITEMS_MAX {
             let count = self.items.len();
-            return Err(Problem::unprocessable(format!("the query has {count} items, {QUERY_ITEMS_MAX} are the most")));
+            return Err(Problem::unprocessable(format!(
+                "the query has {count} items, the maximum is {QUERY_ITEMS_MAX}"
+            )));
         }
         let item = |item: QueryItemIn| {
             let words = item.types.iter().chain(&item.tags);
             if item.types.len() + item.tags.len() > FILTER_WORDS_MAX
                 || words.clone().any(|word| word.len() > WORD_BYTES_MAX)
             {
-                let limits = format!("{FILTER_WORDS_MAX} types and tags of {WORD_BYTES_MAX} bytes are the most");
+                let limits = format!("the maximum is {FILTER_WORDS_MAX} types and tags of {WORD_BYTES_MAX} bytes each");
                 return Err(Problem::unprocessable(format!("an item of the query is too large; {limits}")));
             }
             Ok(QueryItem { types: item.types, tags: item.tags })
@@ -224,7 +226,7 @@ impl QueryIn {
 }
 
 pub fn parsed<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Problem> {
-    serde_json::from_slice(body).map_err(|fault| Problem::malformed(format!("the body: {fault}")))
+    serde_json::from_slice(body).map_err(|fault| Problem::malformed(format!("invalid request body: {fault}")))
 }
 
 fn ids_of(events: &[NewEvent]) -> Vec<String> {

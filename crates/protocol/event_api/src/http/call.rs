@@ -30,7 +30,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Path {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let found = RawPathParams::from_request_parts(parts, state)
             .await
-            .map_err(|fault| Problem::malformed(format!("the path: {}", fault.body_text())))?;
+            .map_err(|fault| Problem::malformed(format!("invalid path: {}", fault.body_text())))?;
         let of = |name: &str| found.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value);
         let stream = StreamName::new(of("stream")).map_err(|fault| Problem::unprocessable(fault.to_string()))?;
         Ok(Self { stream, version: of("version").to_owned() })
@@ -49,14 +49,14 @@ impl FromRequest<SharedApi> for JsonBody {
 
     async fn from_request(request: Request, api: &SharedApi) -> Result<Self, Problem> {
         if !is_json(text(request.headers(), header::CONTENT_TYPE.as_str())?.unwrap_or_default()) {
-            let title = "the body has to be application/json";
+            let title = "the content type of the body must be application/json";
             return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", title, ""));
         }
         let announced = text(request.headers(), header::CONTENT_LENGTH.as_str())?.and_then(|text| text.parse().ok());
         // Of a body whose length nobody knows yet, the most is assumed.
         let bytes = announced.unwrap_or(BODY_BYTES_MAX);
         if bytes > BODY_BYTES_MAX {
-            return Err(Problem::too_large(format!("the body has {bytes} bytes, {BODY_BYTES_MAX} are the most"))
+            return Err(Problem::too_large(format!("the body has {bytes} bytes, the maximum is {BODY_BYTES_MAX}"))
                 .with("bytes_max", BODY_BYTES_MAX));
         }
         let permits = u32::try_from(bytes.min(UPLOADS_BYTES_MAX)).unwrap_or(u32::MAX);
@@ -68,15 +68,15 @@ impl FromRequest<SharedApi> for JsonBody {
                 Err(Problem::too_large(format!("the body has more than {BODY_BYTES_MAX} bytes"))
                     .with("bytes_max", BODY_BYTES_MAX))
             }
-            Ok(Err(fault)) => Err(Problem::malformed(format!("the body: {}", fault.body_text()))),
+            Ok(Err(fault)) => Err(Problem::malformed(format!("cannot read the request body: {}", fault.body_text()))),
             Err(_) => Err(too_slow(BODY_TIME_MAX)),
         }
     }
 }
 
 fn too_slow(time: Duration) -> Problem {
-    let detail = format!("it was not here after {} s", time.as_secs());
-    Problem::new(StatusCode::REQUEST_TIMEOUT, "too-slow", "the body did not come in time", detail)
+    let detail = format!("the request body was incomplete after {} s", time.as_secs());
+    Problem::new(StatusCode::REQUEST_TIMEOUT, "too-slow", "timed out waiting for the request body", detail)
 }
 
 /// Whether a media type is JSON's, or one of those built on it.
@@ -88,7 +88,8 @@ pub fn is_json(content_type: &str) -> bool {
 /// The value of a header, where it is text.
 pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Problem> {
     let read = |value: &'a header::HeaderValue| {
-        std::str::from_utf8(value.as_bytes()).map_err(|_| Problem::malformed(format!("the header {name} is no text")))
+        std::str::from_utf8(value.as_bytes())
+            .map_err(|_| Problem::malformed(format!("the header {name} is not valid text")))
     };
     headers.get(name).map(read).transpose()
 }
@@ -102,6 +103,7 @@ pub fn wants_events(headers: &HeaderMap) -> bool {
 }
 
 pub fn json(status: StatusCode, body: &impl Serialize) -> Response {
-    let body = serde_json::to_vec(body).expect("our own answers have text for keys and no numbers that JSON lacks");
+    let body =
+        serde_json::to_vec(body).expect("responses contain only string keys and numbers that JSON can represent");
     (status, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }

@@ -19,7 +19,7 @@ impl From<AppendError> for Problem {
                     .with("position", position.0)
             }
             AppendError::PartlyRepeated { stream } => {
-                let title = "some of these events are there already";
+                let title = "some of these events already exist";
                 Self::new(StatusCode::CONFLICT, "partly-repeated", title, detail).with("stream", stream.as_str())
             }
             AppendError::RepeatedId { id } => Self::unprocessable(detail).with("id", id),
@@ -42,9 +42,9 @@ impl From<AppendError> for Problem {
 impl From<ProposeError> for Problem {
     fn from(error: ProposeError) -> Self {
         let (name, title) = match error {
-            ProposeError::Unknown => ("outcome-unknown", "whether it happened is not known"),
-            ProposeError::NotLeader => ("not-leader", "another node takes the writes"),
-            ProposeError::Closed | ProposeError::Poisoned { .. } => ("unavailable", "no writes are taken"),
+            ProposeError::Unknown => ("outcome-unknown", "the outcome of the write is unknown"),
+            ProposeError::NotLeader => ("not-leader", "another node is the leader"),
+            ProposeError::Closed | ProposeError::Poisoned { .. } => ("unavailable", "writes are not accepted"),
         };
         Self::new(StatusCode::SERVICE_UNAVAILABLE, name, title, error.to_string())
     }
@@ -65,7 +65,7 @@ impl From<ReadError> for Problem {
                 FaultKind::Corrupt => {
                     Self::new(StatusCode::INTERNAL_SERVER_ERROR, "damaged", "stored bytes are damaged", detail)
                 }
-                _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, "unreadable", "it can't be read now", detail),
+                _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, "unreadable", "the data cannot be read now", detail),
             },
         }
     }
@@ -79,7 +79,7 @@ impl From<StartScavengeError> for Problem {
                 Self::new(StatusCode::CONFLICT, "scavenge-running", "a scavenge is running", detail).with("id", id)
             }
             StartScavengeError::Thread { .. } => {
-                Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "it can't be begun now", detail)
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the scavenge cannot be started now", detail)
             }
         }
     }
@@ -95,7 +95,7 @@ pub fn no_stream(detail: String) -> Problem {
 }
 
 pub fn tombstoned(detail: String) -> Problem {
-    Problem::new(StatusCode::GONE, "stream-tombstoned", "the stream was deleted for ever", detail)
+    Problem::new(StatusCode::GONE, "stream-tombstoned", "the stream was permanently deleted", detail)
 }
 
 /// The first stream that isn't as expected stands in the document itself, all of them in `conflicts`.

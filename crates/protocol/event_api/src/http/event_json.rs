@@ -57,7 +57,7 @@ impl EventIn {
         let word = |what: &str, text: &str| match text.len() {
             0 => Err(format!("its {what} is empty")),
             bytes if bytes > WORD_BYTES_MAX => {
-                Err(format!("its {what} has {bytes} bytes, {WORD_BYTES_MAX} are the most"))
+                Err(format!("its {what} has {bytes} bytes, the maximum is {WORD_BYTES_MAX}"))
             }
             _ => Ok(()),
         };
@@ -69,12 +69,12 @@ impl EventIn {
             word("content_type", content_type)?;
         }
         if self.tags.len() > EVENT_TAGS_MAX {
-            return Err(format!("it has {} tags, {EVENT_TAGS_MAX} are the most", self.tags.len()));
+            return Err(format!("it has {} tags, the maximum is {EVENT_TAGS_MAX}", self.tags.len()));
         }
         self.tags.iter().try_for_each(|tag| word("tag", tag))?;
         if let Some(time) = &self.time {
             DateTime::parse_from_rfc3339(time)
-                .map_err(|_| format!("its time is {time}, RFC 3339 is expected, as 2026-01-31T12:00:00Z"))?;
+                .map_err(|_| format!("its time {time} is not in RFC 3339 format, for example 2026-01-31T12:00:00Z"))?;
         }
         let (content_type, data) = content(self.content_type, self.data, self.data_base64)?;
         let metadata = match (self.metadata, self.metadata_base64) {
@@ -84,7 +84,7 @@ impl EventIn {
             (None, None) => None,
         };
         if self.headers.len() > EVENT_HEADERS_MAX {
-            return Err(format!("it has {} headers, {EVENT_HEADERS_MAX} are the most", self.headers.len()));
+            return Err(format!("it has {} headers, the maximum is {EVENT_HEADERS_MAX}", self.headers.len()));
         }
         let headers = self.headers.into_iter().map(HeaderIn::into_pair).collect::<Result<_, _>>()?;
         Ok(NewEvent {
@@ -110,7 +110,9 @@ fn content(
         (Some(json), None) => {
             let content_type = content_type.unwrap_or_else(|| JSON.to_owned());
             if !is_json(&content_type) {
-                return Err(format!("its data is JSON, which {content_type} is not; give other data as data_base64"));
+                return Err(format!(
+                    "its data is JSON, but {content_type} is not a JSON media type; send other data as data_base64"
+                ));
             }
             Ok((content_type, raw_bytes(json)))
         }
@@ -122,10 +124,13 @@ fn content(
 impl HeaderIn {
     fn into_pair(self) -> Result<(String, Option<Bytes>), String> {
         if self.name.is_empty() || self.name.len() > WORD_BYTES_MAX {
-            return Err(format!("the name of a header has 1 to {WORD_BYTES_MAX} bytes"));
+            return Err(format!("a header name must have 1 to {WORD_BYTES_MAX} bytes"));
         }
         if header::is_reserved(&self.name) {
-            return Err(format!("a header can't be called {}: events have a member for it", self.name));
+            return Err(format!(
+                "the header name {} is reserved; set the corresponding field of the event instead",
+                self.name
+            ));
         }
         let value = match (self.value, self.value_base64) {
             (Some(_), Some(_)) => return Err(format!("its header {} has two values", self.name)),
@@ -142,7 +147,7 @@ fn raw_bytes(json: Box<RawValue>) -> Bytes {
 }
 
 fn decoded(member: &str, text: &str) -> Result<Bytes, String> {
-    BASE64.decode(text).map(Bytes::from).map_err(|fault| format!("its {member} is no base64: {fault}"))
+    BASE64.decode(text).map(Bytes::from).map_err(|fault| format!("its {member} is not valid base64: {fault}"))
 }
 
 /// All events of a list; the first that can't be is named by its place.

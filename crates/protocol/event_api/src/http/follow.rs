@@ -25,7 +25,7 @@ pub fn is_wanted(parameters: &Parameters, headers: &HeaderMap) -> Result<bool, P
 /// Who follows has no pages.
 pub fn refuse_paging(parameters: &Parameters) -> Result<(), Problem> {
     match ["limit", "direction"].into_iter().find(|name| parameters.has(name)) {
-        Some(name) => Err(Problem::malformed(format!("{name} has no meaning for an event stream; leave it out"))),
+        Some(name) => Err(Problem::malformed(format!("{name} does not apply to an event stream; remove it"))),
         None => Ok(()),
     }
 }
@@ -36,7 +36,7 @@ pub fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
         None | Some("") => Ok(None),
         Some(text) => match text.parse() {
             Ok(id) => Ok(Some(id)),
-            Err(_) => Err(Problem::malformed(format!("last-event-id: {text} is no number"))),
+            Err(_) => Err(Problem::malformed(format!("last-event-id: {text} is not a number"))),
         },
     }
 }
@@ -44,7 +44,7 @@ pub fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
 pub fn respond(api: &SharedApi, target: Target, from: FollowFrom) -> Result<Response, Problem> {
     let Ok(permit) = api.followers.clone().try_acquire_owned() else {
         let followers_max = api.options.followers_max;
-        let detail = format!("{followers_max} event streams are open, which is the most");
+        let detail = format!("the limit of {followers_max} open event streams is reached; try again later");
         return Err(Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "too-many-followers",
@@ -133,7 +133,8 @@ impl Follower {
                     Numbering::Version => event.version.map(|version| version.0),
                     Numbering::Position => Some(event.position.0),
                 };
-                let data = serde_json::to_vec(&EventOut::of(&event)).expect("text for keys, numbers that JSON has");
+                let data = serde_json::to_vec(&EventOut::of(&event))
+                    .expect("only string keys and numbers that JSON can represent");
                 sse::push(out, None, id, &data);
             }
             Some(Ok(Followed::Checkpoint(position))) => {

@@ -14,14 +14,14 @@ impl Parameters {
     /// Accepts only parameters of these names.
     pub fn read(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
         let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
-            .map_err(|fault| Problem::malformed(format!("the query of the URL: {fault}")))?;
+            .map_err(|fault| Problem::malformed(format!("invalid query string: {fault}")))?;
         match pairs.iter().find(|(name, _)| !known.contains(&name.as_str())) {
             Some((name, _)) if known.is_empty() => {
-                Err(Problem::malformed(format!("there is no parameter {name}; this path has none")))
+                Err(Problem::malformed(format!("unknown parameter {name}; this path accepts no parameters")))
             }
             Some((name, _)) => {
                 let known = known.join(", ");
-                Err(Problem::malformed(format!("there is no parameter {name}; this path has {known}")))
+                Err(Problem::malformed(format!("unknown parameter {name}; this path accepts {known}")))
             }
             None => Ok(Self(pairs)),
         }
@@ -32,7 +32,7 @@ impl Parameters {
         let mut values = self.0.iter().filter(|(known, _)| known == name).map(|(_, value)| value.as_str());
         let value = values.next();
         match values.next() {
-            Some(_) => Err(Problem::malformed(format!("the parameter {name} stands twice"))),
+            Some(_) => Err(Problem::malformed(format!("the parameter {name} appears twice"))),
             None => Ok(value),
         }
     }
@@ -41,7 +41,7 @@ impl Parameters {
     pub fn all(&self, name: &str, count_max: usize) -> Result<Vec<String>, Problem> {
         let values: Vec<_> = self.0.iter().filter(|(known, _)| known == name).map(|(_, value)| value.clone()).collect();
         match values.len() > count_max {
-            true => Err(Problem::malformed(format!("the parameter {name} may stand {count_max} times"))),
+            true => Err(Problem::malformed(format!("the parameter {name} may appear at most {count_max} times"))),
             false => Ok(values),
         }
     }

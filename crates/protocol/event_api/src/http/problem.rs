@@ -26,12 +26,12 @@ impl Problem {
 
     /// The request can't be understood.
     pub fn malformed(detail: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "malformed-request", "the request can't be understood", detail)
+        Self::new(StatusCode::BAD_REQUEST, "malformed-request", "the request is malformed", detail)
     }
 
     /// The request can be understood, and asks for what can't be.
     pub fn unprocessable(detail: impl Into<String>) -> Self {
-        Self::new(StatusCode::UNPROCESSABLE_ENTITY, "unprocessable", "the request asks for what can't be", detail)
+        Self::new(StatusCode::UNPROCESSABLE_ENTITY, "unprocessable", "the request cannot be processed", detail)
     }
 
     pub fn too_large(detail: impl Into<String>) -> Self {
@@ -39,7 +39,7 @@ impl Problem {
     }
 
     pub fn method_not_allowed() -> Self {
-        let title = "this path has other methods, see the header allow";
+        let title = "the method is not allowed for this path; see the Allow header";
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", title, "")
     }
 

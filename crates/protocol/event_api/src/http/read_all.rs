@@ -151,7 +151,9 @@ fn filter(parameters: &Parameters, query: Option<Query>) -> Result<Filter, Probl
         (None, true) => Query::default(),
         (None, false) => Query { items: vec![item] },
         (Some(_), false) => {
-            return Err(Problem::malformed("a query says its types and tags itself; leave out type and tag"));
+            return Err(Problem::malformed(
+                "a query cannot be combined with the parameters type and tag; put them into the query",
+            ));
         }
     };
     Ok(Filter {
@@ -168,7 +170,7 @@ fn filter(parameters: &Parameters, query: Option<Query>) -> Result<Filter, Probl
 fn regex(parameters: &Parameters, name: &str) -> Result<Option<Regex>, Problem> {
     let Some(text) = parameters.one(name)? else { return Ok(None) };
     if text.len() > REGEX_BYTES_MAX {
-        return Err(Problem::malformed(format!("{name} has {} bytes, {REGEX_BYTES_MAX} are the most", text.len())));
+        return Err(Problem::malformed(format!("{name} has {} bytes, the maximum is {REGEX_BYTES_MAX}", text.len())));
     }
     let built = RegexBuilder::new(text).size_limit(REGEX_COMPILED_BYTES_MAX).build();
     built.map(Some).map_err(|fault| Problem::malformed(format!("{name}: {fault}")))

@@ -94,7 +94,7 @@ async fn follow_stream(
     };
     // A client of event streams asks again whenever one ends, unless it is told so before it begins.
     if let StreamInfo { state: StreamState::Tombstoned, name, .. } = api.store.stream_info(&stream).await? {
-        return Err(error::tombstoned(format!("stream {name} was deleted for ever")).with("stream", name.as_str()));
+        return Err(error::tombstoned(format!("stream {name} was permanently deleted")).with("stream", name.as_str()));
     }
     follow::respond(api, Target::Stream(stream), from)
 }
@@ -132,7 +132,7 @@ pub async fn raw(State(api): State<SharedApi>, path: Path, headers: HeaderMap, u
         "last" => (StreamFrom::End, Direction::Backwards),
         text => match text.parse() {
             Ok(version) => (StreamFrom::Version(StreamVersion(version)), Direction::Forwards),
-            Err(_) => return Err(Problem::malformed(format!("{text} is no version; give a number, or last"))),
+            Err(_) => return Err(Problem::malformed(format!("{text} is not a version; use a number, or last"))),
         },
     };
     token::wait(&api, &parameters, &headers).await?;

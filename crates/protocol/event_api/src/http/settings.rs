@@ -118,14 +118,18 @@ pub async fn replace(
 impl SettingsIn {
     fn into_metadata(self) -> Result<Vec<u8>, Problem> {
         if let Some(name) = self.custom.keys().find(|name| name.starts_with('$')) {
-            return Err(Problem::unprocessable(format!("custom has {name}; names that begin with $ are the store's")));
+            return Err(Problem::unprocessable(format!(
+                "custom contains {name}; names that begin with $ are reserved"
+            )));
         }
         if self.truncate_before.is_some_and(|version| version >= DELETED) {
-            return Err(Problem::unprocessable("no stream has so many events; delete it by the method DELETE"));
+            return Err(Problem::unprocessable(
+                "truncate_before is too large; to delete the stream, use the method DELETE",
+            ));
         }
         if self.max_count == Some(0) || self.max_age_seconds == Some(0) {
             return Err(Problem::unprocessable(
-                "max_count and max_age_seconds are at least 1; leave them out for no limit",
+                "max_count and max_age_seconds must be at least 1; omit them for no limit",
             ));
         }
         let mut members = self.custom;

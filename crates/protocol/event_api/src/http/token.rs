@@ -36,15 +36,16 @@ pub async fn wait(api: &Api, parameters: &Parameters, headers: &HeaderMap) -> Re
         },
     };
     let token: Token =
-        text.parse().map_err(|()| Problem::malformed(format!("{text} is no token; they are shard:lsn")))?;
+        text.parse().map_err(|()| Problem::malformed(format!("{text} is not a token; the format is shard:lsn")))?;
     if token.shard != api.options.shard {
-        let detail = format!("the token is of shard {}, these events are in shard {}", token.shard, api.options.shard);
+        let detail =
+            format!("the token belongs to shard {}, but these events are in shard {}", token.shard, api.options.shard);
         return Err(Problem::unprocessable(detail));
     }
     let limit = api.options.token_wait_max;
     timeout(limit, api.store.wait_applied(token.lsn)).await.map_err(|_| {
-        let detail = format!("{token} was not applied after {} ms; ask again", limit.as_millis());
-        let title = "what the token names is not applied yet";
+        let detail = format!("{token} was not applied after {} ms; try again", limit.as_millis());
+        let title = "the write that the token refers to is not applied yet";
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "not-yet-applied", title, detail)
     })
 }

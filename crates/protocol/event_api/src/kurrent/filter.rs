@@ -54,10 +54,9 @@ impl Wanted {
                 Subject::EventType => wanted.filter.type_regex = Some(regex),
             },
             Err(_) => {
-                let regex = fancy_regex::RegexBuilder::new(regex)
-                    .backtrack_limit(LOOKING_STEPS_MAX)
-                    .build()
-                    .map_err(|fault| error_code::invalid(format!("the filter's regular expression: {fault}")))?;
+                let regex = fancy_regex::RegexBuilder::new(regex).backtrack_limit(LOOKING_STEPS_MAX).build().map_err(
+                    |fault| error_code::invalid(format!("invalid regular expression in the filter: {fault}")),
+                )?;
                 wanted.looking = Some((subject, regex));
             }
         }
@@ -69,7 +68,7 @@ impl Wanted {
         let wanted = match options.filter {
             Some(Asked::StreamIdentifier(asked)) => Self::new(Subject::Stream, &asked.regex, asked.prefix)?,
             Some(Asked::EventType(asked)) => Self::new(Subject::EventType, &asked.regex, asked.prefix)?,
-            None => return Err(error_code::invalid("the filter says neither stream nor event type")),
+            None => return Err(error_code::invalid("the filter specifies neither stream nor event type")),
         };
         let window = match options.window {
             Some(Window::Max(window)) => window,
@@ -93,7 +92,9 @@ impl Wanted {
             (Subject::Stream, Some(stream)) => regex.is_match(stream.as_str()),
             (Subject::Stream, None) => regex.is_match(event::STREAM_OF_STREAMLESS),
         };
-        found.map_err(|fault| error_code::invalid(format!("the filter's regular expression: {fault}; simplify it")))
+        found.map_err(|fault| {
+            error_code::invalid(format!("cannot use the regular expression in the filter: {fault}; simplify it"))
+        })
     }
 }
 

@@ -26,10 +26,10 @@ pub(crate) fn id_of(message: Option<&client::Uuid>) -> Result<Uuid, Status> {
             halves.most_significant_bits.cast_unsigned(),
             halves.least_significant_bits.cast_unsigned(),
         ),
-        None => return Err(error_code::invalid("an id is missing; send a UUID as text or as two halves")),
+        None => return Err(error_code::invalid("an id is missing; send a UUID as a string or in structured form")),
     };
     if id.is_nil() {
-        return Err(error_code::invalid("an id is the empty UUID; every event needs its own"));
+        return Err(error_code::invalid("an id is the empty UUID; every event needs a unique id"));
     }
     Ok(id)
 }

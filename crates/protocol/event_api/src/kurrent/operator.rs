@@ -22,7 +22,7 @@ impl MonitoringService for Monitoring {
     type StatsStream = BoxStream<'static, Result<StatsResp, Status>>;
 
     async fn stats(&self, _: Request<StatsReq>) -> Result<Response<Self::StatsStream>, Status> {
-        Err(Status::unimplemented("figures are not served here; read them from /metrics"))
+        Err(Status::unimplemented("statistics are not available through this API; read them from /metrics"))
     }
 }
 
@@ -48,23 +48,23 @@ impl OperationsService for Operations {
     }
 
     async fn shutdown(&self, _: Request<Empty>) -> Result<Response<Empty>, Status> {
-        Err(Status::unimplemented("a node is stopped by a signal to its process"))
+        Err(Status::unimplemented("to stop a node, send a signal to its process"))
     }
 
     async fn merge_indexes(&self, _: Request<Empty>) -> Result<Response<Empty>, Status> {
-        Err(Status::unimplemented("the index merges its files by itself"))
+        Err(Status::unimplemented("the index merges its files automatically"))
     }
 
     async fn resign_node(&self, _: Request<Empty>) -> Result<Response<Empty>, Status> {
-        Err(Status::unimplemented("this node is alone and can't resign"))
+        Err(Status::unimplemented("this is the only node, so it cannot resign"))
     }
 
     async fn set_node_priority(&self, _: Request<SetNodePriorityReq>) -> Result<Response<Empty>, Status> {
-        Err(Status::unimplemented("this node is alone; nodes have no priorities"))
+        Err(Status::unimplemented("this is the only node; node priorities are not supported"))
     }
 
     async fn restart_persistent_subscriptions(&self, _: Request<Empty>) -> Result<Response<Empty>, Status> {
-        Err(Status::unimplemented("ask the service of persistent subscriptions: RestartSubsystem"))
+        Err(Status::unimplemented("call RestartSubsystem of the persistent subscriptions service instead"))
     }
 }
 

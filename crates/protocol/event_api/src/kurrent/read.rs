@@ -94,7 +94,7 @@ impl Asked {
         let amount = match options.count_option {
             Some(CountOption::Count(count)) => Amount::Events(count),
             Some(CountOption::Subscription(_)) => Amount::Subscription,
-            None => return Err(error_code::invalid("the read says neither count nor subscription")),
+            None => return Err(error_code::invalid("the read specifies neither count nor subscription")),
         };
         if amount == Amount::Subscription && direction == Direction::Backwards {
             return Err(error_code::invalid("a subscription can't run backwards"));
@@ -102,7 +102,7 @@ impl Asked {
         let source = match (options.stream_option, options.filter_option) {
             (Some(StreamOption::Stream(stream)), Some(FilterOption::NoFilter(_))) => of_stream(&stream)?,
             (Some(StreamOption::Stream(_)), Some(FilterOption::Filter(_))) => {
-                return Err(error_code::invalid("only reads of $all have filters"));
+                return Err(error_code::invalid("only reads of $all can have a filter"));
             }
             (Some(StreamOption::All(all)), Some(FilterOption::NoFilter(_))) => {
                 Source::All { from: all_from(&all)?, wanted: Wanted::default(), checkpoint_interval: None }
@@ -111,8 +111,8 @@ impl Asked {
                 let (wanted, interval) = Wanted::of(filter)?;
                 Source::All { from: all_from(&all)?, wanted, checkpoint_interval: Some(interval) }
             }
-            (Some(_), None) => return Err(error_code::invalid("the read says neither filter nor no_filter")),
-            (None, _) => return Err(error_code::invalid("the read says neither stream nor all")),
+            (Some(_), None) => return Err(error_code::invalid("the read specifies neither filter nor no_filter")),
+            (None, _) => return Err(error_code::invalid("the read specifies neither stream nor all")),
         };
         Ok(Self { source, direction, amount, how })
     }
@@ -120,7 +120,7 @@ impl Asked {
 
 fn how(options: &read_req::Options) -> Result<How, Status> {
     let form: &asked::UuidOption =
-        options.uuid_option.as_ref().ok_or_else(|| error_code::invalid("the read doesn't say how it wants UUIDs"))?;
+        options.uuid_option.as_ref().ok_or_else(|| error_code::invalid("the read does not specify a UUID format"))?;
     Ok(How {
         follow_links: options.resolve_links,
         id_form: match form.content {
@@ -140,7 +140,7 @@ fn of_stream(stream: &StreamOptions) -> Result<Source, Status> {
         }
         Some(stream_options::RevisionOption::Revision(revision)) => StreamFrom::Version(StreamVersion(revision)),
         Some(stream_options::RevisionOption::Start(_)) => StreamFrom::Start,
-        None => return Err(error_code::invalid("the read doesn't say at which revision it begins")),
+        None => return Err(error_code::invalid("the read does not specify a start revision")),
     };
     Ok(match Virtual::of(&name) {
         Some(stream) => Source::Virtual { stream, name, from },
@@ -154,6 +154,6 @@ fn all_from(all: &AllOptions) -> Result<AllFrom, Status> {
         Some(all_options::AllOption::Position(position)) => Ok(AllFrom::Position(Position(position.commit_position))),
         Some(all_options::AllOption::Start(_)) => Ok(AllFrom::Start),
         Some(all_options::AllOption::End(_)) => Ok(AllFrom::End),
-        None => Err(error_code::invalid("the read doesn't say at which position it begins")),
+        None => Err(error_code::invalid("the read does not specify a start position")),
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn no_requests() -> Status {
 
 pub(super) fn stream_repeated(stream: &str) -> Status {
     let detail = StreamAlreadyInAppendSessionErrorDetails { stream: stream.to_owned() };
-    let message = format!("stream '{stream}' stands twice in the session; send all its records in one request");
+    let message = format!("stream '{stream}' appears twice in the session; send all its records in one request");
     let detail = detail_of("StreamAlreadyInAppendSessionErrorDetails", &detail);
     streams(Code::Aborted, StreamsError::StreamAlreadyInAppendSession, message, Some(detail))
 }
@@ -42,21 +42,22 @@ pub(super) fn record_too_large(stream: &str, record_id: &str, bytes: usize, byte
         size: short(bytes),
         max_size: short(bytes_max),
     };
-    let message = format!("record {record_id} has {bytes} bytes, at most {bytes_max} are possible");
+    let message = format!("record {record_id} has {bytes} bytes, the maximum is {bytes_max}");
     let detail = detail_of("AppendRecordSizeExceededErrorDetails", &detail);
     streams(Code::InvalidArgument, StreamsError::AppendRecordSizeExceeded, message, Some(detail))
 }
 
 pub(super) fn append_too_large(bytes: usize, bytes_max: usize) -> Status {
     let detail = AppendTransactionSizeExceededErrorDetails { size: short(bytes), max_size: short(bytes_max) };
-    let message = format!("the append has {bytes} bytes, at most {bytes_max} are possible; send it in parts");
+    let message = format!("the append has {bytes} bytes, the maximum is {bytes_max}; send it in parts");
     let detail = detail_of("AppendTransactionSizeExceededErrorDetails", &detail);
     streams(Code::Aborted, StreamsError::AppendTransactionSizeExceeded, message, Some(detail))
 }
 
 pub(super) fn tombstoned(stream: &str) -> Status {
     let detail = StreamTombstonedErrorDetails { stream: stream.to_owned() };
-    let message = format!("Stream '{stream}' has been tombstoned: it was deleted for ever; write to another one.");
+    let message =
+        format!("Stream '{stream}' has been tombstoned: it was permanently deleted; write to another stream.");
     let detail = detail_of("StreamTombstonedErrorDetails", &detail);
     streams(Code::FailedPrecondition, StreamsError::StreamTombstoned, message, Some(detail))
 }

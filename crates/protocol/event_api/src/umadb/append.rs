@@ -93,5 +93,5 @@ impl Wanted {
 
 /// The answer to a request whose source has come as far already.
 pub(super) fn not_after(source: &str, position: u64, last: u64) -> Status {
-    integrity(format!("source {source} has been followed up to position {last}, so {position} is not new"))
+    integrity(format!("source {source} is already tracked up to position {last}, so {position} is not new"))
 }

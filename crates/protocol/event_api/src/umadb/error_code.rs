@@ -23,7 +23,7 @@ pub(super) fn of_append(error: AppendError) -> Status {
     match error {
         // The position as the client counts; the text of the error has the store's.
         AppendError::ConditionFailed { position } => integrity(format!(
-            "an event at position {} matches the append's condition; read on from there and decide again",
+            "an event at position {} matches the append's condition; read from that position and decide again",
             shown(position)
         )),
         AppendError::Conflict(_) | AppendError::Tombstoned { .. } | AppendError::PartlyRepeated { .. } => {

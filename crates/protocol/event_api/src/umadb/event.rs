@@ -43,7 +43,7 @@ pub(super) fn query(query: Option<v1::Query>) -> Query {
 pub(super) fn new_event(event: v1::Event, tracking: Option<&v1::TrackingInfo>) -> Result<NewEvent, Status> {
     let id = match event.uuid.as_str() {
         "" => format!("{MADE_ID_PREFIX}{}", Uuid::new_v4()),
-        text => Uuid::parse_str(text).map_err(|_| invalid_argument(format!("{text:?} is no UUID")))?.to_string(),
+        text => Uuid::parse_str(text).map_err(|_| invalid_argument(format!("{text:?} is not a UUID")))?.to_string(),
     };
     // Clients read metadata as a dictionary.
     let mut names = HashSet::new();

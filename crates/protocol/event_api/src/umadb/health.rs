@@ -24,7 +24,7 @@ impl Health for Serving {
         let service = request.into_inner().service;
         match is_known(&service) {
             true => Ok(Response::new(answer(ServingStatus::Serving))),
-            false => Err(Status::not_found(format!("there is no service {service}"))),
+            false => Err(Status::not_found(format!("unknown service {service}"))),
         }
     }
 

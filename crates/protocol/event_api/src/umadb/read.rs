@@ -27,7 +27,7 @@ pub(super) fn answers(
     bytes_max: usize,
 ) -> Result<BoxStream<'static, Result<v1::ReadResponse, Status>>, Status> {
     if request.subscribe() {
-        return Err(invalid_argument("reading does not subscribe any more; call Subscribe".to_owned()));
+        return Err(invalid_argument("Read no longer supports subscribing; call Subscribe".to_owned()));
     }
     let direction = if request.backwards() { Direction::Backwards } else { Direction::Forwards };
     let read = Read {

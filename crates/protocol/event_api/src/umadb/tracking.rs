@@ -76,7 +76,10 @@ pub(super) async fn append(store: &EventStore, wanted: &Wanted, tracking: &v1::T
             Err(error) => return Err(of_append(error)),
         }
     }
-    Err(integrity(format!("others kept moving source {} for {TRIES_MAX} tries; try again", tracking.source)))
+    Err(integrity(format!(
+        "the position of source {} was changed concurrently in each of {TRIES_MAX} attempts; try again",
+        tracking.source
+    )))
 }
 
 fn events(wanted: &Wanted, tracking: &v1::TrackingInfo) -> Result<Vec<NewEvent>, Status> {

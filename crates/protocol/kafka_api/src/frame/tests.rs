@@ -59,7 +59,7 @@ fn an_unknown_version_is_answered_only_for_api_versions() {
 fn an_error_names_cause_and_what_would_do() {
     let produce_2 = Bytes::from_static(b"\x00\x00\x00\x02\x00\x00\x00\x05\xff\xff");
     let text = open(produce_2).map(|_| ()).expect_err("too old").to_string();
-    assert_eq!(text, "produce is not answered in version 2, only from 3 to 13");
+    assert_eq!(text, "produce version 2 is not supported; the supported versions are 3 to 13");
 }
 
 proptest! {

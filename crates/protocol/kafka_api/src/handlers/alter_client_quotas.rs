@@ -87,7 +87,7 @@ fn entity(asked: &[AskedPart]) -> Result<Entity, Refusal> {
         *place = Some(match part.entity_name.as_deref() {
             Some("") => return Err(invalid(format!("Empty {kind} not supported"))),
             Some(name) if name.len() > NAME_BYTES_MAX => {
-                return Err(invalid(format!("the name of a {kind} may have {NAME_BYTES_MAX} bytes")));
+                return Err(invalid(format!("the name of a {kind} may have at most {NAME_BYTES_MAX} bytes")));
             }
             Some(name) => Name::of(name),
             None => Name::Default,

@@ -52,6 +52,6 @@ fn judge(broker: &Broker, catalog: &Catalog, topic: &StrBytes, asked: &Reassigna
             "The manual partition assignment includes broker {}, but no such broker is registered.",
             replica.0
         )),
-        Some(_) => invalid(format!("a partition has one replica here, on broker {this}")),
+        Some(_) => invalid(format!("a partition can have only one replica, on broker {this}")),
     }
 }

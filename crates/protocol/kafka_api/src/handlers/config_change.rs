@@ -185,7 +185,7 @@ fn check_form(asked: &Asked, mode: Mode) -> Result<(), Refusal> {
         wish.name.len() > NAME_BYTES_MAX || wish.value.as_ref().is_some_and(|value| value.len() > VALUE_BYTES_MAX)
     };
     if asked.name.len() > NAME_BYTES_MAX || asked.wishes.iter().any(is_long) {
-        return invalid(format!("names may have {NAME_BYTES_MAX} bytes and values {VALUE_BYTES_MAX}"));
+        return invalid(format!("names may have at most {NAME_BYTES_MAX} bytes and values at most {VALUE_BYTES_MAX}"));
     }
     match asked.wishes.iter().find(|wish| !(SET..=SUBTRACT).contains(&wish.operation)) {
         Some(wish) => invalid(format!("Unknown operations type {}", wish.operation)),

@@ -89,7 +89,7 @@ fn plan(options: &Options, catalog: &Catalog, asked: &CreatePartitionsTopic) -> 
     let added = asked.count - current;
     match asked.assignments.as_ref().map(Vec::len) {
         Some(assigned) if i32::try_from(assigned) != Ok(added) => {
-            let message = format!("{added} partition(s) are to be added and {assigned} assigned");
+            let message = format!("{added} partition(s) would be added, but {assigned} assignment(s) were given");
             Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message))
         }
         _ => Ok((topic.id, asked.count)),

@@ -138,7 +138,7 @@ fn check_assignments(options: &Options, asked: &CreatableTopic) -> Result<i32, R
         (asked.num_partitions != BY_DEFAULT, "number of partitions"),
     ] {
         if is_set {
-            let message = format!("replicas are assigned by hand, so the {what} has to be -1");
+            let message = format!("replicas are assigned manually, so the {what} must be -1");
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
     }
@@ -154,7 +154,7 @@ fn check_assignments(options: &Options, asked: &CreatableTopic) -> Result<i32, R
     }
     let count = i32::try_from(seen.len()).map_err(|_| invalid("too many partitions".to_owned()))?;
     if seen.first() != Some(&0) || seen.last() != Some(&(count - 1)) {
-        return Err(invalid("partitions have to be numbered from 0 on without a gap".to_owned()));
+        return Err(invalid("partitions must be numbered consecutively from 0".to_owned()));
     }
     Ok(count)
 }

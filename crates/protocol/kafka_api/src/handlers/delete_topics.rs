@@ -50,7 +50,7 @@ fn find(catalog: &Catalog, named: Vec<(Option<TopicName>, Uuid)>) -> Vec<Asked> 
     for (name, id) in named {
         let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
         let (outcome, name) = match (&name, id.is_nil()) {
-            (Some(_), false) => (invalid("a topic is named by name or by id, not by both"), name),
+            (Some(_), false) => (invalid("specify a topic by name or by id, not by both"), name),
             (None, true) => (invalid("neither name nor id of the topic is given"), name),
             (Some(asked_name), true) => {
                 let topic = TopicRef::Name(asked_name.0.clone()).find(catalog);

@@ -20,7 +20,7 @@ pub(super) async fn handle(
         ENDPOINTS_OF_CONTROLLERS => {
             return refuse(ErrorCode::MismatchedEndpointType, "this is a broker's listener, not a controller's");
         }
-        _ => return refuse(ErrorCode::UnsupportedEndpointType, "no such type of endpoint"),
+        _ => return refuse(ErrorCode::UnsupportedEndpointType, "unknown endpoint type"),
     }
     let node = &broker.advertised;
     let this =

@@ -176,7 +176,7 @@ fn of_group(broker: &Broker, name: &str) -> Result<Vec<Entry>, Refusal> {
 }
 
 fn documentation(definition: &Definition) -> String {
-    let effect = if definition.has_effect { "" } else { " Kept and shown; it has no effect here." };
+    let effect = if definition.has_effect { "" } else { " Stored and reported; it has no effect here." };
     format!("{}{effect}", definition.documentation)
 }
 
@@ -197,58 +197,68 @@ fn of_broker(broker: &Broker, catalog: &Catalog, name: &str) -> Result<Vec<Entry
         documentation: documentation.to_owned(),
     };
     let own_entries = [
-        own("node.id", ConfigKind::Int, options.node_id.to_string(), "Number of this node."),
-        own("broker.id", ConfigKind::Int, options.node_id.to_string(), "Number of this node."),
-        own("advertised.listeners", ConfigKind::String, listener, "Where clients are told to come."),
+        own("node.id", ConfigKind::Int, options.node_id.to_string(), "The id of this node."),
+        own("broker.id", ConfigKind::Int, options.node_id.to_string(), "The id of this node."),
+        own("advertised.listeners", ConfigKind::String, listener, "The address that clients are given to connect to."),
         own(
             "auto.create.topics.enable",
             ConfigKind::Boolean,
             options.auto_create_topics.to_string(),
-            "Whether a topic is made when somebody asks about it.",
+            "Whether a topic is created when a client requests its metadata.",
         ),
         own(
             "num.partitions",
             ConfigKind::Int,
             options.default_partitions.to_string(),
-            "Partitions of a topic that is made without saying how many.",
+            "The default number of partitions of a new topic.",
         ),
-        own("default.replication.factor", ConfigKind::Int, "1".into(), "Copies of a partition: this node is alone."),
+        own(
+            "default.replication.factor",
+            ConfigKind::Int,
+            "1".into(),
+            "The number of replicas of a partition. This is the only node.",
+        ),
         own(
             "connections.max.idle.ms",
             ConfigKind::Long,
             options.idle_timeout.as_millis().to_string(),
-            "How long a connection may be silent.",
+            "How long a connection may be idle before it is closed.",
         ),
-        own("socket.request.max.bytes", ConfigKind::Int, options.request_bytes_max.to_string(), "Largest request."),
+        own(
+            "socket.request.max.bytes",
+            ConfigKind::Int,
+            options.request_bytes_max.to_string(),
+            "The maximum size of a request, in bytes.",
+        ),
         own(
             "fetch.max.bytes",
             ConfigKind::Int,
             options.fetch_bytes_max.to_string(),
-            "Most bytes of records in an answer.",
+            "The maximum size of the records in a fetch response, in bytes.",
         ),
         own(
             "max.incremental.fetch.session.cache.slots",
             ConfigKind::Int,
             options.fetch_sessions_max.to_string(),
-            "Fetch sessions at once.",
+            "The maximum number of fetch sessions.",
         ),
         own(
             "offset.metadata.max.bytes",
             ConfigKind::Int,
             options.offset_metadata_bytes_max.to_string(),
-            "Longest text kept beside a committed offset.",
+            "The maximum size of the metadata of a committed offset.",
         ),
         own(
             "transaction.max.timeout.ms",
             ConfigKind::Int,
             options.transaction_timeout_max_ms.to_string(),
-            "Longest time that a producer may ask to keep a transaction open.",
+            "The maximum transaction timeout that a producer may request.",
         ),
         own(
             "transactional.id.expiration.ms",
             ConfigKind::Int,
             options.transactional_id_expiration_ms.to_string(),
-            "After how long without use a transactional id is forgotten.",
+            "How long a transactional id may be unused before it expires.",
         ),
     ];
     let told = Told::of(broker, catalog);
@@ -294,7 +304,7 @@ impl Entry {
 
     fn unknown(name: &str, set: &[(String, String, i8)]) -> Self {
         let source = set.first().map_or(SOURCE_DEFAULT, |(_, _, source)| *source);
-        let documentation = "Kept and shown; what it means, only its setter knows.".to_owned();
+        let documentation = "Stored and reported; the server does not interpret it.".to_owned();
         Self {
             name: name.to_owned(),
             value: None,

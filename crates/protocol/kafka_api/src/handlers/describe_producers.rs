@@ -22,7 +22,7 @@ pub(super) async fn handle(
                 Ok(producers) => PartitionResponse::default().with_active_producers(producers),
                 Err(error) => PartitionResponse::default()
                     .with_error_code(error_code::code(Some(error)))
-                    .with_error_message(Some(text("this server has no such partition"))),
+                    .with_error_message(Some(text("the partition does not exist"))),
             }
             .with_partition_index(*index)
         };

@@ -54,9 +54,9 @@ fn check(key_type: i8, key: &str) -> Result<(), Refusal> {
         OF_GROUP | OF_TRANSACTION => Ok(()),
         OF_SHARE_PARTITION if names_share_partition(key) => Ok(()),
         OF_SHARE_PARTITION => {
-            invalid(format!("{key} does not name a share-partition, as group:topic id:partition does"))
+            invalid(format!("{key} is not a share-partition key; the format is group:topic id:partition"))
         }
-        other => invalid(format!("there is no coordinator of type {other}")),
+        other => invalid(format!("unknown coordinator type {other}")),
     }
 }
 

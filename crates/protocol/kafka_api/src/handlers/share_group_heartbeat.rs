@@ -51,13 +51,13 @@ fn beat(
         return invalid("a share group needs a name");
     }
     if request.member_id.trim().is_empty() {
-        return invalid("a member needs an id; clients choose one themselves");
+        return invalid("the member id is empty; the client must generate one");
     }
     if request.member_epoch < EPOCH_LEAVE {
-        return invalid("a member's epoch is not below -1");
+        return invalid("the member epoch must be -1 or greater");
     }
     if request.rack_id.as_ref().is_some_and(|rack| rack.trim().is_empty()) {
-        return invalid("a rack that is named can't be empty");
+        return invalid("the rack id must not be empty");
     }
     if request.member_epoch == EPOCH_JOIN && is_of_other_kind(broker, group) {
         return Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("group {} is not a share group", group.as_str())));

@@ -12,9 +12,9 @@ pub(super) async fn handle(
 ) -> UnregisterBrokerResponse {
     let id = request.broker_id.0;
     let refusal: Result<(), Refusal> = Err(if request.broker_id == broker.advertised.node {
-        Refusal::new(ErrorCode::InvalidRequest, format!("broker {id} is running, and the only one"))
+        Refusal::new(ErrorCode::InvalidRequest, format!("broker {id} is running and is the only broker"))
     } else {
-        Refusal::new(ErrorCode::BrokerIdNotRegistered, format!("there is no broker {id}"))
+        Refusal::new(ErrorCode::BrokerIdNotRegistered, format!("broker {id} does not exist"))
     });
     let (code, message) = code_and_text(&refusal);
     UnregisterBrokerResponse::default().with_error_code(code).with_error_message(message)

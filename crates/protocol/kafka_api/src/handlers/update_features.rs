@@ -34,7 +34,7 @@ fn check(asked: &FeatureUpdateKey) -> Result<(), Refusal> {
     let feature = &*asked.feature;
     match FEATURES.iter().find(|(name, _)| *name == feature) {
         Some((_, level)) if *level == asked.max_version_level => Ok(()),
-        Some((_, level)) => refused(format!("feature {feature} is at level {level} and stays there")),
-        None => refused(format!("there is no feature {feature} here")),
+        Some((_, level)) => refused(format!("feature {feature} is at level {level} and cannot be changed")),
+        None => refused(format!("unknown feature {feature}")),
     }
 }

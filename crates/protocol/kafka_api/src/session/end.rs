@@ -18,9 +18,9 @@ pub(crate) enum End {
     Stopping,
     #[error("its address opens connections faster than its quota allows")]
     TooManyConnections,
-    #[error("nothing was asked for too long")]
+    #[error("the connection was idle for too long")]
     Idle,
-    #[error("a request was begun and not finished in time")]
+    #[error("timed out waiting for the rest of a request")]
     SlowRequest,
     #[error("can't read from the peer: {0}")]
     Read(io::Error),

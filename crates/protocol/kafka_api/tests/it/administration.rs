@@ -381,7 +381,7 @@ async fn features_stay_as_they_are_and_the_only_broker_stays() {
     assert_eq!((answer.error_code, codes), (0, vec![0, INVALID_UPDATE_VERSION, INVALID_UPDATE_VERSION]));
     let answer = client.call(2, &request(asked)).await;
     assert_eq!(answer.error_code, INVALID_UPDATE_VERSION);
-    assert_eq!(answer.error_message.as_deref(), Some("feature share.version is at level 1 and stays there"));
+    assert_eq!(answer.error_message.as_deref(), Some("feature share.version is at level 1 and cannot be changed"));
     let as_it_is = vec![update("transaction.version", 2), update("group.version", 1)];
     assert_eq!(client.call(2, &request(as_it_is)).await.error_code, 0);
     for (broker, code) in [(6, INVALID_REQUEST), (7, BROKER_ID_NOT_REGISTERED)] {

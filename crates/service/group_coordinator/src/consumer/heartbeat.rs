@@ -86,7 +86,7 @@ impl ConsumerHeartbeat {
         }
         match self.regex.as_deref().filter(|regex| !regex.is_empty()).map(TopicRegex::new) {
             Some(Err(invalid)) => {
-                debug!(group = %self.group, member = %self.member, %invalid, "member subscribes by what is no expression");
+                debug!(group = %self.group, member = %self.member, %invalid, "member subscribes with an invalid regular expression");
                 Err(GroupError::InvalidRegex)
             }
             _ => Ok(()),
@@ -196,7 +196,7 @@ impl ConsumerGroup {
         }
         let member = self.members.get_mut(id).ok_or(GroupError::UnknownMemberId)?;
         if request.epoch == Generation::AWAY {
-            info!(group = %self.id, member = %id, "static member leaves for a while");
+            info!(group = %self.id, member = %id, "static member leaves temporarily");
             member.epoch = Generation::AWAY;
             for partition in std::mem::take(&mut member.to_revoke).keys() {
                 self.holders.remove(partition);
@@ -229,7 +229,7 @@ impl ConsumerGroup {
         if let Some(instance) = &request.instance {
             match self.by_instance.get(instance) {
                 None if joins && self.members.contains_key(id) => {
-                    return Err(GroupError::InvalidRequest { reason: "InstanceId can't be taken on later." });
+                    return Err(GroupError::InvalidRequest { reason: "InstanceId can't be set after joining." });
                 }
                 None if joins => return Ok(Standing::New),
                 None => return Err(GroupError::UnknownMemberId),

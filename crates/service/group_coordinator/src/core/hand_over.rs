@@ -65,7 +65,7 @@ impl Group {
             group.touch(&id, now);
         }
         group.protocol_name = group.roster.elect_protocol();
-        group.prepare_rebalance("the last member of the consumer group protocol has gone", now);
+        group.prepare_rebalance("the last member that used the consumer group protocol has left", now);
         group
     }
 }

@@ -61,7 +61,7 @@ impl Group {
             self.refuse_join(waiter, GroupError::GroupMaxSizeReached, MemberId::none());
             return;
         }
-        debug!(group = %self.id, member = %id, "member id handed out");
+        debug!(group = %self.id, member = %id, "member id assigned");
         self.roster.add_pending(id.clone());
         self.timers.set(Timer::Session(id.clone()), now.plus(duration_ms(request.session_timeout_ms)));
         self.refuse_join(waiter, GroupError::MemberIdRequired, id);
@@ -154,9 +154,9 @@ impl Group {
             GroupState::Stable if self.assignment_still_fits(&id, &replaced.protocols) => {
                 self.answer_returned_static(&id, old_leader, request.knows_skip_assignment);
             }
-            GroupState::Stable => self.prepare_rebalance("a static member came back changed", now),
+            GroupState::Stable => self.prepare_rebalance("a static member rejoined with changes", now),
             // The leader may already be assigning to the old id; the new one would get nothing.
-            GroupState::CompletingRebalance => self.prepare_rebalance("a static member came back", now),
+            GroupState::CompletingRebalance => self.prepare_rebalance("a static member rejoined", now),
             GroupState::PreparingRebalance => self.maybe_complete_join(now),
             GroupState::Empty | GroupState::Dead => {}
         }

@@ -91,7 +91,7 @@ impl Group {
             self.begin_generation(now);
         } else {
             // Only static members are left and none has come. Until one comes or all expire there is nobody to lead.
-            warn!(group = %self.id, "no member rejoined in time; waiting on");
+            warn!(group = %self.id, "no member rejoined in time; continuing to wait");
             let wait_ms = self.roster.rebalance_timeout_ms().max(NOBODY_CAME_WAIT_MS_MIN);
             self.timers.set(Timer::Join, now.plus(wait_ms));
         }
@@ -147,9 +147,9 @@ impl Group {
             debug!(group = %self.id, member = %id, "member id was never used");
             self.maybe_complete_join(now);
         } else if self.roster.get(id).is_some_and(Member::may_expire) {
-            info!(group = %self.id, member = %id, "member has been silent for its session timeout and is removed");
+            info!(group = %self.id, member = %id, "member's session timed out and it is removed");
             self.expel(id);
-            self.after_removal("a member was silent for its session timeout", now);
+            self.after_removal("a member's session timed out", now);
         }
     }
 

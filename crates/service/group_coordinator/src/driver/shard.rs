@@ -85,7 +85,7 @@ impl Shard {
                 Ok(())
             }
             None => {
-                warn!(limit = self.settings.groups_max, "as many groups as there may be; a new one is turned away");
+                warn!(limit = self.settings.groups_max, "refused a new group: the maximum number of groups is reached");
                 Err(GroupError::CoordinatorNotAvailable)
             }
         }

@@ -53,9 +53,9 @@ pub enum Phase {
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum AttachRefused {
-    #[error("the group has as many consumers as it may")]
+    #[error("the group has reached its maximum number of consumers")]
     Full,
-    #[error("a consumer of this name is here")]
+    #[error("a consumer with this name already exists")]
     Known,
     #[error("a consumer needs at least one slot")]
     NoSlots,

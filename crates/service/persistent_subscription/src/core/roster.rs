@@ -63,7 +63,7 @@ impl Roster {
     }
 
     pub fn give(&mut self, id: ConsumerId, item: ItemId) {
-        let seat = self.seats.get_mut(&id).expect("a consumer is chosen from the roster");
+        let seat = self.seats.get_mut(&id).expect("the chosen consumer is registered");
         assert!(
             seat.held.len() < seat.slots && seat.held.insert(item),
             "only a free slot takes an item, and only once"
@@ -73,8 +73,8 @@ impl Roster {
     }
 
     pub fn take(&mut self, id: ConsumerId, item: ItemId) {
-        let seat = self.seats.get_mut(&id).expect("what a consumer holds is given back when it leaves");
-        assert!(seat.held.remove(&item), "an item and its holder know each other");
+        let seat = self.seats.get_mut(&id).expect("the items of a consumer are released when it leaves");
+        assert!(seat.held.remove(&item), "an item and its holder refer to each other");
         self.free += 1;
         self.held -= 1;
     }

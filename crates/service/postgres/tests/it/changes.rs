@@ -316,7 +316,7 @@ async fn lost_changes_stop_the_source_and_are_said() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let error = taker.step().await.unwrap_err();
-    assert!(error.stops && error.what.contains("daybook_shop is gone"), "{error:?}");
+    assert!(error.stops && error.what.contains("daybook_shop no longer exists"), "{error:?}");
     assert_eq!(client.query("SELECT 1 FROM pg_replication_slots", &[]).await.unwrap().len(), 0, "it is not made again");
 }
 
@@ -327,7 +327,7 @@ async fn a_log_that_the_database_has_let_go_stops_the_source() {
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
     let mut taker = Taker::new(&postgres, &[("wal_retained_warning_bytes", "1")]);
     taker.catch_up(&client).await;
-    while !taker.status.borrow().warnings.iter().any(|warning| warning.contains("of its log for this source")) {
+    while !taker.status.borrow().warnings.iter().any(|warning| warning.contains("of WAL for this source")) {
         client.batch_execute("INSERT INTO t SELECT coalesce(max(id), 0) + 1 FROM t").await.unwrap();
         taker.step().await.unwrap();
     }

@@ -22,7 +22,7 @@ async fn mistakes_are_told_before_anything_is_made() {
         .await
         .unwrap();
     let error = |options: &[(&str, &str)]| examine(&source(&postgres, options), true).unwrap_err();
-    assert!(error(&[("tables", "missing")]).what.contains("public.missing is no table"));
+    assert!(error(&[("tables", "missing")]).what.contains("public.missing does not exist"));
     assert!(error(&[("tables", "t (id, nope)")]).remedy.unwrap().contains("id, w"));
     assert!(error(&[("mask", "t.id")]).what.contains("key"));
     assert!(error(&[("outbox", "t")]).what.contains("aggregatetype"));

@@ -48,9 +48,9 @@ pub struct Heartbeaten {
 pub enum HeartbeatError {
     #[error("the member is not in the group; it must join again with epoch 0")]
     UnknownMember,
-    #[error("the member has another epoch; it must give up what it has and join again with epoch 0")]
+    #[error("the member epoch is fenced; the member must release its partitions and join again with epoch 0")]
     FencedEpoch,
-    #[error("the group has as many members as it may")]
+    #[error("the group has reached its maximum number of members")]
     GroupFull,
     #[error("a member that joins must name the topics that it subscribes to")]
     NoTopics,

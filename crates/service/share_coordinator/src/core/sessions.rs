@@ -37,14 +37,14 @@ pub struct SessionAsk {
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum SessionError {
-    #[error("no share session of this member is known; it must open one with epoch 0")]
+    #[error("the member has no share session; it must open one with epoch 0")]
     NotFound,
-    #[error("the share session is at another epoch")]
+    #[error("the share session epoch does not match")]
     WrongEpoch,
-    #[error("there are as many share sessions as there may be")]
+    #[error("the maximum number of share sessions is reached")]
     LimitReached,
     #[error(
-        "a request that opens a share session can't carry acknowledgements, nor can it follow more than {SESSION_PARTITIONS_MAX} partitions"
+        "a request that opens a share session cannot contain acknowledgements, and a session cannot have more than {SESSION_PARTITIONS_MAX} partitions"
     )]
     Invalid,
 }

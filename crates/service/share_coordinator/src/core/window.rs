@@ -78,7 +78,7 @@ pub enum AckError {
     Malformed,
     #[error("the acknowledgement is past the acquired records")]
     PastTheEnd,
-    #[error("the member has not acquired the record, or its lock is over")]
+    #[error("the member has not acquired the record, or its lock has expired")]
     NotHeld,
 }
 

@@ -78,10 +78,10 @@ async fn mistakes_say_what_to_do() {
         let error = error.as_db_error().unwrap().clone();
         format!("{} / {}", error.message(), error.hint().unwrap_or_default())
     };
-    assert!(refused(&create_source(&postgres, ", tables = 'nope'")).await.contains("public.nope is no table"));
+    assert!(refused(&create_source(&postgres, ", tables = 'nope'")).await.contains("public.nope does not exist"));
     assert!(refused("CREATE SOURCE s FROM POSTGRES (conection = 'x')").await.contains("connection"));
     assert!(refused("ALTER SOURCE s PAUSE").await.contains("does not exist"));
     here.batch_execute(&create_source(&postgres, "")).await.unwrap();
     assert!(refused("SELECT * FROM shop").await.contains("FROM SOURCE shop TABLE"));
-    assert!(refused("CREATE TABLE t FROM SOURCE shop TABLE nope").await.contains("no table"));
+    assert!(refused("CREATE TABLE t FROM SOURCE shop TABLE nope").await.contains("nope does not exist"));
 }

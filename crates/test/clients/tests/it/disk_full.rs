@@ -68,7 +68,7 @@ fn acknowledged_records_survive_a_full_disk() {
             answer => Err(format!("{answer:?}")),
         }
     });
-    assert!(not_ready.body.contains("takes no writes"), "{not_ready:?}");
+    assert!(not_ready.body.contains("does not accept writes"), "{not_ready:?}");
     assert_eq!(http_get(server.http(), "/healthz").unwrap().status, 200);
     let there = read_all(&address, "t", 0);
     assert!(there.len() >= acknowledged, "reads go on");

@@ -73,12 +73,12 @@ async fn the_parameters_of_a_read_are_those_that_are_described() {
             let name = parameter["name"].as_str().expect("a name");
             let answer = node.get(&format!("{concrete}?{name}=%00")).await;
             let text = String::from_utf8_lossy(&answer.body).into_owned();
-            assert!(!text.contains("there is no parameter"), "{name} of {path}: {text}");
+            assert!(!text.contains("unknown parameter"), "{name} of {path}: {text}");
         }
     }
     let (kind, document) = node.get("/all?limits=3").await.problem(StatusCode::BAD_REQUEST);
     assert_eq!(kind, "malformed-request");
-    assert!(document["detail"].as_str().expect("text").contains("there is no parameter limits"));
+    assert!(document["detail"].as_str().expect("text").contains("unknown parameter limits"));
 }
 
 #[tokio::test]

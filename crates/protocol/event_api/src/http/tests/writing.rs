@@ -78,14 +78,14 @@ async fn events_that_cant_be_are_named_by_their_place() {
     for (event, cause) in [
         (json!({"type": ""}), "its type is empty"),
         (json!({"type": "t", "id": ""}), "its id is empty"),
-        (json!({"type": "t", "time": "yesterday"}), "RFC 3339 is expected"),
+        (json!({"type": "t", "time": "yesterday"}), "is not in RFC 3339 format"),
         (json!({"type": "t", "data": 1, "data_base64": ""}), "both data and data_base64"),
-        (json!({"type": "t", "data": 1, "content_type": "image/png"}), "its data is JSON, which image/png is not"),
-        (json!({"type": "t", "data_base64": "%"}), "its data_base64 is no base64"),
+        (json!({"type": "t", "data": 1, "content_type": "image/png"}), "its data is JSON, but image/png is not"),
+        (json!({"type": "t", "data_base64": "%"}), "its data_base64 is not valid base64"),
         (json!({"type": "t", "tags": [""]}), "its tag is empty"),
-        (json!({"type": "t", "headers": [{"name": "ce_id", "value": "x"}]}), "can't be called ce_id"),
-        (json!({"type": "t", "headers": [{"name": ""}]}), "the name of a header"),
-        (json!({"type": "x".repeat(1025)}), "1024 are the most"),
+        (json!({"type": "t", "headers": [{"name": "ce_id", "value": "x"}]}), "ce_id is reserved"),
+        (json!({"type": "t", "headers": [{"name": ""}]}), "a header name must"),
+        (json!({"type": "x".repeat(1025)}), "the maximum is 1024"),
     ] {
         let answer = node.post("/streams/s-1", json!([good, event])).await;
         let (kind, problem) = answer.problem(StatusCode::UNPROCESSABLE_ENTITY);

@@ -35,7 +35,10 @@ pub(super) fn to_get_info(request: GetInfoReq) -> Result<SubscriptionName, Statu
 pub(super) fn to_list(request: ListReq) -> Result<Option<String>, Status> {
     use list_req::{options::ListOption, stream_option::StreamOption};
     let options = request.options.ok_or_else(no_options)?;
-    match options.list_option.ok_or_else(|| error_code::invalid("say which subscriptions are to be listed"))? {
+    match options
+        .list_option
+        .ok_or_else(|| error_code::invalid("the request does not specify which subscriptions to list"))?
+    {
         ListOption::ListAllSubscriptions(_) => Ok(None),
         ListOption::ListForStream(stream) => match stream.stream_option.ok_or_else(no_stream)? {
             StreamOption::Stream(identifier) => text(&identifier).map(Some),
@@ -90,5 +93,5 @@ pub(super) fn no_stream() -> Status {
 }
 
 fn count(name: &SubscriptionName, limit: i64) -> Result<u64, Status> {
-    u64::try_from(limit).map_err(|_| refusal::failed(name, &format!("can't stop at {limit} parked events")))
+    u64::try_from(limit).map_err(|_| refusal::failed(name, &format!("{limit} is not a valid number of parked events")))
 }

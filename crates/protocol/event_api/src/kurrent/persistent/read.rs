@@ -40,7 +40,7 @@ pub(super) async fn read(
     let mut requests = request.into_inner();
     let Some(first) = requests.message().await? else { return Ok(futures::stream::empty().boxed()) };
     let Some(Asked::Options(asked)) = first.content else {
-        return Err(error_code::invalid("the first message of a consumer has its options"));
+        return Err(error_code::invalid("the first message of a consumer must contain its options"));
     };
     let stream = match asked.stream_option.ok_or_else(name::no_stream)? {
         StreamOption::StreamIdentifier(identifier) => name::text(&identifier)?,
@@ -115,7 +115,9 @@ impl Session {
                     let items = self.held.take(&nack.ids)?;
                     self.consumer.nack(items, action, &nack.reason).await.map_err(|ended| self.end(ended))?;
                 }
-                Some(Asked::Options(_)) => return Err(error_code::invalid("a consumer has options once").into()),
+                Some(Asked::Options(_)) => {
+                    return Err(error_code::invalid("a consumer may send its options only once").into());
+                }
                 None => {}
             }
         }
@@ -133,7 +135,7 @@ fn action(nack: &read_req::Nack) -> Result<Nack, Status> {
         Ok(Action::Park) => Ok(Nack::Park),
         Ok(Action::Skip) => Ok(Nack::Skip),
         Ok(Action::Stop) => Ok(Nack::Stop),
-        Err(_) => Err(error_code::invalid(format!("{} is no action", nack.action))),
+        Err(_) => Err(error_code::invalid(format!("{} is not a valid nack action", nack.action))),
     }
 }
 

@@ -129,8 +129,8 @@ fn definition(
         read_batch_size: count("the read batch", asked.read_batch_size)?,
         history_buffer_size: count("the history buffer", asked.history_buffer_size)?,
         checkpoint_after_ms: milliseconds("the time between checkpoints", checkpoint_after_ms)?,
-        min_checkpoint_count: count("the least count for a checkpoint", asked.min_checkpoint_count)?,
-        max_checkpoint_count: count("the count for a checkpoint", asked.max_checkpoint_count)?,
+        min_checkpoint_count: count("the minimum checkpoint count", asked.min_checkpoint_count)?,
+        max_checkpoint_count: count("the maximum checkpoint count", asked.max_checkpoint_count)?,
         max_subscriber_count: count("the number of consumers", asked.max_subscriber_count)?,
         strategy: strategy(&name, &asked)?,
     };
@@ -145,8 +145,7 @@ fn strategy(name: &SubscriptionName, asked: &create_req::Settings) -> Result<Con
         Ok(strategy) => strategy.as_str_name().to_owned(),
         Err(_) => old.to_string(),
     };
-    ConsumerStrategy::named(&text)
-        .ok_or_else(|| refusal::failed(name, &format!("there is no consumer strategy {text}")))
+    ConsumerStrategy::named(&text).ok_or_else(|| refusal::failed(name, &format!("unknown consumer strategy {text}")))
 }
 
 #[allow(deprecated)]
@@ -195,7 +194,7 @@ fn filter_text(options: FilterOptions) -> Result<FilterText, Status> {
             let (type_regex, type_prefixes) = parts(expression)?;
             Ok(FilterText { type_regex, type_prefixes, ..FilterText::default() })
         }
-        None => Err(error_code::invalid("the filter says neither stream nor event type")),
+        None => Err(error_code::invalid("the filter specifies neither stream nor event type")),
     }
 }
 
@@ -216,5 +215,5 @@ fn at_position(commit: u64, prepare: u64) -> Result<StartFrom, Status> {
 }
 
 fn no_start() -> Status {
-    error_code::invalid("say where the subscription starts: at the start, at the end, or where")
+    error_code::invalid("the start of the subscription is missing; specify start, end, or a revision or position")
 }

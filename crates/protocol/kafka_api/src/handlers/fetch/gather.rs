@@ -169,7 +169,7 @@ fn read(
             Err(_) if gathered.bytes > 0 => return gathered,
             Err(fault) => {
                 if !matches!(fault, ReadError::UnknownPartition { .. } | ReadError::OffsetOutOfRange { .. }) {
-                    error!(%partition, offset = from.0, %fault, "a fetch can't be read");
+                    error!(%partition, offset = from.0, %fault, "cannot read records for a fetch");
                 }
                 return Gathered::nothing(error_code::of_read(&fault));
             }

@@ -75,11 +75,11 @@ fn only_batch(records: Option<Bytes>) -> Result<(usize, Bytes), Refusal> {
     let mut found = batches(records);
     let (header, batch) = found
         .next()
-        .ok_or_else(|| invalid("a produce request has a record batch for each partition"))?
+        .ok_or_else(|| invalid("a produce request must have a record batch for each partition"))?
         .map_err(|fault| Refusal::new(error_code::of_batch(&fault), fault.to_string()))?;
     match found.next() {
         None => Ok((header.batch_bytes, batch)),
-        Some(_) => Err(invalid("a produce request has exactly one record batch for each partition")),
+        Some(_) => Err(invalid("a produce request must have exactly one record batch for each partition")),
     }
 }
 
@@ -100,7 +100,7 @@ fn look_at_records(
     let CheckedRecords { without_key, max_timestamp, .. } = check_records(&batch, RECORDS_BYTES_MAX)
         .map_err(|fault| Refusal::new(error_code::of_batch(&fault), fault.to_string()))?;
     if settings.cleanup_compact && !without_key.is_empty() {
-        let message = "a compacted topic takes no record without a key".to_owned();
+        let message = "a compacted topic does not accept a record without a key".to_owned();
         return Err(Refusal { error: ErrorCode::InvalidRecord, message: Some(message), records: without_key });
     }
     if header.max_timestamp == max_timestamp || header.timestamp_type() == TimestampType::LogAppendTime {
@@ -125,7 +125,10 @@ fn check_timestamps(settings: &TopicSettings, header: &BatchHeader, now: Timesta
         return Ok(());
     }
     if header.timestamp_type() == TimestampType::LogAppendTime {
-        return Err(Refusal::new(ErrorCode::InvalidTimestamp, "only the log sets the time of appending"));
+        return Err(Refusal::new(
+            ErrorCode::InvalidTimestamp,
+            "a producer must not set the timestamp type to LogAppendTime",
+        ));
     }
     for timestamp in [header.base_timestamp, header.max_timestamp] {
         let age_ms = now.0.saturating_sub(timestamp.0);

@@ -83,11 +83,11 @@ impl Task {
     fn reopen_source_later(&mut self, error: &ReadError) {
         self.source = None;
         if let ReadError::Tombstoned { .. } = error {
-            info!(subscription = %self.name, %error, "nothing more will come to a subscription");
+            info!(subscription = %self.name, %error, "a subscription will receive no more events");
             self.source_due = None;
             return;
         }
-        warn!(subscription = %self.name, %error, "can't read what a subscription consumes; trying again");
+        warn!(subscription = %self.name, %error, "cannot read events for a subscription; trying again");
         self.source_due = Some(Instant::now() + self.source_pause);
         self.source_pause = (self.source_pause * 2).min(SOURCE_PAUSE_MAX);
     }
@@ -221,7 +221,7 @@ impl Task {
                     match item {
                         Some(item) => self.take_in(ItemId::replay(version), item),
                         None => {
-                            warn!(subscription = %self.name, version, "a parked event is gone; it is not replayed");
+                            warn!(subscription = %self.name, version, "a parked event no longer exists; it is not replayed");
                         }
                     }
                 }
@@ -230,7 +230,7 @@ impl Task {
                 self.perform(effects);
             }
             Err(error) => {
-                error!(subscription = %self.name, %error, "can't read what was parked; the replay ends here");
+                error!(subscription = %self.name, %error, "cannot read parked events; stopping the replay");
                 self.replay_end = 0;
             }
         }
@@ -265,11 +265,11 @@ async fn keep(store: &EventStore, name: &str, progress: Progress, definition: &D
             Ok(Ok(())) => return true,
             Ok(Err(refusal)) => {
                 // It was deleted meanwhile: its task is being closed.
-                warn!(subscription = name, %refusal, "a checkpoint was not kept");
+                warn!(subscription = name, %refusal, "a checkpoint was not stored");
                 return true;
             }
             Err(ProposeError::Closed) => return false,
-            Err(error) => warn!(subscription = name, %error, "can't keep a checkpoint; trying again"),
+            Err(error) => warn!(subscription = name, %error, "cannot store a checkpoint; trying again"),
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(RETRY_MAX);
