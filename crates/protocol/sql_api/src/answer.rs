@@ -1,7 +1,7 @@
 //! The engine's answers as messages.
 
 use daybook_session::{Answer, RowsTag};
-use daybook_sql_value::Zone;
+use daybook_value::Zone;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse};
 use tokio::io::{AsyncRead, AsyncWrite};

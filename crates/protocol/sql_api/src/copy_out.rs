@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::SendableRecordBatchStream;
 use daybook_session::CopyFormat;
-use daybook_sql_value::{Cells, EncodeError, Zone, write_text};
+use daybook_value::{Cells, EncodeError, Zone, write_text};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::RecordBatch;
-use daybook_sql_value::{Cells, EncodeError, Zone, put_counted, put_sized, write_binary, write_text};
+use daybook_value::{Cells, EncodeError, Zone, put_counted, put_sized, write_binary, write_text};
 
 const DATA_ROW: u8 = b'D';
 /// More columns a `DataRow` can't count.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use daybook_session::{Answer, Described, RowsTag, SqlError};
-use daybook_sql_value::{Zone, data_type_of, type_of_field};
+use daybook_value::{Zone, data_type_of, type_of_field};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{

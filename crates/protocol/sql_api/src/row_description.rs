@@ -1,7 +1,7 @@
 //! What the columns of a result are called and of which type they are.
 
 use datafusion::arrow::datatypes::SchemaRef;
-use daybook_sql_value::{type_modifier, type_of_field, type_size};
+use daybook_value::{type_modifier, type_of_field, type_size};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::data::{FieldDescription, RowDescription};
 use postgres_types::Type;

@@ -18,7 +18,7 @@ use datafusion::arrow::array::{Array, AsArray};
 use datafusion::arrow::datatypes::Int64Type;
 use datafusion::execution::SendableRecordBatchStream;
 use daybook_session::{Answer, Session, Sql, SqlError, to_sql_error};
-use daybook_sql_value::{JsonRows, JsonStyle, Zone};
+use daybook_value::{JsonRows, JsonStyle, Zone};
 use futures::{StreamExt, stream};
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};

@@ -3,7 +3,7 @@
 use std::io;
 
 use daybook_session::SqlError;
-use daybook_sql_value::EncodeError;
+use daybook_value::EncodeError;
 use thiserror::Error;
 
 /// Why a connection ends.

@@ -1,6 +1,6 @@
 //! `AS OF LSN …` and `AS OF TIMESTAMP …` in a query: the position in the log it is to be read at.
 
-use daybook_sql_text::{SpannedToken, Token, is_keyword};
+use daybook_text::{SpannedToken, Token, is_keyword};
 
 use crate::SqlError;
 

@@ -4,7 +4,7 @@ use datafusion::sql::sqlparser::ast::{Query, Statement};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
-use daybook_sql_text::byte_of;
+use daybook_text::byte_of;
 
 use crate::dialect::Postgres;
 use crate::{SqlError, operator_chains};

@@ -6,8 +6,8 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, cast};
 use datafusion::optimizer::AnalyzerRule;
-use daybook_sql_value::Json;
 use daybook_types::uuid_of_text;
+use daybook_value::Json;
 
 use crate::arithmetic::rewrite;
 use crate::rewrite::with_seconds;

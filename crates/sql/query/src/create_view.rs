@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use daybook_sql_text::{Token, TokenCursor, is_keyword, tokenize};
+use daybook_text::{Token, TokenCursor, is_keyword, tokenize};
 
 use crate::as_of::cut_as_of;
 use crate::{SqlError, parse_query};

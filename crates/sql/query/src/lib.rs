@@ -33,7 +33,7 @@ pub use as_of::{AsOf, cut_as_of};
 pub use ast::{parse_query, parse_statement};
 pub use context::{Extras, QueryContext};
 pub use create_view::CreateView;
-pub use daybook_sql_text::SqlError;
+pub use daybook_text::SqlError;
 pub use functions::{VERSION, bytea_of_text};
 pub use names::{Named, Names};
 pub use operator_chains::STACK_BYTES;

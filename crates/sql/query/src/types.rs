@@ -7,7 +7,7 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
 use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, ExactNumberInfo, TimezoneInfo};
-pub use daybook_sql_value::PG_TYPE_KEY;
+pub use daybook_value::PG_TYPE_KEY;
 
 /// `numeric` without precision and scale: what arithmetic over money and measures needs, in 128 bits.
 const NUMERIC: DataType = DataType::Decimal128(38, 10);

@@ -6,7 +6,7 @@
 mod schema;
 mod write;
 
-use daybook_sql_text::SqlError;
+use daybook_text::SqlError;
 use schema::Schema;
 use write::Writer;
 

@@ -12,8 +12,8 @@ use datafusion::arrow::buffer::{OffsetBuffer, ScalarBuffer};
 use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
 use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalMonthDayNano, IntervalUnit, TimeUnit};
 use datafusion::arrow::error::ArrowError;
-use daybook_sql_value::write_json_string;
 use daybook_types::{interval_in_words, uuid_of_text};
+use daybook_value::write_json_string;
 
 use crate::json::{self, Kind, Slot};
 use crate::value;

@@ -8,7 +8,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use daybook_codec::DecodeError;
 use daybook_record::Record;
 use daybook_shards::Reader;
-use daybook_sql_text::SqlError;
+use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
 use crate::definition::TableDefinition;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-pub use daybook_sql_value::PG_TYPE_KEY;
+pub use daybook_value::PG_TYPE_KEY;
 
 use crate::path::JsonPath;
 

@@ -14,9 +14,9 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit}
 use daybook_event::{Event, METADATA_PREFIX};
 use daybook_record::Record;
 use daybook_shards::{Order, Reader};
-use daybook_sql_text::SqlError;
-use daybook_sql_value::write_json_string;
+use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, Position, StreamVersion};
+use daybook_value::write_json_string;
 
 use crate::decode::{Decoded, Rejected, Remembered};
 use crate::definition::PG_TYPE_KEY;

@@ -2,7 +2,7 @@
 //!
 //! No tree of values is made and no number is converted here, so that none loses digits.
 
-use daybook_sql_value::Json;
+use daybook_value::Json;
 
 use crate::path::{JsonPath, Step};
 

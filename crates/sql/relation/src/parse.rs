@@ -16,7 +16,7 @@ mod check;
 mod types;
 
 use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
-use daybook_sql_text::{SqlError, Token, TokenCursor, tokenize};
+use daybook_text::{SqlError, Token, TokenCursor, tokenize};
 
 use crate::definition::{Column, Envelope, Format, Place, TableDefinition, Watermark};
 use crate::path::JsonPath;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use daybook_sql_text::SqlError;
+use daybook_text::SqlError;
 
 use crate::avro::Avro;
 use crate::columns::Misfit;

@@ -9,7 +9,7 @@ mod tokens;
 mod wire;
 mod write;
 
-use daybook_sql_text::SqlError;
+use daybook_text::SqlError;
 use schema::{MessageId, Schema};
 use wire::Wire;
 

@@ -7,7 +7,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use daybook_catalog::Catalog;
 use daybook_codec::DecodeError;
 use daybook_shards::{ReadError, Reader, VisibleError};
-use daybook_sql_text::SqlError;
+use daybook_text::SqlError;
 use daybook_types::TopicId;
 use thiserror::Error;
 

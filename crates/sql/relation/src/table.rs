@@ -10,7 +10,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, SortField};
 use daybook_record::Record;
-use daybook_sql_text::SqlError;
+use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId};
 
 use crate::columns::{Builder, Cell, Misfit};

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE};
 use datafusion::arrow::datatypes::i256;
-use daybook_sql_value::calendar::{civil, days_of_month, days_since_1970};
+use daybook_value::calendar::{civil, days_of_month, days_since_1970};
 
 const MICROS_A_SECOND: i64 = 1_000_000;
 const SECONDS_A_DAY: i64 = 86_400;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use daybook_query::{CreateView, SqlError};
 use daybook_source::SourceStatement;
-use daybook_sql_text::{SpannedToken, Token, TokenCursor, is_keyword, tokenize};
+use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, tokenize};
 
 pub(crate) use copy::CopyOut;
 pub(crate) use cursor::{Count, CursorStatement};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use daybook_sql_text::quoted;
+use daybook_text::quoted;
 
 use crate::options::Options;
 use crate::selection::list;

@@ -10,7 +10,7 @@ mod statement;
 mod status;
 
 pub use control::{SourceColumn, SourceControl};
-pub use daybook_sql_text::{SqlError, quote_identifier};
+pub use daybook_text::{SqlError, quote_identifier};
 pub use definition::{Outbox, SkippedOperations, SnapshotMode, SourceDefinition, shown_option};
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};

@@ -11,7 +11,7 @@
 
 use std::fmt;
 
-use daybook_sql_text::{Token, TokenCursor, quoted, tokenize};
+use daybook_text::{Token, TokenCursor, quoted, tokenize};
 
 use crate::SqlError;
 

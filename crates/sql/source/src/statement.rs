@@ -10,7 +10,7 @@
 //! DROP SOURCE [IF EXISTS] name;
 //! ```
 
-use daybook_sql_text::{Token, TokenCursor, quoted, tokenize};
+use daybook_text::{Token, TokenCursor, quoted, tokenize};
 
 use crate::options::Options;
 use crate::{SourceDefinition, SqlError, TableName, TableSelection};

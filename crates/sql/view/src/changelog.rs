@@ -11,8 +11,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_command::{AppendBatch, Command, CreateTopic, Outcome, TopicRefusal};
 use daybook_dataflow::ZBatch;
 use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, partition_of_key, records};
-use daybook_sql_value::{JsonRows, JsonStyle};
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId, TopicName};
+use daybook_value::{JsonRows, JsonStyle};
 
 use crate::position::Position;
 use crate::runner::{RunError, Runner};

@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch};
 use datafusion::arrow::datatypes::{DataType, Field, IntervalMonthDayNano, Schema, i256};
 use datafusion::scalar::ScalarValue;
-use daybook_sql_value::{type_of_field, uuid_text, write_json};
+use daybook_value::{type_of_field, uuid_text, write_json};
 use postgres_types::Type;
 use proptest::prelude::*;
 

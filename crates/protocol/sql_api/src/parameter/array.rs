@@ -2,7 +2,7 @@
 
 use datafusion::scalar::ScalarValue;
 use daybook_session::{SqlError, to_sql_error};
-use daybook_sql_value::data_type_of;
+use daybook_value::data_type_of;
 use postgres_types::Type;
 
 use super::{decimal::fit_decimal, invalid_binary, invalid_text, text, unsupported};

@@ -3,7 +3,7 @@
 use datafusion::arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
 use daybook_session::SqlError;
-use daybook_sql_value::{days_of_pg, decimal_text, micros_of_pg, uuid_text};
+use daybook_value::{days_of_pg, decimal_text, micros_of_pg, uuid_text};
 use postgres_types::{Kind, Type};
 
 use super::array::array_of_binary;

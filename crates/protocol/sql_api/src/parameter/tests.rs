@@ -43,7 +43,7 @@ fn a_moment_without_a_zone_is_of_the_session() {
 }
 
 fn data_type_of_moment() -> DataType {
-    daybook_sql_value::data_type_of(&Type::TIMESTAMPTZ, "Europe/Berlin").unwrap()
+    daybook_value::data_type_of(&Type::TIMESTAMPTZ, "Europe/Berlin").unwrap()
 }
 
 #[test]

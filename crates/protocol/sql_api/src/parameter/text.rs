@@ -5,8 +5,8 @@ use std::str::FromStr;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_session::{SqlError, bytea_of_text};
-use daybook_sql_value::data_type_of;
 use daybook_types::uuid_of_text;
+use daybook_value::data_type_of;
 use postgres_types::{Kind, Type};
 
 use super::array::array_of_text;

@@ -7,7 +7,7 @@ use datafusion::arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListBuilder
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{Result, exec_datafusion_err, exec_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
-use daybook_sql_value::{Cells, Json, Zone, write_json};
+use daybook_value::{Cells, Json, Zone, write_json};
 
 use super::Function;
 use super::json_operators::{plain_text, texts_of};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use daybook_sql_value::write_json_string;
+use daybook_value::write_json_string;
 
 use super::schema::{Integer, Raw, Schema, Type, TypeId};
 use crate::value;

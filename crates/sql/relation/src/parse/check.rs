@@ -1,7 +1,7 @@
 //! What a definition must hold to besides its grammar.
 
 use datafusion::arrow::datatypes::DataType;
-use daybook_sql_text::SqlError;
+use daybook_text::SqlError;
 
 use crate::definition::{Column, Envelope, Format, Place, TableDefinition};
 use crate::path::JsonPath;

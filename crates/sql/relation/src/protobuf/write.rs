@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use daybook_sql_value::write_json_string;
+use daybook_value::write_json_string;
 
 use super::schema::{Field, Kind, MessageId, Scalar, Schema};
 use super::wire::{Raw, Wire, zigzag};

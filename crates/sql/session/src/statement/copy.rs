@@ -1,7 +1,7 @@
 //! `COPY (query) TO STDOUT` and `COPY name [(columns)] TO STDOUT`.
 
 use daybook_query::SqlError;
-use daybook_sql_text::{Token, TokenCursor};
+use daybook_text::{Token, TokenCursor};
 
 use super::query::QueryStatement;
 use crate::CopyFormat;

@@ -1,7 +1,7 @@
 //! DECLARE, FETCH, MOVE and CLOSE.
 
 use daybook_query::SqlError;
-use daybook_sql_text::TokenCursor;
+use daybook_text::TokenCursor;
 
 use super::{Kind, Statement};
 

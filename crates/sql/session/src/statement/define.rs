@@ -1,7 +1,7 @@
 //! CREATE and DROP.
 
 use daybook_query::{CreateView, SqlError};
-use daybook_sql_text::{Token, TokenCursor, is_keyword};
+use daybook_text::{Token, TokenCursor, is_keyword};
 
 use super::Kind;
 use super::source::{self, TableOfSource};

@@ -2,7 +2,7 @@
 
 use datafusion::sql::sqlparser::ast::Query;
 use daybook_query::{AsOf, SqlError, cut_as_of, parse_query};
-use daybook_sql_text::{TokenCursor, tokenize};
+use daybook_text::{TokenCursor, tokenize};
 
 /// A query, and as of when.
 #[derive(Debug)]

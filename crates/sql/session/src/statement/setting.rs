@@ -1,7 +1,7 @@
 //! SET, SHOW and RESET.
 
 use daybook_query::SqlError;
-use daybook_sql_text::{Token, TokenCursor};
+use daybook_text::{Token, TokenCursor};
 
 use super::Kind;
 

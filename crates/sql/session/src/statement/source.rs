@@ -2,7 +2,7 @@
 
 use daybook_query::SqlError;
 use daybook_source::{SourceStatement, TableName};
-use daybook_sql_text::TokenCursor;
+use daybook_text::TokenCursor;
 
 use super::Kind;
 

@@ -1,7 +1,7 @@
 //! `SUBSCRIBE [TO] (SELECT …) | name [WITH (SNAPSHOT, PROGRESS)] [AS OF LSN n]`.
 
 use daybook_query::{AsOf, SqlError};
-use daybook_sql_text::{Token, TokenCursor};
+use daybook_text::{Token, TokenCursor};
 
 use super::query::QueryStatement;
 

@@ -1,7 +1,7 @@
 //! BEGIN and what ends it.
 
 use daybook_query::SqlError;
-use daybook_sql_text::TokenCursor;
+use daybook_text::TokenCursor;
 
 /// A statement about the session's transaction: a snapshot at one LSN.
 #[derive(Clone, Debug, PartialEq, Eq)]
