@@ -22,7 +22,7 @@ import org.apache.kafka.connect.json.JsonConverter;
 import org.apache.kafka.connect.sink.SinkRecord;
 
 /**
- * Debezium in a process of its own, until its standard input ends.
+ * Runs Debezium in a separate process until standard input is closed.
  *
  * <pre>
  * records FILE   prints each record: topic, key and value with tabs between; FILE has the engine's properties

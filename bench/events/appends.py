@@ -1,4 +1,4 @@
-"""Appends on an exact version, durable before the answer."""
+"""Appends with an exact expected version that are durable before they are acknowledged."""
 
 import json
 
@@ -57,9 +57,9 @@ def conditions(options, data):
 
     def ours():
         UmadbLoad()
-        return Daybook(options, f"{data}/umadb-door")
+        return Daybook(options, f"{data}/umadb-api")
     peer(options, "UmaDB", theirs, measure("umadb"))
-    peer(options, "Daybook's door for UmaDB's clients", ours, measure("daybook dcb"))
+    peer(options, "Daybook's UmaDB API", ours, measure("daybook dcb"))
 
 
 def each(name, report):
@@ -87,20 +87,21 @@ def tables(options):
 
 
 def batches(options, data):
-    print("100 events an append, one writer", flush=True)
+    print("100 events per append, one writer", flush=True)
     server = Daybook(options, f"{data}/batch")
     try:
-        note("daybook 100 events an append", server.append(1, 100)["records_per_second"], "events/s")
-        note("daybook 100 events an append, 8 in flight", server.append(8, 100, 1)["records_per_second"], "events/s")
+        note("daybook 100 events per append", server.append(1, 100)["records_per_second"], "events/s")
+        note("daybook 100 events per append, 8 in flight", server.append(8, 100, 1)["records_per_second"], "events/s")
     finally:
         server.stop()
-    table(["100 events an append, one connection", "events/s"],
-          [["one writer", cell("daybook 100 events an append")],
-           ["8 appends in flight", cell("daybook 100 events an append, 8 in flight")]])
+    table(["100 events per append, one connection", "events/s"],
+          [["one writer", cell("daybook 100 events per append")],
+           ["8 appends in flight", cell("daybook 100 events per append, 8 in flight")]])
 
 
 def judge(verdicts):
-    # Writers of several processes have a connection each; those of one process share its client's, as Kafka's clients do.
+    # Writers in separate processes have one connection each. Writers in one process share a connection, as Kafka
+    # clients do.
     for way in ("", ", one connection"):
         for writers, want in ((16, 3), (64, 5), (256, 5)):
             title = f"{want} x PostgreSQL at {writers} writers{way}"
@@ -112,5 +113,5 @@ def judge(verdicts):
             verdicts.ahead(title, f"daybook append {writers}{way}", f"umadb {writers}{way}", 1)
             verdicts.ahead(f"{title}, by UmaDB's protocol", f"daybook dcb {writers}{way}", f"umadb {writers}{way}", 1)
     verdicts.ahead("one writer near the bare disk (0.7 x)", "daybook append 1", "bare disk", 0.7)
-    verdicts.at_least("300,000 events/s in appends of 100", "daybook 100 events an append", 300_000)
-    verdicts.at_least("300,000 events/s in appends of 100, 8 in flight", "daybook 100 events an append, 8 in flight", 300_000)
+    verdicts.at_least("300,000 events/s in appends of 100", "daybook 100 events per append", 300_000)
+    verdicts.at_least("300,000 events/s in appends of 100, 8 in flight", "daybook 100 events per append, 8 in flight", 300_000)

@@ -1,4 +1,5 @@
-"""What keeping the index of streams costs plain produce: the same records to a plain topic and to event topics, in turn."""
+"""Measures how much the stream index slows produce requests, by writing the same records to a plain topic and to event
+topics."""
 
 import shutil
 import statistics
@@ -6,7 +7,7 @@ import statistics
 from events.figures import FIGURES, cell, note, table
 from events.servers import EVENT_BYTES, Daybook
 
-# Events of a stream, where streams are few; where they are many, each event is the first of its own.
+# Events per stream in the case with few streams. In the other case, each event starts a new stream.
 FEW_EVENTS = 100
 KINDS = ("plain topic", f"streams of {FEW_EVENTS} events", "a stream each")
 
@@ -21,7 +22,7 @@ def cost(options, data):
     rates, cpu = {kind: [] for kind in KINDS}, {kind: [] for kind in KINDS}
     for _ in range(options.rounds):
         for kind in KINDS:
-            # A server of its own, so that none pays for what another left to be done.
+            # Use a new server, so that background work of one measurement does not affect the next.
             path = f"{data}/cost"
             server = Daybook(options, path)
             try:
@@ -36,7 +37,7 @@ def cost(options, data):
         note(f"processor time, {kind}", statistics.median(cpu[kind]), "us/event")
     for kind in KINDS[1:]:
         note(f"cost of the index, {kind}", (1 - FIGURES[f"produce, {kind}"] / FIGURES[f"produce, {KINDS[0]}"]) * 100, "%")
-    table([f"produce, {EVENT_BYTES} B", "events/s", "less than plain, %", "server's processor time, us an event"],
+    table([f"produce, {EVENT_BYTES} B", "events/s", "less than plain, %", "server's processor time, us per event"],
           [[kind, cell(f"produce, {kind}"), cell(f"cost of the index, {kind}"), cell(f"processor time, {kind}")] for kind in KINDS])
 
 

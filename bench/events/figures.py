@@ -1,4 +1,4 @@
-"""The figures of a run, and the tables they are shown in."""
+"""The results of a run, and the tables they are shown in."""
 
 FIGURES = {}
 
@@ -13,12 +13,12 @@ def shown(figure):
 
 
 def cell(name):
-    """Empty for what was not measured."""
+    """Empty if the value was not measured."""
     return shown(FIGURES[name]) if name in FIGURES else ""
 
 
 def ratio(ours, theirs, inverse=False):
-    """How many times better than the peer's ours is; `inverse` where less is better."""
+    """The factor by which Daybook is better than the peer. Set `inverse` if smaller is better."""
     if ours not in FIGURES or not FIGURES.get(theirs):
         return ""
     quotient = FIGURES[ours] / FIGURES[theirs]
@@ -54,4 +54,4 @@ class Verdicts:
 
     def judge(self, text, good):
         self.held, self.missed = self.held + good, self.missed + (not good)
-        print(f"{'held  ' if good else 'MISSED'} {text}")
+        print(f"{'met   ' if good else 'MISSED'} {text}")

@@ -1,12 +1,12 @@
-"""What the index of streams takes: room, memory and time to start, for many streams and for a tenth of them."""
+"""Measures disk space, memory and start time of the stream index, for many streams and for a tenth as many."""
 
 from events.figures import cell, note, table
 from events.kept import Kept
 from events.servers import Daybook, drop_page_cache
 
 DATA_BYTES = 100
-ROWS = ("index, bytes an event", "everything on disk, bytes an event", "memory at most while filled, MB", "start, ms",
-        "start with a cold cache, ms", "memory after the start, MB", "memory after random reads, MB", "start after a kill amid writes, ms")
+ROWS = ("index, bytes per event", "everything on disk, bytes per event", "peak memory while writing, MB", "start, ms",
+        "start with a cold cache, ms", "memory after the start, MB", "memory after random reads, MB", "start after a kill during writes, ms")
 
 
 def index(options, data):
@@ -36,9 +36,9 @@ def measure(options, kept, streams):
         if options.prepare:
             return
         known = kept.filled_with()
-        found("index, bytes an event", kept.bytes("shard-0/index") / known["events"])
-        found("everything on disk, bytes an event", kept.bytes() / known["events"])
-        found("memory at most while filled, MB", known["filling_mb"])
+        found("index, bytes per event", kept.bytes("shard-0/index") / known["events"])
+        found("everything on disk, bytes per event", kept.bytes() / known["events"])
+        found("peak memory while writing, MB", known["filling_mb"])
         server.start()
         found("start, ms", server.start_ms)
         server.stop()
@@ -49,16 +49,16 @@ def measure(options, kept, streams):
         server.bench("read", "--streams", streams, "--events", 1, "--http", server.http, "--seconds", options.seconds,
                      "--warmup-seconds", 0)
         found("memory after random reads, MB", server.memory()[0])
-        # What the kill leaves in the log is applied again by the start after it.
+        # The start after the kill replays the log.
         killed = options.killed_events
         server.bench("--event-bytes", DATA_BYTES, "--topic", f"killed-{known['events']}", "fill", "--streams", killed, "--events", 1)
         server.kill()
         kept.filled(**{**known, "events": known["events"] + killed})
         server.start()
-        found("start after a kill amid writes, ms", server.start_ms)
+        found("start after a kill during writes, ms", server.start_ms)
     finally:
         server.stop()
 
 
 def judge(_verdicts):
-    """No figure was promised; the table is the answer."""
+    """This part has no target. It only prints the table."""

@@ -1,4 +1,4 @@
-"""Directories of data that take long to fill, and may serve more than one run."""
+"""Data directories that are slow to fill and can be reused by later runs."""
 
 import json
 import pathlib
@@ -6,7 +6,8 @@ import shutil
 
 
 class Kept:
-    """A directory, with a note beside it of what it was filled with; half filled ones have none and are made anew."""
+    """A directory and a marker file that describes its content. A directory without the marker is incomplete and is
+    created again."""
 
     def __init__(self, options, data, name):
         self.path = pathlib.Path(options.keep or data) / name

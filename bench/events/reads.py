@@ -1,4 +1,4 @@
-"""Streams of 20 events read whole, hot and from a cold cache, among many."""
+"""Reads whole streams of 20 events from a large store, with a hot and a cold cache."""
 
 from events.figures import FIGURES, cell, note, ratio, table
 from events.kept import Kept
@@ -8,7 +8,7 @@ EVENTS = 20
 DATA_BYTES = 100
 HOT_STREAMS = 1000
 READERS = (1, 16)
-# Scattered as Daybook's are, so that neighbours in the index are strangers in the table.
+# Scattered like Daybook's streams, so that adjacent index entries are far apart in the table.
 STREAM = "'bench-' || lpad(to_hex(hashint8extended({}, 0)), 16, '0')"
 
 
@@ -18,7 +18,7 @@ def reads(options, data):
     kept = Kept(options, data, "read-postgres")
     if options.peers and not kept.is_filled(options.streams):
         kept.clear()
-    # Nothing but what was loaded in one go is written, so that the log need not have it too.
+    # The only write is one bulk load, which does not need to be logged.
     settings = ["wal_level=minimal", "max_wal_senders=0", "maintenance_work_mem=1GB"]
     peer(options, "PostgreSQL", lambda: Postgres(kept.path, *settings), lambda server: theirs(options, kept, server))
     rows = [[f"hot, {readers} at once, streams/s", cell(f"daybook read hot {readers}"), cell(f"postgres read hot {readers}"),
@@ -86,7 +86,7 @@ def script(streams):
 
 
 def load(options, server):
-    """Round by round, as events come, in one transaction."""
+    """Insert one version of all streams at a time, as events would arrive, in one transaction."""
     server.sql(f"create table events ({Postgres.COLUMNS});"
                f" do $$ begin for v in 0..{EVENTS - 1} loop"
                f" insert into events (stream, version, id, type, data)"

@@ -1,4 +1,4 @@
-"""Starts, drives and stops Daybook and what it is compared with."""
+"""Starts, loads and stops Daybook and the servers that it is compared with."""
 
 import json
 import os
@@ -70,17 +70,17 @@ def wait_for(port, process, name):
 
 def drop_page_cache(options):
     if options.smoke:
-        # Whatever else runs on the machine would pay for it.
+        # This would slow down other programs on the machine.
         return
     run("sync")
     try:
         pathlib.Path("/proc/sys/vm/drop_caches").write_text("3")
     except OSError as error:
-        print(f"  the page cache can't be dropped here ({error}): cold is not cold", flush=True)
+        print(f"  the page cache can't be dropped here ({error}): the cold results use a warm cache", flush=True)
 
 
 def peer(options, name, make, measure):
-    """Measures a peer if it is wanted and there."""
+    """Measures a peer if it is selected and installed."""
     if not options.peers:
         return
     try:
@@ -123,7 +123,7 @@ class Daybook:
         end(self.process, signal.SIGKILL)
 
     def memory(self):
-        """Resident now and at most since the start, in MB."""
+        """Current and peak resident memory, in MB."""
         status = pathlib.Path(f"/proc/{self.process.pid}/status").read_text()
         return [int(re.search(rf"{name}:\s+(\d+) kB", status).group(1)) * 1024 / 1e6 for name in ("VmRSS", "VmHWM")]
 
@@ -138,7 +138,8 @@ class Daybook:
 
 
 class Postgres:
-    """A cluster of its own, run by the user `postgres` where this script is root, as PostgreSQL demands."""
+    """A temporary cluster. If this script runs as root, the cluster runs as `postgres`, because PostgreSQL refuses
+    root."""
 
     COLUMNS = ("position bigint generated always as identity primary key, stream text not null,"
                " version int not null, id uuid not null, type text not null, data bytea not null")
@@ -221,7 +222,7 @@ class Redis:
             out = run("redis-benchmark", "-h", "127.0.0.1", "-p", self.port, "-c", clients, "-n", count, "-r", 100 * clients,
                       "--csv", "XADD", "stream:__rand_int__", "*", "type", "measured", "data", "x" * EVENT_BYTES)
             return float(re.findall(r'"([\d.]+)"', out.splitlines()[-1])[0])
-        # It takes a number and no time, so a first run says how many fit.
+        # The tool takes a request count instead of a duration, so a first run estimates the count.
         rate = measure(1000 * min(clients, 8))
         return measure(max(1000, int(rate * seconds)))
 
@@ -245,7 +246,7 @@ class Umadb:
 
 
 class UmadbLoad:
-    """The client of UmaDB's protocol, which both UmaDB and Daybook's event door speak."""
+    """A client of UmaDB's protocol, which both UmaDB and Daybook support."""
 
     def __init__(self):
         self.program = pathlib.Path(os.environ.get("UMADB_LOAD", ROOT / "target" / "umadb-load" / "release" / "umadb-load"))

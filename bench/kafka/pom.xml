@@ -30,7 +30,7 @@
         </exclusion>
       </exclusions>
     </dependency>
-    <!-- The broker's jars speak slf4j and name no writer; without one its log is lost. -->
+    <!-- The broker logs through slf4j but includes no backend. Without one, its log is lost. -->
     <dependency>
       <groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-slf4j-impl</artifactId>

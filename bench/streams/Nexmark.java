@@ -1,4 +1,4 @@
-// The queries of bench/tables as Kafka Streams applications, one a run:
+// The queries of bench/tables as Kafka Streams applications, one per run:
 //   java Nexmark.java BOOTSTRAP QUERY RECORDS STATE_DIR THREADS
 // Prints `ready` when it starts to read and `done SECONDS CPU_SECONDS RSS_KB` when all records of its topics went through.
 
@@ -136,7 +136,7 @@ public final class Nexmark {
         });
   }
 
-  /** The event's own time; and the one place that every record of a source topic passes once. */
+  /** Extracts the event time. Every record of a source topic passes through here exactly once. */
   public static final class EventTime implements org.apache.kafka.streams.processor.TimestampExtractor {
     static Runnable seen = () -> {};
 

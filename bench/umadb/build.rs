@@ -1,4 +1,4 @@
-//! Makes the protocol's messages and client of the file that the server's door is made of.
+//! Generates the messages and the client from the same .proto file that the server uses.
 
 use std::error::Error;
 

@@ -1,15 +1,15 @@
-"""An account: what has happened to it, and what may. Nothing here knows where events are kept. Amounts are cents."""
+"""The state and the rules of an account, independent of how events are stored. Amounts are in cents."""
 
 from dataclasses import dataclass
 
 
 class Refused(Exception):
-    """What the rules of the bank forbid."""
+    """An operation that the rules of the bank forbid."""
 
 
 @dataclass
 class Account:
-    """The state that an account's events add up to."""
+    """The state that results from the events of an account."""
 
     is_open: bool = False
     balance: int = 0
@@ -20,7 +20,7 @@ class Account:
 
 
 def change(event):
-    """What an event does to its account's balance."""
+    """The amount by which an event changes the balance."""
     amount = event["data"].get("amount", 0)
     return {
         "AccountOpened": 0,
@@ -28,12 +28,12 @@ def change(event):
         "MoneyWithdrawn": -amount,
         "TransferReceived": amount,
         "TransferSent": -amount,
-        # A correction has the difference between what was recorded and what was true.
+        # A correction contains the difference between the recorded amount and the true amount.
         "DepositCorrected": amount,
     }[event["type"]]
 
 
-# Commands: from a state to the event that is to happen, or refused.
+# Commands: each takes a state, and returns a new event or refuses the operation.
 
 
 def open_account(account, owner):
@@ -65,7 +65,7 @@ def transfer(sender, receiver, sent_from, sent_to, amount, number):
 
 
 def correct_deposit(account, wrong, right_amount):
-    """`wrong`: the event of a deposit of another amount."""
+    """`wrong`: the deposit event that has the wrong amount."""
     difference = right_amount - wrong["data"]["amount"]
     if account.balance + difference < 0:
         raise Refused("the correction would overdraw the account")
@@ -74,9 +74,9 @@ def correct_deposit(account, wrong, right_amount):
 
 def _check(account, amount):
     if not account.is_open:
-        raise Refused("there is no such account")
+        raise Refused("the account does not exist")
     if amount <= 0:
-        raise Refused("an amount is more than nothing")
+        raise Refused("the amount must be positive")
 
 
 def _check_funds(account, amount):

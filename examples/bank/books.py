@@ -1,7 +1,7 @@
-"""The books: read models made by a plain Kafka consumer, which has never heard of an event store.
+"""Accounting: read models built by a plain Kafka consumer that uses no event store API.
 
-The topic is the category of the accounts' streams. A record's key is its account, its value what happened, its headers say
-which event it is, of what type and since when it is true.
+The topic is the category of the account streams. The key of a record is the account, and the value is the event data.
+The headers contain the event id, the type and the time from which the event is valid.
 """
 
 import json
@@ -17,7 +17,7 @@ from account import change
 TOPIC = "account"
 PATIENCE_S = 30
 MINUTE_MS = 60_000
-# The other side of each posting: the bank's till, and what is on its way between two accounts.
+# The bank's own accounts: its cash, and money in transit between two accounts.
 CASH, IN_TRANSIT = "cash", "in transit"
 
 
@@ -45,7 +45,7 @@ def read_topic(bootstrap):
 class Books:
     def __init__(self):
         self.balances = defaultdict(int)
-        # Of each account its lowest balance ever, and how many records it has.
+        # The lowest balance and the number of records of each account.
         self.lowest = defaultdict(int)
         self.records = defaultdict(int)
         # Double entry: every posting takes from one account (debit) what it gives to another (credit).
@@ -75,7 +75,7 @@ class Books:
         self.balances[name] += amount
         self.lowest[name] = min(self.lowest[name], self.balances[name])
         recorded = record.timestamp()[1]
-        # What has no time of its own was true when it was recorded.
+        # An event without its own valid time is valid from the time it was recorded.
         true = milliseconds(headers["ce_time"]) if "ce_time" in headers else recorded
         self.history[name].append((true, recorded, amount))
         if "transfer" in event["data"]:
@@ -97,7 +97,7 @@ class Books:
         }
 
     def balance_at(self, name, true_at, known_at=None):
-        """What was in an account at a time, as far as was recorded by `known_at`; times are milliseconds."""
+        """The balance of an account at a time, using only events recorded up to `known_at`. Times are in milliseconds."""
         return sum(
             amount
             for true, recorded, amount in self.history[name]

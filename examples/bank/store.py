@@ -1,4 +1,4 @@
-"""The event store over HTTP: the three calls that a bank needs of it, with nothing but Python."""
+"""The three HTTP calls to the event store that the bank needs, using only Python's standard library."""
 
 import json
 import urllib.error
@@ -9,7 +9,7 @@ PAGE = 500
 
 
 class Conflict(Exception):
-    """A stream is not at the version at which it was expected: someone else was faster."""
+    """A stream is not at the expected version, because another client wrote to it first."""
 
     def __init__(self, problem):
         super().__init__(problem["detail"])
@@ -25,7 +25,7 @@ class Store:
         return self._call("POST", f"/streams/{urllib.parse.quote(stream, safe='')}", {"expected": expected, "events": events})
 
     def append_to_all(self, *appends):
-        """Appends to several streams, (stream, expected, events) each: all of it or nothing."""
+        """Appends to several streams atomically. Each item is (stream, expected, events)."""
         streams = [{"stream": stream, "expected": expected, "events": events} for stream, expected, events in appends]
         return self._call("POST", "/append", {"streams": streams})
 

@@ -1,4 +1,4 @@
-"""What a teller does: read an account, decide, and append on the condition that nothing has happened meanwhile."""
+"""A teller reads an account, decides, and appends on the condition that the account has not changed."""
 
 import threading
 import uuid
@@ -15,18 +15,18 @@ class Teller:
     def __init__(self, store, name):
         self.store = store
         self.name = name
-        # Conflicts met, and solved by reading again.
+        # Number of conflicts that were resolved by reading again.
         self.conflicts = 0
         self._lock = threading.Lock()
 
     def look(self, stream):
-        """The account as it is, and the version to expect of its stream."""
+        """The current state of the account and the version of its stream."""
         events = self.store.read(stream)
         version = events[-1]["version"] if events else "none"
         return reduce(Account.after, events, Account()), version
 
     def do(self, command, stream, *details, time=None):
-        """Decides on what is there, and again if that changes before the decision is recorded."""
+        """Decides on the current state, and retries if the state changes before the append."""
 
         def attempt():
             account, version = self.look(stream)
@@ -61,4 +61,4 @@ class Teller:
             except Conflict:
                 with self._lock:
                     self.conflicts += 1
-        raise RuntimeError(f"others were faster {TRIES_MAX} times")
+        raise RuntimeError(f"the append conflicted with other writers {TRIES_MAX} times")

@@ -1,4 +1,4 @@
-"""The same books as views that the server keeps: any PostgreSQL client reads them, and finds what it has just written in them."""
+"""The same accounting as materialized views. Any PostgreSQL client can query them and sees its own writes."""
 
 import psycopg
 
@@ -7,7 +7,7 @@ VIEWS = [
        SELECT stream AS account, count(*) AS records,
               sum(CASE WHEN type IN ('MoneyWithdrawn', 'TransferSent') THEN -1 ELSE 1 END * coalesce((data->>'amount')::bigint, 0)) AS balance
        FROM events('account') GROUP BY stream""",
-    # Who passes on at once what has just come in may be hiding where it came from.
+    # A customer that immediately forwards received money may be hiding its origin.
     """CREATE MATERIALIZED VIEW IF NOT EXISTS bank_passed_on AS
        SELECT got.stream AS account, got.data->>'transfer' AS received, sent.data->>'transfer' AS sent
        FROM events('account') got JOIN events('account') sent
@@ -25,7 +25,7 @@ class Views:
             self._db.execute(view)
 
     def balance(self, account, token):
-        """With the write in it that answered this token, however far the view was behind."""
+        """The result includes the write that returned this token, even if the view was behind."""
         self._db.execute(f"SET daybook.token = '{token}'")
         row = self._db.execute("SELECT balance FROM bank_balances WHERE account = %s", [account]).fetchone()
         return int(row[0])

@@ -1,4 +1,4 @@
-"""The runner of `../clients` as a module: it starts servers. It is a program, whose name has no ending that Python would import."""
+"""Imports `../clients/run`, which starts servers. A normal import does not work, because its name does not end in .py."""
 
 import importlib.machinery
 import importlib.util

@@ -1,13 +1,13 @@
-//! Something that is not as the house rules want it.
+//! A violation of a style rule.
 
 use std::fmt;
 
-/// Where it is and what to do. Sorts by place.
+/// The location of a violation and how to fix it. Sorted by location.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
     /// Relative to the root, with slashes.
     pub path: String,
-    /// From 1; 0 where the file as a whole is meant.
+    /// Starts at 1. Zero means the whole file.
     pub line: usize,
     pub message: String,
 }

@@ -1,14 +1,14 @@
-//! Rule: every byte on disk is drawn once. Each format has a page in `docs/formats`, and each file that has a format version is named
-//! by one.
+//! Rule: every disk format is documented. Each format has a page in `docs/formats`, and each source file with a format
+//! version is named on such a page.
 
 use crate::finding::Finding;
 use crate::rust_text::Code;
 use crate::tree::Tree;
 
 const FOLDER: &str = "docs/formats/";
-/// The pages there must be.
+/// The required pages.
 const PAGES: [&str; 5] = ["data-dir.md", "entry.md", "index.md", "segment.md", "wal.md"];
-/// What tells that a file writes a format of its own: a version that is an unsigned number. Those of protocols have signs.
+/// An unsigned version constant marks a file that defines a disk format. Protocol versions are signed.
 const MARK: &str = "VERSION: u";
 
 pub fn check(tree: &Tree) -> Vec<Finding> {
@@ -43,7 +43,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
             let named =
                 line.split('`').skip(1).step_by(2).filter(|name| name.starts_with("crates/") && name.ends_with(".rs"));
             for name in named.filter(|name| !tree.files.contains_key(*name)) {
-                findings.push(Finding::new(page, index + 1, format!("{name} is not there")));
+                findings.push(Finding::new(page, index + 1, format!("{name} does not exist")));
             }
         }
     }

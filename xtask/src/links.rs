@@ -1,4 +1,4 @@
-//! Rule: a link in a page leads somewhere. Only links inside the repository are looked at.
+//! Rule: the target of each Markdown link exists. Only links inside the repository are checked.
 
 use crate::finding::Finding;
 use crate::tree::Tree;
@@ -10,7 +10,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
             for target in targets(line) {
                 let place = resolve(page, target);
                 if !place.as_deref().is_some_and(|place| place.is_empty() || tree.has(place)) {
-                    findings.push(Finding::new(page, index + 1, format!("the link to {target} leads nowhere")));
+                    findings.push(Finding::new(page, index + 1, format!("the link target {target} does not exist")));
                 }
             }
         }
@@ -18,7 +18,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// What stands in `](…)` and is a path, without the part after `#`.
+/// The paths in `](…)`, without the part after `#`.
 fn targets(line: &str) -> impl Iterator<Item = &str> {
     let links = line.split("](").skip(1).filter_map(|rest| rest.split_once(')')).map(|(target, _)| target);
     let paths = links.filter(|target| !target.contains("://") && !target.starts_with("mailto:"));

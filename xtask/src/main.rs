@@ -46,7 +46,7 @@ fn main() -> ExitCode {
 }
 
 fn with_tree(command: impl FnOnce(&Tree) -> ExitCode) -> ExitCode {
-    // This package stands directly below the root.
+    // This package is directly below the root.
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."));
     match Tree::read(root) {
         Ok(tree) => command(&tree),
@@ -74,7 +74,7 @@ fn tidy(tree: &Tree) -> ExitCode {
     }
     let (crates, files) = (tree.crates.len(), tree.files.len());
     if findings.is_empty() {
-        println!("tidy: {crates} crates, {files} files, nothing to say");
+        println!("tidy: {crates} crates, {files} files, no findings");
         ExitCode::SUCCESS
     } else {
         println!("tidy: {crates} crates, {files} files, {} findings", findings.len());

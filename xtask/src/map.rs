@@ -1,4 +1,4 @@
-//! Rule: ARCHITECTURE.md is the tree. Its map lists every crate once, and the paths it names are there.
+//! Rule: ARCHITECTURE.md matches the repository. It lists every crate once, and the paths that it names exist.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ pub const PAGE: &str = "ARCHITECTURE.md";
 
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let Some(text) = tree.files.get(PAGE) else {
-        return vec![Finding::new(PAGE, 0, "it is missing")];
+        return vec![Finding::new(PAGE, 0, "the file is missing")];
     };
     let mut findings = Vec::new();
     let mut mapped: BTreeMap<&str, usize> = BTreeMap::new();
@@ -17,7 +17,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         let number = index + 1;
         if let Some(dir) = mapped_crate(line) {
             if !tree.crates.contains_key(dir) {
-                findings.push(Finding::new(PAGE, number, format!("the map lists {dir}, which is no crate")));
+                findings.push(Finding::new(PAGE, number, format!("the map lists {dir}, which is not a crate")));
             } else if let Some(before) = mapped.insert(dir, number) {
                 findings.push(Finding::new(PAGE, number, format!("the map lists {dir} on line {before} already")));
             }
@@ -25,7 +25,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         }
         for path in named_paths(line) {
             if !tree.has(path) {
-                findings.push(Finding::new(PAGE, number, format!("{path} is not there")));
+                findings.push(Finding::new(PAGE, number, format!("{path} does not exist")));
             }
         }
     }

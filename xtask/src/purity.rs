@@ -1,14 +1,14 @@
-//! Rule: what must not be named where. State knows no world, clock or dice; each large library stands behind one crate or module.
+//! Rule: state crates use no I/O, clock or randomness, and each large library is used by only one crate or module.
 
 use crate::finding::Finding;
 use crate::rust_text::{Code, Path};
 use crate::tree::{Section, Tree};
 
-/// A library, and the places that may name it: files, or directories with everything below.
+/// A library, and the files or directories that may use it.
 struct Kept {
     package: &'static str,
     crate_name: &'static str,
-    /// The places in words.
+    /// A description of `places` for messages.
     home: &'static str,
     places: &'static [&'static str],
 }
@@ -40,10 +40,10 @@ const KEPT: [Kept; 4] = [
     },
 ];
 
-/// Packages that would bring a clock, dice, disk or network into a state crate.
-const WORLDLY_PACKAGES: [&str; 7] = ["daybook-world", "chrono", "rand", "rustix", "tempfile", "fjall", "axum"];
-/// The same by path. `tokio` is judged apart.
-const WORLDLY_PATHS: [&str; 9] = [
+/// Packages that give access to a clock, randomness, the disk or the network.
+const IMPURE_PACKAGES: [&str; 7] = ["daybook-world", "chrono", "rand", "rustix", "tempfile", "fjall", "axum"];
+/// Paths that give the same access. `tokio` is checked separately.
+const IMPURE_PATHS: [&str; 9] = [
     "daybook_world",
     "std::fs",
     "std::net",
@@ -54,9 +54,9 @@ const WORLDLY_PATHS: [&str; 9] = [
     "std::time::SystemTime",
     "std::time::UNIX_EPOCH",
 ];
-/// Names that tell a clock or dice however they were imported.
-const WORLDLY_NAMES: [&str; 3] = ["SystemTime", "Instant", "RandomState"];
-/// The part of tokio that only hands things over.
+/// Type names that indicate a clock or randomness, regardless of how they are imported.
+const IMPURE_NAMES: [&str; 3] = ["SystemTime", "Instant", "RandomState"];
+/// The part of tokio that only passes values between tasks.
 const TOKIO_ALLOWED: &str = "tokio::sync";
 
 pub fn check(tree: &Tree) -> Vec<Finding> {
@@ -69,10 +69,10 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
             let may_name = |kept: &Kept| kept.places.iter().any(|place| place.starts_with(&format!("{dir}/")));
             let kept = KEPT.iter().find(|kept| kept.package == package && !may_name(kept) && !is_dev);
             if let Some(Kept { home, .. }) = kept {
-                let message = format!("{package} is kept behind {home}");
+                let message = format!("{package} may be used only in {home}");
                 findings.push(Finding::new(&manifest, dependency.line, message));
             }
-            if one.layer == "state" && !is_dev && WORLDLY_PACKAGES.contains(&package) {
+            if one.layer == "state" && !is_dev && IMPURE_PACKAGES.contains(&package) {
                 let message = format!("a state crate is pure: it can't use {package}");
                 findings.push(Finding::new(&manifest, dependency.line, message));
             }
@@ -85,7 +85,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         for found in code.paths() {
             findings.extend(misplaced(path, &found));
             if is_state {
-                findings.extend(worldly(path, &found));
+                findings.extend(impure(path, &found));
             }
         }
     }
@@ -98,18 +98,19 @@ fn misplaced(path: &str, found: &Path) -> Option<Finding> {
     let kept = KEPT.iter().find(|kept| found.begins_with(kept.crate_name))?;
     let is_home =
         kept.places.iter().any(|place| if place.ends_with('/') { path.starts_with(place) } else { path == *place });
-    // Tests speak to the world in its own words.
+    // Tests may use the libraries directly.
     (!is_home && !crate::sources::is_test(path))
-        .then(|| Finding::new(path, found.line, format!("{} is kept behind {}", kept.crate_name, kept.home)))
+        .then(|| Finding::new(path, found.line, format!("{} may be used only in {}", kept.crate_name, kept.home)))
 }
 
-fn worldly(path: &str, found: &Path) -> Option<Finding> {
+fn impure(path: &str, found: &Path) -> Option<Finding> {
     let is_tokio = found.begins_with("tokio") && found.text != "tokio" && !found.begins_with(TOKIO_ALLOWED);
-    let is_worldly = is_tokio
-        || WORLDLY_PATHS.iter().any(|worldly| found.begins_with(worldly))
-        || found.text.split("::").any(|name| WORLDLY_NAMES.contains(&name));
-    is_worldly.then(|| {
-        let message = format!("a state crate is pure: no clock, dice, disk or network, so not {}", found.text);
+    let is_impure = is_tokio
+        || IMPURE_PATHS.iter().any(|impure| found.begins_with(impure))
+        || found.text.split("::").any(|name| IMPURE_NAMES.contains(&name));
+    is_impure.then(|| {
+        let message =
+            format!("a state crate is pure: no clock, randomness, disk or network; do not use {}", found.text);
         Finding::new(path, found.line, message)
     })
 }

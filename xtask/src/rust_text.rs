@@ -1,7 +1,7 @@
-//! Rust source as far as the rules must understand it: comments and literals blanked out, and the paths that it names.
+//! Minimal analysis of Rust source: replaces comments and literals with spaces, and lists the paths in the code.
 //!
-//! No parser: it knows where comments, strings and characters end, and how a `use` tree nests. That is enough for rules that look
-//! for names.
+//! This is not a parser. It only finds the ends of comments, strings and characters, and expands `use` trees. That is
+//! enough for rules that search for names.
 
 /// Source whose comments and literals are spaces. Lines stay where they were.
 #[derive(Debug)]
@@ -9,7 +9,7 @@ pub struct Code {
     text: String,
 }
 
-/// `a::b::C`, as written or as a `use` tree spells it out.
+/// `a::b::C`, written directly or expanded from a `use` tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Path {
     pub text: String,
@@ -114,7 +114,7 @@ impl Code {
     }
 }
 
-/// Whether what comes next is code, and how many bytes of it there are. Never 0.
+/// Whether the next piece is code, and its length in bytes. The length is never 0.
 fn next_piece(rest: &str, before: Option<char>) -> (bool, usize) {
     let first = rest.chars().next().map_or(1, char::len_utf8);
     let is_in_word = before.is_some_and(|c| c == '_' || c.is_alphanumeric());
@@ -146,14 +146,14 @@ fn next_piece(rest: &str, before: Option<char>) -> (bool, usize) {
         }
     }
     if let Some(inner) = rest.strip_prefix('\'') {
-        // A character, not a lifetime: escaped, or closed after one.
+        // A character literal, unlike a lifetime, has an escape or ends after one character.
         let is_char = inner.starts_with('\\') || inner.chars().nth(1) == Some('\'');
         return if is_char { (false, quoted(rest, 1, '\'')) } else { (true, 1) };
     }
     (true, first)
 }
 
-/// Length up to and with the closing mark.
+/// The length including the closing quote.
 fn quoted(rest: &str, from: usize, mark: char) -> usize {
     let mut escaped = false;
     for (at, c) in rest[from..].char_indices() {

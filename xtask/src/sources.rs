@@ -1,20 +1,20 @@
-//! Rule: how a source file looks. It says what it is for, does one job, and has its tests beside it.
+//! Rule: a source file starts with its purpose, does one job, and has its tests in a separate file.
 
 use crate::finding::Finding;
 use crate::rust_text::Code;
 use crate::tree::Tree;
 
-/// A file of more lines does more than one job.
+/// A longer file usually does more than one job.
 const LINES_MAX: usize = 600;
-/// Words that say nothing of what a file is for.
-const EMPTY_WORDS: [&str; 9] = ["util", "utils", "helper", "helpers", "common", "misc", "manager", "managers", "impls"];
-/// What has no place in code that serves.
+/// Words that do not describe the purpose of a file.
+const VAGUE_WORDS: [&str; 9] = ["util", "utils", "helper", "helpers", "common", "misc", "manager", "managers", "impls"];
+/// Calls that are not allowed in production code, with advice.
 const UNFINISHED: [(&str, &str); 5] = [
     (".unwrap()", "say why it can't fail with `expect`, or pass the error on"),
     (".unwrap_err()", "say why it can't fail with `expect_err`, or match"),
     ("todo!", "finish it, or leave it out"),
     ("unimplemented!", "finish it, or leave it out"),
-    ("dbg!", "take it out"),
+    ("dbg!", "remove it"),
 ];
 
 pub fn check(tree: &Tree) -> Vec<Finding> {
@@ -36,16 +36,16 @@ fn check_source(path: &str, text: &str) -> Vec<Finding> {
     let file = path.rsplit('/').next().unwrap_or(path);
 
     if !matches!(file, "tests.rs" | "build.rs") && !text.starts_with("//!") {
-        say(1, "the file must open with `//!`: what it owns and what holds in it".to_owned());
+        say(1, "the file must open with `//!`: its purpose and its invariants".to_owned());
     }
     let lines = text.lines().count();
     if lines > LINES_MAX && !is_test(path) {
-        say(LINES_MAX + 1, format!("{lines} lines, {LINES_MAX} are the most; which second job does the file do?"));
+        say(LINES_MAX + 1, format!("{lines} lines, but the limit is {LINES_MAX}; split the file"));
     }
     for part in path.split('/') {
         let words = part.strip_suffix(".rs").unwrap_or(part).split(['_', '-']);
-        for word in words.filter(|word| EMPTY_WORDS.contains(word)) {
-            say(0, format!("the name {part} says nothing by {word:?}; name what it does"));
+        for word in words.filter(|word| VAGUE_WORDS.contains(word)) {
+            say(0, format!("the name {part} contains the vague word {word:?}; name it after its purpose"));
         }
     }
 
@@ -58,11 +58,11 @@ fn check_source(path: &str, text: &str) -> Vec<Finding> {
             }
         }
         if line.trim_start().starts_with("#[ignore") {
-            say(number, "an ignored test is none; mend it or remove it".to_owned());
+            say(number, "tests must not be ignored; fix or remove this one".to_owned());
         }
         let inline_module = line.trim_start().starts_with("mod ") && line.trim_end().ends_with('{');
         if is_test_next && inline_module && !is_test(path) {
-            say(number, "tests stand in a file of their own, <this file>/tests.rs".to_owned());
+            say(number, "move the tests to a separate file, <this file>/tests.rs".to_owned());
         }
         if !line.trim().is_empty() {
             is_test_next = line.trim() == "#[cfg(test)]";

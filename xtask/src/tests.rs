@@ -1,4 +1,4 @@
-//! Each rule on small trees: what it lets pass and what it finds, with its line.
+//! Tests each rule on small trees: accepted input, findings and their line numbers.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub fn expect(findings: &[Finding], expected: &[(&str, usize, &str)]) {
 }
 
 #[test]
-fn an_arrow_to_an_earlier_or_the_same_layer_passes() {
+fn a_dependency_on_an_earlier_or_the_same_layer_passes() {
     let found = layers::check(&tree(&[
         ("crates/base/types/Cargo.toml", &manifest("daybook-types", "")),
         ("crates/base/world/Cargo.toml", &manifest("daybook-world", "daybook-types.workspace = true\n")),
@@ -38,7 +38,7 @@ fn an_arrow_to_an_earlier_or_the_same_layer_passes() {
 }
 
 #[test]
-fn an_arrow_to_a_later_layer_is_found_in_every_kind_of_section() {
+fn a_dependency_on_a_later_layer_is_found_in_every_kind_of_section() {
     let text = "[package]\nname = \"daybook-types\"\n[dependencies]\nmine = { package = \"daybook-wal\", path = \"x\" }\n\
                 [build-dependencies]\ndaybook-wal = \"1\"\n[dev-dependencies]\ndaybook-wal = \"1\"\ndaybook-sim = \"1\"\n\
                 [target.'cfg(unix)'.dependencies]\ndaybook-wal = \"1\"\n";
@@ -70,22 +70,22 @@ fn layers_packages_and_dependencies_must_exist_by_their_names() {
     expect(
         &found,
         &[
-            ("crates/base/group_types/Cargo.toml", 1, "wants daybook-group-types"),
-            ("crates/base/group_types/Cargo.toml", 5, "daybook-gone is no crate"),
-            ("crates/middle/x/Cargo.toml", 0, "middle is no layer"),
+            ("crates/base/group_types/Cargo.toml", 1, "requires daybook-group-types"),
+            ("crates/base/group_types/Cargo.toml", 5, "daybook-gone is not a crate"),
+            ("crates/middle/x/Cargo.toml", 0, "middle is not a layer"),
         ],
     );
 }
 
 #[test]
-fn state_crates_are_strangers_but_for_apply() {
+fn state_crates_are_independent_except_for_apply() {
     let both = "daybook-catalog = \"1\"\ndaybook-partition = \"1\"\n";
     let found = layers::check(&tree(&[
         ("crates/state/apply/Cargo.toml", &manifest("daybook-apply", both)),
         ("crates/state/catalog/Cargo.toml", &manifest("daybook-catalog", "")),
         ("crates/state/partition/Cargo.toml", &manifest("daybook-partition", "daybook-catalog = \"1\"\n")),
     ]));
-    expect(&found, &[("crates/state/partition/Cargo.toml", 5, "strangers")]);
+    expect(&found, &[("crates/state/partition/Cargo.toml", 5, "must not depend on each other")]);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_state_crate_knows_no_clock_disk_or_network() {
 }
 
 #[test]
-fn a_large_library_stands_behind_its_one_place() {
+fn a_large_library_is_used_in_only_one_place() {
     let found = purity::check(&tree(&[
         ("crates/log/consensus/Cargo.toml", &manifest("daybook-consensus", "openraft = \"1\"\n")),
         ("crates/log/consensus/src/lib.rs", "//! x\nuse openraft::Raft;\n"),
@@ -125,9 +125,9 @@ fn a_large_library_stands_behind_its_one_place() {
     expect(
         &found,
         &[
-            ("crates/log/shard/Cargo.toml", 5, "openraft is kept behind crates/log/consensus"),
-            ("crates/log/shard/src/lib.rs", 3, "kept behind crates/log/consensus"),
-            ("crates/protocol/kafka_api/src/answer.rs", 2, "kept behind the wire modules"),
+            ("crates/log/shard/Cargo.toml", 5, "openraft may be used only in crates/log/consensus"),
+            ("crates/log/shard/src/lib.rs", 3, "used only in crates/log/consensus"),
+            ("crates/protocol/kafka_api/src/answer.rs", 2, "used only in the wire modules"),
         ],
     );
 }
@@ -158,7 +158,7 @@ fn a_long_file_is_found_unless_it_is_a_test() {
 }
 
 #[test]
-fn a_name_that_says_nothing_is_found_as_a_word() {
+fn a_vague_name_is_found_as_a_word() {
     let found = sources::check(&tree(&[
         ("crates/a/b/src/group_manager.rs", "//! x\n"),
         ("crates/a/b/src/futile.rs", "//! x\n"),
@@ -197,15 +197,15 @@ fn the_map_lists_exactly_the_crates_of_the_tree() {
         &found,
         &[
             ("ARCHITECTURE.md", 3, "on line 2 already"),
-            ("ARCHITECTURE.md", 4, "crates/base/gone, which is no crate"),
-            ("ARCHITECTURE.md", 5, "lost.rs is not there"),
+            ("ARCHITECTURE.md", 4, "crates/base/gone, which is not a crate"),
+            ("ARCHITECTURE.md", 5, "lost.rs does not exist"),
             ("ARCHITECTURE.md", 0, "the map lacks crates/base/world"),
         ],
     );
 }
 
 #[test]
-fn a_tree_without_a_map_is_told_so() {
+fn a_tree_without_a_map_is_reported() {
     expect(&map::check(&tree(&[])), &[("ARCHITECTURE.md", 0, "missing")]);
 }
 
@@ -238,7 +238,7 @@ fn every_format_has_a_page_that_names_its_file() {
         &[
             ("docs/formats/wal.md", 0, "missing"),
             ("crates/state/apply/src/checkpoint.rs", 3, "no page"),
-            ("docs/formats/entry.md", 1, "old.rs is not there"),
+            ("docs/formats/entry.md", 1, "old.rs does not exist"),
         ],
     );
 }
@@ -272,7 +272,7 @@ fn a_use_tree_is_written_out() {
 }
 
 #[test]
-fn a_manifest_that_is_none_is_told_with_its_line() {
+fn an_invalid_manifest_is_reported_with_its_line() {
     let files = BTreeMap::from([("crates/base/x/Cargo.toml".to_owned(), "[package]\nname = \n".to_owned())]);
     let error = Tree::of(files).unwrap_err();
     assert!(matches!(error, TreeError::Manifest { line: 2, .. }), "{error}");

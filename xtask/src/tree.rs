@@ -1,4 +1,4 @@
-//! The repository as the rules see it: its text files, and the crates under `crates/` with what they depend on.
+//! The input of the rules: the text files of the repository, and the crates under `crates/` with their dependencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// Directories that hold nothing of ours to read.
+/// Directories that contain no source files of this project.
 const SKIPPED: [&str; 6] = ["target", ".git", "data", "node_modules", "corpus", "artifacts"];
-/// Endings of the files that the rules look into.
+/// Suffixes of the files that the rules read.
 const READ: [&str; 3] = [".rs", ".md", "Cargo.toml"];
 
 #[derive(Debug, Default)]
 pub struct Tree {
     /// Text by path; paths are relative to the root, with slashes.
     pub files: BTreeMap<String, String>,
-    /// Every file, those that no rule looks into too.
+    /// All files, including those that no rule reads.
     pub paths: BTreeSet<String>,
     /// By directory.
     pub crates: BTreeMap<String, Crate>,
@@ -31,7 +31,7 @@ pub struct Tree {
 pub struct Crate {
     pub layer: String,
     pub folder: String,
-    /// As its manifest has it.
+    /// The package name in the manifest.
     pub package: String,
     pub dependencies: Vec<Dependency>,
 }
@@ -39,7 +39,7 @@ pub struct Crate {
 /// A line of a manifest's dependencies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dependency {
-    /// The package, whatever name it is given.
+    /// The real package name, even if the dependency is renamed.
     pub package: String,
     /// The key in the manifest. Source code uses it with `_` for `-`.
     pub name: String,
@@ -90,7 +90,7 @@ impl Tree {
         Ok(Self { paths, ..Self::of(files)? })
     }
 
-    /// The tree that these files make.
+    /// Builds a tree from file contents by path.
     pub fn of(files: BTreeMap<String, String>) -> Result<Self, TreeError> {
         let mut crates = BTreeMap::new();
         for (path, text) in &files {

@@ -1,7 +1,7 @@
-//! Keeps one of Nexmark's queries in differential dataflow: `differential-load QUERY < EVENTS`.
+//! Maintains one of Nexmark's queries in differential dataflow: `differential-load QUERY < EVENTS`.
 //!
-//! Events are lines of a topic's name and JSON. All are read first; what counts is the time from the first to the last one's being in the
-//! result, in which they are parsed too, on one thread. Prints `done SECONDS`.
+//! Each input line is a topic name and a JSON event. All lines are read first. The measured time covers parsing and
+//! processing all events on one thread. Prints `done SECONDS`.
 
 use std::io::Read;
 use std::time::Instant;
@@ -12,7 +12,7 @@ use differential_dataflow::input::InputSession;
 use serde::Deserialize;
 use timely::dataflow::operators::probe::Handle;
 
-/// Events between two looks at the result: as many as a view takes in at once.
+/// Events between two reads of the result. Equal to the batch size of a view.
 const EVENTS_A_STEP: usize = 16 * 1024;
 
 #[derive(Deserialize)]
@@ -41,9 +41,9 @@ type People = (i64, (String, String, String));
 type Bids = (i64, i64, String);
 
 fn main() -> anyhow::Result<()> {
-    let query = std::env::args().nth(1).context("which query? q2, q3, prices or q7")?;
+    let query = std::env::args().nth(1).context("missing query; use q2, q3, prices or q7")?;
     if !["q2", "q3", "prices", "q7"].contains(&query.as_str()) {
-        bail!("no query is called {query}; there are q2, q3, prices and q7");
+        bail!("query {query} does not exist; use q2, q3, prices or q7");
     }
     let mut text = String::new();
     std::io::stdin().read_to_string(&mut text)?;
@@ -71,7 +71,7 @@ fn main() -> anyhow::Result<()> {
                         .probe_with(&mut probe);
                 }
                 _ => {
-                    // Ten seconds of a text in ISO 8601: all but its last digit before the point.
+                    // The ten-second window of an ISO 8601 timestamp: the text before the last digit of the seconds.
                     bids.map(|(_, price, time)| (time[..18].to_owned(), price))
                         .reduce(|_, prices, result| result.push((*prices[prices.len() - 1].0, 1)))
                         .probe_with(&mut probe);

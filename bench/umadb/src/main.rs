@@ -1,7 +1,8 @@
 //! Appends under DCB conditions over UmaDB's gRPC, by writers that wait for each answer. Prints one line of JSON.
 //!
-//! The concurrency is that of `daybook bench events append`: one thread; each writer appends to streams of its own in turn, each append
-//! on the exact position it knows; a connection each, or so many shared. A stream is here a tag.
+//! The load matches `daybook bench events append`. All writers run on one thread. Each appends to its own streams in
+//! turn, conditional on the last position it knows. Writers have one connection each or share several. A tag represents
+//! a stream.
 
 use std::time::{Duration, Instant};
 
@@ -21,14 +22,14 @@ mod v1 {
 #[derive(Clone, Debug, Parser)]
 #[command(about = "Appends under DCB conditions over UmaDB's gRPC, and prints how fast they were answered")]
 struct Options {
-    /// http://HOST:PORT of UmaDB, or of Daybook's HTTP door.
+    /// http://HOST:PORT of UmaDB, or of Daybook's HTTP listener.
     url: Uri,
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     writers: u16,
-    /// Connections that the writers share; one each unless given.
+    /// Number of connections that the writers share. Default: one per writer.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     connections: Option<u16>,
-    /// Streams of a writer.
+    /// Streams per writer.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     streams: u32,
     /// Bytes of an event's data.
@@ -52,7 +53,7 @@ struct Stream {
     last_position: Option<u64>,
 }
 
-/// When answers count.
+/// The period in which responses are measured.
 #[derive(Clone, Copy)]
 struct Span {
     begin: Instant,
@@ -63,7 +64,7 @@ fn main() -> anyhow::Result<()> {
     let options = Options::parse();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut answered = runtime.block_on(run(&options))?;
-    ensure!(!answered.is_empty(), "no append was answered within the {} s that count", options.seconds);
+    ensure!(!answered.is_empty(), "no append was answered within the {} s of the measurement", options.seconds);
     answered.sort_unstable();
     let rank = |share: f64| answered[((answered.len() - 1) as f64 * share) as usize].as_secs_f64() * 1000.0;
     let rate = answered.len() as f64 / options.seconds;
@@ -71,7 +72,7 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How long each append took that counts.
+/// The latency of each measured append.
 async fn run(options: &Options) -> anyhow::Result<Vec<Duration>> {
     let connections = options.connections.unwrap_or(options.writers).min(options.writers);
     let mut clients = Vec::new();
@@ -86,7 +87,7 @@ async fn run(options: &Options) -> anyhow::Result<Vec<Duration>> {
     for (number, client) in (0..options.writers).zip(clients.iter().cycle()) {
         let tag = |stream| Stream { tag: format!("bench-{run:08x}-{number}-{stream}"), last_position: None };
         let mut data = vec![0; options.event_bytes as usize];
-        // Random, so that nothing on the way can compress it.
+        // Random, so that it cannot be compressed.
         rand::rng().fill(data.as_mut_slice());
         let streams = (0..options.streams).map(tag).collect();
         tasks.push(tokio::spawn(Writer { client: client.clone(), streams, data: data.into() }.run(span)));
@@ -120,7 +121,7 @@ impl Writer {
 }
 
 impl Stream {
-    /// An event that is appended unless somebody else wrote to the stream after the last one.
+    /// An append that fails if another writer has written to the stream since the last known event.
     fn next(&self, data: Bytes) -> v1::AppendRequest {
         let own = v1::QueryItem { types: Vec::new(), tags: vec![self.tag.clone()] };
         v1::AppendRequest {
@@ -140,7 +141,7 @@ impl Stream {
     }
 }
 
-/// Of version 4, as text.
+/// A version 4 UUID as text.
 fn uuid(random: u128) -> String {
     let bits = random & !(0xF << 76 | 0b11 << 62) | 0x4 << 76 | 0b10 << 62;
     let hex = format!("{bits:032x}");

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Names the jars of Kafka Connect's standalone worker and its file connectors; ../run copies them out of Maven Central. Apart
-     from ../java, because the newest file connectors there are do not fit the newest worker. -->
+<!-- Names the jars of Kafka Connect's standalone worker and its file connectors; ../run copies them out of Maven
+     Central. Separate from ../java, because the newest file connectors are not compatible with the newest worker. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>daybook.clients</groupId>

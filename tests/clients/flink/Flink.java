@@ -47,7 +47,8 @@ public final class Flink {
         SCENARIOS.put("server_restart", Flink::serverRestart);
     }
 
-    /** Shared with the job, which runs in this process: records that went through it, and what befalls it after so many. */
+    /** Shared with the job, which runs in this process: the number of processed records, and the failure to inject at a
+     * given count. */
     private static final AtomicInteger SEEN = new AtomicInteger();
     private static volatile Trouble trouble;
 
@@ -62,12 +63,12 @@ public final class Flink {
         to = name + "-to";
     }
 
-    /** The job fails in the middle and goes on from its last checkpoint. */
+    /** The job fails in the middle and continues from its last checkpoint. */
     private void exactlyOnce() throws Exception {
         copy(() -> {
             throw new IllegalStateException("a fault that the scenario wants");
         });
-        // What was written after that checkpoint stands there, and is of transactions that were aborted.
+        // The records written after that checkpoint are in the topic, in aborted transactions.
         int all = read("read_uncommitted").stream().mapToInt(List::size).sum();
         if (all <= RECORDS) {
             throw new AssertionError("nothing was written twice, so that the fault came to nothing: " + all + " records");
@@ -108,7 +109,8 @@ public final class Flink {
                 .setBootstrapServers(bootstrap)
                 .setRecordSerializer(KafkaRecordSerializationSchema.<String>builder()
                         .setTopic(to)
-                        // All of a partition goes to one, so that its order can be seen.
+                        // All records of an input partition go to one output partition, so that their order can be
+                        // checked.
                         .setKeySerializationSchema(value -> value.split(" ")[0].getBytes(StandardCharsets.UTF_8))
                         .setValueSerializationSchema(new SimpleStringSchema())
                         .build())

@@ -46,7 +46,7 @@
   <build>
     <directory>../../../target/clients/java</directory>
     <plugins>
-      <!-- The one that Maven 3.8 takes by itself does not know of releases. -->
+      <!-- The default plugin version of Maven 3.8 does not support the release option. -->
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-compiler-plugin</artifactId>

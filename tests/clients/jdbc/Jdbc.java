@@ -31,7 +31,7 @@ import org.postgresql.copy.CopyManager;
 import org.postgresql.core.BaseConnection;
 import org.postgresql.util.PSQLException;
 
-/** PostgreSQL's JDBC driver on the SQL door. Arguments and report are those of ../java's Main; the address is HTTP,SQL. */
+/** PostgreSQL's JDBC driver against the SQL listener. Arguments and report are those of ../java's Main; the address is HTTP,SQL. */
 public final class Jdbc {
     interface Scenario {
         void run(Jdbc store) throws Exception;
@@ -53,7 +53,7 @@ public final class Jdbc {
         SCENARIOS.put("cancel", Jdbc::cancel);
     }
 
-    /** What does not work yet, and why. */
+    /** Scenarios that do not work yet, with the reason. */
     private static final Map<String, String> LACKS = Map.of();
 
     private final String http;
@@ -191,7 +191,8 @@ public final class Jdbc {
             try (PreparedStatement query = db.prepareStatement("SELECT customer, amount FROM " + name + " WHERE id = ?")) {
                 equal(Types.VARCHAR, query.getMetaData().getColumnType(1), "a column before it is executed");
                 equal(Types.BIGINT, query.getParameterMetaData().getParameterType(1), "a parameter");
-                // After the fifth time the driver keeps it on the server, and then asks for binary.
+                // After the fifth execution, the driver prepares the statement on the server and requests binary
+                // results.
                 for (int id = 1; id <= 12; id++) {
                     query.setLong(1, id);
                     try (ResultSet row = query.executeQuery()) {
@@ -320,7 +321,7 @@ public final class Jdbc {
     private void cancel() throws Exception {
         try (Connection db = open(); Statement statement = db.createStatement()) {
             create(db, 1);
-            // All rows at once are wanted, which never come.
+            // The driver waits for all rows, but the result never ends.
             var cancelled = CompletableFuture.runAsync(() -> {
                 try {
                     statement.cancel();

@@ -1,10 +1,10 @@
-// What both of Node's Kafka clients have in common: confluent-kafka-javascript copied KafkaJS's interface. The differences
-// are in with_kafkajs.js and with_confluent.js.
+// Code shared by both Kafka clients for Node, which have the same interface. The differences are in with_kafkajs.js and
+// with_confluent.js.
 "use strict";
 
 const { soon } = require("./scenario.js");
 
-// One scenario's view of the server. Names it hands out are new in every run.
+// The clients of one scenario. Generated names are unique per run.
 class Client {
   lacks = {};
   readsOnce = false;
@@ -45,7 +45,7 @@ class Client {
   async create(topic, numPartitions, configs = {}, replicationFactor = 1) {
     const configEntries = Object.entries(configs).map(([name, value]) => ({ name, value }));
     const made = await (await this.administrator()).createTopics({ topics: [{ topic, numPartitions, replicationFactor, configEntries }] });
-    // That is how both say it.
+    // Both libraries use this form.
     if (!made) throw Object.assign(new Error(`${topic} exists`), { code: 36 });
   }
 
@@ -95,7 +95,7 @@ class Client {
     return Object.fromEntries((answers ?? []).map((each) => [each.partition, Number(each.baseOffset)]));
   }
 
-  // Exactly so many records from these offsets on; partition by partition, each in order.
+  // Reads exactly this number of records from these offsets, each partition in order.
   async read(topic, from, count, { committed = false } = {}) {
     const consumer = await this.connected(this.consumer({ groupId: this.fresh(), committed, commits: false }));
     const got = new Map();
@@ -121,7 +121,7 @@ class Client {
     await consumer.run({ eachMessage: async ({ partition, message }) => note(partition, message), ...this.running });
   }
 
-  // A group's member; it commits what it has read in passing.
+  // A group member that commits while it reads.
   async join(options, tally) {
     const consumer = await this.connected(this.consumer({ groupId: options.group, commits: true, ...options }));
     const owned = this.watch(consumer);

@@ -1,5 +1,4 @@
-// What the scenarios of Node's Kafka clients are made of: records, comparing them, topics, shares, writing meanwhile, errors by
-// their names.
+// Functions for the Kafka scenarios: records, comparisons, topics, assignments, background writes and error names.
 "use strict";
 
 const { createConnection } = require("node:net");
@@ -97,7 +96,7 @@ async function everything(client, name, options = {}) {
   return count === 0 ? [] : client.read(name, from, options.count ?? count, options);
 }
 
-// Waits until the members own so many partitions each, in any order, and no partition twice.
+// Waits until the members own the given numbers of partitions, in any order, and no partition twice.
 async function share(sizes, ...members) {
   const total = sizes.reduce((a, b) => a + b);
   await eventually(`shares ${sizes}`, () => {

@@ -6,7 +6,7 @@ const { readFileSync } = require("node:fs");
 const { equal, eventually, that } = require("./scenario.js");
 const { Tally, everything, fill, of, refused, restart, same, send, share, startFeed, text, topic, values } = require("./kafka_helpers.js");
 
-// Members come and go while records flow: each is read, and positions are right.
+// Members join and leave while records flow: each is read, and positions are right.
 function comeAndGo(options) {
   return async (client) => {
     const [name, group, tally] = [await topic(client, 6), client.fresh(), new Tally()];
@@ -66,13 +66,13 @@ module.exports = {
     const read = names.slice(0, 3);
     for (const name of read) equal([name], values(await everything(client, name)), `records of ${name}`);
     await client.removeAll(names);
-    // A consumer that is still leaving asks for its topic once more, and may thereby have it made anew, empty.
+    // A consumer that is still leaving requests its topic again, which can recreate it as an empty topic.
     await eventually("all are gone", async () => {
       const listed = await client.topics();
-      const anew = names.filter((name) => listed.has(name));
-      that(anew.every((name) => read.includes(name)), `still there: ${anew}`);
-      if (anew.length > 0) await client.removeAll(anew);
-      return anew.length === 0;
+      const recreated = names.filter((name) => listed.has(name));
+      that(recreated.every((name) => read.includes(name)), `still there: ${recreated}`);
+      if (recreated.length > 0) await client.removeAll(recreated);
+      return recreated.length === 0;
     });
   },
 
@@ -118,7 +118,7 @@ module.exports = {
         topic: name,
         partition: n % 2,
         key: Buffer.from(`${codec}-${n}`),
-        // Every third value is incompressible, the others are all but empty of information.
+        // Every third value is incompressible. The others compress very well.
         value: n % 3 === 0 ? randomBytes(700) : Buffer.from(`${codec}${n}`.repeat(1 + (n % 50))),
         timestamp: 1_700_000_000_000 + n,
         headers: { codec: Buffer.from(codec) },
@@ -163,7 +163,7 @@ module.exports = {
 
   async size_limit(client) {
     const name = await topic(client);
-    // The limit is on the batch: 61 bytes of head, and 11 around one keyless value of about a mebibyte.
+    // The limit is on the batch: 61 bytes of header, and 11 around one keyless value of about a mebibyte.
     const largest = 1_048_588 - 61 - 11;
     const one = (size, to = name) => [{ topic: to, partition: 0, value: randomBytes(size), timestamp: 1 }];
     const [whole, small] = [one(largest), one(5)];
@@ -223,10 +223,10 @@ module.exports = {
   async times(client) {
     const name = await topic(client, 2);
     const records = (partition) => [100, 300, 200, 300, 500].map((timestamp) => ({ topic: name, partition, value: text(timestamp), timestamp }));
-    // Batches of their own first, then all in one batch, where the search goes on inside it.
+    // First one batch per record, then all records in one batch, which requires a search inside the batch.
     for (const each of records(0)) await send(client, [each]);
     await send(client, records(1));
-    // These libraries put the end in the place of nothing.
+    // If no record matches, these libraries return the end offset.
     for (const [asked, offset] of [[1, 0], [100, 0], [101, 1], [200, 1], [300, 1], [301, 4], [500, 4], [501, 5]])
       equal({ 0: offset, 1: offset }, await client.at(name, asked), `first at or after ${asked}`);
     equal(["500"], values(await client.read(name, { 1: (await client.at(name, 301))[1] }, 1)), "read from a time");
@@ -248,7 +248,7 @@ module.exports = {
     await eventually("the rest is read", () => tally.seen.size >= 6);
     await heir.leave();
     equal(["0:4", "0:5", "0:6", "0:7", "0:8", "0:9"], [...tally.seen.keys()], "read on from there");
-    // After a restart of the client it goes on where it was.
+    // After a restart of the client it continues where it was.
     await send(client, fill(name, 0, 2));
     const again = new Tally();
     const next = await client.join({ topic: name, group }, again);
@@ -291,7 +291,7 @@ module.exports = {
     const all = (partition) => of(partition, [...aborted, ...kept, plain, ...open]);
     const dirty = await client.read(name, { 0: 0, 1: 0 }, 25);
     for (const n of [0, 1]) equal(values(all(n)), values(of(n, dirty)), "everything, uncommitted");
-    // Each end took an offset of its own.
+    // Each transaction marker used one offset.
     equal([13, 14], of(0, dirty).slice(-2).map((each) => each.offset), "offsets of what is open");
     const clean = await client.read(name, { 0: 0, 1: 0 }, 11, { committed: true });
     equal([...values(of(0, kept)), "plain"], values(of(0, clean)), "what is committed");
@@ -355,7 +355,7 @@ module.exports = {
     equal(["first", "second", "third", "fourth"], values(await everything(client, name)), "what was appended");
   },
 
-  // Nothing that was acknowledged is lost, nothing is written twice, and the group goes on.
+  // Nothing that was acknowledged is lost, nothing is written twice, and the group continues.
   async server_restart(client) {
     const [name, group, tally] = [await topic(client, 3), client.fresh(), new Tally()];
     const feed = await startFeed(client, name, 3, { idempotent: true });

@@ -1,9 +1,9 @@
-// Naming scenarios, comparing, waiting with an end, and reporting, as ../python/scenario.py does it.
+// Scenario names, assertions, waits with timeouts and reports, like ../python/scenario.py.
 "use strict";
 
 const { isDeepStrictEqual, inspect } = require("node:util");
 
-// How long anything may take that has no limit of its own.
+// The default timeout.
 const PATIENCE_MS = 30_000;
 
 class Wrong extends Error {}
@@ -64,7 +64,7 @@ async function main(scenarios, open) {
     const start = Date.now();
     let verdict = "pass";
     const store = open(address, name);
-    const lack = store.lacks?.[name] ?? (name.endsWith("_restart") && !process.env.CLIENTS_RESTART && "there is nobody to restart the server");
+    const lack = store.lacks?.[name] ?? (name.endsWith("_restart") && !process.env.CLIENTS_RESTART && "this server cannot be restarted");
     if (lack) {
       console.log(`RESULT ${name} skip 0 ${lack}`);
       continue;
@@ -79,7 +79,7 @@ async function main(scenarios, open) {
     await store.close().catch((error) => console.error(`${name}: closing: ${error}`));
     console.log(`RESULT ${name} ${verdict} ${((Date.now() - start) / 1000).toFixed(2)}`);
   }
-  // A connection that stays open must not keep the program.
+  // An open connection must not keep the program running.
   process.exit(failed ? 1 : 0);
 }
 

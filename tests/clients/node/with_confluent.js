@@ -59,7 +59,7 @@ class Confluent extends Client {
     return [state.charAt(0) + state.slice(1).toLowerCase(), ...shares.sort()];
   }
 
-  // By a consumer of the group that reads nothing: this administrator does not set offsets.
+  // Uses a consumer of the group that reads nothing, because this admin client cannot set offsets.
   async commit(groupId, topic, offsets) {
     const consumer = await this.connected(this.consumer({ groupId, commits: false }));
     await consumer.commitOffsets(Object.entries(offsets).map(([partition, offset]) => ({ topic, partition: Number(partition), offset: `${offset}` })));

@@ -11,7 +11,7 @@ const scenarios = require("./kafka_scenarios.js");
 const { Client } = require("./kafka_client.js");
 const { main } = require("./scenario.js");
 
-// Codecs but gzip are for others to plug in.
+// Codecs other than gzip need plugins.
 CompressionCodecs[CompressionTypes.Snappy] = installed("kafkajs-snappy");
 CompressionCodecs[CompressionTypes.LZ4] = () => ({
   compress: (encoder) => lz4.compressFrame(encoder.buffer),
@@ -29,7 +29,7 @@ const retry = { initialRetryTime: 50, maxRetryTime: 500, retries: 60 };
 
 class KafkaJS extends Client {
   running = {};
-  // It would try again for a topic that isn't there.
+  // The library would retry for a topic that does not exist.
   administration = { retry: { initialRetryTime: 50, retries: 1 } };
   lacks = {
     group_range: "KafkaJS has the round robin assignor alone",

@@ -1,4 +1,4 @@
-// KurrentDB's Node client on the event door.
+// KurrentDB's Node client against the event API.
 "use strict";
 
 const path = require("node:path");
@@ -6,7 +6,7 @@ const { createRequire } = require("node:module");
 const { randomUUID } = require("node:crypto");
 const { equal, eventually, main, refused, soon, that } = require("./scenario");
 
-// The packages are installed beside what else the runner builds, not here.
+// The packages are installed in the runner's build directory.
 const packages = createRequire(path.join(process.env.NODE_PACKAGES ?? __dirname, "package.json"));
 const {
   ANY, BACKWARDS, END, NO_STREAM, PARK, RETRY, SKIP, START, STREAM_EXISTS, STREAM_STATE,

@@ -1,4 +1,4 @@
-// node-postgres on the SQL door. The address is HTTP,SQL.
+// node-postgres against the SQL listener. The address is HTTP,SQL.
 "use strict";
 
 const { createRequire } = require("node:module");

@@ -1,6 +1,6 @@
-"""The few verbs that the scenarios need of a client library, so that each scenario is written once for all of them.
+"""The operations that scenarios need from a client library, so that each scenario is written once for all libraries.
 
-What a library cannot do, or does in a way of its own, it names in `lacks`; those scenarios count as skipped for it.
+Each library lists in `lacks` the scenarios that it does not support or handles differently. They are skipped.
 """
 
 import threading
@@ -28,7 +28,7 @@ ERRORS = {
 
 
 class ServerError(Exception):
-    """An error code that a library hands over in an answer, without raising it."""
+    """An error code that a library returns in a response instead of raising it."""
 
     def __init__(self, code):
         super().__init__(ERRORS.get(code, code))
@@ -57,17 +57,18 @@ CONSUMER_PROTOCOL = ["consumer_uniform", "consumer_range", "consumer_static", "c
 
 
 class Client:
-    """One scenario's view of the server. Names it hands out are new in every run."""
+    """The clients of one scenario. Generated names are unique per run."""
 
     lacks: dict[str, str] = {}
-    # Whether a member that commits when it is told to give a partition up has then seen all that it will see of it. If
-    # not, what was under way is read again by the next owner.
+    # Whether a member has seen all its records of a partition when it commits during revocation. If not, the next owner
+    # reads the records in flight again.
     reads_once = True
-    # Whether a partition may be taken away while the library still asks where it begins. librdkafka asks again when the late answer
-    # comes, for a partition it no longer has, and should it get that one back meanwhile, it begins anew there (seen in 2.16.0:
-    # "outdated offset response: (re)starting offset query timer", from the state `stopped`).
+    # Whether a partition may be revoked while the library is requesting its start offset. librdkafka asks again when
+    # the late answer comes, for a partition it no longer has, and if the partition is assigned to it again in the
+    # meantime, it restarts from that offset (seen in 2.16.0: "outdated offset response: (re)starting offset query
+    # timer", from the state `stopped`).
     loses_partitions_safely = True
-    # How many topics are many.
+    # The number of topics in scenarios with many topics.
     many = 200
     # Some libraries refuse to send what the protocol allows.
     refuses_empty_records = False
@@ -114,7 +115,7 @@ class Client:
         for closeable in reversed(self._open):
             closeable.close()
 
-    # What each library does in its own way.
+    # Operations that each library implements.
 
     def error_code(self, error):
         """The protocol's number of an error that the library raised."""
@@ -135,22 +136,22 @@ class Client:
         raise NotImplementedError
 
     def delete_records(self, topic, partition, offset) -> int:
-        """Deletes what lies before the offset; returns where the partition begins then."""
+        """Deletes the records before the offset and returns the new start offset."""
         raise NotImplementedError
 
     def topics(self) -> set:
         raise NotImplementedError
 
     def partitions(self, topic) -> list:
-        """Partition numbers; fails for a topic that isn't there."""
+        """Partition numbers; fails for a topic that does not exist."""
         raise NotImplementedError
 
     def configs(self, topic) -> dict:
-        """Of every config its value and whether that is the default."""
+        """The value of each config, and whether it is the default."""
         raise NotImplementedError
 
     def send(self, records, codec="none", acks="all", idempotent=None, linger_ms=20, batch_bytes=None, request_bytes=None):
-        """Sends all, waits for all, returns of each (partition, offset); fails with the first error."""
+        """Sends all records and returns (partition, offset) for each. Fails with the first error."""
         raise NotImplementedError
 
     def reader(self, group=None, reset="earliest", auto_create=True, auto_commit_ms=None, fetch_bytes=None,
@@ -179,7 +180,7 @@ class Client:
 
 
 class Reader:
-    """A consumer that is told what to read. A place is a pair (topic, partition)."""
+    """A consumer with manual assignment. A place is a pair (topic, partition)."""
 
     def assign(self, places, at=None):
         """From the beginning, or from the offset given for a place in `at`."""
@@ -192,7 +193,7 @@ class Reader:
         raise NotImplementedError
 
     def fetch(self, seconds, limit) -> list:
-        """What comes within this time, at most so many records."""
+        """The records that arrive within this time, up to the given number."""
         raise NotImplementedError
 
     def ends(self, places) -> dict:
@@ -221,7 +222,7 @@ class Reader:
         raise NotImplementedError
 
     def poll(self, count):
-        """Exactly so many records; too long a wait is a failure."""
+        """Reads exactly this number of records. Fails on timeout."""
         got = []
         end = time.monotonic() + PATIENCE_S
         while len(got) < count:
@@ -237,9 +238,8 @@ class Reader:
 
 
 class Member:
-    """A group's member on a thread of its own. It commits what it has read whenever partitions are taken from it and
-    when it leaves, so between members that all take their leave every record is read once. `seen` counts how often
-    each (partition, offset) was read."""
+    """A group member on its own thread. It commits when partitions are revoked and when it leaves, so every record is
+    read once if all members leave cleanly. `seen` counts how often each (partition, offset) was read."""
 
     def __init__(self, seen):
         self.seen = seen
@@ -277,7 +277,7 @@ class Member:
 
 
 def share(partitions, sizes, *members):
-    """Waits until the members own so many partitions each, in any order, and no partition twice."""
+    """Waits until the members own the given numbers of partitions, in any order, and no partition twice."""
 
     def shared():
         owned = [set(member.owned) for member in members]

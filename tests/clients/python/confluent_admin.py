@@ -1,4 +1,4 @@
-"""Scenarios of the admin client that comes with confluent-kafka, for what the other libraries don't have."""
+"""Scenarios for admin operations that only confluent-kafka supports."""
 
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import (
@@ -47,7 +47,7 @@ def configs_altered(client):
     _alter(client, RESOURCE_TOPIC, topic, (DELETE, "retention.ms", None), (SUBTRACT, "cleanup.policy", "compact"))
     equal(before, _texts(client, topic, "retention.ms", "cleanup.policy"), "after taking it back")
 
-    # The older request names all that is to be set.
+    # The older request replaces all configs.
     _alter(client, RESOURCE_TOPIC, topic, (SET, "retention.ms", "7"))
     whole = ConfigResource(RESOURCE_TOPIC, topic, set_config={"segment.ms": "60000"})
     client.admin.alter_configs([whole])[whole].result()

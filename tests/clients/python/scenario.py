@@ -1,8 +1,8 @@
-"""What every Python-driven client shares: naming scenarios, comparing, waiting with an end, and reporting.
+"""Shared by all Python clients: scenario names, assertions, waits with timeouts and reports.
 
 A scenario is a function that takes a `Client` (client.py); it passes by returning and fails by raising. The report is
-one line a scenario, `RESULT name pass|fail|skip seconds [reason]`, preceded for a failure by its story in lines that
-open with a bar; `../run` reads it.
+one line per scenario, `RESULT name pass|fail|skip seconds [reason]`, preceded for a failure by details in lines that
+start with a vertical bar; `../run` reads it.
 """
 
 import faulthandler
@@ -13,7 +13,7 @@ import traceback
 
 SCENARIOS = {}
 
-# How long anything may take that has no limit of its own. Generous: the machine may be busy with other work.
+# The default timeout. It is long because the machine may be busy.
 PATIENCE_S = 30
 
 
@@ -38,7 +38,7 @@ def that(holds, what):
 
 
 def eventually(what, holds):
-    """For what the server is free to show a moment later, such as a deleted topic's absence from a list."""
+    """Waits for a change that the server may show with a delay, such as the removal of a deleted topic from a list."""
     end = time.monotonic() + PATIENCE_S
     while not holds():
         if time.monotonic() > end:
@@ -61,7 +61,7 @@ def fails(client, name, what, action):
 
 
 def noise(size, seed):
-    """Bytes that no codec makes smaller, the same for the same seed."""
+    """Incompressible bytes, the same for the same seed."""
     import random
 
     return random.Random(seed).randbytes(size)
@@ -76,7 +76,7 @@ def keys():
 
 
 def main(make_client):
-    """`--list`, or a bootstrap address and then the scenarios that are wanted, none meaning all."""
+    """Takes `--list`, or a bootstrap address and the scenarios to run (default: all)."""
     if sys.argv[1] == "--list":
         print(*SCENARIOS, sep="\n")
         return

@@ -90,7 +90,7 @@ def many_topics(client):
     client.create(*names)
     eventually("all are listed", lambda: set(names) <= client.topics())
     client.send([Record(name, name.encode(), partition=0) for name in names])
-    # A reader that may make topics makes them again if it asks for metadata while they are being deleted.
+    # A reader with automatic topic creation recreates topics if it requests metadata during their deletion.
     reader = client.reader(auto_create=False)
     reader.assign([(name, 0) for name in names])
     got = reader.poll(len(names))
@@ -118,7 +118,7 @@ def codecs(client):
     sent = []
     for codec in CODECS:
         records = [
-            # Every third value is incompressible, the others are all but empty of information.
+            # Every third value is incompressible. The others compress very well.
             Record(topic, noise(700, i) if i % 3 == 0 else f"{codec}{i}".encode() * (i % 50), f"{codec}-{i}".encode(),
                    i % 2, 1_700_000_000_000 + i, [("codec", codec.encode())])
             for i in range(300)
@@ -182,7 +182,7 @@ def log_append_time(client):
 @scenario
 def size_limit(client):
     topic = client.topic()
-    # The limit is on the batch: 61 bytes of head, then for one keyless record of about a mebibyte 11 bytes around the
+    # The limit is on the batch: 61 bytes of header, then for one keyless record of about a mebibyte 11 bytes around the
     # value (length 3, attributes, two deltas, key length, value length 3, header count).
     largest = 1_048_588 - 61 - 11
     whole = Record(topic, noise(largest, 1), partition=0, timestamp=1)
@@ -206,12 +206,12 @@ def acks(client):
     for level in ["0", "1", "all"]:
         topic = client.topic()
         records = [Record(topic, f"{level}{i}".encode(), partition=0, timestamp=1 + i) for i in range(200)]
-        # Without an answer nothing says that a partition was not ready yet, so one record goes ahead.
+        # Without a response, the client cannot detect that a partition is not ready, so one record is sent first.
         client.send(records[:1])
         where = client.send(records[1:], acks=level, idempotent=False)
         if level != "0":
             equal([(0, i) for i in range(1, 200)], where, f"places in the answers, acks={level}")
-        # acks=0 answers nothing, so what was sent may arrive after the flush has ended.
+        # With acks=0 there is no response, so records may arrive after the flush has returned.
         reader = client.reader()
         reader.assign([(topic, 0)])
         same(records, reader.poll(len(records)))
@@ -314,7 +314,7 @@ def mid_batch(client):
 def times(client):
     topic = client.topic(2)
     stamps = [100, 300, 200, 300, 500]
-    # Batches of their own first, then all in one batch, where the search goes on inside it.
+    # First one batch per record, then all records in one batch, which requires a search inside the batch.
     for at in stamps:
         client.send([Record(topic, b"at %d" % at, partition=0, timestamp=at)])
     client.send([Record(topic, b"at %d" % at, partition=1, timestamp=at) for at in stamps], linger_ms=200)
@@ -329,7 +329,7 @@ def times(client):
 
 @scenario
 def small_fetch(client):
-    """Limits smaller than a message: the first batch comes all the same, or the reader would stand still."""
+    """The first batch is returned even if it exceeds the limits. Otherwise the reader could not make progress."""
     topic = client.topic(3)
     records = [Record(topic, noise(30_000 if i % 2 == 0 else 10, i), partition=i % 3, timestamp=1 + i) for i in range(24)]
     for record in records:
@@ -363,7 +363,7 @@ def pause_resume(client):
 
 @scenario
 def long_poll(client):
-    """A fetch that waits at the server is answered by the write, not by its time running out."""
+    """A waiting fetch returns when a record is written, before its timeout."""
     topic = client.topic()
     reader = client.reader(wait_ms=20_000)
     reader.assign([(topic, 0)])
@@ -412,7 +412,7 @@ class Feed:
 def _come_and_go(client, assignor, **options):
     topic, group, seen = client.topic(6), client.name(), {}
     if not client.loses_partitions_safely:
-        # Then it has nothing to ask.
+        # In this case the client sends no request.
         for partition in range(6):
             client.reset_group(group, topic, partition, 0)
     feed = client.keep(Feed(client, topic, 6))
@@ -426,7 +426,7 @@ def _come_and_go(client, assignor, **options):
     share(6, [3, 3], first, second)
     third = join()
     share(6, [2, 2, 2], first, second, third)
-    # In the protocol of KIP-848 a member has its partitions a moment before it has said so.
+    # In the KIP-848 protocol, a member owns its partitions shortly before it reports them.
     eventually("the group as described", lambda: client.describe_group(group) == ("Stable", [2, 2, 2]))
     first.leave()
     share(6, [3, 3], second, third)

@@ -26,7 +26,7 @@ ASSIGNORS = {
     "sticky": StickyPartitionAssignor,
 }
 
-# One loop on a thread of its own drives every client, so that heartbeats go on while a scenario thinks.
+# One event loop on a separate thread runs all clients, so heartbeats continue while a scenario is busy.
 LOOP = asyncio.new_event_loop()
 
 
@@ -35,7 +35,7 @@ def wait(coroutine):
 
 
 async def call(function, *args):
-    """For the library's plain functions, which must run on the loop all the same."""
+    """For synchronous functions of the library, which must also run on the loop."""
     return function(*args)
 
 
@@ -246,7 +246,7 @@ class Member(client.Member, ConsumerRebalanceListener):
             await self.consumer.stop()
 
     async def commit_last(self):
-        """The library joins a group anew in the background. A commit that goes out meanwhile names the generation that has just ended,
+        """The library joins a group again in the background. A commit that goes out meanwhile names the generation that has just ended,
         and is refused. What was read before was committed when its partitions were revoked, and nothing has been read since."""
         for _ in range(100):
             try:

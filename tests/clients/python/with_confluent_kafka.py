@@ -1,4 +1,4 @@
-"""confluent-kafka, the Python face of librdkafka."""
+"""confluent-kafka, the Python binding of librdkafka."""
 
 import time
 
@@ -110,7 +110,7 @@ class Confluent(client.Client):
             "enable.auto.commit": False, "fetch.wait.max.ms": 50,
         }
         if protocol == "consumer":
-            # Times are the server's to say.
+            # The server sets the timeouts.
             config["group.remote.assignor"] = assignor
         else:
             config |= {"partition.assignment.strategy": assignor, "heartbeat.interval.ms": 100, "session.timeout.ms": 10_000}
@@ -159,7 +159,7 @@ class Reader(client.Reader):
         records = []
         for message in self.consumer.consume(limit, seconds):
             if message.error():
-                # A topic that isn't there is told as an event; it brings no records.
+                # A missing topic is reported as an event without records.
                 if message.error().code() == ck.KafkaError.UNKNOWN_TOPIC_OR_PART:
                     continue
                 raise KafkaException(message.error())
@@ -200,7 +200,7 @@ class Member(client.Member):
         self.consumer = consumer
         # A static member stays in the group when it closes.
         self.keeps_place = keeps_place
-        # The next offset to read by partition, committed when the partition goes or the member does.
+        # The next offset to read in each partition. Committed when the partition is revoked or the member leaves.
         self.next = {}
         self.topic = topic
         consumer.subscribe([topic], on_assign=self.on_assign, on_revoke=self.on_revoke, on_lost=self.on_lost)
@@ -218,13 +218,13 @@ class Member(client.Member):
     def commit(self, partitions):
         offsets = [TopicPartition(self.topic, p, self.next.pop(p)) for p in partitions if p in self.next]
         for answer in self.consumer.commit(offsets=offsets, asynchronous=False) if offsets else []:
-            # Of single partitions it doesn't raise.
+            # The library does not raise errors of single partitions.
             if answer.error:
                 raise KafkaException(answer.error)
 
     def take(self):
-        # One at a time: a call that gathers several may be told to give up a partition in between, and hand
-        # over records of it that on_revoke knew nothing of.
+        # Poll one record at a time. During a call for several records, a partition can be revoked, and the call would
+        # return records that on_revoke did not see.
         message = self.consumer.poll(0.05)
         if message is None:
             return
@@ -237,8 +237,8 @@ class Member(client.Member):
         try:
             while not self.stop.is_set():
                 self.take()
-            # Leaves before it closes: where a rebalance meets close(), librdkafka may call back for a group that it has left, and
-            # then waits for itself for ever (rd_kafka_assign within rd_kafka_consumer_close).
+            # Leave before closing. If a rebalance overlaps close(), librdkafka may run a callback for a group that it
+            # has left, and then deadlocks (rd_kafka_assign within rd_kafka_consumer_close).
             if self.keeps_place:
                 self.commit(list(self.next))
                 return

@@ -1,4 +1,5 @@
-"""Debezium beside a source of Daybook on one PostgreSQL: the same records but for what is meant to differ, and its transformation reads ours."""
+"""Runs Debezium and a Daybook source on one PostgreSQL. Their records must match except for intended differences, and
+Debezium's transformation must accept ours."""
 
 import json
 import os
@@ -19,7 +20,7 @@ sys.path.append(str(ROOT / "bench"))
 from events.servers import Postgres, end_all
 
 ENGINE = ROOT / "bench" / "debezium" / "engine"
-# Starts a Java machine, compiles, copies a table.
+# Includes starting a JVM, compiling, and copying a table.
 ENGINE_PATIENCE_S = 4 * PATIENCE_S
 # The last row of every scenario.
 LAST = 999
@@ -47,18 +48,18 @@ CHANGES = [
     f"INSERT INTO every (id) VALUES ({LAST})",
     f"INSERT INTO whole VALUES ({LAST}, 0, '')",
 ]
-# Debezium has a form of its own for these; ours are PostgreSQL's texts.
+# Debezium has its own format for these types. Daybook uses PostgreSQL's text format.
 OWN_TEXT = {"iv": "1 day 02:00:00", "m": "$12.50", "bi": "101"}
-# Written with a Z although they know no time zone.
+# Written with a Z although they have no time zone.
 ZONELESS = {"d", "tm", "ts"}
 UNCHANGED = "__debezium_unavailable_value"
-# Which place in the log is meant, and who wrote when.
+# Fields for the log position, the writer and the time.
 OF_THE_WRITER = {"version", "sequence"}
 OF_A_SNAPSHOT = {"snapshot", "txId", "lsn", "ts_ms", "ts_us", "ts_ns"}
 
 
 class Beside:
-    """A PostgreSQL of its own, a source on it, and both their records."""
+    """A temporary PostgreSQL with a source, and the records of both systems."""
 
     lacks = {}
 
@@ -66,7 +67,7 @@ class Beside:
         self.kafka, self.sql = address.split(",")
         self.source = f"{scenario}{time.time_ns():x}"
         self.data = tempfile.TemporaryDirectory(prefix="daybook-debezium-")
-        # PostgreSQL runs as somebody else.
+        # PostgreSQL runs as another user.
         os.chmod(self.data.name, 0o755)
         self.postgres = Postgres(f"{self.data.name}/postgres", "wal_level=logical", "fsync=off")
         self.upstream = psycopg.connect(host="127.0.0.1", port=self.postgres.port, user=self.postgres.user, dbname="postgres", autocommit=True)
@@ -111,7 +112,7 @@ class Beside:
 
 
 class Debezium:
-    """Its engine on the same database, and what it prints."""
+    """The Debezium engine on the same database, and its output."""
 
     def __init__(self, beside):
         properties = {
@@ -149,7 +150,7 @@ class Debezium:
 
 
 def meant(row):
-    """A row of Debezium's as ours is meant to be."""
+    """Converts a Debezium row to the form expected from Daybook."""
     if row is None:
         return None
     kept = {name: value for name, value in row.items() if value != UNCHANGED}
@@ -163,7 +164,7 @@ def meant(row):
 
 
 def comparable(value, theirs):
-    """A record without what is meant to differ."""
+    """A record without the fields that are intended to differ."""
     if value is None:
         return None
     change = json.loads(value)
@@ -177,7 +178,7 @@ def comparable(value, theirs):
         for side in ["before", "after"]:
             change[side] = meant(change[side])
         if change["op"] == "d" and change["source"]["table"] == "every":
-            # Of a row that is known by its key only, the rest isn't null but unknown.
+            # If only the key of a row is known, the other columns are unknown, not null.
             change["before"] = {"id": change["before"]["id"]}
     return change
 

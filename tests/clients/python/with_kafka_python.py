@@ -1,4 +1,4 @@
-"""kafka-python: the protocol in Python alone."""
+"""kafka-python: a pure Python client."""
 
 import logging
 
@@ -28,7 +28,7 @@ ASSIGNORS = {
 class KafkaPython(client.Client):
     # Partitions are taken away on the library's own thread, while the member is busy with what it has just polled.
     reads_once = False
-    # It takes a tenth of a second over each new topic.
+    # The library needs a tenth of a second per new topic.
     many = 50
     refuses_empty_records = True
     refuses_null_headers = True
@@ -190,9 +190,9 @@ class Member(client.Member, AsyncConsumerRebalanceListener):
     def __init__(self, consumer, topic, seen):
         super().__init__(seen)
         self.consumer = consumer
-        # The next offset to read by partition, committed when the partition goes or the member does.
+        # The next offset to read in each partition. Committed when the partition is revoked or the member leaves.
         self.next = {}
-        # A member that joins before it knows the topic's partitions may assign none of them and leave it at that.
+        # A member that joins before it knows the topic's partitions may assign none of them and never correct that.
         self.consumer.partitions_for_topic(topic)
         self.consumer.subscribe([topic], listener=self)
 
@@ -215,8 +215,8 @@ class Member(client.Member, AsyncConsumerRebalanceListener):
     def run(self):
         try:
             while not self.stop.is_set():
-                # In 3.0 a poll whose time runs out in the middle of a join can leave the member in the group for ever
-                # without a share, Apache Kafka's groups included, so its time is longer than a join takes.
+                # In 3.0, a poll that times out during a join can leave the member permanently without partitions, also
+                # with Apache Kafka. The timeout is therefore longer than a join.
                 for place, batch in self.consumer.poll(timeout_ms=500).items():
                     for record in batch:
                         self.note(record.partition, record.offset)

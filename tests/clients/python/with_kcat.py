@@ -1,4 +1,4 @@
-"""kcat, the command line client. It has no way to create topics; librdkafka's admin client lends a hand for that."""
+"""kcat, the command line client. It cannot create topics, so librdkafka's admin client does that."""
 
 import json
 import os
@@ -69,7 +69,7 @@ class Kcat:
         return {topic["topic"]: len(topic["partitions"]) for topic in described["topics"]}
 
     def start_member(self, group, topic, out):
-        """A balanced consumer that appends `partition offset` lines to a file until it is told to stop."""
+        """A balanced consumer that appends `partition offset` lines to a file until it is stopped."""
         member = subprocess.Popen(
             ["kcat", "-b", self.bootstrap, "-G", group, "-q", "-u", "-f", "%p %o\n", "-X", "auto.offset.reset=earliest",
              "-X", "heartbeat.interval.ms=100", "-X", "fetch.wait.max.ms=50", topic],
@@ -187,10 +187,10 @@ def size_limit(kcat):
 def acks(kcat):
     for level in ["0", "1", "all"]:
         topic = kcat.topic()
-        # Without an answer nothing says that a partition was not ready yet, so one record goes ahead.
+        # Without a response, the client cannot detect that a partition is not ready, so one record is sent first.
         kcat.produce(topic, [b"0"])
         kcat.produce(topic, [b"%d" % i for i in range(1, 100)], "-X", f"acks={level}")
-        # acks=0 answers nothing, so what was sent may arrive after kcat has ended.
+        # With acks=0 there is no response, so records may arrive after kcat has exited.
         got = kcat.run("-C", "-t", topic, "-c", "100", "-q", "-f", "%o %s\n").decode().splitlines()
         equal([f"{i} {i}" for i in range(100)], got, f"offsets and values, acks={level}")
 
@@ -241,7 +241,7 @@ def times(kcat):
     topic = kcat.topic()
     kcat.produce(topic, [b"%d" % i for i in range(5)])
     last = kcat.read(topic)[-1]["ts"]
-    # A pause that the clock shows, so that two batches have different times.
+    # Pause so that the two batches have different timestamps.
     eventually("the clock moved", lambda: int(time.time() * 1000) > last + 1)
     kcat.produce(topic, [b"%d" % i for i in range(5, 10)])
     first, later = kcat.read(topic)[0]["ts"], kcat.read(topic)[5]["ts"]
@@ -267,7 +267,7 @@ def small_fetch(kcat):
 
 @scenario.scenario
 def group_range(kcat):
-    """Balanced consumers come and go; each record is read at least once, and a later one finds nothing left."""
+    """Balanced consumers join and leave; each record is read at least once, and a later one finds nothing left."""
     topic, group = kcat.topic(4), kcat.name()
     lines = [b"%d" % i for i in range(200)]
     outs = [kcat.files / f"member-{i}" for i in range(2)]

@@ -1,4 +1,4 @@
-"""KurrentDB's Python client, kurrentdbclient, on the event door."""
+"""KurrentDB's Python client, kurrentdbclient, against the event API."""
 
 import json
 import re
@@ -24,7 +24,7 @@ ANY, NO_STREAM, EXISTS = StreamState.ANY, StreamState.NO_STREAM, StreamState.EXI
 
 
 class Store:
-    """One scenario's connection. Names it hands out are new in every run."""
+    """The connection of one scenario. Generated names are unique per run."""
 
     lacks = {}
 
@@ -39,7 +39,7 @@ class Store:
         return f"{self.category}-{self._names}"
 
     def filled(self, count):
-        """A stream of so many events, and the events."""
+        """Creates a stream with this number of events. Returns the stream and the events."""
         stream, events = self.stream(), [event(n) for n in range(count)]
         self.db.append_to_stream(stream, current_version=NO_STREAM, events=events)
         return stream, events
@@ -63,7 +63,7 @@ def ids(events):
 
 
 def take(subscription, count):
-    """So many events, without what else a subscription says; its deadline ends a wait that is too long."""
+    """Reads this number of events and ignores other messages. The deadline of the subscription limits the wait."""
     got = []
     while len(got) < count:
         each = next(subscription)
@@ -96,7 +96,7 @@ def refused(kind, what, action, **fields):
 
 @scenario
 def append_expected(store):
-    """Each expectation where it holds and where it doesn't, for one event and for several (which go by another call)."""
+    """Tests success and failure of each expectation, for one event and for several (which use another call)."""
     for count in [1, 2]:
         db, stream = store.db, store.stream()
 
@@ -154,7 +154,7 @@ def append_idempotent(store):
     append(stream, current_version=2, events=more)
     append(stream, current_version=2, events=more)
     equal(ids(events + more), ids(store.db.get_stream(stream)), "events after a retry with a version")
-    # A new event among old ones makes another request of it.
+    # A request with a new event among old ones is not a retry.
     refused(WrongCurrentVersionError, "new events at an old version",
             lambda: append(stream, current_version=2, events=[more[0], event(5)]))
 
@@ -181,7 +181,7 @@ def read_stream(store):
 
 @scenario
 def read_all(store):
-    """All streams are everyone's: what is read must contain what was written here, in its order."""
+    """Other scenarios also write to $all. The result must contain the events written here, in order."""
     first, events = store.filled(5)
     second, others = store.filled(5)
     third = event(9, "Marked")
@@ -198,7 +198,7 @@ def read_all(store):
     equal(sorted(set(positions)), positions, "positions grow")
     equal(want[::-1], ids(mine(store.db.read_all(backwards=True)))[: len(want)], "backwards")
     equal(want[3:], ids(mine(store.db.read_all(commit_position=positions[3]))), "from a position, with it")
-    # Backwards, a position is a place before its event.
+    # In a backward read, the event at the position is excluded.
     equal(want[2::-1], ids(mine(store.db.read_all(commit_position=positions[3], backwards=True))), "backwards from a position")
     equal(3, len(list(store.db.read_all(commit_position=begin, limit=3))), "limited")
     that(store.db.get_commit_position() >= positions[-1], "the position of the store's end")
@@ -282,7 +282,7 @@ def subscribe_all(store):
     subscription = store.keep(store.db.subscribe_to_all(
         commit_position=begin, include_caught_up=True, timeout=PATIENCE_S,
         filter_include=[f"{store.category}-.*"], filter_by_stream_name=True))
-    # After a position, so without its own event.
+    # The event at the position is excluded.
     equal(ids(events[1:]), ids(until_caught_up(subscription)), "history")
     other, others = store.filled(5)
     store.db.append_to_stream(stream, current_version=ANY, events=event(20))
@@ -295,7 +295,7 @@ def subscribe_all(store):
 
 @scenario
 def subscribe_filtered(store):
-    """Checkpoints come, though nothing passes; to go on from the last one misses nothing."""
+    """Checkpoints arrive even if no event matches. Resuming from the last one misses no event."""
     stream, _ = store.filled(1)
     begin = store.db.get_stream(stream)[0].commit_position
     rare = {"filter_include": [f"Rare{store.category}"], "include_checkpoints": True, "timeout": PATIENCE_S}
@@ -315,7 +315,7 @@ def subscribe_filtered(store):
 
 @scenario
 def subscribe_while_writing(store):
-    """History becomes live in the middle of writing; no event is missed and none comes twice."""
+    """The subscription catches up during the writes. No event is missed or duplicated."""
     import threading
 
     stream = store.stream()
@@ -349,7 +349,7 @@ def persistent_stream(store):
         consumer.ack(each)
     eventually("acknowledged", lambda: db.get_subscription_info(group, stream).total_in_flight_messages == 4)
     consumer.stop()
-    # What was not acknowledged comes again, and then what is new.
+    # Unacknowledged events are delivered again, followed by new events.
     again = store.keep(db.read_subscription_to_stream(group, stream, timeout=PATIENCE_S))
     more = event(10)
     db.append_to_stream(stream, current_version=9, events=more)
@@ -359,7 +359,7 @@ def persistent_stream(store):
         again.ack(each)
     eventually("all acknowledged", lambda: db.get_subscription_info(group, stream).total_in_flight_messages == 0)
     info = db.get_subscription_info(group, stream)
-    equal((stream, group, 1), (info.event_source, info.group_name, len(info.connections)), "what is told of it")
+    equal((stream, group, 1), (info.event_source, info.group_name, len(info.connections)), "what is reported of it")
     that(group in [each.group_name for each in db.list_subscriptions_to_stream(stream)], "listed")
     db.update_subscription_to_stream(group, stream, max_retry_count=3)
     equal(3, db.get_subscription_info(group, stream).max_retry_count, "updated")
@@ -381,7 +381,7 @@ def persistent_nack(store):
     consumer.nack(got[3], "retry")
     retried = take(consumer, 1)[0]
     equal((events[3].id, 1), (retried.id, retried.retry_count), "retried")
-    # Beyond its retries an event is parked.
+    # An event is parked when it exceeds the retry limit.
     consumer.nack(retried, "retry")
     retried = take(consumer, 1)[0]
     equal((events[3].id, 2), (retried.id, retried.retry_count), "retried again")
@@ -397,7 +397,7 @@ def persistent_nack(store):
 
 @scenario
 def persistent_timeout(store):
-    """What a consumer holds too long is another's."""
+    """An event that a consumer holds too long goes to another consumer."""
     stream, events = store.filled(1)
     store.db.create_subscription_to_stream("readers", stream, message_timeout=0.5)
     consumer = store.keep(store.db.read_subscription_to_stream("readers", stream, timeout=PATIENCE_S))
@@ -409,7 +409,7 @@ def persistent_timeout(store):
 
 @scenario
 def persistent_consumers(store):
-    """Two consumers share the events; each is one's."""
+    """Each event goes to exactly one of the two consumers."""
     stream, events = store.filled(40)
     store.db.create_subscription_to_stream("readers", stream, consumer_strategy="RoundRobin", message_timeout=20)
     consumers = [store.keep(store.db.read_subscription_to_stream("readers", stream, timeout=PATIENCE_S, event_buffer_size=10))
@@ -432,7 +432,7 @@ def persistent_all(store):
         group, commit_position=begin, filter_include=[f"{store.category}-.*"], filter_by_stream_name=True)
     consumer = store.db.read_subscription_to_all(group, timeout=PATIENCE_S)
     other, others = store.filled(3)
-    # It begins at the position, with its own event.
+    # The event at the position is included.
     got = take(consumer, 8)
     equal(set(ids(events) + ids(others)), set(ids(got)), "what passes of both streams")
     equal(ids(others), [each.id for each in got if each.stream_name == other], "in their order")
@@ -469,14 +469,14 @@ def tombstone(store):
     store.db.tombstone_stream(stream, current_version=2)
     refused(StreamIsDeletedError, "read", lambda: store.db.get_stream(stream))
     for expected in [ANY, NO_STREAM, 2]:
-        # For this call the client has no error of its own.
+        # The client has no specific error for this call.
         error = refused(FailedPreconditionError, f"append of one that expects {expected}",
                         lambda expected=expected: store.db.append_to_stream(stream, current_version=expected, events=event(4)))
         that(f"'{stream}' is deleted" in str(error), f"the error says what it is: {error}")
         refused(StreamIsDeletedError, f"append of two that expects {expected}",
                 lambda expected=expected: store.db.append_to_stream(stream, current_version=expected, events=[event(4), event(5)]))
     refused(StreamIsDeletedError, "delete", lambda: store.db.delete_stream(stream, current_version=ANY))
-    # One that never was can be ended too.
+    # A stream that never existed can also be tombstoned.
     never = store.stream()
     store.db.tombstone_stream(never, current_version=NO_STREAM)
     refused(StreamIsDeletedError, "append to one that never was",
@@ -530,7 +530,7 @@ def append_records(store):
 
 @scenario
 def deadlines(store):
-    """A call that waits for nothing ends at its deadline, and the connection is as good as before."""
+    """A call that receives nothing ends at its deadline, and the connection remains usable."""
     stream, _ = store.filled(1)
     subscription = store.db.subscribe_to_stream(stream, from_end=True, timeout=0.3)
     refused(DeadlineExceededError, "waiting for an event", lambda: next(subscription))
@@ -539,7 +539,7 @@ def deadlines(store):
 
 @scenario
 def connect(store):
-    """What a client asks before it does anything: the cluster's members, from a string that names several."""
+    """With several hosts in the connection string, the client first requests the members of the cluster."""
     members = store.db.read_gossip()
     equal(1, len(members), "members")
     with KurrentDBClient(f"kurrentdb+discover://{store.db.connection_target}?Tls=false&NodePreference=leader") as again:

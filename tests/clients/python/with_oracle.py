@@ -1,4 +1,4 @@
-"""PostgreSQL itself says what an expression is worth, how values are ordered and what is refused; the SQL door must say the same."""
+"""Compares Daybook with PostgreSQL: values of expressions, sort order and errors must be the same."""
 
 import atexit
 import functools
@@ -22,7 +22,7 @@ SETTINGS = "SET TIME ZONE 'Europe/Berlin'"
 def oracle():
     """One PostgreSQL for all scenarios."""
     data = tempfile.TemporaryDirectory(prefix="daybook-oracle-")
-    # It runs as somebody else.
+    # PostgreSQL runs as another user.
     os.chmod(data.name, 0o755)
     atexit.register(data.cleanup)
     atexit.register(end_all)
@@ -30,7 +30,7 @@ def oracle():
 
 
 class Both:
-    """The two servers, asked the same."""
+    """Sends the same queries to both servers."""
 
     lacks = {}
 
@@ -47,7 +47,8 @@ class Both:
         self.theirs.close()
 
     def same(self, queries):
-        """Each gives the same texts from both, or the same error, unless it is known to differ: `queries` has a reason or None by query."""
+        """Each query must give the same result or error on both servers. `queries` maps each query to the reason for a
+        known difference, or None."""
         wrong = []
         for query, reason in queries.items():
             want, got = (answer(db, query) for db in [self.theirs, self.ours])
@@ -60,7 +61,7 @@ class Both:
 
 
 def answer(db, query):
-    """Rows as the texts that the server sent, or the SQLSTATE of what it refused."""
+    """The rows in text format, or the SQLSTATE of the error."""
     try:
         result = db.execute(query).pgresult
     except psycopg.Error as error:
@@ -70,7 +71,7 @@ def answer(db, query):
 
 
 def expressions():
-    """Those of the file by section, each with why it differs, if it does."""
+    """The expressions of the file by section, each with the reason for a known difference."""
     sections, lines = {}, (ROOT / "tests" / "clients" / "oracle.txt").read_text().splitlines()
     for line in lines:
         if line.startswith("["):
@@ -106,7 +107,7 @@ def ordering(both):
         rows = ", ".join(f"({number}, {value.strip()}::{pg_type})" for number, value in enumerate(values.split(",")))
         for order in ["v", "v DESC", "v NULLS FIRST", "v DESC NULLS LAST"]:
             queries[f"SELECT v FROM (VALUES {rows}) AS t(n, v) ORDER BY {order}, n"] = None
-        # Sorting and comparing go by how long an interval lasts, grouping by its parts.
+        # Sorting and comparison use the length of an interval. Grouping uses its fields.
         reason = "intervals are equal if their parts are" if pg_type == "interval" else None
         queries[f"SELECT count(DISTINCT v), count(v), count(*) FROM (VALUES {rows}) AS t(n, v)"] = reason
         if pg_type not in ("boolean", "uuid", "bytea"):

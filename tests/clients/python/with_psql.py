@@ -1,4 +1,4 @@
-"""psql on the SQL door: what people type, and what scripts do."""
+"""psql: interactive commands and scripts."""
 
 import os
 import signal
@@ -6,7 +6,7 @@ import subprocess
 import time
 
 from scenario import PATIENCE_S, equal, main, scenario, that
-from sql_door import ORDERS, Orders
+from sql_orders import ORDERS, Orders
 
 
 class Store(Orders):
@@ -20,7 +20,7 @@ class Store(Orders):
         pass
 
     def psql(self, *words, text=None, status=0):
-        """Output, and errors behind it."""
+        """Standard output followed by standard error."""
         environment = os.environ | {"PGOPTIONS": f"-c daybook.token={self.token}" if self.token else "", "PAGER": "cat", "LC_ALL": "C.UTF-8"}
         ran = subprocess.run([*self.words, *words], input=text, capture_output=True, text=True, timeout=PATIENCE_S, env=environment)
         equal(status, ran.returncode, f"status of {words}: {ran.stdout[-500:]} {ran.stderr[-500:]}")

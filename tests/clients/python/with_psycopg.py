@@ -1,4 +1,4 @@
-"""psycopg 3 on the SQL door: both protocols, text and binary, cursors on both sides, COPY, cancelling."""
+"""psycopg 3 against the SQL listener: both protocols, text and binary, cursors on both sides, COPY, cancelling."""
 
 import datetime
 import decimal
@@ -10,7 +10,7 @@ from psycopg import errors
 from psycopg.rows import dict_row
 
 from scenario import Wrong, equal, main, scenario, that
-from sql_door import ORDERS, Orders
+from sql_orders import ORDERS, Orders
 
 UTC = datetime.timezone.utc
 VALUES = [

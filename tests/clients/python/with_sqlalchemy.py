@@ -1,15 +1,15 @@
-"""SQLAlchemy on the SQL door: what its inspector sees, reflected tables, queries built of expressions."""
+"""SQLAlchemy: the inspector, reflected tables, and queries built from expressions."""
 
 import decimal
 
 import sqlalchemy as sa
 
 from scenario import Wrong, equal, main, scenario, that
-from sql_door import ORDERS, Orders
+from sql_orders import ORDERS, Orders
 
 
 class Store(Orders):
-    # What it asks when it connects.
+    # The queries that SQLAlchemy sends when it connects.
     lacks = {}
 
     def __init__(self, address, name):

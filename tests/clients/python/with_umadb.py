@@ -1,6 +1,6 @@
-"""UmaDB's Python client on the event door: appending unless events match a query.
+"""UmaDB's Python client against the event API: appending unless events match a query.
 
-The store is everyone's, so queries name tags that are new in every run; only where a position is known before may the rest be read.
+Scenarios share the store, so queries use tags that are unique per run. Other reads must start from a known position.
 """
 
 import threading
@@ -69,12 +69,12 @@ def dcb_condition(store):
     text = refused(IntegrityError, "the seat is taken", lambda: store.db.append([store.event("Booked", ["seat:1"])], unless(seat)))
     that(str(position) in text, f"the error names position {position}: {text}")
     store.db.append([store.event("Booked", ["seat:2"])], unless(store.query(tags=["seat:2"])))
-    # What was seen may be there; what came since may not.
+    # Events that were already read do not fail the condition. Later events do.
     seen = store.db.append([store.event("Freed", ["seat:1"])], unless(seat, after=position))
     refused(IntegrityError, "decided on what is no longer true",
             lambda: store.db.append([store.event("Booked", ["seat:1"])], unless(seat, after=position)))
     store.db.append([store.event("Booked", ["seat:1"])], unless(seat, after=seen))
-    # Of a type that isn't there, and of one type of two.
+    # A condition on a type without events, and on one of two types.
     store.db.append([store.event("Other")], unless(store.query("Missing")))
     refused(IntegrityError, "one of two types", lambda: store.db.append([store.event()], unless(store.query("Missing", "Freed"))))
     refused(IntegrityError, "one of two items", lambda: store.db.append([store.event()], unless(
@@ -85,7 +85,7 @@ def dcb_condition(store):
 
 @scenario
 def dcb_race(store):
-    """Of many who decide on the same facts, one may write."""
+    """Only one of many writers with the same condition succeeds."""
     won = []
 
     def book():
@@ -169,8 +169,8 @@ def dcb_head(store):
     events, head = store.db.read(store.query(), limit=1).collect_with_head()
     equal(events[-1].position, head, "with a limit it is the last event's")
     events, head = store.db.read(store.query("Missing")).collect_with_head()
-    that(not events and head >= position, "without an event the head is told too")
-    # The head is a sound place to decide from: nothing came after it.
+    that(not events and head >= position, "without an event the head is reported too")
+    # A condition at the head succeeds, because no event follows it.
     store.db.append([store.event("C")], unless(store.query(), after=head))
 
 
@@ -236,7 +236,7 @@ def health(store):
 
 @scenario
 def dcb_no_events(store):
-    """An append of nothing asks whether the condition holds. (UmaDB's own server, 0.7.8, ends itself at the second one.)"""
+    """An empty append only tests the condition. (UmaDB's server 0.7.8 exits at the second one.)"""
     equal(0, store.db.append([], unless(store.query())), "a condition that holds")
     store.db.append([store.event("A")])
     refused(IntegrityError, "one that doesn't", lambda: store.db.append([], unless(store.query())))

@@ -1,4 +1,4 @@
-// Package check names scenarios, compares, waits with an end, and reports, as ../../python/scenario.py does it.
+// Package check provides scenario names, assertions, waits with timeouts and reports, like ../../python/scenario.py.
 package check
 
 import (
@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// Patience is how long anything may take that has no limit of its own.
+// Patience is the default timeout.
 const Patience = 30 * time.Second
 
 // Scenario takes one scenario's view of the server; it passes by returning.
@@ -22,12 +22,12 @@ type Scenario[T any] struct {
 	Run  func(T)
 }
 
-// Wrong is what a scenario fails with.
+// Wrong is the failure of a scenario.
 type Wrong string
 
 // View is one scenario's connections.
 type View interface {
-	// Lacks says why the client cannot do this scenario, or nothing.
+	// Lacks returns why the client cannot run this scenario, or an empty string.
 	Lacks(scenario string) string
 	Close()
 }
@@ -48,7 +48,7 @@ func That(holds bool, what string) {
 	}
 }
 
-// Must hands on what came without an error.
+// Must returns the value, or fails on an error.
 func Must[T any](value T, err error) T {
 	OK(err)
 	return value
@@ -64,7 +64,7 @@ func Eventually(what string, holds func() bool) {
 	EventuallySaying(func() string { return what }, holds)
 }
 
-// EventuallySaying is for what can only be told once it went wrong.
+// EventuallySaying builds its message only after the wait has failed.
 func EventuallySaying(what func() string, holds func() bool) {
 	end := time.Now().Add(Patience)
 	for !holds() {
@@ -75,13 +75,13 @@ func EventuallySaying(what func() string, holds func() bool) {
 	}
 }
 
-// Names of what needs the server restarted, and where that is to be had.
+// The scenarios that need a server restart, and where to request one.
 const (
 	restartSuffix   = "_restart"
 	restartVariable = "CLIENTS_RESTART"
 )
 
-// RestartServer has it killed and started again, and returns when it is ready.
+// RestartServer kills and restarts the server, and returns when it is ready.
 func RestartServer() {
 	connection := Must(net.DialTimeout("tcp", os.Getenv(restartVariable), Patience))
 	defer connection.Close()
@@ -89,7 +89,7 @@ func RestartServer() {
 	Equal("ready\n", string(Must(io.ReadAll(connection))), "after a restart")
 }
 
-// Main runs `--list`, or an address and then the scenarios that are wanted, none meaning all.
+// Main takes `--list`, or an address and the scenarios to run (default: all).
 func Main[T View](arguments []string, scenarios []Scenario[T], open func(address, name string) T) {
 	if len(arguments) == 0 {
 		fmt.Fprintln(os.Stderr, "usage: --list | ADDRESS [SCENARIO…]")
@@ -125,7 +125,7 @@ func passes[T View](address string, each Scenario[T], open func(address, name st
 		fmt.Printf("RESULT %s %s %.2f %s\n", each.Name, verdict, time.Since(start).Seconds(), reason)
 	}()
 	if strings.HasSuffix(each.Name, restartSuffix) && os.Getenv(restartVariable) == "" {
-		verdict, reason = "skip", "there is nobody to restart the server"
+		verdict, reason = "skip", "this server cannot be restarted"
 		return true
 	}
 	view := open(address, each.Name)

@@ -1,4 +1,4 @@
-// KurrentDB's Go client on the event door.
+// KurrentDB's Go client against the event API.
 
 package main
 
@@ -114,7 +114,7 @@ func readAll(s *store) {
 	Equal(3, len(s.readAll(kurrentdb.ReadAllOptions{From: begin}, 3)), "limited")
 }
 
-// This client filters subscriptions alone.
+// This client supports filters only for subscriptions.
 func filters(s *store) {
 	stream, other := s.stream(), s.stream()
 	for number, eventType := range []string{"OrderPlaced", "OrderPaid", "InvoiceSent", "Order"} {
@@ -294,7 +294,7 @@ func persistentAll(s *store) {
 func softDelete(s *store) {
 	stream, events := s.filled(3)
 	_, err := s.db.DeleteStream(s.ctx, stream, kurrentdb.DeleteStreamOptions{StreamState: kurrentdb.Revision(1)})
-	// For this call the client has no code of its own.
+	// The client has no specific error code for this call.
 	conflict := refused(kurrentdb.ErrorCodeUnknown, "delete at another version", err)
 	That(strings.Contains(conflict.Error(), "WrongExpectedVersion"), fmt.Sprintf("the error says what it is: %v", conflict))
 	Must(s.db.DeleteStream(s.ctx, stream, kurrentdb.DeleteStreamOptions{StreamState: kurrentdb.Revision(2)}))

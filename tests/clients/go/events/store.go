@@ -1,4 +1,4 @@
-// One scenario's connection, and the few verbs that scenarios need of it.
+// The connection of one scenario, and the operations that scenarios use.
 
 package main
 
@@ -134,7 +134,7 @@ func takePersistent(subscription *kurrentdb.PersistentSubscription, count int) [
 	return got
 }
 
-// refused wants an error of this code.
+// refused expects an error with this code.
 func refused(code kurrentdb.ErrorCode, what string, err error) *kurrentdb.Error {
 	That(err != nil, what+": want an error, but it succeeded")
 	var got *kurrentdb.Error

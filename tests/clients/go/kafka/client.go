@@ -1,4 +1,4 @@
-// The few verbs that the scenarios need of a client library, so that each scenario is written once for both.
+// The operations that scenarios need from a client library, so that each scenario is written once for both libraries.
 
 package main
 
@@ -48,7 +48,7 @@ type sending struct {
 	batchBytes   int32
 	requestBytes int32
 	linger       time.Duration
-	// Records go where their keys say, not where they say themselves.
+	// The key selects the partition. The partition field of the record is ignored.
 	byKey bool
 }
 
@@ -58,7 +58,7 @@ type joining struct {
 	instance     string
 	// A group of KIP-848.
 	consumerProtocol bool
-	// It goes on after errors.
+	// It continues after errors.
 	patient bool
 }
 
@@ -66,7 +66,7 @@ type joining struct {
 type client interface {
 	View
 	fresh() string
-	// The same with connections of its own: an administrator's old one ends with the server.
+	// The same client with new connections, because an admin connection does not survive a server restart.
 	again() client
 	// The protocol's name of an error.
 	code(err error) string
@@ -89,7 +89,7 @@ type client interface {
 
 	// A producer that lives until it is closed, or the scenario ends.
 	producer(options sending) producer
-	// Exactly so many records from these offsets on, each partition in order; too long a wait is a failure.
+	// Reads exactly this number of records from these offsets, each partition in order. Fails on timeout.
 	read(topic string, from map[int32]int64, count int, committed bool) []record
 
 	join(options joining, seen *tally) *member
@@ -141,14 +141,14 @@ func (t *tally) count() int {
 	return len(t.times)
 }
 
-// member is a group's member at work elsewhere. It commits what it has read whenever partitions are taken from it and
-// when it leaves, so between members that all take their leave every record is read once.
+// member is a group member that runs in the background. It commits when partitions are revoked and when it leaves, so
+// every record is read once if all members leave cleanly.
 type member struct {
 	sync.Mutex
 	owned   map[int32]bool
 	failure error
 	patient bool
-	// Leaves and waits for the end of it.
+	// Leaves the group and waits until that is complete.
 	end  func()
 	once sync.Once
 }
@@ -201,7 +201,7 @@ func (m *member) leave() {
 	}
 }
 
-// share waits until the members own so many partitions each, in any order, and no partition twice.
+// share waits until the members own the given numbers of partitions, in any order, and no partition twice.
 func share(sizes []int, members ...*member) {
 	total := 0
 	for _, size := range sizes {
@@ -257,7 +257,7 @@ func fill(topic string, partition int32, count int) []record {
 	return records
 }
 
-// send is for a producer of this one use.
+// send uses a temporary producer.
 func send(c client, options sending, records []record) ([]place, error) {
 	p := c.producer(options)
 	defer p.close()
@@ -318,7 +318,7 @@ func same(sent, got []record, what string) {
 	}
 }
 
-// Nothing and emptiness are two things.
+// Null and empty are different values.
 func sameBytes(want, got []byte, what string) {
 	Equal(want == nil, got == nil, what+": is null")
 	Equal(string(want), string(got), what)

@@ -169,7 +169,7 @@ func (f *franz) at(topic string, milliseconds int64) map[int32]int64 {
 	OK(listed.Error())
 	listed.Each(func(each kadm.ListedOffset) {
 		found[each.Partition] = each.Offset
-		// kadm puts the end in the place of nothing, and says so by this.
+		// If no record matches, kadm returns the end offset and marks it in this way.
 		if each.Timestamp < 0 {
 			found[each.Partition] = -1
 		}

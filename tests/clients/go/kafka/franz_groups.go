@@ -60,7 +60,7 @@ func franzMember(m *member, topic, group string, commit func(context.Context, *k
 	}
 }
 
-// run works until the member is to leave, then lets it.
+// run consumes until the member is asked to stop, then leaves the group.
 func (m *member) run(ctx context.Context, work func(context.Context) error, leave func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -98,7 +98,7 @@ func (f *franz) describeGroup(group string) (string, []int) {
 		assigned, _ := each.Assigned.AsConsumer()
 		shares = append(shares, len(assigned.Topics[0].Partitions))
 	}
-	// A group of KIP-848 has a call of its own, and is dead to the old one.
+	// A KIP-848 group needs a separate call. The old call reports it as dead.
 	if errors.Is(described.Err, kerr.GroupIDNotFound) || state == "Dead" {
 		described := Must(f.admin.DescribeConsumerGroups(f.ctx, group))[group]
 		state = described.State
@@ -158,7 +158,7 @@ func (t *franzTransactor) abort() error  { return t.cl.EndTransaction(t.ctx, kgo
 
 func (f *franz) copier(from, to, group, id string) *member {
 	m := newMember()
-	// The session commits what it has to before it gives partitions up.
+	// The session commits before it releases partitions.
 	opts := append(franzMember(m, from, group, func(context.Context, *kgo.Client) error { return nil }),
 		kgo.SeedBrokers(f.address), kgo.TransactionalID(id), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.RequireStableFetchOffsets(), kgo.RecordPartitioner(kgo.ManualPartitioner()),
@@ -177,7 +177,7 @@ func (f *franz) copier(from, to, group, id string) *member {
 		fetches.EachRecord(func(each *kgo.Record) {
 			session.Produce(f.ctx, &kgo.Record{Topic: to, Partition: each.Partition, Value: each.Value}, produced.Promise())
 		})
-		// What is under way is ended even if the member is told to leave meanwhile.
+		// The current transaction is completed even if the member is asked to leave.
 		_, err := session.End(f.ctx, produced.Err() == nil)
 		return err
 	}, session.CloseAllowingRebalance)

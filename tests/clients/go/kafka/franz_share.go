@@ -1,4 +1,4 @@
-// Share groups, which franz-go alone has.
+// Share groups, which only franz-go supports.
 
 package main
 
@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// shareGroup: two members work off one partition. Most is accepted, some is released and comes again, some is rejected
-// and does not.
+// shareGroup: two members consume one partition. Most records are accepted. Released records are delivered again, and
+// rejected ones are not.
 func shareGroup(c client) {
 	f := c.(*franz)
 	name, group := topic(c, 1, nil), c.fresh()
@@ -61,7 +61,7 @@ func shareGroup(c client) {
 		}
 	}
 	check("")
-	// Who comes later gets only what is new.
+	// A member that joins later gets only new records.
 	sent(c, sending{}, fill(name, 0, count+5)[count:])
 	later := f.joinShare(name, group, work)
 	Eventually("what is new is delivered", func() bool {
@@ -88,7 +88,7 @@ func (f *franz) joinShare(topic, group string, work func(*kgo.Record)) *member {
 	return m
 }
 
-// shareFromEarliest lets a share group begin with what is there already.
+// shareFromEarliest makes a share group start at the earliest offset.
 func (f *franz) shareFromEarliest(group string) {
 	config := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
 	config.Name, config.Value = "share.auto.offset.reset", kmsg.StringPtr("earliest")

@@ -1,4 +1,4 @@
-// Go's Kafka clients on the Kafka door: `kafka LIBRARY --list | ADDRESS [SCENARIO…]`.
+// Go's Kafka clients against the Kafka listener: `kafka LIBRARY --list | ADDRESS [SCENARIO…]`.
 
 package main
 

@@ -202,7 +202,7 @@ func (s *saramaClient) producer(options sending) producer {
 		config.Producer.Idempotent, config.Net.MaxOpenRequests = true, 1
 	}
 	if options.batchBytes > 0 {
-		// What this many bytes await is sent; a batch may be larger.
+		// Sends when this many bytes are waiting. A batch may be larger.
 		config.Producer.Flush.Bytes = int(options.batchBytes)
 	}
 	if options.requestBytes > 0 {

@@ -15,7 +15,7 @@ import (
 // claims reads what a group gives this member, partition by partition.
 type claims struct {
 	member *member
-	// Works on what one partition brings until it is taken away.
+	// Processes the records of one partition until it is revoked.
 	work func(sarama.ConsumerGroupSession, sarama.ConsumerGroupClaim) error
 }
 
@@ -149,7 +149,7 @@ func (t *saramaTransactor) begin() error { return t.BeginTxn() }
 func (t *saramaTransactor) commit() error { return t.CommitTxn() }
 func (t *saramaTransactor) abort() error  { return t.AbortTxn() }
 
-// Each claim has a producer of its own, since claims work side by side.
+// Each claim has its own producer, because claims run concurrently.
 func (s *saramaClient) copier(from, to, group, id string) *member {
 	config := saramaConfig()
 	config.Consumer.IsolationLevel = sarama.ReadCommitted

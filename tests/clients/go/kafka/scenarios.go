@@ -1,4 +1,4 @@
-// What the Go clients are tried with, and the scenarios about topics and what an administrator does to them.
+// The list of scenarios for the Go clients, and the scenarios about topic administration.
 
 package main
 
@@ -139,7 +139,7 @@ func alterConfigs(c client) {
 	name := topic(c, 1, map[string]string{"retention.ms": "1000000"})
 	small, long, bad := "2000", "7200000", "-7"
 	OK(c.alter(name, map[string]*string{"max.message.bytes": &small, "retention.ms": &long}))
-	// What is altered may take a moment to be described.
+	// A change may take a moment to become visible.
 	is := func(key string, want config) {
 		Eventually(fmt.Sprintf("%s is %v", key, want), func() bool { return c.configs(name)[key] == want })
 	}
@@ -181,7 +181,7 @@ func deleteRecords(c client) {
 	Equal(values(fill(name, 0, 20))[7:], values(of(0, got)), "what is left of the partition")
 	Equal(int64(7), of(0, got)[0].offset, "offsets stay")
 	refused(c, "OFFSET_OUT_OF_RANGE", "more than there is", c.deleteRecords(name, map[int32]int64{0: 21}))
-	// -1 is all there is.
+	// -1 means all records.
 	OK(c.deleteRecords(name, map[int32]int64{0: -1}))
 	Equal(map[int32][2]int64{0: {20, 20}, 1: {0, 20}}, c.bounds(name), "nothing is left")
 	sent(c, sending{}, fill(name, 0, 1))

@@ -44,7 +44,7 @@ func startFeed(c client, topic string, partitions int32, options sending) *feed 
 	return f
 }
 
-// end returns of each partition the next offset.
+// end returns the next offset of each partition.
 func (f *feed) end() map[int32]int64 {
 	close(f.stop)
 	<-f.done
@@ -52,7 +52,7 @@ func (f *feed) end() map[int32]int64 {
 	return f.ends
 }
 
-// comeAndGo: members come and go while records flow: each is read once, positions are right.
+// comeAndGo: members join and leave while records flow: each is read once, positions are right.
 func comeAndGo(assignor string) func(client) {
 	return func(c client) { comeAndGoAs(c, joining{assignor: assignor}) }
 }
@@ -136,7 +136,7 @@ func commits(c client) {
 	for offset := int64(4); offset < 10; offset++ {
 		Equal(1, seen.times[place{0, offset}], fmt.Sprintf("times that record %d was read", offset))
 	}
-	// After a restart of the client it goes on where it was.
+	// After a restart of the client it continues where it was.
 	sent(c, sending{}, fill(name, 0, 5))
 	again := newTally()
 	heir = c.join(options, again)
@@ -178,8 +178,8 @@ func deleteOffsets(c client) {
 	refused(c, "GROUP_ID_NOT_FOUND", "an offset of no group", c.deleteOffsets(c.fresh(), name, 0))
 }
 
-// serverRestart: it is killed while an idempotent producer writes and a group reads. Nothing that was acknowledged is
-// lost, nothing is written twice, and the group goes on.
+// serverRestart: the server is killed while an idempotent producer writes and a group reads. Nothing that was
+// acknowledged is lost, nothing is written twice, and the group continues.
 func serverRestart(c client) {
 	name, group, seen := topic(c, 3, nil), c.fresh(), newTally()
 	flow := startFeed(c, name, 3, sending{idempotent: true})

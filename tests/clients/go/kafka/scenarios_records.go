@@ -14,7 +14,7 @@ import (
 	. "daybook/clients/check"
 )
 
-// noise makes bytes that no codec makes smaller, the same for the same seed.
+// noise returns incompressible bytes, the same for the same seed.
 func noise(size int, seed int64) []byte {
 	made := make([]byte, size)
 	rand.New(rand.NewSource(seed)).Read(made)
@@ -27,7 +27,7 @@ func codecs(c client) {
 	for _, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
 		var records []record
 		for n := range 300 {
-			// Every third value is incompressible, the others are all but empty of information.
+			// Every third value is incompressible. The others compress very well.
 			value := bytes.Repeat([]byte(codec+strconv.Itoa(n)), n%50)
 			if n%3 == 0 {
 				value = noise(700, int64(n))
@@ -104,7 +104,7 @@ func logAppendTime(c client) {
 
 func sizeLimit(c client) {
 	name := topic(c, 1, nil)
-	// The limit is on the batch: 61 bytes of head, then for one keyless record of about a mebibyte 11 bytes around the
+	// The limit is on the batch: 61 bytes of header, then for one keyless record of about a mebibyte 11 bytes around the
 	// value (length 3, attributes, two deltas, key length, value length 3, header count).
 	const largest = 1_048_588 - 61 - 11
 	roomy := sending{requestBytes: 4_000_000}
@@ -127,7 +127,7 @@ func acks(c client) {
 	for _, level := range []string{"0", "1", "all"} {
 		name := topic(c, 1, nil)
 		records := fill(name, 0, 200)
-		// Without an answer nothing says that a partition was not ready yet, so one record goes ahead.
+		// Without a response, the client cannot detect that a partition is not ready, so one record is sent first.
 		sent(c, sending{}, records[:1])
 		places := sent(c, sending{acks: level}, records[1:])
 		if level != "0" {
@@ -184,7 +184,7 @@ func positions(c client) {
 	got := c.read(name, map[int32]int64{0: 97, 1: 8}, 5, false)
 	Equal([]string{"97", "98", "99"}, values(of(0, got)), "from an offset")
 	Equal([]string{"8", "9"}, values(of(1, got)), "from an offset of the other")
-	// A reader at the end gets what comes after it.
+	// A reader at the end receives new records.
 	late, writer := make(chan string), c.producer(sending{})
 	go func() {
 		time.Sleep(200 * time.Millisecond)
@@ -219,7 +219,7 @@ func times(c client) {
 		alone = append(alone, record{topic: name, value: value, timestamp: at})
 		together = append(together, record{topic: name, partition: 1, value: value, timestamp: at})
 	}
-	// Batches of their own first, then all in one batch, where the search goes on inside it.
+	// First one batch per record, then all records in one batch, which requires a search inside the batch.
 	for _, each := range alone {
 		sent(c, sending{}, []record{each})
 	}

@@ -35,7 +35,7 @@ func transactions(c client) {
 	OK(t.commit())
 	sent(c, sending{}, []record{plain})
 	begun(open)
-	// Each end takes an offset of its own; a server may write it a moment later than it answers.
+	// Each transaction marker uses one offset. A server may write it shortly after its response.
 	Eventually("beginnings and ends", func() bool {
 		return reflect.DeepEqual(map[int32][2]int64{0: {0, 15}, 1: {0, 14}}, c.bounds(name))
 	})
@@ -69,7 +69,7 @@ func transactionsFenced(c client) {
 	Must(second.send(one("of the second")))
 	err := first.commit()
 	That(err != nil, "a commit of the first is refused")
-	// Clients before KIP-588 are told the older of the two.
+	// Clients older than KIP-588 receive the older of the two error codes.
 	That(slices.Contains([]string{"PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"}, c.code(err)), "it is fenced, not: "+err.Error())
 	OK(second.commit())
 	from := map[int32]int64{0: 0}
@@ -77,7 +77,7 @@ func transactionsFenced(c client) {
 	Equal([]string{"of the first", "of the second"}, values(c.read(name, from, 2, false)), "everything")
 }
 
-// transactionsGroup: workers of a group copy one topic to another while they come and go: each record is copied once.
+// transactionsGroup: workers of a group copy one topic to another while they join and leave: each record is copied once.
 func transactionsGroup(c client) {
 	const partitions, count = 4, 60
 	from, to, group := topic(c, partitions, nil), topic(c, partitions, nil), c.fresh()
@@ -119,7 +119,7 @@ func transactionsGroup(c client) {
 	})
 }
 
-// transactionsRestart: a transaction goes on after the server was killed in the middle of it.
+// transactionsRestart: a transaction continues after the server was killed in the middle of it.
 func transactionsRestart(c client) {
 	name := topic(c, 2, nil)
 	t := Must(c.transactor(c.fresh()))

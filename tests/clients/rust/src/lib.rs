@@ -1,4 +1,4 @@
-//! Naming scenarios, comparing, waiting with an end, and reporting, as `../python/scenario.py` does it.
+//! Scenario names, assertions, waits with timeouts and reports, like `../python/scenario.py`.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -10,16 +10,16 @@ use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::BoxFuture;
 
-/// How long anything may take that has no limit of its own.
+/// The default timeout.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Names where a restart of the server is to be had.
+/// The variable with the address at which a server restart can be requested.
 const RESTART: &str = "CLIENTS_RESTART";
 
 /// Takes the server's address, and a name that is new in every run. Fails by panicking.
 pub type Scenario = fn(String, String) -> BoxFuture<'static, ()>;
 
-/// `--list`, or an address and then the scenarios that are wanted, none meaning all.
+/// Takes `--list`, or an address and the scenarios to run (default: all).
 pub fn main(scenarios: &[(&str, Scenario)]) -> ExitCode {
     main_lacking(scenarios, &[])
 }
@@ -39,7 +39,7 @@ pub fn main_lacking(scenarios: &[(&str, Scenario)], lacks: &[(&str, &str)]) -> E
             .for_each(|name| println!("{name}"));
         return ExitCode::SUCCESS;
     }
-    // A failure's story is told with its verdict.
+    // The details of a failure are printed with its result.
     panic::set_hook(Box::new(|failure| println!("| {}", failure.to_string().replace('\n', "\n| "))));
     let runtime = tokio::runtime::Runtime::new().expect("threads can be had");
     let mut failed = false;
@@ -47,7 +47,7 @@ pub fn main_lacking(scenarios: &[(&str, Scenario)], lacks: &[(&str, &str)]) -> E
     lacks.iter().filter(|(name, _)| wanted(name)).for_each(|(name, why)| println!("RESULT {name} skip 0 {why}"));
     for (name, run) in scenarios.iter().filter(|(name, _)| wanted(name)) {
         if name.ends_with("_restart") && std::env::var_os(RESTART).is_none() {
-            println!("RESULT {name} skip 0 there is nobody to restart the server");
+            println!("RESULT {name} skip 0 this server cannot be restarted");
             continue;
         }
         let start = Instant::now();

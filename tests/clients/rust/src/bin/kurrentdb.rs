@@ -1,4 +1,4 @@
-//! KurrentDB's Rust client on the event door.
+//! KurrentDB's Rust client against the event API.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl Store {
         format!("{}-{number}", self.category)
     }
 
-    /// The stream of this number with so many events.
+    /// Creates the stream with this number and the given count of events.
     async fn filled(&self, number: usize, count: usize) -> (String, Vec<Uuid>) {
         let stream = self.stream(number);
         let (ids, events) = events(0, count);
@@ -195,7 +195,7 @@ async fn append_idempotent(address: String, fresh: String) {
 async fn batch_append(address: String, fresh: String) {
     let store = Store::open(&address, fresh);
     let batch = store.db.batch_append(&BatchAppendOptions::default()).await.unwrap();
-    // Many appends at once on one call, each answered for itself.
+    // Many concurrent appends on one call, each with its own response.
     let appends =
         (0..50).map(|number| batch.append_to_stream(store.stream(number), StreamState::NoStream, events(0, 3).1));
     for (number, done) in futures::future::join_all(appends).await.into_iter().enumerate() {
@@ -203,7 +203,7 @@ async fn batch_append(address: String, fresh: String) {
         equal((store.stream(number).as_str(), Some(2)), (done.stream_name(), done.current_revision()), "answer");
     }
     let refused = batch.append_to_stream(store.stream(0), StreamState::NoStream, events(0, 1).1).await.unwrap_err();
-    // This call of the client knows no error by name.
+    // This call of the client has no specific error types.
     let is_conflict = matches!(&refused, Error::Grpc { message, .. } if message == "WrongExpectedVersion");
     assert!(is_conflict, "want a conflict, got {refused:?}");
     equal(3, store.read(&store.stream(49)).await.len(), "events");

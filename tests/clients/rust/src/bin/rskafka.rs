@@ -1,4 +1,4 @@
-//! rskafka on the Kafka door; `../python/scenarios.py` says more of each scenario. This client knows topics, and reads and
+//! rskafka against the Kafka listener; `../python/scenarios.py` describes each scenario. This client knows topics, and reads and
 //! writes one partition at a time; it always waits for acknowledgement by all.
 
 use std::collections::BTreeMap;
@@ -49,12 +49,12 @@ fn main() -> ExitCode {
     )
 }
 
-struct Door {
+struct Broker {
     client: Client,
     prefix: String,
 }
 
-impl Door {
+impl Broker {
     async fn open(address: &str, prefix: String) -> Self {
         let backoff = BackoffConfig {
             init_backoff: Duration::from_millis(50),
@@ -111,7 +111,7 @@ async fn write(partition: &PartitionClient, records: &[Record]) -> Vec<i64> {
     soon("an acknowledgement", partition.produce(records.to_vec(), Compression::NoCompression)).await.unwrap()
 }
 
-/// So many records from an offset on.
+/// Reads this number of records from an offset.
 async fn read(partition: &PartitionClient, offset: i64, count: usize) -> Vec<RecordAndOffset> {
     let all = async {
         let (mut next, mut got) = (offset, Vec::new());
@@ -125,7 +125,7 @@ async fn read(partition: &PartitionClient, offset: i64, count: usize) -> Vec<Rec
     soon(&format!("{count} records"), all).await
 }
 
-/// What was read is what was sent, and its offsets have no gap.
+/// Checks that the records read equal those sent, and that their offsets have no gap.
 fn same(sent: &[Record], got: &[RecordAndOffset], first: i64) {
     equal(sent.len(), got.len(), "number of records");
     for (n, (want, have)) in sent.iter().zip(got).enumerate() {
@@ -151,55 +151,55 @@ fn noise(size: usize) -> Vec<u8> {
 }
 
 async fn topics(address: String, prefix: String) {
-    let door = Door::open(&address, prefix).await;
-    let partition = door.fresh(1).await;
-    door.fresh(2).await;
-    let (first, second) = (door.name(1), door.name(2));
-    equal(Some(&2), door.topics().await.get(&first), "partitions");
+    let broker = Broker::open(&address, prefix).await;
+    let partition = broker.fresh(1).await;
+    broker.fresh(2).await;
+    let (first, second) = (broker.name(1), broker.name(2));
+    equal(Some(&2), broker.topics().await.get(&first), "partitions");
     write(&partition, &numbered(0..5)).await;
-    door.delete(&first).await.unwrap();
-    eventually("it is gone", async || !door.topics().await.contains_key(&first)).await;
-    equal(Some(&2), door.topics().await.get(&second), "the other topic is still there");
-    let again = door.fresh(1).await;
+    broker.delete(&first).await.unwrap();
+    eventually("it is gone", async || !broker.topics().await.contains_key(&first)).await;
+    equal(Some(&2), broker.topics().await.get(&second), "the other topic is still there");
+    let again = broker.fresh(1).await;
     equal(0, again.get_offset(OffsetAt::Latest).await.unwrap(), "the new topic of that name is empty");
     write(&again, &numbered(0..2)).await;
     same(&numbered(0..2), &read(&again, 0, 2).await, 0);
 }
 
 async fn topics_refused(address: String, prefix: String) {
-    let door = Door::open(&address, prefix).await;
-    door.fresh(1).await;
-    refused(ProtocolError::TopicAlreadyExists, door.try_create(&door.name(1), 1).await, "a name that is taken");
+    let broker = Broker::open(&address, prefix).await;
+    broker.fresh(1).await;
+    refused(ProtocolError::TopicAlreadyExists, broker.try_create(&broker.name(1), 1).await, "a name that is taken");
     for bad in [".", "..", "a b", "a/b", &"x".repeat(250)] {
-        refused(ProtocolError::InvalidTopicException, door.try_create(bad, 1).await, bad);
+        refused(ProtocolError::InvalidTopicException, broker.try_create(bad, 1).await, bad);
     }
-    refused(ProtocolError::InvalidReplicationFactor, door.try_create(&door.name(2), 3).await, "more than nodes");
+    refused(ProtocolError::InvalidReplicationFactor, broker.try_create(&broker.name(2), 3).await, "more than nodes");
 }
 
 async fn many_topics(address: String, prefix: String) {
-    let door = Door::open(&address, prefix).await;
-    let names: Vec<String> = (0..50).map(|number| door.name(number)).collect();
+    let broker = Broker::open(&address, prefix).await;
+    let names: Vec<String> = (0..50).map(|number| broker.name(number)).collect();
     for (number, name) in names.iter().enumerate() {
-        write(&door.fresh(number).await, &[record(name.clone())]).await;
+        write(&broker.fresh(number).await, &[record(name.clone())]).await;
     }
-    let listed = door.topics().await;
+    let listed = broker.topics().await;
     for name in &names {
         equal(Some(&2), listed.get(name), "partitions as listed");
-        let got = read(&door.partition(name, 0).await, 0, 1).await;
+        let got = read(&broker.partition(name, 0).await, 0, 1).await;
         same(&[record(name.clone())], &got, 0);
     }
     for name in &names {
-        door.delete(name).await.unwrap();
+        broker.delete(name).await.unwrap();
     }
     eventually("all are gone", async || {
-        let listed = door.topics().await;
+        let listed = broker.topics().await;
         !names.iter().any(|name| listed.contains_key(name))
     })
     .await;
 }
 
 async fn delete_records(address: String, prefix: String) {
-    let partition = Door::open(&address, prefix).await.fresh(1).await;
+    let partition = Broker::open(&address, prefix).await.fresh(1).await;
     write(&partition, &numbered(0..20)).await;
     partition.delete_records(7, 5_000).await.unwrap();
     equal(7, partition.get_offset(OffsetAt::Earliest).await.unwrap(), "the beginning");
@@ -209,14 +209,14 @@ async fn delete_records(address: String, prefix: String) {
 }
 
 async fn codecs(address: String, prefix: String) {
-    let partition = Door::open(&address, prefix).await.fresh(1).await;
+    let partition = Broker::open(&address, prefix).await.fresh(1).await;
     let mut all = Vec::new();
     for codec in CODECS {
         let records: Vec<Record> = (0..300_usize)
             .map(|n| Record {
                 key: Some(format!("{codec:?}-{n}").into_bytes()),
                 headers: BTreeMap::from([("codec".to_owned(), format!("{codec:?}").into_bytes())]),
-                // Every third value is incompressible, the others are all but empty of information.
+                // Every third value is incompressible. The others compress very well.
                 ..at(n as i64, if n % 3 == 0 { noise(700 + n) } else { format!("{codec:?}").repeat(n % 50).into() })
             })
             .collect();
@@ -229,7 +229,7 @@ async fn codecs(address: String, prefix: String) {
 }
 
 async fn null_and_empty(address: String, prefix: String) {
-    let partition = Door::open(&address, prefix).await.fresh(1).await;
+    let partition = Broker::open(&address, prefix).await.fresh(1).await;
     let contents = || [None, Some(Vec::new()), Some(b"text".to_vec())];
     let pairs = contents().into_iter().flat_map(|key| contents().map(|value| (key.clone(), value)));
     let records: Vec<Record> = pairs.map(|(key, value)| Record { key, value, ..record("") }).collect();
@@ -238,7 +238,7 @@ async fn null_and_empty(address: String, prefix: String) {
 }
 
 async fn headers(address: String, prefix: String) {
-    let partition = Door::open(&address, prefix).await.fresh(1).await;
+    let partition = Broker::open(&address, prefix).await.fresh(1).await;
     let rich = [("bytes", vec![0, 255, 128]), ("empty", vec![]), ("ключ", b"not ascii".to_vec())];
     let records = [
         Record { headers: rich.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(), ..record("rich") },
@@ -250,15 +250,15 @@ async fn headers(address: String, prefix: String) {
 }
 
 async fn timestamps(address: String, prefix: String) {
-    let partition = Door::open(&address, prefix).await.fresh(1).await;
+    let partition = Broker::open(&address, prefix).await.fresh(1).await;
     let records = [1, 1_700_000_000_123, 5, 1_600_000_000_000].map(|moment| at(moment, "v"));
     write(&partition, &records).await;
     same(&records, &read(&partition, 0, 4).await, 0);
 }
 
 async fn size_limit(address: String, prefix: String) {
-    let partition = Door::open(&address, prefix).await.fresh(1).await;
-    // The limit is on the batch: 61 bytes of head, and 11 around one keyless value of about a mebibyte.
+    let partition = Broker::open(&address, prefix).await.fresh(1).await;
+    // The limit is on the batch: 61 bytes of header, and 11 around one keyless value of about a mebibyte.
     let largest = 1_048_588 - 61 - 11;
     let records = [record(noise(largest)), record("small")];
     write(&partition, &records[..1]).await;
@@ -270,9 +270,9 @@ async fn size_limit(address: String, prefix: String) {
     same(&records, &read(&partition, 0, 2).await, 0);
 }
 
-/// Many requests are under way at once on one connection.
+/// Many requests are in flight at once on one connection.
 async fn pipelined(address: String, prefix: String) {
-    let partition = Door::open(&address, prefix).await.fresh(1).await;
+    let partition = Broker::open(&address, prefix).await.fresh(1).await;
     let sent = futures::future::join_all((0..200).map(|n| {
         let records = numbered(n * 10..n * 10 + 10);
         partition.produce(records, Compression::NoCompression)
@@ -286,7 +286,7 @@ async fn pipelined(address: String, prefix: String) {
 }
 
 async fn positions(address: String, prefix: String) {
-    let partition = Door::open(&address, prefix).await.fresh(1).await;
+    let partition = Broker::open(&address, prefix).await.fresh(1).await;
     write(&partition, &numbered(0..100)).await;
     equal(0, partition.get_offset(OffsetAt::Earliest).await.unwrap(), "the beginning");
     equal(100, partition.get_offset(OffsetAt::Latest).await.unwrap(), "the end");
@@ -296,15 +296,15 @@ async fn positions(address: String, prefix: String) {
 }
 
 async fn out_of_range(address: String, prefix: String) {
-    let partition = Door::open(&address, prefix).await.fresh(1).await;
+    let partition = Broker::open(&address, prefix).await.fresh(1).await;
     write(&partition, &numbered(0..10)).await;
     refused(ProtocolError::OffsetOutOfRange, partition.fetch_records(1_000, ROOMY, 100).await, "beyond the end");
 }
 
 async fn mid_batch(address: String, prefix: String) {
-    let door = Door::open(&address, prefix).await;
+    let broker = Broker::open(&address, prefix).await;
     for (number, codec) in CODECS.into_iter().enumerate() {
-        let partition = door.fresh(number).await;
+        let partition = broker.fresh(number).await;
         for n in 0..3 {
             partition.produce(numbered(n * 50..n * 50 + 50), codec).await.unwrap();
         }
@@ -315,10 +315,10 @@ async fn mid_batch(address: String, prefix: String) {
 }
 
 async fn times(address: String, prefix: String) {
-    let door = Door::open(&address, prefix).await;
-    let (alone, together) = (door.fresh(1).await, door.fresh(2).await);
+    let broker = Broker::open(&address, prefix).await;
+    let (alone, together) = (broker.fresh(1).await, broker.fresh(2).await);
     let records = [100, 300, 200, 300, 500].map(|moment| at(moment, moment.to_string()));
-    // Batches of their own first, then all in one batch, where the search goes on inside it.
+    // First one batch per record, then all records in one batch, which requires a search inside the batch.
     for each in &records {
         write(&alone, std::slice::from_ref(each)).await;
     }
@@ -332,11 +332,11 @@ async fn times(address: String, prefix: String) {
     }
 }
 
-/// A fetch that waits at the server is answered by the write, not by its time running out.
+/// A waiting fetch returns when a record is written, before its timeout.
 async fn long_poll(address: String, prefix: String) {
-    let door = Door::open(&address, prefix).await;
-    let writer = door.fresh(1).await;
-    let reader = door.partition(&door.name(1), 0).await;
+    let broker = Broker::open(&address, prefix).await;
+    let writer = broker.fresh(1).await;
+    let reader = broker.partition(&broker.name(1), 0).await;
     let waiting = tokio::spawn(async move { reader.fetch_records(0, ROOMY, 120_000).await.unwrap().0 });
     tokio::time::sleep(Duration::from_millis(200)).await;
     write(&writer, &numbered(0..1)).await;
@@ -345,16 +345,16 @@ async fn long_poll(address: String, prefix: String) {
 
 /// Without the topic config the header means nothing; this client cannot set it.
 async fn expected_version(address: String, prefix: String) {
-    let partition = Door::open(&address, prefix).await.fresh(1).await;
+    let partition = Broker::open(&address, prefix).await.fresh(1).await;
     let headers = BTreeMap::from([("daybook-expected-version".to_owned(), b"7".to_vec())]);
     let records = [Record { headers, ..record("plain") }];
     write(&partition, &records).await;
     same(&records, &read(&partition, 0, 1).await, 0);
 }
 
-/// What was acknowledged is there after the server was killed, and the client goes on.
+/// Acknowledged records survive a kill of the server, and the client continues.
 async fn server_restart(address: String, prefix: String) {
-    let partition = Door::open(&address, prefix).await.fresh(1).await;
+    let partition = Broker::open(&address, prefix).await.fresh(1).await;
     write(&partition, &numbered(0..50)).await;
     restart_server().await;
     equal((50..60).collect::<Vec<i64>>(), write(&partition, &numbered(50..60)).await, "offsets");

@@ -1,4 +1,4 @@
-//! UmaDB's Rust client on the event door; `../python/with_umadb.py` says more of each scenario.
+//! UmaDB's Rust client against the event API; `../python/with_umadb.py` describes each scenario.
 
 use std::process::ExitCode;
 
@@ -135,7 +135,7 @@ async fn dcb_head(address: String, fresh: String) {
     let position = store.db.append(vec![store.event("A")], None, None).await.unwrap();
     assert!(store.db.head().await.unwrap().unwrap() >= position, "the head is not before the last event");
     let (none, head) = store.db.read_with_head(Some(store.query(&["Missing"])), None, false, None).await.unwrap();
-    assert!(none.is_empty() && head.unwrap() >= position, "the head is told without an event too");
+    assert!(none.is_empty() && head.unwrap() >= position, "the head is reported without an event too");
 }
 
 async fn dcb_subscribe(address: String, fresh: String) {

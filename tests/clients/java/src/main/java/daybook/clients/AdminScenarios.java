@@ -35,7 +35,7 @@ import org.apache.kafka.common.quota.ClientQuotaEntity;
 import org.apache.kafka.common.quota.ClientQuotaFilter;
 import org.apache.kafka.common.quota.ClientQuotaFilterComponent;
 
-/** What administrators do with Kafka's Admin client: configs of everything, quotas, sizes, elections, reassignments. */
+/** Operations of Kafka's Admin client: configs, quotas, sizes, elections and reassignments. */
 final class AdminScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("configs_altered", AdminScenarios::configsAltered);
@@ -198,7 +198,7 @@ final class AdminScenarios {
                 .mapToDouble(metric -> ((Number) metric.metricValue()).doubleValue()).max().orElse(Double.NaN);
     }
 
-    /** A rate is taken over ten seconds: 100,000 bytes a second let a million pass, and hold back what is more. */
+    /** The rate is measured over ten seconds, so a quota of 100,000 bytes per second throttles after one million bytes. */
     private static void throttled(Session session) throws Exception {
         String topic = session.topic(1);
         String id = session.name();
@@ -213,7 +213,7 @@ final class AdminScenarios {
             }
             Check.equal(12, session.send(producer, sent).size(), "records that went");
             double waited = metric(producer.metrics(), "produce-throttle-time-max");
-            Check.that(waited > 0, "the producer was told to wait: " + waited);
+            Check.that(waited > 0, "the producer was throttled: " + waited);
             var consumer = session.consumer("client.id", id);
             var partition = new TopicPartition(topic, 0);
             consumer.assign(List.of(partition));
@@ -223,7 +223,7 @@ final class AdminScenarios {
                 Check.that(Arrays.equals(Session.noise(100_000, i), got.get(i).value()), "contents of record " + i);
             }
             double held = metric(consumer.metrics(), "fetch-throttle-time-max");
-            Check.that(held > 0, "the consumer was told to wait: " + held);
+            Check.that(held > 0, "the consumer was throttled: " + held);
         } finally {
             alterQuota(session, client(id), "producer_byte_rate", null);
             alterQuota(session, client(id), "consumer_byte_rate", null);

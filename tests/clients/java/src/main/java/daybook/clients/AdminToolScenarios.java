@@ -6,7 +6,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 
-/** Kafka's command line tools for administrators, with the answers they print. */
+/** Kafka's command line tools for administrators, and their output. */
 final class AdminToolScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("configs_altered", AdminToolScenarios::configsAltered);

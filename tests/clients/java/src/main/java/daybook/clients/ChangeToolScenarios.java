@@ -9,7 +9,7 @@ import java.util.regex.Pattern;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.protocol.ApiKeys;
 
-/** Kafka's command line tools where they change what readers see: what they print, and what has become of it. */
+/** Kafka's command line tools that change data: their output and their effect. */
 final class ChangeToolScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("topics_altered", ChangeToolScenarios::topicsAltered);
@@ -105,7 +105,8 @@ final class ChangeToolScenarios {
         Check.that(described.contains(id) && described.contains("Ongoing") && described.contains(topic + "-0"),
                 "describe: " + described);
         String producers = transactionsTool(session, "describe-producers", "--topic", topic, "--partition", "0");
-        // The last column is where the transaction began; of a producer without one there is no number.
+        // The last column is the start offset of the transaction. It has no number for a producer without a
+        // transaction.
         Check.that(producers.lines().anyMatch(line -> line.strip().endsWith("\t3") || line.strip().endsWith(" 3")),
                 "where the open transaction began: " + producers);
         Check.equal(3, session.readAll(topic, "isolation.level", "read_committed").size(), "committed before");
@@ -116,7 +117,7 @@ final class ChangeToolScenarios {
         Check.equal(List.of("0", "1", "2", "pending", "0"), Session.values(session.readAll(topic)), "uncommitted too");
     }
 
-    /** Of all tools the one that wants the address before its verb. */
+    /** This is the only tool that needs the address before the subcommand. */
     private static String transactionsTool(Session session, String... args) throws Exception {
         return Tool.ok("", "TransactionsCommand",
                 ToolScenarios.plus(new String[] {"--bootstrap-server", session.bootstrap}, args));

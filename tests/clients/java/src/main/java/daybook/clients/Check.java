@@ -5,9 +5,9 @@ import java.util.Objects;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 
-/** Assertions whose messages say what was compared, and waiting that ends in a failure, not in a hang. */
+/** Assertions whose messages show the compared values, and waits with timeouts. */
 final class Check {
-    /** How long anything may take that has no limit of its own. Generous: the machine may be busy with other work. */
+    /** The default timeout. It is long because the machine may be busy. */
     static final Duration PATIENCE = Duration.ofSeconds(30);
 
     interface Action {
@@ -26,7 +26,7 @@ final class Check {
         }
     }
 
-    /** The action must fail with exactly this kind of error, be it thrown or inside a future. */
+    /** The action must fail with exactly this kind of error, either thrown or inside a future. */
     static <E extends Throwable> E fails(Class<E> kind, String what, Action action) {
         try {
             action.run();
@@ -40,7 +40,7 @@ final class Check {
         throw new AssertionError(what + ": want " + kind.getSimpleName() + ", but it succeeded");
     }
 
-    /** For what the server is free to show a moment later, such as a deleted topic's absence from a list. */
+    /** Waits for a change that the server may show with a delay, such as the removal of a deleted topic from a list. */
     static void eventually(String what, Callable<Boolean> holds) throws Exception {
         long end = System.nanoTime() + PATIENCE.toNanos();
         while (!holds.call()) {

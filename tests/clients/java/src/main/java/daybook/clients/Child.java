@@ -10,7 +10,7 @@ import java.util.concurrent.TimeUnit;
 final class Child implements AutoCloseable {
     private final String name;
     private final Process process;
-    /** What it has printed, the newest last; guarded by itself. */
+    /** The output of the program, oldest first. Guarded by its own monitor. */
     private final List<String> lines = new ArrayList<>();
 
     private static final int LINES_MAX = 400;
@@ -47,18 +47,18 @@ final class Child implements AutoCloseable {
         }
     }
 
-    /** Fails at once if the program has ended, for whoever waits for something that it should do. */
+    /** Fails immediately if the program has exited. Call this while waiting for the program. */
     void mustBeAlive() {
         Check.that(process.isAlive(), name + " ended too early:\n| " + output());
     }
 
-    /** As the system does it when memory runs out: without a word to anyone. */
+    /** Kills the program without warning, like the out-of-memory killer. */
     void kill() throws InterruptedException {
         process.destroyForcibly();
         process.waitFor();
     }
 
-    /** As an administrator does it; the program has time to finish what it does. */
+    /** Stops the program and lets it finish its work. */
     void terminate() throws InterruptedException {
         process.destroy();
         boolean ended = process.waitFor(Check.PATIENCE.toSeconds(), TimeUnit.SECONDS);

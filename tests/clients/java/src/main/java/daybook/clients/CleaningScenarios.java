@@ -13,7 +13,7 @@ import org.apache.kafka.common.InvalidRecordException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.PolicyViolationException;
 
-/** Records that go: by DeleteRecords, or because a later one has their key. */
+/** Removal of records by DeleteRecords and by compaction. */
 final class CleaningScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("deleted_records", CleaningScenarios::deletedRecords);
@@ -54,7 +54,7 @@ final class CleaningScenarios {
         Check.equal(10L, left.get(0).offset(), "its offset");
     }
 
-    /** The latest record of each key stays where it was; the others go as soon as their file is no longer written to. */
+    /** The latest record of each key keeps its offset. The others are removed when their segment is no longer active. */
     private static void compacted(Session session) throws Exception {
         String topic = session.topic(1, "cleanup.policy", "compact", "segment.ms", "100", "min.cleanable.dirty.ratio", "0.01");
         var place = new TopicPartition(topic, 0);
@@ -80,7 +80,7 @@ final class CleaningScenarios {
         late.assign(List.of(place));
         late.seek(place, 1);
         Check.eventually("only the latest of each key are there", () -> {
-            // What comes later begins new files.
+            // Later records start new segments.
             session.send(producer, List.of(new ProducerRecord<>(topic, 0, bytes("filler"), bytes("x"))));
             Thread.sleep(150);
             return kept(session.readAll(topic)).equals(expected);

@@ -70,7 +70,7 @@ final class CommitScenarios {
         Check.equal(10L, done.get(1, TimeUnit.SECONDS).get(zero).offset(), "offset that was committed in passing");
         Check.equal(Map.of(zero, 10L, one, 0L), GroupScenarios.committed(session, group), "as an administrator sees it");
 
-        // A position may go back, and beyond the end: it is the group's affair.
+        // A group may commit an earlier offset, or one beyond the end.
         consumer.commitSync(Map.of(zero, new OffsetAndMetadata(1), one, new OffsetAndMetadata(5_000_000_000L)));
         Check.equal(Map.of(zero, 1L, one, 5_000_000_000L), GroupScenarios.committed(session, group), "back and beyond");
 
@@ -171,7 +171,7 @@ final class CommitScenarios {
         Check.fails(UnknownMemberIdException.class, "reset a group with members", () -> session.admin
                 .alterConsumerGroupOffsets(group, Map.of(zero, new OffsetAndMetadata(3))).all().get());
 
-        // All members can be put out; the member then joins anew by itself.
+        // An administrator can remove all members. The member then joins again automatically.
         int before = member.assignments.get();
         session.admin.removeMembersFromConsumerGroup(group, new RemoveMembersFromConsumerGroupOptions()).all().get();
         Check.eventually("the member joined again", () -> member.assignments.get() > before);
@@ -193,7 +193,7 @@ final class CommitScenarios {
         Check.equal(List.of(), listed(session, group, new ListGroupsOptions()), "listed after deletion");
         Check.equal(Map.of(), GroupScenarios.committed(session, group), "positions after deletion");
 
-        // Positions may be set for a group that was never there.
+        // Offsets can be set for a group that does not exist.
         String made = session.name();
         session.admin.alterConsumerGroupOffsets(made, Map.of(one, new OffsetAndMetadata(3, "by hand"))).all().get();
         var reader = session.consumer("group.id", made);

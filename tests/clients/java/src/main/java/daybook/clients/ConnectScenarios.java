@@ -9,7 +9,7 @@ import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 
-/** Kafka Connect's standalone worker with its file connectors: what goes in at one file comes out at another. */
+/** Kafka Connect's standalone worker copies one file to another through its file connectors. */
 final class ConnectScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("file_to_file", ConnectScenarios::fileToFile);
@@ -54,7 +54,7 @@ final class ConnectScenarios {
     }
 
     private static Child start(String[] worker) throws Exception {
-        // Our own classes are first, with what says how to log.
+        // Our classes come first, because they include the logging configuration.
         String ours = System.getProperty("java.class.path").split(File.pathSeparator)[0];
         String theirs = System.getProperty("daybook.connect") + "/*";
         return new Child(ours + File.pathSeparator + theirs, "org.apache.kafka.connect.cli.ConnectStandalone", worker);

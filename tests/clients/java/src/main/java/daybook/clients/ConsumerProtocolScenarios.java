@@ -34,7 +34,7 @@ final class ConsumerProtocolScenarios {
         scenarios.put("consumer_admin", ConsumerProtocolScenarios::admin);
     }
 
-    /** A static member that comes back finds its partitions; a second one of its name is turned away. */
+    /** A static member that returns gets its partitions back. A second member with the same instance id is refused. */
     private static void staticMembers(Session session) throws Exception {
         String topic = session.topic(4);
         String group = session.name();
@@ -208,7 +208,7 @@ final class ConsumerProtocolScenarios {
         Check.eventually("empty", () -> GroupScenarios.describe(session, group).groupState() == GroupState.EMPTY);
         session.admin.deleteConsumerGroupOffsets(group, subscribed).all().get();
         Check.equal(Map.of(new TopicPartition(topic, 1), 10L), GroupScenarios.committed(session, group), "what is left");
-        // Of a topic that the group never read there is nothing to delete.
+        // There are no offsets to delete for a topic that the group never read.
         session.admin.deleteConsumerGroupOffsets(group, Set.of(new TopicPartition(other, 0))).all().get();
         session.admin.deleteConsumerGroups(List.of(group)).all().get();
         Check.equal(Map.of(), GroupScenarios.committed(session, group), "positions after deletion");

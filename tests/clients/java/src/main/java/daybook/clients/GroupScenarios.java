@@ -17,7 +17,7 @@ import org.apache.kafka.common.GroupState;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.FencedInstanceIdException;
 
-/** Groups of several members: who owns what as they come and go, and that no record is lost between them. */
+/** Groups with several members: partition ownership as members join and leave, without loss of records. */
 final class GroupScenarios {
     private static final String ASSIGNORS = "org.apache.kafka.clients.consumer.";
 
@@ -33,7 +33,7 @@ final class GroupScenarios {
 
     private static void cooperative(Session session) throws Exception {
         List<Member> members = comeAndGo(session, "cooperative-sticky", by("CooperativeStickyAssignor"));
-        // The first member began with six partitions and gave up no more than the others came to own: three, then one.
+        // The first member began with six partitions and released only those that the others took: three, then one.
         Check.equal(List.of(3, 1), members.get(0).taken().stream().map(set -> set.size()).limit(2).toList(),
                 "partitions taken from the first member, step by step");
     }
@@ -55,7 +55,7 @@ final class GroupScenarios {
         Member third = session.closing(new Member(session, group, topic, seen, configs));
         Member.share(6, List.of(2, 2, 2), first, second, third);
 
-        // In the new protocol a member has its partitions a moment before it has said so.
+        // In the new protocol, a member owns its partitions shortly before it reports them.
         Check.eventually("the group is stable", () -> describe(session, group).groupState() == GroupState.STABLE);
         ConsumerGroupDescription described = describe(session, group);
         Check.equal(assignor, described.partitionAssignor(), "assignor of the group");
@@ -89,7 +89,7 @@ final class GroupScenarios {
         return List.of(first, second, third, fourth);
     }
 
-    /** A member that falls silent is put out after its session timeout, and another reads on from what it committed. */
+    /** A member without heartbeats is removed after its session timeout. Another continues from its committed offsets. */
     private static void memberDies(Session session) throws Exception {
         String topic = session.topic(2);
         String group = session.name();
@@ -192,7 +192,7 @@ final class GroupScenarios {
                         for (var where : session.send(producer, records)) {
                             ends.put(new TopicPartition(topic, where.partition()), where.offset() + 1);
                         }
-                        // Not as fast as it can: the members are to be kept busy, the machine is not.
+                        // Limit the rate, to keep the members busy without overloading the machine.
                         Thread.sleep(2);
                     }
                 } catch (Throwable thrown) {

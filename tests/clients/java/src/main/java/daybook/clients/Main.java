@@ -8,8 +8,8 @@ import java.util.Map;
 
 /**
  * Runs the scenarios of one client in this process: {@code Main CLIENT BOOTSTRAP [SCENARIO]...}, or with {@code --list}
- * in place of the bootstrap address prints their names. Each ends in one line {@code RESULT name pass|fail|skip seconds};
- * a failure's story precedes it in lines that open with a bar.
+ * in place of the bootstrap address prints their names. Each ends in one line {@code RESULT name pass|fail|skip
+ * seconds}; the details of a failure precede it in lines that start with a vertical bar.
  */
 public final class Main {
     interface Scenario {

@@ -17,12 +17,12 @@ import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.common.TopicPartition;
 
 /**
- * A group's member on a thread of its own. It commits what it has read whenever partitions are taken from it and when
- * it leaves, so between members that all take their leave every record is read once.
+ * A group member on its own thread. It commits when partitions are revoked and when it leaves, so every record is read
+ * once if all members leave cleanly.
  */
 final class Member implements AutoCloseable, ConsumerRebalanceListener {
     final KafkaConsumer<byte[], byte[]> consumer;
-    /** Where every record of the group goes, as {@code partition@offset}, with the number of times it was read. */
+    /** Counts how often the group has read each record, by {@code partition@offset}. */
     private final ConcurrentHashMap<String, Integer> seen;
     private final Set<TopicPartition> owned = new HashSet<>();
     private final List<Set<TopicPartition>> taken = new ArrayList<>();
@@ -54,7 +54,7 @@ final class Member implements AutoCloseable, ConsumerRebalanceListener {
             CloseOptions.GroupMembershipOperation leaving, String... configs) {
         var all = new ArrayList<>(List.of("group.id", group));
         if (!"consumer".equals(Session.pairs(configs).get("group.protocol"))) {
-            // In the new protocol these are the server's to say.
+            // In the new protocol, the server sets these values.
             all.addAll(List.of("heartbeat.interval.ms", "100", "session.timeout.ms", "6000"));
         }
         all.addAll(List.of(configs));
@@ -140,7 +140,7 @@ final class Member implements AutoCloseable, ConsumerRebalanceListener {
         }
     }
 
-    /** Waits until the members own so many partitions each, in any order, and no partition twice. */
+    /** Waits until the members own the given numbers of partitions, in any order, and no partition twice. */
     static void share(int partitions, List<Integer> sizes, Member... members) throws Exception {
         var described = new String[1];
         try {

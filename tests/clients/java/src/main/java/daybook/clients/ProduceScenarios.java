@@ -18,7 +18,7 @@ import org.apache.kafka.common.errors.RecordTooLargeException;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.record.TimestampType;
 
-/** What was sent is what comes back: bytes, order, places, times, limits. */
+/** Records are read back as they were sent: bytes, order, offsets, timestamps and limits. */
 final class ProduceScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("codecs", ProduceScenarios::codecs);
@@ -39,7 +39,7 @@ final class ProduceScenarios {
         for (String codec : List.of("none", "gzip", "snappy", "lz4", "zstd")) {
             var records = new ArrayList<ProducerRecord<byte[], byte[]>>();
             for (int i = 0; i < 400; i++) {
-                // Every third value is incompressible, the others are all but empty of information.
+                // Every third value is incompressible. The others compress very well.
                 byte[] value = i % 3 == 0 ? Session.noise(700, i) : bytes((codec + i).repeat(i % 50));
                 var record = new ProducerRecord<>(topic, i % 2, 1_700_000_000_000L + i, bytes(codec + "-" + i), value);
                 record.headers().add("codec", bytes(codec));
@@ -127,7 +127,7 @@ final class ProduceScenarios {
 
     private static void sizeLimit(Session session) throws Exception {
         String topic = session.topic(1);
-        // The limit is on the batch: 61 bytes of head, then for one keyless record of about a mebibyte 11 bytes around
+        // The limit is on the batch: 61 bytes of header, then for one keyless record of about a mebibyte 11 bytes around
         // the value (length 3, attributes, two deltas, key length, value length 3, header count).
         int limit = 1_048_588, largest = limit - 61 - 11;
         var producer = session.producer("max.request.size", "3000000", "buffer.memory", "40000000");
@@ -164,14 +164,14 @@ final class ProduceScenarios {
             for (int i = 0; i < 200; i++) {
                 records.add(new ProducerRecord<>(topic, 0, (long) i, null, bytes(acks + i)));
             }
-            // Without an answer nothing says that a partition was not ready yet, so one record goes ahead.
+            // Without a response, the client cannot detect that a partition is not ready, so one record is sent first.
             session.send(session.producer(), records.subList(0, 1));
             var rest = records.subList(1, records.size());
             var where = session.send(session.producer("acks", acks, "enable.idempotence", "false"), rest);
             for (int i = 0; i < where.size(); i++) {
                 Check.equal(acks.equals("0") ? -1L : i + 1, where.get(i).offset(), "offset in the answer, acks=" + acks);
             }
-            // acks=0 answers nothing, so what was sent may arrive after the flush has ended.
+            // With acks=0 there is no response, so records may arrive after the flush has returned.
             var consumer = session.consumer();
             consumer.assign(Session.partitions(consumer, topic));
             same(records, Session.poll(consumer, records.size()));

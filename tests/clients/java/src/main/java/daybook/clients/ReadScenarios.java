@@ -18,7 +18,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
 
-/** Where reading starts, what one fetch may bring, and offsets by time. */
+/** Start offsets, fetch limits, and offsets by time. */
 final class ReadScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("positions", ReadScenarios::positions);
@@ -124,7 +124,7 @@ final class ReadScenarios {
         String topic = session.topic(2);
         var zero = new TopicPartition(topic, 0);
         var one = new TopicPartition(topic, 1);
-        // Batches of their own first, then all in one batch, where the search goes on inside it.
+        // First one batch per record, then all records in one batch, which requires a search inside the batch.
         long[] times = {100, 300, 200, 300, 500};
         for (int partition = 0; partition < 2; partition++) {
             var producer = session.producer("linger.ms", "10000");
@@ -181,7 +181,7 @@ final class ReadScenarios {
         return info.offset() + " at " + info.timestamp();
     }
 
-    /** Limits smaller than a message: the first batch comes all the same, or the reader would stand still. */
+    /** The first batch is returned even if it exceeds the limits. Otherwise the reader could not make progress. */
     private static void smallFetch(Session session) throws Exception {
         String topic = session.topic(3);
         var records = new ArrayList<ProducerRecord<byte[], byte[]>>();
@@ -205,7 +205,7 @@ final class ReadScenarios {
         }
     }
 
-    /** Many partitions, few with news: the session lets both sides speak of the changed ones only. */
+    /** Few of many partitions have new records. With a fetch session, both sides list only the changed partitions. */
     private static void fetchSession(Session session) throws Exception {
         var partitions = new ArrayList<TopicPartition>();
         for (int i = 0; i < 10; i++) {
@@ -265,7 +265,7 @@ final class ReadScenarios {
         Check.equal(List.of("0", "1", "2", "3", "4"), Session.values(Session.poll(consumer, 5)), "what waited meanwhile");
     }
 
-    /** A fetch that waits at the server is answered by the write, not by its time running out. */
+    /** A waiting fetch returns when a record is written, before its timeout. */
     private static void longPoll(Session session) throws Exception {
         String topic = session.topic(1);
         var consumer = session.consumer("fetch.max.wait.ms", "120000", "request.timeout.ms", "200000");

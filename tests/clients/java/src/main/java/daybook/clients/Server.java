@@ -4,7 +4,7 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.net.Socket;
 
-/** The server as far as a scenario can have it restarted: by asking {@code ../run}, which started it. */
+/** Lets a scenario restart the server through {@code ../run}, which started it. */
 final class Server {
     /** Ends the server without warning and starts it again on the same address and data; returns when it is ready. */
     static void restart() throws Exception {

@@ -24,8 +24,8 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * One scenario's view of the server: an admin client, and makers of producers and consumers, all closed at its end.
- * Names it hands out are new in every run, so that a server with data from earlier runs will do.
+ * The clients of one scenario: an admin client, producers and consumers, all closed at the end. Generated names are
+ * unique per run, so the server may have data from earlier runs.
  */
 final class Session implements AutoCloseable {
     final String bootstrap;
@@ -40,7 +40,7 @@ final class Session implements AutoCloseable {
         this.admin = Admin.create(Map.of("bootstrap.servers", bootstrap, "default.api.timeout.ms", 30_000));
     }
 
-    /** For scenarios about what a server need not offer: without these requests they are skipped, by name. */
+    /** Skips the scenario if the server does not support these optional requests. */
     void needs(ApiKeys... apis) throws Exception {
         try (Wire wire = new Wire(bootstrap)) {
             var offered = wire.versions();
@@ -84,11 +84,12 @@ final class Session implements AutoCloseable {
         return closing(new KafkaProducer<>(all, new ByteArraySerializer(), new ByteArraySerializer()));
     }
 
-    /** Reads from the beginning and commits only when told to, unless configured otherwise. */
+    /** By default, reads from the beginning and does not commit automatically. */
     KafkaConsumer<byte[], byte[]> consumer(String... configs) {
         Map<String, Object> all = new HashMap<>(Map.of(
                 "bootstrap.servers", bootstrap, "auto.offset.reset", "earliest", "enable.auto.commit", "false",
-                // After a seek the fetch under way must end before the next begins; half a second, the default, is long.
+                // After a seek, the current fetch must end before the next begins. The default wait of half a second is
+                // too long.
                 "fetch.max.wait.ms", "50"));
         all.putAll(pairs(configs));
         return closing(new KafkaConsumer<>(all, new ByteArrayDeserializer(), new ByteArrayDeserializer()));
@@ -141,7 +142,7 @@ final class Session implements AutoCloseable {
         return all;
     }
 
-    /** Polls until so many records have come; more than that is a failure, as is too long a wait. */
+    /** Polls until this number of records has arrived. Fails on extra records or on timeout. */
     static List<ConsumerRecord<byte[], byte[]>> poll(KafkaConsumer<byte[], byte[]> consumer, int count) {
         var got = new ArrayList<ConsumerRecord<byte[], byte[]>>();
         long end = System.nanoTime() + Check.PATIENCE.toNanos();
@@ -176,7 +177,7 @@ final class Session implements AutoCloseable {
         return records.stream().map(record -> text(record.value())).toList();
     }
 
-    /** Bytes that no codec makes smaller, the same for the same seed. */
+    /** Incompressible bytes, the same for the same seed. */
     static byte[] noise(int size, long seed) {
         byte[] bytes = new byte[size];
         new Random(seed).nextBytes(bytes);
@@ -201,7 +202,7 @@ final class Session implements AutoCloseable {
     @Override
     public void close() throws Exception {
         for (AutoCloseable closeable : open) {
-            // A scenario that failed may leave a consumer with another thread; its complaint must not hide the failure.
+            // After a failure, another thread may still use a consumer. The resulting error must not hide the failure.
             try {
                 if (closeable instanceof KafkaConsumer<?, ?> consumer) {
                     consumer.close(Duration.ofSeconds(1));

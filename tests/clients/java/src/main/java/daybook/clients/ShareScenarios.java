@@ -35,7 +35,8 @@ import org.apache.kafka.common.errors.InvalidConfigurationException;
 import org.apache.kafka.common.errors.InvalidRecordStateException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
-/** Share groups (KIP-932): who gets which record, how often, and what remains of it when members and servers go. */
+/** Share groups (KIP-932): which member gets each record, how often, and the state after members leave or the server
+ * restarts. */
 final class ShareScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("share_explicit", ShareScenarios::explicit);
@@ -85,7 +86,7 @@ final class ShareScenarios {
         session.fill(topic, 0, 100);
         var first = consumer(session, group, topic, "implicit");
         Check.equal(range(0, 100), values(poll(first, 100)), "all, in order");
-        // The next poll acknowledges what the last one brought.
+        // The next poll acknowledges the records of the previous one.
         nothing(first);
         first.close();
         session.fill(topic, 0, 5);
@@ -143,7 +144,7 @@ final class ShareScenarios {
         var got = poll(first, 3);
         first.acknowledge(got.get(0), AcknowledgeType.ACCEPT);
         committed(first);
-        // Closing gives back what it still has, at once.
+        // Closing immediately releases the records that the consumer holds.
         first.close();
         var second = consumer(session, group, topic, "explicit");
         var again = poll(second, 2);
@@ -161,7 +162,7 @@ final class ShareScenarios {
         committed(slow);
         var quick = consumer(session, group, topic, "explicit");
         var got = new ArrayList<ConsumerRecord<byte[], byte[]>>();
-        // Kafka may hand them out one by one; an explicit consumer polls on only when it has acknowledged.
+        // Kafka may deliver the records one by one. An explicit consumer must acknowledge before it polls again.
         Check.eventually("what the slow one held too long comes to another", () -> {
             quick.poll(Duration.ofMillis(200)).forEach(record -> {
                 got.add(record);
@@ -229,14 +230,14 @@ final class ShareScenarios {
         var consumer = consumer(session, group, topic, "explicit");
         var got = new ArrayList<ConsumerRecord<byte[], byte[]>>();
         var sent = new int[] {5};
-        // When the group has begun can't be seen: what comes before that is not for it.
+        // The client cannot see when the group has started, and earlier records are not delivered to it.
         Check.eventually("something that came after the beginning is delivered", () -> {
             session.fill(topic, 0, 1);
             sent[0]++;
             consumer.poll(Duration.ofMillis(300)).forEach(got::add);
             return !got.isEmpty();
         });
-        Check.that(got.get(0).offset() >= 5, "a group begins at the end unless told otherwise, not at " + got.get(0).offset());
+        Check.that(got.get(0).offset() >= 5, "a group begins at the end by default, not at " + got.get(0).offset());
         String past = group(session, "share.auto.offset.reset", "by_duration:PT1H");
         Check.equal(sent[0], poll(consumer(session, past, topic, "explicit"), sent[0]).size(), "an hour ago all came after");
     }
@@ -288,7 +289,7 @@ final class ShareScenarios {
                 before.acknowledge(record, AcknowledgeType.REJECT);
             }
         }
-        // Not all that was polled is acknowledged, so an explicit consumer may not poll; committing it may.
+        // Some records are not acknowledged, so an explicit consumer may commit but not poll.
         committed(before);
         try (Socket socket = new Socket(where.split(":")[0], Integer.parseInt(where.split(":")[1]))) {
             Check.equal("ready\n", new String(socket.getInputStream().readAllBytes()), "the server was restarted");
@@ -344,7 +345,7 @@ final class ShareScenarios {
         session.admin.alterShareGroupOffsets(group, Map.of(partition, 4L)).all().get();
         Check.equal(Map.of(0, 4L), starts(session, group, topic), "start offset as altered");
         consumer = consumer(session, group, topic, "implicit");
-        Check.equal(range(4, 10), values(poll(consumer, 6)), "delivered anew from there");
+        Check.equal(range(4, 10), values(poll(consumer, 6)), "delivered again from there");
         committed(consumer);
         consumer.close();
         Check.eventually("it is empty again", () -> describe(session, group).groupState() == GroupState.EMPTY);
@@ -402,7 +403,7 @@ final class ShareScenarios {
         return consumer;
     }
 
-    /** One poll after the other brings nothing, then records: an explicit consumer can't poll on before it acknowledged. */
+    /** Polls until records arrive. An explicit consumer cannot poll again before it has acknowledged them. */
     private static List<ConsumerRecord<byte[], byte[]>> poll(KafkaShareConsumer<byte[], byte[]> consumer, int count) {
         var got = new ArrayList<ConsumerRecord<byte[], byte[]>>();
         long end = System.nanoTime() + Check.PATIENCE.toNanos();
@@ -426,7 +427,7 @@ final class ShareScenarios {
         outcomes.forEach((partition, failed) -> Check.equal(Optional.empty(), failed, "commit of " + partition));
     }
 
-    /** Records in batches of their own. */
+    /** One batch per record. */
     private static void oneByOne(Session session, String topic, int count) throws Exception {
         var producer = session.producer();
         for (int i = 0; i < count; i++) {
@@ -446,10 +447,10 @@ final class ShareScenarios {
         return starts;
     }
 
-    /** Kafka tells a start offset as of the write before the last, Daybook as of the last: neither is ever ahead. */
+    /** Kafka reports the start offset as of the second-to-last write, Daybook as of the last. Neither is ever ahead. */
     private static void notAhead(Session session, String group, String topic, long start, String what) throws Exception {
-        long told = starts(session, group, topic).getOrDefault(0, 0L);
-        Check.that(told <= start, what + ": want at most " + start + ", got " + told);
+        long reported = starts(session, group, topic).getOrDefault(0, 0L);
+        Check.that(reported <= start, what + ": want at most " + start + ", got " + reported);
     }
 
     private static ShareGroupDescription describe(Session session, String group) throws Exception {

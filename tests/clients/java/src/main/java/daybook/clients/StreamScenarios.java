@@ -8,7 +8,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.InvalidRecordException;
 
-/** What Kafka does not have: a record that says what its stream must be. */
+/** A Daybook extension: records that carry the expected version of their stream. */
 final class StreamScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("expected_version", StreamScenarios::expectedVersion);
@@ -26,7 +26,7 @@ final class StreamScenarios {
         Check.equal(2L, send(session, producer, topic, key, "any"), "offset of the third");
         refused(session, producer, topic, key, "soon", "daybook-expected-version");
 
-        // A batch is refused as a whole, and each of its records learns it.
+        // A batch is refused as a whole, and each of its records gets the error.
         var batch = session.producer("linger.ms", "10000");
         var good = batch.send(record(topic, key, "2"));
         var bad = batch.send(record(topic, key, "7"));
@@ -45,7 +45,7 @@ final class StreamScenarios {
         return session.send(producer, List.of(record(topic, key, expected))).get(0).offset();
     }
 
-    /** The record must fail with words for each of these. */
+    /** The record must fail with a message that contains each of these texts. */
     private static void refused(
             Session session, KafkaProducer<byte[], byte[]> producer, String topic, String key, String expected, String... words) {
         var error = Check.fails(InvalidRecordException.class, "a record that expects " + expected,

@@ -40,8 +40,8 @@ final class StreamsApp {
     }
 
     /**
-     * Orders (key: order, value: customer) meet their payments (key: order, value: amount) in a window, then the
-     * customer's name from a table. Out comes, by customer, {@code order amount name}.
+     * Joins orders (key: order, value: customer) with payments (key: order, value: amount) in a window, then with a
+     * table of customer names. The output is {@code order amount name}, keyed by customer.
      */
     static Topology join(String orders, String payments, String customers, String joined) {
         var builder = new StreamsBuilder();
@@ -72,7 +72,7 @@ final class StreamsApp {
         config.put("statestore.cache.max.bytes", "0");
         // Long enough for a transaction to be found open.
         config.put("commit.interval.ms", "500");
-        // A member that was killed holds its group up for as long.
+        // A killed member blocks its group for this time.
         config.put("consumer.session.timeout.ms", "6000");
         config.put("consumer.heartbeat.interval.ms", "500");
         config.put("consumer.auto.offset.reset", "earliest");

@@ -13,7 +13,7 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.protocol.ApiKeys;
 import org.apache.kafka.streams.KafkaStreams;
 
-/** Kafka Streams with {@code exactly_once_v2}: the result is compared record by record, whatever ended in between. */
+/** Kafka Streams with {@code exactly_once_v2}: the result is compared record by record after crashes and restarts. */
 final class StreamsScenarios {
     private static final String[] COMMITTED = {"isolation.level", "read_committed"};
 
@@ -22,7 +22,7 @@ final class StreamsScenarios {
         scenarios.put("join", StreamsScenarios::join);
     }
 
-    /** The application is killed inside a transaction; its successor must go on as if nothing had been. */
+    /** The application is killed inside a transaction. The result after its restart must not be affected. */
     private static void wordCount(Session session) throws Exception {
         session.needs(ApiKeys.END_TXN, ApiKeys.TXN_OFFSET_COMMIT);
         String lines = session.topic(3);
@@ -34,7 +34,7 @@ final class StreamsScenarios {
         boolean caught = false;
         for (int tries = 0; tries < 10 && !caught; tries++) {
             try (Child app = new Child(System.getProperty("java.class.path"), StreamsApp.class.getName(), args)) {
-                // Each try ends with counts that nobody has committed, or the next one is made with more lines.
+                // Retry with more lines until an attempt ends with uncommitted counts.
                 for (int batches = 0; batches < 150 && !pending(session, counts); batches++) {
                     app.mustBeAlive();
                     written = writeLines(session, lines, written, 10, want);
@@ -65,7 +65,7 @@ final class StreamsScenarios {
                 IntStream.rangeClosed(1, count).mapToObj(Integer::toString).toList(), got.get(word), "counts of " + word));
     }
 
-    /** Whether records of an open transaction stand in the topic. */
+    /** Whether the topic contains records of an open transaction. */
     private static boolean pending(Session session, String topic) {
         return end(session, topic, "read_uncommitted") > end(session, topic, "read_committed");
     }
@@ -117,7 +117,7 @@ final class StreamsScenarios {
             first.close(Duration.ofSeconds(20));
         }
         order(session, orders, payments, 300, 400, want);
-        // A new directory: what it must remember comes from the changelogs.
+        // With a new directory, the state is restored from the changelogs.
         KafkaStreams second = StreamsApp.start(topology, session.bootstrap, application, directory(session).toString());
         try {
             awaitAll(session, joined, want, second);

@@ -22,14 +22,14 @@ record Tool(int status, String out, String err) {
         }
     }
 
-    /** Runs the tool on this input and insists on its exit status being 0. */
+    /** Runs the tool on this input and requires exit status 0. */
     static String ok(String input, String tool, String... args) throws Exception {
         Tool ran = run(input, tool, args);
         Check.that(ran.status == 0, tool + " " + List.of(args) + " ended with " + ran.status + ": " + ran.out + ran.err);
         return ran.out;
     }
 
-    /** For tools whose last words come from an exit hook of the JVM itself: in a JVM of their own. */
+    /** Uses a separate JVM, for tools that print their last output from a shutdown hook. */
     static String inOwnJvm(String tool, String... args) throws Exception {
         var command = new ArrayList<>(List.of(System.getProperty("java.home") + "/bin/java", "-XX:TieredStopAtLevel=1",
                 "-cp", System.getProperty("java.class.path"), "org.apache.kafka.tools." + tool));
@@ -50,7 +50,7 @@ record Tool(int status, String out, String err) {
         PrintStream realOut = System.out;
         PrintStream realErr = System.err;
         InputStream realIn = System.in;
-        // Some tools catch what we throw in their way out and exit once more: the first word counts.
+        // Some tools catch the exception that replaces exit, and exit again. The first status counts.
         var exited = new AtomicReference<Integer>();
         Exit.Procedure exit = (code, message) -> {
             exited.compareAndSet(null, code);

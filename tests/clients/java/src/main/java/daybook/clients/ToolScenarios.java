@@ -12,7 +12,7 @@ import java.util.stream.IntStream;
 import org.apache.kafka.common.acl.AclBindingFilter;
 import org.apache.kafka.common.errors.UnsupportedVersionException;
 
-/** Kafka's command line tools, with the answers they print. */
+/** Kafka's command line tools, and their output. */
 final class ToolScenarios {
     static final String GROUPS = "consumer.group.ConsumerGroupCommand";
     private static final String CONSOLE_CONSUMER = "consumer.ConsoleConsumer";
@@ -227,7 +227,7 @@ final class ToolScenarios {
     }
 
     private static void compatibility(Session session) throws Exception {
-        // Kafka's own check that a client fits a server. It wants to be told whether there is access control.
+        // Kafka's client compatibility test. It needs to know whether the server has access control.
         boolean acls = true;
         try {
             session.admin.describeAcls(AclBindingFilter.ANY).values().get();
@@ -271,7 +271,7 @@ final class ToolScenarios {
                 "--to-earliest", "--execute");
         Check.that(Pattern.compile(topic + "\\s+0\\s+0").matcher(reset).find(), "reset to the beginning: " + reset);
         String[] reject = plus(consume, "--max-messages", "7", "--reject");
-        Check.equal(7L, tool(session, "consumer.ConsoleShareConsumer", reject).lines().count(), "all anew, and rejected");
+        Check.equal(7L, tool(session, "consumer.ConsoleShareConsumer", reject).lines().count(), "all again, and rejected");
         Check.eventually("it is empty again", () ->
                 row(tool(session, shareGroups, "--describe", "--group", group, "--state"), group).contains("Empty"));
         offsets = tool(session, shareGroups, "--describe", "--group", group);
@@ -317,7 +317,8 @@ final class ToolScenarios {
         resets(session, group, topic);
     }
 
-    /** The same for a group of the new protocol: not while it has members; afterwards it goes on from where it was put. */
+    /** The same for a group of the new protocol. A reset is refused while it has members. Afterwards it continues from
+     * the new offsets. */
     private static void consumerGroupReset(Session session) throws Exception {
         String topic = session.topic(1);
         session.fill(topic, 0, 20);
@@ -358,7 +359,7 @@ final class ToolScenarios {
         Check.equal(0L, GroupScenarios.committed(session, group).values().iterator().next(), "unmoved by the dry run");
     }
 
-    /** The line that speaks of this group. */
+    /** The output line for this group. */
     static String row(String table, String group) {
         return table.lines().filter(line -> line.startsWith(group)).findFirst().orElse("(no row for " + group + " in " + table + ")");
     }

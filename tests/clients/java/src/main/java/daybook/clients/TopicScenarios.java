@@ -26,7 +26,7 @@ import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.errors.UnknownTopicIdException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 
-/** Topics: made, shown, refused, deleted, made by producing, made by the hundred; their configs; the cluster. */
+/** Topics (creation, description, errors, deletion, automatic and bulk creation, configs) and cluster metadata. */
 final class TopicScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("cluster", TopicScenarios::cluster);
@@ -114,7 +114,7 @@ final class TopicScenarios {
         Check.fails(InvalidConfigurationException.class, "a config with a wrong value",
                 () -> session.topic(1, "retention.ms", "long"));
 
-        // One refused topic in a request must not take the others with it.
+        // One refused topic must not make the other topics of the request fail.
         String good = session.name();
         var both = session.admin.createTopics(
                 List.of(new NewTopic(name, 1, (short) 1), new NewTopic(good, 2, (short) 1)));
@@ -137,7 +137,7 @@ final class TopicScenarios {
         session.fill(name, 0, 3);
         var records = session.readAll(name);
         Check.equal(List.of("0", "1", "2"), Session.values(records), "records written since");
-        Check.equal(0L, records.get(0).offset(), "offsets start anew");
+        Check.equal(0L, records.get(0).offset(), "offsets start again");
     }
 
     private static void unknownTopics(Session session) throws Exception {

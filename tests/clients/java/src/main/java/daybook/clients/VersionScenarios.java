@@ -56,8 +56,8 @@ import org.apache.kafka.common.requests.RequestHeader;
 import org.apache.kafka.common.utils.Utils;
 
 /**
- * Every version of every request that the server says it knows, as it should be and with something wrong in it: clients
- * speak versions of all ages, and an answer that one of them cannot decode ends its connection.
+ * Sends a valid and an invalid request for every advertised version of every API. Clients use old and new versions, and
+ * close the connection if they cannot decode a response.
  */
 final class VersionScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
@@ -68,7 +68,7 @@ final class VersionScenarios {
     private static final Set<Errors> LATER = Set.of(
             Errors.COORDINATOR_LOAD_IN_PROGRESS, Errors.COORDINATOR_NOT_AVAILABLE, Errors.NOT_COORDINATOR);
 
-    /** Makes and judges a request of one version; wrong requests get an unknown topic, group or member. */
+    /** Sends and checks a request of one version; wrong requests get an unknown topic, group or member. */
     interface Attempt {
         void run(Calls calls, short version, boolean wrong) throws Exception;
     }
@@ -104,10 +104,10 @@ final class VersionScenarios {
         for (var attempt : attempts.entrySet()) {
             short[] range = versions.get(attempt.getKey());
             Check.that(range != null, attempt.getKey() + " is advertised");
-            // The rows of Produce below 3 are advertised for the sake of librdkafka; nobody answers them.
+            // Produce versions below 3 are advertised only for librdkafka. No server accepts them.
             for (short version = range[0]; version <= range[1]; version++) {
                 for (boolean wrong : new boolean[] {false, true}) {
-                    // A connection each: one that the server closes must not take the rest with it.
+                    // Use one connection per attempt, so that a closed connection does not affect the others.
                     try (var wire = new Wire(session.bootstrap)) {
                         attempt.getValue().run(new Calls(session, wire), version, wrong);
                     } catch (Exception | AssertionError failure) {
@@ -119,7 +119,7 @@ final class VersionScenarios {
         Check.that(failures.isEmpty(), String.join("\n", failures));
     }
 
-    /** A version that nobody knows is answered in the oldest form, and the connection lives on. */
+    /** An unknown version gets a response in the oldest format, and the connection stays open. */
     private static void unsupportedVersion(Session session) throws Exception {
         try (var wire = new Wire(session.bootstrap)) {
             var request = new ApiVersionsRequestData().setClientSoftwareName("wire").setClientSoftwareVersion("1");
@@ -146,10 +146,10 @@ final class VersionScenarios {
             this.wire = wire;
         }
 
-        /** Exactly these errors must be in the answer, NONE standing for none. */
+        /** The response must contain exactly these errors. NONE means no error. */
         AbstractResponse expect(ApiKeys api, int version, ApiMessage request, Errors... wanted) throws Exception {
             var answers = new AbstractResponse[1];
-            // A coordinator that was started a moment ago may ask for patience.
+            // A coordinator that has just started may ask the client to retry.
             Check.eventually("the coordinator is there", () -> {
                 answers[0] = wire.call(api, (short) version, request);
                 return Collections.disjoint(answers[0].errorCounts().keySet(), LATER);
@@ -462,7 +462,7 @@ final class VersionScenarios {
             }
             request.setGroups(List.of(new OffsetFetchRequestData.OffsetFetchRequestGroup().setGroupId(group).setTopics(List.of(of))));
         }
-        // An unknown group has no positions; that is no error.
+        // An unknown group has no offsets. That is not an error.
         var response = (OffsetFetchResponse) calls.expect(ApiKeys.OFFSET_FETCH, version, request);
         var found = response.group(group).topics().get(0).partitions().get(0);
         Check.equal(wrong ? -1L : 7L, found.committedOffset(), "offset");

@@ -1,4 +1,4 @@
-"""What the clients of the SQL door share: orders written as events by HTTP, and a table over them."""
+"""Test data for the SQL clients: orders written as events over HTTP, and a table over them."""
 
 import itertools
 import json
@@ -13,7 +13,7 @@ COLUMNS = "id BIGINT, customer TEXT, amount DECIMAL(18,2), paid BOOLEAN, at TIME
 
 
 class Orders:
-    """A topic of orders whose name no earlier run has had."""
+    """A topic of orders with a unique name."""
 
     numbers = itertools.count()
 
