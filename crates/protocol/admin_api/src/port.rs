@@ -6,17 +6,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::Router;
+use daybook_listen::{Connection, Limits, Listener, Protocol, Task};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
-use tracing::{debug, error, info, warn};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tracing::debug;
 
-/// After accept failed: most likely this process has no file descriptor left, and needs a moment to get some back.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Requests that one HTTP/2 connection may have open; a subscription is one. Clients open another connection beyond.
 const CONNECTION_REQUESTS_MAX: u32 = 1024;
 /// Bytes of all requests of one HTTP/2 connection that may be on their way unread.
@@ -45,68 +43,60 @@ impl Default for PortOptions {
 
 /// The port of a node, bound and not yet accepting.
 pub struct HttpPort {
-    listener: TcpListener,
-    local_addr: SocketAddr,
+    listener: Listener,
     options: PortOptions,
 }
 
 impl HttpPort {
     /// Binds to `addr`; port 0 takes a free one.
     pub async fn bind(addr: SocketAddr, options: PortOptions) -> io::Result<Self> {
-        let listener = TcpListener::bind(addr).await?;
-        let local_addr = listener.local_addr()?;
-        Ok(Self { listener, local_addr, options })
+        let limits = Limits { connections_max: options.connections_max, shutdown_grace: options.shutdown_grace };
+        let listener = Listener::bind(addr, limits).await?;
+        Ok(Self { listener, options })
     }
 
     pub fn local_addr(&self) -> SocketAddr {
-        self.local_addr
+        self.listener.local_addr()
     }
 
     /// Serves until `shutdown` resolves; then accepts no more, and gives requests in flight `shutdown_grace` to be answered. Streams
     /// without an end have to end by themselves, or are cut off.
     pub async fn run(self, router: Router, shutdown: impl Future<Output = ()>) {
-        let mut shutdown = std::pin::pin!(shutdown);
-        let graceful = GracefulShutdown::new();
-        let mut connections = JoinSet::new();
-        loop {
-            tokio::select! {
-                () = &mut shutdown => break,
-                accepted = self.listener.accept() => match accepted {
-                    Ok((_, peer)) if connections.len() >= self.options.connections_max => {
-                        let connections_max = self.options.connections_max;
-                        debug!(%peer, connections_max, "refused an HTTP connection: the connection limit is reached");
-                        metrics::counter!("daybook_http_connections_refused_total").increment(1);
-                    }
-                    Ok((stream, peer)) => {
-                        let served = serve(stream, peer, router.clone(), self.options.head_timeout, graceful.watcher());
-                        connections.spawn(served);
-                    }
-                    Err(fault) => {
-                        warn!(%fault, "can't accept an HTTP connection");
-                        sleep(ACCEPT_PAUSE).await;
-                    }
-                },
-                Some(ended) = connections.join_next() => {
-                    if let Err(fault) = ended {
-                        error!(%fault, "an HTTP connection ended in a panic");
-                    }
-                }
-            }
-            metrics::gauge!("daybook_http_connections").set(connections.len() as f64);
-        }
-        drop(self.listener);
-        if timeout(self.options.shutdown_grace, graceful.shutdown()).await.is_err() {
-            info!(connections = connections.len(), "closing HTTP connections that still have unanswered requests");
-        }
-        connections.shutdown().await;
+        let http = Http { router, options: self.options, graceful: GracefulShutdown::new() };
+        let open = self.listener.accept_until(&http, shutdown).await;
+        // The first future asks the connections to finish. It resolves when all have ended, which the second one guarantees.
+        tokio::join!(http.graceful.shutdown(), open.drain());
+    }
+}
+
+struct Http {
+    router: Router,
+    options: PortOptions,
+    graceful: GracefulShutdown,
+}
+
+impl Protocol for Http {
+    fn name(&self) -> &'static str {
+        "http"
+    }
+
+    fn serve(&self, Connection { stream, peer, .. }: Connection) -> Task {
+        Box::pin(serve(stream, peer, self.router.clone(), self.options.head_timeout, self.graceful.watcher()))
+    }
+
+    fn refuse(&self, Connection { peer, .. }: Connection) -> Option<Task> {
+        let connections_max = self.options.connections_max;
+        debug!(%peer, connections_max, "refused an HTTP connection: too many connections");
+        metrics::counter!("daybook_http_connections_refused_total").increment(1);
+        None
+    }
+
+    fn report_open(&self, connections: usize) {
+        metrics::gauge!("daybook_http_connections").set(connections as f64);
     }
 }
 
 async fn serve(stream: TcpStream, peer: SocketAddr, router: Router, head_timeout: Duration, watcher: Watcher) {
-    // Answers are written whole, so waiting for more bytes to fill a packet only delays them.
-    if let Err(fault) = stream.set_nodelay(true) {
-        debug!(%peer, %fault, "cannot set TCP_NODELAY");
-    }
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(head_timeout);
     builder

@@ -1,0 +1,144 @@
+//! Accepts connections up to a limit, runs one task per connection, and ends the tasks at shutdown.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::{sleep, timeout};
+use tracing::{debug, error, info, warn};
+
+use crate::protocol::{Connection, Protocol};
+
+/// The pause after a failed accept. The usual cause is a lack of file descriptors, so an immediate retry would fail too.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The limits of one listener.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// While this many connections are open, new ones are passed to [`Protocol::refuse`].
+    pub connections_max: usize,
+    /// How long [`OpenConnections::drain`] waits for connections to finish.
+    pub shutdown_grace: Duration,
+}
+
+/// A TCP port that is bound but does not accept connections yet.
+pub struct Listener {
+    socket: TcpListener,
+    local_addr: SocketAddr,
+    limits: Limits,
+}
+
+impl Listener {
+    /// Binds to `addr`. Port 0 selects a free port.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of the operating system, for example if the address is in use.
+    pub async fn bind(addr: SocketAddr, limits: Limits) -> io::Result<Self> {
+        let socket = TcpListener::bind(addr).await?;
+        Ok(Self { local_addr: socket.local_addr()?, socket, limits })
+    }
+
+    /// The bound address, including the selected port.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.local_addr
+    }
+
+    /// Passes connections to `protocol` until `shutdown` resolves, then closes the port.
+    ///
+    /// Returns the connections that are still open. Their tasks continue to run.
+    pub async fn accept_until(self, protocol: &dyn Protocol, shutdown: impl Future<Output = ()>) -> OpenConnections {
+        let mut open = OpenConnections { tasks: JoinSet::new(), limits: self.limits, protocol: protocol.name() };
+        tokio::select! {
+            biased;
+            () = shutdown => {}
+            () = self.accept_all(protocol, &mut open) => {}
+        }
+        open
+    }
+
+    async fn accept_all(&self, protocol: &dyn Protocol, open: &mut OpenConnections) {
+        let accept = || retry_accept(protocol.name(), || self.socket.accept());
+        // Kept across iterations, so that a connection that ends does not shorten the pause after an error.
+        let mut next = pin!(accept());
+        loop {
+            tokio::select! {
+                // Finished tasks come first, so that they do not count against the limit.
+                biased;
+                Some(ended) = open.tasks.join_next() => open.log_panic(ended),
+                (stream, peer) = &mut next => {
+                    open.admit(protocol, stream, peer);
+                    next.set(accept());
+                }
+            }
+            protocol.report_open(open.tasks.len());
+        }
+    }
+}
+
+/// Calls `accept` until it succeeds, with a pause after each error.
+async fn retry_accept<T, F>(protocol: &'static str, mut accept: impl FnMut() -> F) -> T
+where
+    F: Future<Output = io::Result<T>>,
+{
+    loop {
+        match accept().await {
+            Ok(accepted) => return accepted,
+            Err(fault) => warn!(protocol, %fault, "could not accept a connection"),
+        }
+        sleep(ACCEPT_PAUSE).await;
+    }
+}
+
+/// The connections of a listener that have not ended yet.
+#[must_use = "dropping this closes all connections without a grace period"]
+pub struct OpenConnections {
+    tasks: JoinSet<()>,
+    limits: Limits,
+    protocol: &'static str,
+}
+
+impl OpenConnections {
+    /// Waits up to [`Limits::shutdown_grace`] for the connections to finish, then closes the remaining ones.
+    pub async fn drain(mut self) {
+        let grace = self.limits.shutdown_grace;
+        let all_finished = async {
+            while let Some(ended) = self.tasks.join_next().await {
+                self.log_panic(ended);
+            }
+        };
+        if timeout(grace, all_finished).await.is_err() {
+            let (protocol, connections) = (self.protocol, self.tasks.len());
+            info!(protocol, connections, "closing connections that did not finish within the shutdown grace period");
+            self.tasks.shutdown().await;
+        }
+    }
+
+    fn admit(&mut self, protocol: &dyn Protocol, stream: TcpStream, peer: SocketAddr) {
+        // Responses are written whole, so waiting for more bytes to fill a packet only delays them.
+        if let Err(fault) = stream.set_nodelay(true) {
+            debug!(protocol = self.protocol, %peer, %fault, "could not set TCP_NODELAY");
+        }
+        let connection = Connection { stream, peer };
+        let (open, open_max) = (self.tasks.len(), self.limits.connections_max);
+        if open < open_max {
+            self.tasks.spawn(protocol.serve(connection));
+        } else if let Some(refusal) = protocol.refuse(connection)
+            && open < open_max.saturating_mul(2)
+        {
+            self.tasks.spawn(refusal);
+        }
+    }
+
+    fn log_panic(&self, ended: Result<(), JoinError>) {
+        if let Err(fault) = ended {
+            error!(protocol = self.protocol, %fault, "a connection ended in a panic");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
