@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::versions::{self, Row};
+use crate::handlers::{Row, find_api};
 use crate::wire::{ApiKey, BodyError, LENGTH_BYTES, StrBytes};
 
 /// Key, version, correlation id and an absent client id.
@@ -78,7 +78,7 @@ pub fn open(request: Bytes) -> Result<Opened, FrameError> {
     let (correlation_id, rest) = rest.split_first_chunk().ok_or(FrameError::Header)?;
     let (key, version) = (i16::from_be_bytes(*key), i16::from_be_bytes(*version));
     let correlation_id = i32::from_be_bytes(*correlation_id);
-    let row = versions::find(key).ok_or(FrameError::UnknownApi { key })?;
+    let row = find_api(key).ok_or(FrameError::UnknownApi { key })?;
     if !row.answers(version) {
         return match row.api {
             ApiKey::ApiVersions => Ok(Opened::UnsupportedApiVersions { correlation_id }),

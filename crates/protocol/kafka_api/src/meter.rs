@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-use crate::versions::{Row, TABLE};
+use crate::handlers::{Row, TABLE};
 
 pub(crate) struct Meter {
     apis: Vec<ApiMeter>,

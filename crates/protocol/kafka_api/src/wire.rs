@@ -12,7 +12,7 @@ use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::shape::{self, ShapeError};
+use crate::layout::{self, LayoutError};
 
 /// Bytes of the length in front of every request and answer.
 pub(crate) const LENGTH_BYTES: usize = 4;
@@ -21,7 +21,7 @@ pub(crate) const LENGTH_BYTES: usize = 4;
 #[derive(Debug, Error)]
 pub enum BodyError {
     #[error(transparent)]
-    Shape(#[from] ShapeError),
+    Layout(#[from] LayoutError),
     #[error("{0}")]
     Content(String),
 }
@@ -34,7 +34,7 @@ pub struct EncodeError(String);
 /// Reads a request's body. Byte strings in it are slices of `body`.
 pub(crate) fn decode<R: Request>(version: i16, body: Bytes) -> Result<R, BodyError> {
     if let Ok(api) = ApiKey::try_from(R::KEY) {
-        shape::check(api, version, &body)?;
+        layout::check(api, version, &body)?;
     }
     let mut body = body;
     R::decode(&mut body, version).map_err(|error| BodyError::Content(error.to_string()))

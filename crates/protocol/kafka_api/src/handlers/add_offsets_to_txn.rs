@@ -30,3 +30,13 @@ pub(super) async fn handle(
     let error = result.err().map(transactional::fenced_since(FENCED_FROM, caller.version));
     AddOffsetsToTxnResponse::default().with_error_code(error_code::code(error))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("transactional_id", Text),
+        always("producer_id", Fixed(8)),
+        always("producer_epoch", Fixed(2)),
+        always("group_id", Text),
+    ]
+};

@@ -130,3 +130,24 @@ fn results(
     };
     topics.into_iter().zip(outcomes).map(of_topic).collect()
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        since(
+            4,
+            "transactions",
+            List(&Struct(&[
+                always("transactional_id", Text),
+                always("producer_id", Fixed(8)),
+                always("producer_epoch", Fixed(2)),
+                always("verify_only", Fixed(1)),
+                always("topics", TOPIC_PARTITIONS),
+            ])),
+        ),
+        between(0, 3, "transactional_id", Text),
+        between(0, 3, "producer_id", Fixed(8)),
+        between(0, 3, "producer_epoch", Fixed(2)),
+        between(0, 3, "topics", TOPIC_PARTITIONS),
+    ]
+};

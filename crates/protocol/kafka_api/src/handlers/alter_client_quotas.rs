@@ -131,5 +131,22 @@ fn invalid(message: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, message)
 }
 
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always(
+            "entries",
+            List(&Struct(&[
+                always("entity", List(&Struct(&[always("entity_type", Text), always("entity_name", Text)]))),
+                always(
+                    "ops",
+                    List(&Struct(&[always("key", Text), always("value", Fixed(8)), always("remove", Fixed(1))])),
+                ),
+            ])),
+        ),
+        always("validate_only", Fixed(1)),
+    ]
+};
+
 #[cfg(test)]
 mod tests;

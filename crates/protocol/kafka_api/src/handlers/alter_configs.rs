@@ -15,3 +15,18 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: AlterConf
     let outcomes = alter(broker, asked.collect(), Mode::Replace, request.validate_only).await;
     AlterConfigsResponse::default().with_responses(told!(AlterConfigsResourceResponse, outcomes))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always(
+            "resources",
+            List(&Struct(&[
+                always("resource_type", Fixed(1)),
+                always("resource_name", Text),
+                always("configs", List(&Struct(&[always("name", Text), always("value", Text)]))),
+            ])),
+        ),
+        always("validate_only", Fixed(1)),
+    ]
+};

@@ -55,3 +55,21 @@ fn judge(broker: &Broker, catalog: &Catalog, topic: &StrBytes, asked: &Reassigna
         Some(_) => invalid(format!("a partition can have only one replica, on broker {this}")),
     }
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("timeout_ms", Fixed(4)),
+        since(1, "allow_replication_factor_change", Fixed(1)),
+        always(
+            "topics",
+            List(&Struct(&[
+                always("name", Text),
+                always(
+                    "partitions",
+                    List(&Struct(&[always("partition_index", Fixed(4)), always("replicas", List(&Fixed(4)))])),
+                ),
+            ])),
+        ),
+    ]
+};

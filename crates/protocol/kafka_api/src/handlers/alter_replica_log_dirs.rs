@@ -36,3 +36,14 @@ pub(super) async fn handle(
     }
     AlterReplicaLogDirsResponse::default().with_results(results)
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always(
+        "dirs",
+        List(&Struct(&[
+            always("path", Text),
+            always("topics", List(&Struct(&[always("name", Text), always("partitions", List(&Fixed(4)))]))),
+        ])),
+    )]
+};

@@ -64,3 +64,20 @@ fn refused(error: &ShareError) -> AlterShareGroupOffsetsResponse {
         .with_error_code(error_code::code(Some(error_code::of_share(error))))
         .with_error_message(Some(text(error.to_string())))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("group_id", Text),
+        always(
+            "topics",
+            List(&Struct(&[
+                always("topic_name", Text),
+                always(
+                    "partitions",
+                    List(&Struct(&[always("partition_index", Fixed(4)), always("start_offset", Fixed(8))])),
+                ),
+            ])),
+        ),
+    ]
+};

@@ -4,7 +4,7 @@ use tracing::debug;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
-use crate::versions::{Row, TABLE};
+use crate::handlers::{Row, TABLE};
 use crate::wire::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use crate::wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::{ApiKey, text};
@@ -76,6 +76,11 @@ fn is_software_text(text: &str) -> bool {
     let is_outer = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     text.chars().all(is_inner) && is_outer(text.chars().next()) && is_outer(text.chars().next_back())
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[since(3, "client_software_name", Text), since(3, "client_software_version", Text)]
+};
 
 #[cfg(test)]
 mod tests;

@@ -86,3 +86,8 @@ fn assignment<'a>(catalog: &Catalog, partitions: impl Iterator<Item = &'a Partit
 fn failed(error: ErrorCode) -> DescribedGroup {
     DescribedGroup::default().with_error_code(error_code::code(Some(error)))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("group_ids", List(&Text)), always("include_authorized_operations", Fixed(1))]
+};

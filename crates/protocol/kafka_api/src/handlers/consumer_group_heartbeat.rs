@@ -88,3 +88,22 @@ fn refused(error: GroupError) -> ConsumerGroupHeartbeatResponse {
         .with_error_code(error_code::code(Some(error_code::of_group(error))))
         .with_error_message(Some(text(error.to_string())))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("group_id", Text),
+        always("member_id", Text),
+        always("member_epoch", Fixed(4)),
+        always("instance_id", Text),
+        always("rack_id", Text),
+        always("rebalance_timeout_ms", Fixed(4)),
+        always("subscribed_topic_names", List(&Text)),
+        since(1, "subscribed_topic_regex", Text),
+        always("server_assignor", Text),
+        always(
+            "topic_partitions",
+            List(&Struct(&[always("topic_id", Fixed(16)), always("partitions", List(&Fixed(4)))])),
+        ),
+    ]
+};

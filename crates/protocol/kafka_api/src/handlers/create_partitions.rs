@@ -95,3 +95,19 @@ fn plan(options: &Options, catalog: &Catalog, asked: &CreatePartitionsTopic) -> 
         _ => Ok((topic.id, asked.count)),
     }
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always(
+            "topics",
+            List(&Struct(&[
+                always("name", Text),
+                always("count", Fixed(4)),
+                always("assignments", List(&Struct(&[always("broker_ids", List(&Fixed(4)))]))),
+            ])),
+        ),
+        always("timeout_ms", Fixed(4)),
+        always("validate_only", Fixed(1)),
+    ]
+};

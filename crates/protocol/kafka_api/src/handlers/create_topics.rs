@@ -213,3 +213,24 @@ fn effective(plan: &Plan) -> Vec<CreatableTopicConfigs> {
     };
     topic_config::definitions().iter().map(config).collect()
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always(
+            "topics",
+            List(&Struct(&[
+                always("name", Text),
+                always("num_partitions", Fixed(4)),
+                always("replication_factor", Fixed(2)),
+                always(
+                    "assignments",
+                    List(&Struct(&[always("partition_index", Fixed(4)), always("broker_ids", List(&Fixed(4)))])),
+                ),
+                always("configs", List(&Struct(&[always("name", Text), always("value", Text)]))),
+            ])),
+        ),
+        always("timeout_ms", Fixed(4)),
+        always("validate_only", Fixed(1)),
+    ]
+};

@@ -34,3 +34,8 @@ async fn delete(broker: &Broker, group: GroupId) -> Result<(), ErrorCode> {
         _ => Err(ErrorCode::UnknownServerError),
     }
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("groups_names", List(&Text))]
+};

@@ -77,3 +77,17 @@ async fn propose(broker: &Broker, commands: Vec<Command>) -> Result<Vec<Outcome>
     };
     applied.map(|applied| applied.outcomes).map_err(|error| error_code::of_propose(&error))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always(
+            "topics",
+            List(&Struct(&[
+                always("name", Text),
+                always("partitions", List(&Struct(&[always("partition_index", Fixed(4)), always("offset", Fixed(8))]))),
+            ])),
+        ),
+        always("timeout_ms", Fixed(4)),
+    ]
+};

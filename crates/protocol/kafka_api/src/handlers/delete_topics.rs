@@ -79,3 +79,12 @@ fn response(asked: Asked) -> DeletableTopicResult {
         .with_error_code(code)
         .with_error_message(message)
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        since(6, "topics", List(&Struct(&[since(6, "name", Text), since(6, "topic_id", Fixed(16))]))),
+        between(1, 5, "topic_names", List(&Text)),
+        always("timeout_ms", Fixed(4)),
+    ]
+};

@@ -92,5 +92,16 @@ fn matches(entity: &Entity, components: &[ComponentData], strict: bool) -> bool 
     components.iter().all(is_met) && (!strict || entity.parts().count() == components.len())
 }
 
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always(
+            "components",
+            List(&Struct(&[always("entity_type", Text), always("match_type", Fixed(1)), always("match", Text)])),
+        ),
+        always("strict", Fixed(1)),
+    ]
+};
+
 #[cfg(test)]
 mod tests;

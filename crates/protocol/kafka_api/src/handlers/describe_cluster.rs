@@ -40,3 +40,12 @@ fn refuse(error: ErrorCode, message: &str) -> DescribeClusterResponse {
         .with_error_message(Some(text(message)))
         .with_cluster_authorized_operations(authorized_operations::NOT_ASKED)
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("include_cluster_authorized_operations", Fixed(1)),
+        since(1, "endpoint_type", Fixed(1)),
+        since(2, "include_fenced_brokers", Fixed(1)),
+    ]
+};

@@ -344,3 +344,19 @@ fn wire_type(kind: ConfigKind) -> i8 {
         ConfigKind::List => 7,
     }
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always(
+            "resources",
+            List(&Struct(&[
+                always("resource_type", Fixed(1)),
+                always("resource_name", Text),
+                always("configuration_keys", List(&Text)),
+            ])),
+        ),
+        always("include_synonyms", Fixed(1)),
+        since(3, "include_documentation", Fixed(1)),
+    ]
+};

@@ -92,5 +92,10 @@ fn failed(error: ErrorCode) -> DescribedGroup {
     DescribedGroup::default().with_error_code(error_code::code(Some(error)))
 }
 
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("groups", List(&Text)), since(3, "include_authorized_operations", Fixed(1))]
+};
+
 #[cfg(test)]
 mod tests;

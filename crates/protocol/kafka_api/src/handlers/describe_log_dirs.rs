@@ -59,3 +59,8 @@ fn space(directory: &str) -> (i64, i64) {
         Err(_) => (UNKNOWN, UNKNOWN),
     }
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("topics", List(&Struct(&[always("topic", Text), always("partitions", List(&Fixed(4)))])))]
+};

@@ -49,3 +49,8 @@ fn producers(broker: &Broker, topic: &TopicName, index: i32) -> Result<Vec<Produ
     };
     Ok(found.into_iter().map(state).collect())
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("topics", TOPIC_PARTITIONS)]
+};

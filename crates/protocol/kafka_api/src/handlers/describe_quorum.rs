@@ -45,3 +45,14 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeQu
         .with_port(u16::try_from(broker.advertised.port).unwrap_or(0));
     response.with_nodes(vec![Node::default().with_node_id(node).with_listeners(vec![listener])])
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always(
+        "topics",
+        List(&Struct(&[
+            always("topic_name", Text),
+            always("partitions", List(&Struct(&[always("partition_index", Fixed(4))]))),
+        ])),
+    )]
+};

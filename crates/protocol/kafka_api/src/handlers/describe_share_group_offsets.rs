@@ -1,16 +1,19 @@
 //! DescribeShareGroupOffsets: how far share groups have come. Written by hand: version 1, which adds the lag, is not the library's.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use daybook_share_coordinator::{KeptOffset, ShareError};
 use daybook_types::PartitionId;
 use uuid::Uuid;
 
 use super::member_ref::group_id;
+use crate::answer::Answer;
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::DescribeShareGroupOffsetsRequest;
 use crate::wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use crate::wire::{Writer, uuid};
+
+pub(super) use crate::wire::share_v2::decode_describe_offsets as decode;
 
 const LAG_FROM: i16 = 1;
 /// A partition in which the group has kept nothing.
@@ -29,12 +32,12 @@ struct Partition {
     error: Option<ErrorCode>,
 }
 
-pub(super) fn answer(
+pub(super) async fn answer(
     broker: &Broker,
     caller: &Caller,
     correlation_id: i32,
-    request: &DescribeShareGroupOffsetsRequest,
-) -> Bytes {
+    request: DescribeShareGroupOffsetsRequest,
+) -> Result<Answer, super::RequestError> {
     let mut out = Writer::new(true);
     out.i32(correlation_id);
     out.no_tags();
@@ -61,7 +64,7 @@ pub(super) fn answer(
     let mut whole = BytesMut::with_capacity(4 + body.len());
     whole.put_i32(i32::try_from(body.len()).unwrap_or(i32::MAX));
     whole.extend_from_slice(&body);
-    whole.freeze()
+    Ok(whole.freeze().into())
 }
 
 fn topics(broker: &Broker, asked: &DescribeShareGroupOffsetsRequestGroup) -> Result<Vec<Topic>, ShareError> {
@@ -122,3 +125,14 @@ fn write(out: &mut Writer, version: i16, leader_epoch: i32, topic: &Topic) {
     }
     out.no_tags();
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always(
+        "groups",
+        List(&Struct(&[
+            always("group_id", Text),
+            always("topics", List(&Struct(&[always("topic_name", Text), always("partitions", List(&Fixed(4)))]))),
+        ])),
+    )]
+};

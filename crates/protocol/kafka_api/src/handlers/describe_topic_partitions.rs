@@ -109,3 +109,12 @@ fn refuse(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsRe
     };
     DescribeTopicPartitionsResponse::default().with_topics(request.topics.iter().map(refused).collect())
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("topics", List(&Struct(&[always("name", Text)]))),
+        always("response_partition_limit", Fixed(4)),
+        always("cursor", MaybeStruct(&[always("topic_name", Text), always("partition_index", Fixed(4))])),
+    ]
+};

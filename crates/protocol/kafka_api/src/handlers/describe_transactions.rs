@@ -56,3 +56,8 @@ fn topics(catalog: &Catalog, found: &Transactional) -> Vec<TopicData> {
     };
     by_topic.into_iter().map(topic).collect()
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("transactional_ids", List(&Text))]
+};

@@ -39,3 +39,12 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: ElectLead
 fn unknown(message: String) -> Refusal {
     Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        since(1, "election_type", Fixed(1)),
+        always("topic_partitions", List(&Struct(&[always("topic", Text), always("partitions", List(&Fixed(4)))]))),
+        always("timeout_ms", Fixed(4)),
+    ]
+};

@@ -36,3 +36,13 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: EndTxnRequ
         }
     }
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("transactional_id", Text),
+        always("producer_id", Fixed(8)),
+        always("producer_epoch", Fixed(2)),
+        always("committed", Fixed(1)),
+    ]
+};

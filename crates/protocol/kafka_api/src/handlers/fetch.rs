@@ -30,7 +30,7 @@ pub(super) async fn answer(
     caller: &Caller,
     correlation_id: i32,
     request: FetchRequest,
-) -> Answer {
+) -> Result<Answer, super::RequestError> {
     let version = caller.version;
     let window_max = broker.quotas.window_max(&broker.reader.catalog(), Measure::Fetch, &caller.client_id);
     let limits = Limits {
@@ -46,21 +46,21 @@ pub(super) async fn answer(
         Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(broker.options.fetch_wait_max);
     let fetching = match broker.fetch_sessions.begin(ask(version, request), broker.monotonic_ms()) {
         Ok(fetching) => fetching,
-        Err(error) => return encode_error(version, correlation_id, error),
+        Err(error) => return Ok(encode_error(version, correlation_id, error)),
     };
     let targets = targets(&broker.reader.catalog(), &limits, &fetching.partitions);
     let Handled { output: gathered, busy } = busy(wait_for_records(broker, targets, limits, bytes_min, wait_max)).await;
     let throttle_ms = throttle(broker, caller, gathered.iter().map(|gathered| gathered.bytes).sum(), busy);
     if throttle_ms > 0 {
         // The records go another time, as in Kafka: a session stays as it was told of, and no new one begins.
-        return match broker.fetch_sessions.unchanged(&fetching) {
+        return Ok(match broker.fetch_sessions.unchanged(&fetching) {
             Ok(session_id) => encode_throttled(version, correlation_id, throttle_ms, session_id),
             Err(error) => encode_error(version, correlation_id, error),
-        };
+        });
     }
     let found: Vec<Found> = gathered.iter().map(Gathered::found).collect();
     let new_id = || rand::random_range(1..=i32::MAX);
-    match broker.fetch_sessions.finish(&fetching, &found, broker.monotonic_ms(), new_id) {
+    Ok(match broker.fetch_sessions.finish(&fetching, &found, broker.monotonic_ms(), new_id) {
         Ok(reply) => {
             let Fetching { partitions, .. } = &fetching;
             let told = partitions.iter().zip(gathered).zip(&reply.told).filter(|(_, told)| **told);
@@ -68,7 +68,7 @@ pub(super) async fn answer(
             encode(broker, version, correlation_id, reply.session_id, told)
         }
         Err(error) => encode_error(version, correlation_id, error),
-    }
+    })
 }
 
 /// Notes what the client gets, and how long it took: how long it has to wait. If it has to, it gets nothing, which isn't counted.
@@ -149,3 +149,57 @@ fn is_enough(targets: &[Target], gathered: &[Gathered], bytes_min: usize) -> boo
         targets.iter().zip(gathered).any(|(target, gathered)| target.partition.is_ok() && gathered.error.is_some());
     has_new_error || gathered.iter().map(|gathered| gathered.bytes).sum::<usize>() >= bytes_min
 }
+
+pub(super) fn decode(version: i16, body: bytes::Bytes) -> Result<FetchRequest, crate::wire::BodyError> {
+    crate::wire::decode(version, body)
+}
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        tagged(12, "cluster_id", 0, Text),
+        between(4, 14, "replica_id", Fixed(4)),
+        tagged(
+            15,
+            "replica_state",
+            1,
+            Struct(&[since(15, "replica_id", Fixed(4)), since(15, "replica_epoch", Fixed(8))]),
+        ),
+        always("max_wait_ms", Fixed(4)),
+        always("min_bytes", Fixed(4)),
+        always("max_bytes", Fixed(4)),
+        always("isolation_level", Fixed(1)),
+        since(7, "session_id", Fixed(4)),
+        since(7, "session_epoch", Fixed(4)),
+        always(
+            "topics",
+            List(&Struct(&[
+                between(4, 12, "topic", Text),
+                since(13, "topic_id", Fixed(16)),
+                always(
+                    "partitions",
+                    List(&Struct(&[
+                        always("partition", Fixed(4)),
+                        since(9, "current_leader_epoch", Fixed(4)),
+                        always("fetch_offset", Fixed(8)),
+                        since(12, "last_fetched_epoch", Fixed(4)),
+                        since(5, "log_start_offset", Fixed(8)),
+                        always("partition_max_bytes", Fixed(4)),
+                        tagged(17, "replica_directory_id", 0, Fixed(16)),
+                        tagged(18, "high_watermark", 1, Fixed(8)),
+                    ])),
+                ),
+            ])),
+        ),
+        since(
+            7,
+            "forgotten_topics_data",
+            List(&Struct(&[
+                between(7, 12, "topic", Text),
+                since(13, "topic_id", Fixed(16)),
+                since(7, "partitions", List(&Fixed(4))),
+            ])),
+        ),
+        since(11, "rack_id", Text),
+    ]
+};

@@ -78,5 +78,10 @@ fn is_topic_id(text: &str) -> bool {
 
 const TOPIC_ID_LETTERS: usize = 22;
 
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[between(0, 3, "key", Text), since(1, "key_type", Fixed(1)), since(4, "coordinator_keys", List(&Text))]
+};
+
 #[cfg(test)]
 mod tests;

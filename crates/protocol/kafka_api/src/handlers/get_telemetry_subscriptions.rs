@@ -32,3 +32,8 @@ pub(super) async fn handle(
         Err(error) => GetTelemetrySubscriptionsResponse::default().with_error_code(error_code::code(Some(error))),
     }
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("client_instance_id", Fixed(16))]
+};

@@ -10,3 +10,13 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: Heartbeat
     let outcome = broker.coordinator.heartbeat(&group_id(&request.group_id), &claim);
     HeartbeatResponse::default().with_error_code(error_code::code(outcome.err().map(error_code::of_group)))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("group_id", Text),
+        always("generation_id", Fixed(4)),
+        always("member_id", Text),
+        since(3, "group_instance_id", Text),
+    ]
+};

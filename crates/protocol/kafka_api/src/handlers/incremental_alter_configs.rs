@@ -20,3 +20,21 @@ pub(super) async fn handle(
     let outcomes = alter(broker, asked.collect(), Mode::Change, request.validate_only).await;
     IncrementalAlterConfigsResponse::default().with_responses(told!(AlterConfigsResourceResponse, outcomes))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always(
+            "resources",
+            List(&Struct(&[
+                always("resource_type", Fixed(1)),
+                always("resource_name", Text),
+                always(
+                    "configs",
+                    List(&Struct(&[always("name", Text), always("config_operation", Fixed(1)), always("value", Text)])),
+                ),
+            ])),
+        ),
+        always("validate_only", Fixed(1)),
+    ]
+};

@@ -55,3 +55,13 @@ async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Produce
     })
     .await
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("transactional_id", Text),
+        always("transaction_timeout_ms", Fixed(4)),
+        since(3, "producer_id", Fixed(8)),
+        since(3, "producer_epoch", Fixed(2)),
+    ]
+};

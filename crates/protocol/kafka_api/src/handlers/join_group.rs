@@ -79,5 +79,19 @@ fn refusal(version: i16, refused: &JoinRefused) -> JoinGroupResponse {
         .with_member_id(member_text(&refused.member))
 }
 
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("group_id", Text),
+        always("session_timeout_ms", Fixed(4)),
+        since(1, "rebalance_timeout_ms", Fixed(4)),
+        always("member_id", Text),
+        since(5, "group_instance_id", Text),
+        always("protocol_type", Text),
+        always("protocols", List(&Struct(&[always("name", Text), always("metadata", Blob)]))),
+        since(8, "reason", Text),
+    ]
+};
+
 #[cfg(test)]
 mod tests;

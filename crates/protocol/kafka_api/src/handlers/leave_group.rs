@@ -51,5 +51,22 @@ fn code(outcome: Result<(), GroupError>) -> i16 {
     error_code::code(outcome.err().map(error_code::of_group))
 }
 
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("group_id", Text),
+        between(0, 2, "member_id", Text),
+        since(
+            3,
+            "members",
+            List(&Struct(&[
+                since(3, "member_id", Text),
+                since(3, "group_instance_id", Text),
+                since(5, "reason", Text),
+            ])),
+        ),
+    ]
+};
+
 #[cfg(test)]
 mod tests;

@@ -49,3 +49,8 @@ fn names(broker: &Broker, resource_type: i8) -> Vec<String> {
         _ => Vec::new(),
     }
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[since(1, "resource_types", List(&Fixed(1)))]
+};

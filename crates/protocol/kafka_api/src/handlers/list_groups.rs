@@ -94,5 +94,10 @@ fn listed(id: &GroupId, group: &Known) -> list_groups_response::ListedGroup {
         .with_group_type(text(group.kind.as_str()))
 }
 
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[since(4, "states_filter", List(&Text)), since(5, "types_filter", List(&Text))]
+};
+
 #[cfg(test)]
 mod tests;

@@ -166,5 +166,28 @@ fn what(timestamp: i64, version: i16) -> Result<Asked, ErrorCode> {
     }
 }
 
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("replica_id", Fixed(4)),
+        since(2, "isolation_level", Fixed(1)),
+        always(
+            "topics",
+            List(&Struct(&[
+                always("name", Text),
+                always(
+                    "partitions",
+                    List(&Struct(&[
+                        always("partition_index", Fixed(4)),
+                        since(4, "current_leader_epoch", Fixed(4)),
+                        always("timestamp", Fixed(8)),
+                    ])),
+                ),
+            ])),
+        ),
+        since(10, "timeout_ms", Fixed(4)),
+    ]
+};
+
 #[cfg(test)]
 mod tests;

@@ -10,3 +10,11 @@ pub(super) async fn handle(
 ) -> ListPartitionReassignmentsResponse {
     ListPartitionReassignmentsResponse::default()
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("timeout_ms", Fixed(4)),
+        always("topics", List(&Struct(&[always("name", Text), always("partition_indexes", List(&Fixed(4)))]))),
+    ]
+};

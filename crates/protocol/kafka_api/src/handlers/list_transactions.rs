@@ -83,3 +83,13 @@ fn state(id: &TransactionalId, found: &Transactional) -> TransactionState {
         .with_producer_id(ProducerId(found.producer.0))
         .with_transaction_state(text(found.phase.name()))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("state_filters", List(&Text)),
+        always("producer_id_filters", List(&Fixed(8))),
+        since(1, "duration_filter", Fixed(8)),
+        since(2, "transactional_id_pattern", Text),
+    ]
+};

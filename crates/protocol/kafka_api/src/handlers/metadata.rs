@@ -120,3 +120,13 @@ fn describe(broker: &Broker, topic: &Topic, with_operations: bool) -> MetadataRe
         .with_partitions((0..topic.partitions).map(partition).collect())
         .with_topic_authorized_operations(operations.unwrap_or(authorized_operations::NOT_ASKED))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("topics", List(&Struct(&[since(10, "topic_id", Fixed(16)), always("name", Text)]))),
+        since(4, "allow_auto_topic_creation", Fixed(1)),
+        between(8, 10, "include_cluster_authorized_operations", Fixed(1)),
+        since(8, "include_topic_authorized_operations", Fixed(1)),
+    ]
+};

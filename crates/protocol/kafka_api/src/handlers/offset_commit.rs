@@ -54,3 +54,29 @@ fn response((name, partitions): TopicOutcomes) -> OffsetCommitResponseTopic {
         .with_name(name)
         .with_partitions(partitions.into_iter().map(partition).collect())
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("group_id", Text),
+        always("generation_id_or_member_epoch", Fixed(4)),
+        always("member_id", Text),
+        since(7, "group_instance_id", Text),
+        between(2, 4, "retention_time_ms", Fixed(8)),
+        always(
+            "topics",
+            List(&Struct(&[
+                always("name", Text),
+                always(
+                    "partitions",
+                    List(&Struct(&[
+                        always("partition_index", Fixed(4)),
+                        always("committed_offset", Fixed(8)),
+                        since(6, "committed_leader_epoch", Fixed(4)),
+                        always("committed_metadata", Text),
+                    ])),
+                ),
+            ])),
+        ),
+    ]
+};

@@ -75,3 +75,17 @@ fn topic((name, partitions): (TopicName, Vec<Found>)) -> OffsetDeleteResponseTop
         .with_name(name)
         .with_partitions(partitions.into_iter().map(partition).collect())
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("group_id", Text),
+        always(
+            "topics",
+            List(&Struct(&[
+                always("name", Text),
+                always("partitions", List(&Struct(&[always("partition_index", Fixed(4))]))),
+            ])),
+        ),
+    ]
+};

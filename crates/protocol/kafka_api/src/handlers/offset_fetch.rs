@@ -152,3 +152,31 @@ fn as_of_one_group(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic
     let partitions = topic.partitions.into_iter().map(partition).collect();
     OffsetFetchResponseTopic::default().with_name(topic.name).with_partitions(partitions)
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        between(1, 7, "group_id", Text),
+        between(
+            1,
+            7,
+            "topics",
+            List(&Struct(&[between(1, 7, "name", Text), between(1, 7, "partition_indexes", List(&Fixed(4)))])),
+        ),
+        since(
+            8,
+            "groups",
+            List(&Struct(&[
+                since(8, "group_id", Text),
+                since(9, "member_id", Text),
+                since(9, "member_epoch", Fixed(4)),
+                since(
+                    8,
+                    "topics",
+                    List(&Struct(&[since(8, "name", Text), since(8, "partition_indexes", List(&Fixed(4)))])),
+                ),
+            ])),
+        ),
+        since(7, "require_stable", Fixed(1)),
+    ]
+};

@@ -53,3 +53,24 @@ fn end(
         _ => Ok((UNDEFINED, UNDEFINED.into())),
     }
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        since(3, "replica_id", Fixed(4)),
+        always(
+            "topics",
+            List(&Struct(&[
+                always("topic", Text),
+                always(
+                    "partitions",
+                    List(&Struct(&[
+                        always("partition", Fixed(4)),
+                        always("current_leader_epoch", Fixed(4)),
+                        always("leader_epoch", Fixed(4)),
+                    ])),
+                ),
+            ])),
+        ),
+    ]
+};

@@ -219,3 +219,20 @@ fn partition_response(version: i16, index: i32, result: Result<Appended, Refusal
         }
     }
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("transactional_id", Text),
+        always("acks", Fixed(2)),
+        always("timeout_ms", Fixed(4)),
+        always(
+            "topic_data",
+            List(&Struct(&[
+                between(3, 12, "name", Text),
+                since(13, "topic_id", Fixed(16)),
+                always("partition_data", List(&Struct(&[always("index", Fixed(4)), always("records", Blob)]))),
+            ])),
+        ),
+    ]
+};

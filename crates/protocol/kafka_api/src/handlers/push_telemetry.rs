@@ -23,3 +23,14 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: PushTeleme
     }
     PushTelemetryResponse::default().with_error_code(error_code::code(judged.err()))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("client_instance_id", Fixed(16)),
+        always("subscription_id", Fixed(4)),
+        always("terminating", Fixed(1)),
+        always("compression_type", Fixed(1)),
+        always("metrics", Blob),
+    ]
+};

@@ -16,6 +16,8 @@ use crate::wire::messages::share_acknowledge_response::{PartitionData, ShareAckn
 use crate::wire::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use crate::wire::{self, text};
 
+pub(super) use crate::wire::share_v2::decode_acknowledge as decode;
+
 const EPOCH_FINAL: i32 = -1;
 /// The newest version that the library knows.
 const LIBRARY_VERSION: i16 = 1;
@@ -25,8 +27,7 @@ pub(super) async fn answer(
     broker: &Broker,
     caller: &Caller,
     correlation_id: i32,
-    request: ShareAcknowledgeRequest,
-    renews: bool,
+    (renews, request): (bool, ShareAcknowledgeRequest),
 ) -> Result<Answer, RequestError> {
     let group = request.group_id.clone().unwrap_or_default();
     let handled = busy(handle(broker, request, renews)).await;
@@ -99,3 +100,26 @@ fn refused(error: &ShareError) -> ShareAcknowledgeResponse {
         .with_error_code(error_code::code(Some(error_code::of_share(error))))
         .with_error_message(Some(text(error.to_string())))
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("group_id", Text),
+        always("member_id", Text),
+        always("share_session_epoch", Fixed(4)),
+        since(2, "is_renew_ack", Fixed(1)),
+        always(
+            "topics",
+            List(&Struct(&[
+                always("topic_id", Fixed(16)),
+                always(
+                    "partitions",
+                    List(&Struct(&[
+                        always("partition_index", Fixed(4)),
+                        always("acknowledgement_batches", super::share_request::ACKNOWLEDGEMENT_BATCHES),
+                    ])),
+                ),
+            ])),
+        ),
+    ]
+};

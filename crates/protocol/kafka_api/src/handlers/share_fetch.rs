@@ -19,25 +19,26 @@ use crate::quota::Measure;
 use crate::wire::messages::ShareFetchRequest;
 use crate::wire::share_v2::FetchExtras;
 
+pub(super) use crate::wire::share_v2::decode_fetch as decode;
+
 const EPOCH_FINAL: i32 = -1;
 
 pub(super) async fn answer(
     broker: &SharedBroker,
     caller: &Caller,
     correlation_id: i32,
-    request: ShareFetchRequest,
-    extras: FetchExtras,
-) -> Answer {
+    (extras, request): (FetchExtras, ShareFetchRequest),
+) -> Result<Answer, super::RequestError> {
     let handled = busy(handle(broker, caller, &request, extras)).await;
     let bytes = match &handled.output {
         Ok((_, told)) => told.values().map(|told| told.bytes).sum(),
         Err(_) => 0,
     };
     let throttle_ms = throttle(broker, caller, bytes, handled.busy);
-    match handled.output {
+    Ok(match handled.output {
         Ok((lock_ms, told)) => encode(broker, correlation_id, throttle_ms, lock_ms, told),
         Err((error, message)) => encode_error(correlation_id, throttle_ms, error, message.as_deref()),
-    }
+    })
 }
 
 /// Notes what the member gets, and how long it took: how long it has to wait for the next. What it has acquired goes out all the
@@ -159,3 +160,36 @@ fn tell(broker: &SharedBroker, told: &mut Told, fetched: Fetched) {
     told.pieces = fetched.pieces.into_iter().map(AnswerPiece::from).collect();
     told.acquired = fetched.acquired;
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("group_id", Text),
+        always("member_id", Text),
+        always("share_session_epoch", Fixed(4)),
+        always("max_wait_ms", Fixed(4)),
+        always("min_bytes", Fixed(4)),
+        always("max_bytes", Fixed(4)),
+        always("max_records", Fixed(4)),
+        always("batch_size", Fixed(4)),
+        since(2, "share_acquire_mode", Fixed(1)),
+        since(2, "is_renew_ack", Fixed(1)),
+        always(
+            "topics",
+            List(&Struct(&[
+                always("topic_id", Fixed(16)),
+                always(
+                    "partitions",
+                    List(&Struct(&[
+                        always("partition_index", Fixed(4)),
+                        always("acknowledgement_batches", super::share_request::ACKNOWLEDGEMENT_BATCHES),
+                    ])),
+                ),
+            ])),
+        ),
+        always(
+            "forgotten_topics_data",
+            List(&Struct(&[always("topic_id", Fixed(16)), always("partitions", List(&Fixed(4)))])),
+        ),
+    ]
+};

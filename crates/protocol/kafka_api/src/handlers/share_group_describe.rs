@@ -72,3 +72,8 @@ fn member(catalog: &Catalog, info: &MemberInfo) -> Member {
         .with_subscribed_topic_names(info.subscribed.iter().map(|name| TopicName(text(&**name))).collect())
         .with_assignment(assignment)
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("group_ids", List(&Text)), always("include_authorized_operations", Fixed(1))]
+};

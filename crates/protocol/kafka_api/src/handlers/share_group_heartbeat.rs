@@ -90,3 +90,14 @@ fn assignment(assignment: &Assignment) -> share_group_heartbeat_response::Assign
     let topic = |(id, partitions)| TopicPartitions::default().with_topic_id(uuid(id)).with_partitions(partitions);
     share_group_heartbeat_response::Assignment::default().with_topic_partitions(topics.into_iter().map(topic).collect())
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("group_id", Text),
+        always("member_id", Text),
+        always("member_epoch", Fixed(4)),
+        always("rack_id", Text),
+        always("subscribed_topic_names", List(&Text)),
+    ]
+};

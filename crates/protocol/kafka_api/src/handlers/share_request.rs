@@ -66,3 +66,13 @@ pub(super) fn code_of(broker: &Broker, partition: PartitionId, error: &ShareErro
         code => code,
     }
 }
+
+/// The layout of the acknowledgements for one partition.
+pub(super) const ACKNOWLEDGEMENT_BATCHES: crate::layout::Kind = {
+    use crate::layout::*;
+    List(&Struct(&[
+        always("first_offset", Fixed(8)),
+        always("last_offset", Fixed(8)),
+        always("acknowledge_types", List(&Fixed(1))),
+    ]))
+};

@@ -50,5 +50,18 @@ fn refusal(error: GroupError) -> SyncGroupResponse {
         .with_assignment(Bytes::new())
 }
 
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("group_id", Text),
+        always("generation_id", Fixed(4)),
+        always("member_id", Text),
+        since(3, "group_instance_id", Text),
+        since(5, "protocol_type", Text),
+        since(5, "protocol_name", Text),
+        always("assignments", List(&Struct(&[always("member_id", Text), always("assignment", Blob)]))),
+    ]
+};
+
 #[cfg(test)]
 mod tests;

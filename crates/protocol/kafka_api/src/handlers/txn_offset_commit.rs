@@ -84,3 +84,31 @@ fn response((name, partitions): TopicOutcomes) -> TxnOffsetCommitResponseTopic {
         .with_name(name)
         .with_partitions(partitions.into_iter().map(partition).collect())
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("transactional_id", Text),
+        always("group_id", Text),
+        always("producer_id", Fixed(8)),
+        always("producer_epoch", Fixed(2)),
+        since(3, "generation_id", Fixed(4)),
+        since(3, "member_id", Text),
+        since(3, "group_instance_id", Text),
+        always(
+            "topics",
+            List(&Struct(&[
+                always("name", Text),
+                always(
+                    "partitions",
+                    List(&Struct(&[
+                        always("partition_index", Fixed(4)),
+                        always("committed_offset", Fixed(8)),
+                        since(2, "committed_leader_epoch", Fixed(4)),
+                        always("committed_metadata", Text),
+                    ])),
+                ),
+            ])),
+        ),
+    ]
+};

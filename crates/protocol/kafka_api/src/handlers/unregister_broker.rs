@@ -19,3 +19,8 @@ pub(super) async fn handle(
     let (code, message) = code_and_text(&refusal);
     UnregisterBrokerResponse::default().with_error_code(code).with_error_message(message)
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("broker_id", Fixed(4))]
+};

@@ -38,3 +38,20 @@ fn check(asked: &FeatureUpdateKey) -> Result<(), Refusal> {
         None => refused(format!("unknown feature {feature}")),
     }
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[
+        always("timeout_ms", Fixed(4)),
+        always(
+            "feature_updates",
+            List(&Struct(&[
+                always("feature", Text),
+                always("max_version_level", Fixed(2)),
+                // Whether a lower level may be asked for; from version 1 on of which kind.
+                always("upgrade_type", Fixed(1)),
+            ])),
+        ),
+        since(1, "validate_only", Fixed(1)),
+    ]
+};

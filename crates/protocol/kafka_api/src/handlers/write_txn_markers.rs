@@ -58,3 +58,17 @@ async fn abort(broker: &Broker, marker: &WritableTxnMarker, topic: &TopicName, i
         error => error,
     })
 }
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always(
+        "markers",
+        List(&Struct(&[
+            always("producer_id", Fixed(8)),
+            always("producer_epoch", Fixed(2)),
+            always("transaction_result", Fixed(1)),
+            always("topics", TOPIC_PARTITIONS),
+            always("coordinator_epoch", Fixed(4)),
+        ])),
+    )]
+};

@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::messages::{DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest, ShareFetchRequest};
 use super::{ApiKey, BodyError, LENGTH_BYTES, decode};
-use crate::shape;
+use crate::layout;
 
 /// What version 2 adds to ShareFetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,19 +23,22 @@ const FETCH_INTEGERS_BYTES: usize = 6 * 4;
 const ACKNOWLEDGE_INTEGERS_BYTES: usize = 4;
 
 pub(crate) fn decode_fetch(version: i16, body: Bytes) -> Result<(FetchExtras, ShareFetchRequest), BodyError> {
-    shape::check(ApiKey::ShareFetch, version, &body)?;
+    layout::check(ApiKey::ShareFetch, version, &body)?;
     let (extras, body) = if version >= 2 { fetch_as_v1(body) } else { (FetchExtras::default(), body) };
     Ok((extras, decode(1, body)?))
 }
 
 /// The request, and whether it says that it renews locks.
 pub(crate) fn decode_acknowledge(version: i16, body: Bytes) -> Result<(bool, ShareAcknowledgeRequest), BodyError> {
-    shape::check(ApiKey::ShareAcknowledge, version, &body)?;
+    layout::check(ApiKey::ShareAcknowledge, version, &body)?;
     let (renews, body) = if version >= 2 { acknowledge_as_v1(body) } else { (false, body) };
     Ok((renews, decode(1, body)?))
 }
 
-pub(crate) fn decode_describe_offsets(body: Bytes) -> Result<DescribeShareGroupOffsetsRequest, BodyError> {
+pub(crate) fn decode_describe_offsets(
+    _version: i16,
+    body: Bytes,
+) -> Result<DescribeShareGroupOffsetsRequest, BodyError> {
     decode(0, body)
 }
 

@@ -2,13 +2,15 @@
 
 mod administration;
 mod deleting_records;
+mod every_version;
 mod fetching;
 mod group_kinds;
 mod harness;
 mod manners;
 mod producing;
 mod requests;
-mod shapes;
 mod sharing;
 mod topics;
 mod transactions;
+
+use daybook_kafka_api::kafka_apis;

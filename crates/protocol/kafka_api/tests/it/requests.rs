@@ -136,7 +136,6 @@ pub fn body(api: ApiKey, version: i16) -> Bytes {
         ApiKey::DescribeClientQuotas => encode(version, &administration::describe_client_quotas(version)),
         ApiKey::AlterClientQuotas => encode(version, &administration::alter_client_quotas(version)),
         ApiKey::UpdateFeatures => encode(version, &administration::update_features(version)),
-        ApiKey::UnregisterBroker => encode(version, &UnregisterBrokerRequest::default().with_broker_id(BrokerId(9))),
         ApiKey::DescribeQuorum => encode(version, &administration::describe_quorum(version)),
         ApiKey::GetTelemetrySubscriptions => encode(version, &administration::get_telemetry_subscriptions(version)),
         ApiKey::PushTelemetry => encode(version, &administration::push_telemetry(version)),
@@ -170,8 +169,21 @@ pub fn body(api: ApiKey, version: i16) -> Bytes {
             let pattern = (version >= 2).then(|| text("s.*"));
             encode(version, &if version >= 2 { request.with_transactional_id_pattern(pattern) } else { request })
         }
-        other => panic!("there is no sample of {other:?}"),
+        other => default_body(other, version),
     }
+}
+
+/// A request with default values, for an API that has no sample above.
+fn default_body(api: ApiKey, version: i16) -> Bytes {
+    macro_rules! encode_default {
+        ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident;)*) => {
+            match api {
+                $(ApiKey::$api => encode(version, &$request::default()),)*
+                other => panic!("{other:?} is not in the table"),
+            }
+        };
+    }
+    crate::kafka_apis!(encode_default)
 }
 
 fn encode(version: i16, message: &impl Encodable) -> Bytes {

@@ -1,7 +1,7 @@
 //! Requests of every API that is answered, in the first and the last version, empty and with something in them.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use daybook_kafka_api::versions;
+use daybook_kafka_api::find_api;
 use daybook_record::{BatchBuilder, Compression};
 use daybook_types::TimestampMs;
 use kafka_protocol::messages::{
@@ -35,7 +35,7 @@ fn frame<R: Request>(request: &R, version: i16) -> Vec<u8> {
 }
 
 fn both_ends<R: Request + Default + PartialEq>(seeds: &mut Vec<Seed>, full: R) {
-    let row = versions::find(R::KEY).unwrap();
+    let row = find_api(R::KEY).unwrap();
     let name = row.name.to_ascii_lowercase();
     for version in [row.first_version, row.last_version] {
         let seed = Seed::new("kafka_request", format!("ok-{name}-v{version}"), frame(&R::default(), version));

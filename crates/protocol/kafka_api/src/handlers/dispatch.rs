@@ -1,0 +1,149 @@
+//! Expands the API table into the list of versions and into the code that decodes a request and calls its handler.
+
+use bytes::Bytes;
+use thiserror::Error;
+
+use super::api_versions;
+use crate::answer::Answer;
+use crate::broker::{Caller, SharedBroker};
+use crate::busy::busy;
+use crate::error_code::ErrorCode;
+use crate::frame::{FrameError, Head, Opened, open};
+use crate::layout::Layout;
+use crate::wire::{self, ApiKey, BodyError, EncodeError, Request, messages};
+
+/// One API and the versions of it that are answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Row {
+    pub(crate) api: ApiKey,
+    pub name: &'static str,
+    pub first_version: i16,
+    pub last_version: i16,
+    /// Where ApiVersions names an older one than is answered.
+    pub advertised_first_version: i16,
+}
+
+impl Row {
+    const fn new(api: ApiKey, name: &'static str, first_version: i16, last_version: i16) -> Self {
+        // librdkafka takes a broker that doesn't list Produce 0 for one without record batches (KAFKA-18659).
+        let advertised_first_version = if matches!(api, ApiKey::Produce) { 0 } else { first_version };
+        Self { api, name, first_version, last_version, advertised_first_version }
+    }
+
+    pub fn key(&self) -> i16 {
+        self.api as i16
+    }
+
+    pub fn answers(&self, version: i16) -> bool {
+        (self.first_version..=self.last_version).contains(&version)
+    }
+
+    /// From which version on integers are varints and structs end in tagged fields.
+    pub(crate) fn is_flexible(&self, version: i16) -> bool {
+        self.api.request_header_version(version) >= 2
+    }
+}
+
+/// The API with this key, if it is answered at all.
+pub fn find_api(key: i16) -> Option<&'static Row> {
+    TABLE.iter().find(|row| row.key() == key)
+}
+
+/// Why a request gets no answer, but its connection closed.
+#[derive(Debug, Error)]
+pub(crate) enum RequestError {
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
+}
+
+/// Reads the body of a request of type `R`.
+pub(crate) fn decode<R: Request>(head: &Head, body: Bytes) -> Result<R, FrameError> {
+    wire::decode(head.version, body).map_err(|source| bad_body(head, source))
+}
+
+fn bad_body(head: &Head, source: BodyError) -> FrameError {
+    FrameError::Body { row: head.row, version: head.version, source }
+}
+
+/// The answer to an ApiVersions request of a version that isn't known here.
+pub(crate) fn unsupported_api_versions(correlation_id: i32) -> Result<Answer, RequestError> {
+    let response = api_versions::refusal(ErrorCode::UnsupportedVersion);
+    Ok(wire::encode(correlation_id, 0, &response)?.into())
+}
+
+/// Reads a whole request, without its length, as a connection would, and drops it: for fuzzing.
+pub fn decode_request(request: &[u8]) -> Result<(), FrameError> {
+    let Opened::Request { head, body } = open(Bytes::copy_from_slice(request))? else { return Ok(()) };
+    decode_and_drop(&head, body)
+}
+
+/// Decodes a request body as the style of its row requires.
+macro_rules! decode_body {
+    (custom, $module:ident, $request:ident, $head:ident, $body:ident) => {
+        super::$module::decode($head.version, $body).map_err(|source| bad_body($head, source))
+    };
+    ($style:ident, $module:ident, $request:ident, $head:ident, $body:ident) => {
+        decode::<messages::$request>($head, $body)
+    };
+}
+
+/// Calls a handler as the style of its row requires.
+macro_rules! call_handler {
+    (standard, $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {{
+        let handled = busy(super::$module::handle($broker, $caller, $request)).await;
+        let (mut response, throttle_ms) = (handled.output, $broker.throttle_request($caller, handled.busy));
+        response.throttle_time_ms = throttle_ms as i32;
+        Ok(Answer::from(wire::encode($head.correlation_id, $head.version, &response)?).throttled(throttle_ms))
+    }};
+    (unthrottled, $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {{
+        let response = super::$module::handle($broker, $caller, $request).await;
+        Ok(Answer::from(wire::encode($head.correlation_id, $head.version, &response)?))
+    }};
+    (custom, $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {
+        super::$module::answer($broker, $caller, $head.correlation_id, $request).await
+    };
+    (pipelined, $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {
+        Err(FrameError::UnknownApi { key: $head.row.key() }.into())
+    };
+}
+
+macro_rules! expand_table {
+    ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident;)*) => {
+        /// The supported APIs, ordered by API key.
+        pub const TABLE: &[Row] = &[$(Row::new(ApiKey::$api, stringify!($module), $first, $last)),*];
+
+        /// The layout of a request, or `None` for an unsupported API, whose requests are never decoded.
+        pub(crate) fn layout_of(api: ApiKey) -> Option<Layout> {
+            match api {
+                $(ApiKey::$api => Some(super::$module::LAYOUT),)*
+                _ => None,
+            }
+        }
+
+        /// Decodes and handles any request that is not pipelined.
+        pub(crate) async fn answer(
+            broker: &SharedBroker,
+            caller: &Caller,
+            head: &Head,
+            body: Bytes,
+        ) -> Result<Answer, RequestError> {
+            match head.row.api {
+                $(ApiKey::$api => call_handler!(
+                    $style, $module, broker, caller, head, decode_body!($style, $module, $request, head, body)?
+                ),)*
+                _ => Err(FrameError::UnknownApi { key: head.row.key() }.into()),
+            }
+        }
+
+        fn decode_and_drop(head: &Head, body: Bytes) -> Result<(), FrameError> {
+            match head.row.api {
+                $(ApiKey::$api => decode_body!($style, $module, $request, head, body).map(drop),)*
+                _ => Err(FrameError::UnknownApi { key: head.row.key() }),
+            }
+        }
+    };
+}
+
+crate::kafka_apis!(expand_table);

@@ -1,0 +1,148 @@
+use bytes::{BufMut, Bytes, BytesMut};
+use proptest::prelude::*;
+
+use super::*;
+use crate::handlers::TABLE;
+use crate::sample_requests;
+use crate::wire::{Request, messages};
+
+/// Writes a value of this kind in which every field of the version is present and every list has two items.
+fn generate(kind: &Kind, version: i16, flexible: bool, out: &mut Vec<u8>) {
+    let mut length = |length: u8, width: usize| {
+        if flexible { out.put_u8(length + 1) } else { out.put_uint(length.into(), width) }
+    };
+    match kind {
+        // Not zero, so that a decoder that is out of step does not read these bytes as empty strings or lists.
+        Fixed(bytes) => out.put_bytes(0xfe, *bytes),
+        Text | Blob => {
+            length(3, if matches!(kind, Text) { 2 } else { 4 });
+            out.put_slice(b"abc");
+        }
+        List(item) => {
+            length(2, 4);
+            (0..2).for_each(|_| generate(item, version, flexible, out));
+        }
+        MaybeStruct(fields) => {
+            out.put_u8(1);
+            generate(&Struct(fields), version, flexible, out);
+        }
+        Struct(fields) => {
+            let present = fields.iter().filter(|field| (field.first_version..=field.last_version).contains(&version));
+            let (with_tag, in_order): (Vec<_>, Vec<_>) = present.partition(|field| field.tag.is_some());
+            in_order.iter().for_each(|field| generate(&field.kind, version, flexible, out));
+            if flexible {
+                out.put_u8(with_tag.len() as u8);
+            }
+            for field in with_tag {
+                let mut value = Vec::new();
+                generate(&field.kind, version, flexible, &mut value);
+                out.extend([field.tag.unwrap() as u8, value.len() as u8]);
+                out.extend(value);
+            }
+        }
+    }
+}
+
+#[test]
+fn the_message_library_reads_exactly_what_each_layout_describes() {
+    fn compare<R: Request>(api: ApiKey, first: i16, last: i16) {
+        for version in first..=last.min(R::VERSIONS.max) {
+            let mut body = Vec::new();
+            generate(&Struct(layout_of(api).unwrap()), version, api.request_header_version(version) >= 2, &mut body);
+            let mut body = Bytes::from(body);
+            let error = R::decode(&mut body, version).err();
+            assert!(error.is_none() && body.is_empty(), "{api:?} {version}: {error:?}, {} bytes left", body.len());
+        }
+    }
+    macro_rules! compare_rows {
+        ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident;)*) => {
+            $(compare::<messages::$request>(ApiKey::$api, $first, $last);)*
+        };
+    }
+    crate::kafka_apis!(compare_rows);
+}
+
+#[test]
+fn walks_every_request_to_its_last_byte() {
+    for row in TABLE {
+        for version in row.first_version..=row.last_version {
+            let body = sample_requests::body(row.api, version);
+            assert_eq!(check(row.api, version, &body), Ok(0), "{} {version}", row.name);
+        }
+    }
+}
+
+#[test]
+fn refuses_every_request_cut_short() {
+    for row in TABLE {
+        for version in [row.first_version, row.last_version] {
+            let body = sample_requests::body(row.api, version);
+            for end in 0..body.len() {
+                let outcome = check(row.api, version, &body[..end]);
+                assert!(outcome.is_err(), "{} {version} cut at {end} of {}", row.name, body.len());
+            }
+        }
+    }
+}
+
+#[test]
+fn refuses_a_list_that_only_claims_its_items() {
+    // Metadata 0: a list of names, said to have 2^31 - 1.
+    let body = [0x7f, 0xff, 0xff, 0xff, 0, 1, b'a'];
+    assert_eq!(check(ApiKey::Metadata, 0, &body), Err(LayoutError::Items { items_max: ITEMS_MAX }));
+    let body = [0, 0, 0, 9, 0, 1, b'a'];
+    assert_eq!(check(ApiKey::Metadata, 0, &body), Err(LayoutError::Short { field: "name" }));
+}
+
+#[test]
+fn counts_the_items_of_all_lists_together() {
+    // Fetch 4: many topics without a name, each with one partition less than there may be.
+    let mut body = BytesMut::new();
+    body.put_bytes(0, 17);
+    body.put_i32(2);
+    for _ in 0..2 {
+        let partitions = ITEMS_MAX / 2;
+        body.put_i16(0);
+        body.put_i32(partitions as i32);
+        body.put_bytes(0, partitions * 16);
+    }
+    assert_eq!(check(ApiKey::Fetch, 4, &body), Err(LayoutError::Items { items_max: ITEMS_MAX }));
+}
+
+#[test]
+fn holds_known_tagged_fields_to_their_size() {
+    let body = sample_requests::body(ApiKey::Fetch, 12);
+    // The tagged field at the end: cluster id, tag 0, 8 bytes.
+    let tagged = b"\x01\x00\x08\x08cluster";
+    assert!(body.ends_with(tagged), "{body:?}");
+    let mut longer = body[..body.len() - tagged.len()].to_vec();
+    longer.extend_from_slice(b"\x01\x00\x09\x08cluster\x00");
+    assert_eq!(check(ApiKey::Fetch, 12, &longer), Err(LayoutError::TaggedSize { field: "cluster_id" }));
+}
+
+proptest! {
+    #[test]
+    fn arbitrary_bytes_are_an_error_or_a_request(row in 0..TABLE.len(), version in 0i16..20, body: Vec<u8>) {
+        let row = &TABLE[row];
+        if let Ok(left) = check(row.api, version.clamp(row.first_version, row.last_version), &body) {
+            prop_assert!(left <= body.len());
+        }
+    }
+
+    /// What passes the walk is decoded without room being made for what isn't there.
+    #[test]
+    fn a_damaged_request_never_panics(
+        row in 0..TABLE.len(),
+        newest: bool,
+        damage in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
+    ) {
+        let row = &TABLE[row];
+        let version = if newest { row.last_version } else { row.first_version };
+        let mut request = sample_requests::frame(row.api, version, 1).slice(4..).to_vec();
+        for (at, value) in damage {
+            let at = at.index(request.len());
+            request[at] = value;
+        }
+        let _ = crate::decode_request(&Bytes::from(request));
+    }
+}
