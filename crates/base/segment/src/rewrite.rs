@@ -42,8 +42,8 @@ pub trait Sieve {
     fn keep(&mut self, record: &Record) -> Result<bool, Self::Error>;
 
     /// What becomes of a batch, before its records are looked at; likewise. Control batches stay if nobody says otherwise.
-    fn batch(&mut self, batch: &BatchHeader) -> Result<Fate, Self::Error> {
-        Ok(if batch.is_control() { Fate::Stays } else { Fate::Judged })
+    fn batch(&mut self, batch: &BatchHeader) -> Result<BatchDecision, Self::Error> {
+        Ok(if batch.is_control() { BatchDecision::Stays } else { BatchDecision::Judged })
     }
 
     /// Whether all must go that doesn't stay, be it ever so little; else a segment is left alone that would hardly shrink.
@@ -57,7 +57,7 @@ pub trait Sieve {
 
 /// What becomes of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum BatchDecision {
     Stays,
     Goes,
     /// Record by record.
@@ -347,12 +347,15 @@ fn each_batch<S: Sieve>(
         // Once more: these are the bytes that are written, and damage must not get a checksum that fits it.
         let header = verify(&bytes).map_err(|fault| damaged(view, placed, fault))?;
         let is_last = placed.end() == view.ends.data_bytes;
-        let fate =
-            if keeps_last && is_last { Fate::Stays } else { sieve.batch(&header).map_err(RewriteError::Sieve)? };
+        let fate = if keeps_last && is_last {
+            BatchDecision::Stays
+        } else {
+            sieve.batch(&header).map_err(RewriteError::Sieve)?
+        };
         let left = match fate {
-            Fate::Stays => Left::All(header, bytes),
-            Fate::Goes => Left::Nothing(u64::from(header.record_count.unsigned_abs())),
-            Fate::Judged => {
+            BatchDecision::Stays => Left::All(header, bytes),
+            BatchDecision::Goes => Left::Nothing(u64::from(header.record_count.unsigned_abs())),
+            BatchDecision::Judged => {
                 let sifted =
                     sift(&bytes, |record| sieve.keep(record).map_err(Stop::Sieve)).map_err(|stop| match stop {
                         Stop::Batch(fault) => RewriteError::Read(damaged(view, placed, fault)),

@@ -4,7 +4,7 @@
 use daybook_partition::{Fate, PartitionLog};
 use daybook_record::{BatchHeader, Record};
 use daybook_rewrite::Pace;
-use daybook_segment::{Fate as BatchFate, Sieve};
+use daybook_segment::{BatchDecision, Sieve};
 use daybook_types::Offset;
 
 use crate::error::Broken;
@@ -43,18 +43,18 @@ impl Sieve for KeySieve<'_> {
         Ok(is_latest && (record.value.is_some() || record.offset >= tombstones_below))
     }
 
-    fn batch(&mut self, batch: &BatchHeader) -> Result<BatchFate, Broken> {
+    fn batch(&mut self, batch: &BatchHeader) -> Result<BatchDecision, Broken> {
         let Bounds { log, start: _, to, tombstones_below } = self.bounds;
         let base = batch.base_offset;
         if base >= to {
-            return Ok(BatchFate::Stays);
+            return Ok(BatchDecision::Stays);
         }
         if batch.is_control() {
             // Readers that are told of an aborted transaction look for its marker: it goes after they are told no more.
             let is_told = log.aborted(base..base.next()).iter().any(|aborted| aborted.last_offset == base);
-            return Ok(if base < tombstones_below && !is_told { BatchFate::Goes } else { BatchFate::Stays });
+            return Ok(if base < tombstones_below && !is_told { BatchDecision::Goes } else { BatchDecision::Stays });
         }
-        Ok(if is_aborted(log, batch) { BatchFate::Goes } else { BatchFate::Judged })
+        Ok(if is_aborted(log, batch) { BatchDecision::Goes } else { BatchDecision::Judged })
     }
 
     /// A tombstone may only go when nothing of its key is left before it, so nothing superseded is left for being little.
