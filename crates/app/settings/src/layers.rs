@@ -160,7 +160,8 @@ fn check_together(settings: &Settings) -> Result<(), SettingsError> {
         Err(SettingsError::Conflict { key: entry.key, value, from, problem })
     };
     if settings.kafka.advertised.is_none() && settings.kafka.listen.is_wildcard() {
-        let problem = "means every interface, which clients can't connect to; set kafka.advertised to the address that clients should use";
+        let problem = "means every interface, which clients can't connect to; set kafka.advertised to the address \
+                       that clients should use";
         return conflict("kafka.listen", problem.to_owned());
     }
     let (min, max) = (settings.group.session_timeout_min_ms, settings.group.session_timeout_max_ms);

@@ -64,7 +64,7 @@ pub enum RestoreError {
     Index(#[from] KvError),
     #[error("event topic {topic}: {source}")]
     Topic { topic: TopicId, source: DecodeError },
-    #[error("the counters of the index of streams are malformed or of a newer format")]
+    #[error("the counters of the stream index are malformed or of a newer format")]
     Counters,
     #[error("the index store has a malformed key in the space of event topics")]
     Key,

@@ -26,7 +26,7 @@ fn assert_poisoned(disk: &FaultDisk, wal: &Wal, verb: Verb, full: bool) {
 
     let (writes, syncs) = (disk.writes(), disk.syncs());
     let next = wal.last().map_or(0, |(_, lsn)| lsn.0 + 1);
-    let again = append(wal, &[record(9, next, 1)], |_| panic!("never told")).unwrap_err();
+    let again = append(wal, &[record(9, next, 1)], |_| panic!("the callback must not run")).unwrap_err();
     assert_eq!(again.to_string(), failure.to_string());
     assert!(wal.truncate_from(Lsn(0)).is_err());
     assert!(wal.purge_to(Lsn(0)).is_err());
@@ -65,7 +65,7 @@ fn a_failed_write_poisons_even_if_half_of_it_is_there() {
     let wal = open_without_spares(&disk);
     let records = fill(&wal, 1, 0, 3, 100);
     disk.fail_after(FaultPoint::Write, 0, ErrorKind::Other);
-    assert!(append(&wal, &[record(1, 3, 1000)], |_| panic!("never told")).is_err());
+    assert!(append(&wal, &[record(1, 3, 1000)], |_| panic!("the callback must not run")).is_err());
     assert_poisoned(&disk, &wal, Verb::Write, false);
     assert_eq!(all(&wal), records);
     drop(wal);
@@ -100,7 +100,7 @@ fn a_writer_that_is_alone_syncs_on_its_own_thread() {
     let (done, result) = channel();
     let tell = move |result: Result<(), Failure>| done.send((std::thread::current().id(), result)).unwrap();
     append_alone(&wal, &[record(1, 0, 10)], tell.clone()).unwrap();
-    let (thread, told) = result.try_recv().expect("told before it returned");
+    let (thread, told) = result.try_recv().expect("notified before it returned");
     assert_eq!(thread, here);
     told.unwrap();
     assert_eq!(wal.durable(), Some(Lsn(0)));
@@ -165,7 +165,7 @@ fn a_full_disk_stops_the_log_only_when_its_segment_is_full() {
     disk.set_capacity(Some(2048 + 1000));
     let records = fill(&wal, 1, 0, 15, 80);
     assert!(wal.failure().is_none());
-    assert!(append(&wal, &[record(1, 15, 80)], |_| panic!("never told")).is_err());
+    assert!(append(&wal, &[record(1, 15, 80)], |_| panic!("the callback must not run")).is_err());
     assert_poisoned(&disk, &wal, Verb::Write, true);
     assert_eq!(all(&wal), records);
     drop(wal);
@@ -261,7 +261,7 @@ fn a_log_that_cannot_begin_a_segment_is_poisoned_and_reopens() {
         let records = fill(&wal, 1, 0, 1, 80);
         disk.fail_after(point, successes, ErrorKind::Other);
         // Longer than a segment, so that no spare fits.
-        let error = append(&wal, &[record(1, 1, 9000)], |_| panic!("never told")).unwrap_err();
+        let error = append(&wal, &[record(1, 1, 9000)], |_| panic!("the callback must not run")).unwrap_err();
         assert_eq!(error.kind(), FaultKind::RetryLater);
         assert!(wal.failure().is_some());
         drop(wal);

@@ -115,7 +115,7 @@ impl Life {
                         let on_durable = move |result: Result<(), Failure>| {
                             if result.is_ok() && policy == SyncPolicy::Always {
                                 let before = certain.fetch_max(steps, Ordering::SeqCst);
-                                assert!(before <= steps, "told of a later append first");
+                                assert!(before <= steps, "notified of a later append first");
                             }
                         };
                         if matches!(action, Action::AppendAlone(_)) {
