@@ -6,14 +6,15 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use daybook_types::ShardId;
 use thiserror::Error;
 use uuid::Uuid;
 
 /// Version of everything below the data directory. A newer one is refused.
 const FORMAT_VERSION: u32 = 1;
 
-/// Directory of the node's one shard.
-pub const SHARD_DIR: &str = "shard-0";
+/// The shard that a data directory holds. This is the only place that names it.
+pub const SHARD: ShardId = ShardId(0);
 
 const NODE_FILE: &str = "node.toml";
 const LOCK_FILE: &str = "lock";

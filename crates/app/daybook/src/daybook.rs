@@ -4,18 +4,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 use daybook_apply::ShardState;
+use daybook_command::StatusWatch;
 use daybook_event_store::{
     AllFrom, Append, AppendError, Appended, Delete, Direction, EventStore, Filter, FollowFrom, Page, ReadError,
     StreamFrom, StreamInfo, StreamName, StreamPage, Subscription, Target, keep_indexing,
 };
-use daybook_shard::{Shard, StatusWatch, Storage};
-use daybook_shards::Reader;
+use daybook_shard::{Shard, Storage};
+use daybook_shards::{ShardHandle, Shards};
 use daybook_types::Position;
 use daybook_world::{Disk, RealClock, RealDisk};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use crate::data_dir::{DataDir, SHARD_DIR};
+use crate::data_dir::{DataDir, SHARD};
 use crate::error::OpenError;
 use crate::options::Options;
 
@@ -93,17 +94,18 @@ impl Daybook {
         let opening = tokio::task::spawn_blocking(move || {
             let data = DataDir::open(&directory, node_id)?;
             let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&data.path)?);
-            let path = data.path.join(SHARD_DIR);
-            let storage = Storage::open(&disk, &data.path, Path::new(SHARD_DIR), storage_options)
+            let path = data.path.join(Storage::shard_dir(SHARD));
+            let storage = Storage::open(&disk, &data.path, &Storage::shard_dir(SHARD), storage_options)
                 .map_err(|source| OpenError::Storage { path: path.clone(), source })?;
             let state = ShardState::restore(&storage.kv).map_err(|source| OpenError::Checkpoint { path, source })?;
             Ok::<_, OpenError>((data, storage, state))
         });
         let (data, storage, state) =
             opening.await.map_err(|error| OpenError::BrokenOff { cause: error.to_string() })??;
-        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
+        let handle = ShardHandle::read_only(SHARD, state.posted(), Arc::clone(&storage.files));
         let shard = Shard::start(storage, state, Arc::new(RealClock), options.shard()).await?;
-        let store = EventStore::new(shard.door(), reader, options.store());
+        let handle = handle.connected(shard.sender(), shard.status());
+        let store = EventStore::new(handle, options.store());
         // Topics that become event topics when they hold records already get their index meanwhile.
         let indexer = tokio::spawn(keep_indexing(store.clone()));
         Ok(Self { store, running: Some(Running { indexer, shard, data }) })
@@ -330,6 +332,11 @@ impl Daybook {
         if let Some(running) = self.running.take() {
             running.stop().await;
         }
+    }
+
+    /// The shards, for protocols and services that work beside the event store.
+    pub fn shards(&self) -> Shards {
+        Shards::single(self.store.shard().clone())
     }
 
     fn running(&self) -> &Running {

@@ -41,17 +41,17 @@ mod options;
 
 pub use bytes::Bytes;
 pub use daybook_command::Stage;
+pub use daybook_command::{Leadership, ShardStatus, StatusWatch};
 pub use daybook_event_store::{
     APPEND_BYTES_MAX, AllFrom, Append, AppendError, Appended, Condition, Conflict, Delete, DeleteKind, Direction,
     EventStore, Expected, Filter, FollowFrom, Followed, NewEvent, Page, ProposeError, Query, QueryItem, ReadError,
     Recorded, StreamAppend, StreamAppended, StreamFrom, StreamInfo, StreamName, StreamPage, StreamSettings,
     StreamState, Subscription, Target,
 };
-pub use daybook_shard::{ShardStatus, StatusWatch};
 pub use daybook_types::{Lsn, Position, StreamVersion};
 pub use daybook_wal::SyncPolicy;
 
-pub use crate::data_dir::{DataDir, DataDirError, SHARD_DIR};
+pub use crate::data_dir::{DataDir, DataDirError, SHARD};
 pub use crate::daybook::Daybook;
 pub use crate::error::OpenError;
 pub use crate::options::Options;

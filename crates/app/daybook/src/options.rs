@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daybook_shard::{ShardOptions, StorageOptions};
-use daybook_types::{NodeId, ShardId};
+use daybook_types::NodeId;
 use daybook_wal::SyncPolicy;
 
 /// The defaults are those of the server.
@@ -62,7 +62,7 @@ impl Options {
     pub(crate) fn shard(&self) -> ShardOptions {
         ShardOptions {
             node: NodeId(self.node_id),
-            shard: ShardId(0),
+            shard: crate::SHARD,
             in_flight_bytes_max: self.in_flight_bytes_max,
             checkpoint_wal_bytes: self.checkpoint_wal_bytes,
             checkpoint_interval: self.checkpoint_interval,

@@ -5,7 +5,6 @@ use daybook_event_api::http::{self, HttpOptions};
 use daybook_event_api::{kurrent, umadb};
 use daybook_event_store::EventStore;
 use daybook_persistent_subscription::Subscriptions;
-use daybook_types::ShardId;
 use tokio::sync::watch;
 
 /// Without a fallback, so that others can be merged with it.
@@ -16,7 +15,7 @@ pub fn routes(store: &EventStore, subscriptions: Subscriptions, stopping: &watch
     let umadb_options = umadb::Options { stopping: Some(stopping.clone()), ..umadb::Options::default() };
     let umadb = umadb::routes(store.clone(), umadb_options);
     Router::new()
-        .merge(http::routes(store.clone(), HttpOptions::new(ShardId(0), stopping.clone())))
+        .merge(http::routes(store.clone(), HttpOptions::new(stopping.clone())))
         .merge(kurrent.into_axum_router().reset_fallback())
         .merge(umadb.into_axum_router().reset_fallback())
 }

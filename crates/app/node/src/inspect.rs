@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use daybook::{DataDir, SHARD_DIR};
+use daybook::{DataDir, SHARD};
 use daybook_apply::{Posted, ShardState};
 use daybook_command::{Command, Entry};
 use daybook_kv::Store;
@@ -61,9 +61,10 @@ pub fn verify(path: &Path, mut progress: impl FnMut(u64)) -> anyhow::Result<Veri
     let mut verified = Verified::default();
     verify_wal(&*disk, &mut verified, &mut progress)?;
 
-    let shard = data.path.join(SHARD_DIR);
-    let (kv, files) = Storage::open_posted(&disk, &data.path, Path::new(SHARD_DIR), daybook_kv::Options::default())
-        .with_context(|| format!("can't open {}", shard.display()))?;
+    let shard = data.path.join(Storage::shard_dir(SHARD));
+    let (kv, files) =
+        Storage::open_posted(&disk, &data.path, &Storage::shard_dir(SHARD), daybook_kv::Options::default())
+            .with_context(|| format!("can't open {}", shard.display()))?;
     verify_posted(&kv, &files, &mut verified, &mut progress)?;
     if let Some(first) = verified.first_lsn {
         ensure!(
@@ -84,7 +85,7 @@ pub fn dump(
 ) -> anyhow::Result<()> {
     let data = DataDir::open_existing(path)?;
     let disk = RealDisk::open(&data.path)?;
-    for scanned in scan(&disk, &Storage::wal_dir(Path::new(SHARD_DIR))) {
+    for scanned in scan(&disk, &Storage::wal_dir(&Storage::shard_dir(SHARD))) {
         let scanned = scanned?;
         let Content::Entry(record) = scanned.content else { continue };
         if record.lsn < from || to.is_some_and(|to| record.lsn >= to) {
@@ -99,7 +100,7 @@ pub fn dump(
 }
 
 fn verify_wal(disk: &dyn Disk, verified: &mut Verified, progress: &mut impl FnMut(u64)) -> anyhow::Result<()> {
-    let mut scan = scan(disk, &Storage::wal_dir(Path::new(SHARD_DIR)));
+    let mut scan = scan(disk, &Storage::wal_dir(&Storage::shard_dir(SHARD)));
     for scanned in scan.by_ref() {
         let scanned = scanned?;
         verified.wal_records += 1;

@@ -49,13 +49,13 @@ impl Node {
         let store = engine.store();
 
         let (stop, stopped) = watch::channel(false);
-        let topics = store.reader().clone();
+        let shards = engine.shards();
+        let topics = shards.clone();
         let coordinator = Coordinator::start(coordinator_settings(settings), Arc::new(move || topics.catalog()));
         let kafka = daybook_kafka_api::Server::bind(
             resolve(&settings.kafka.listen)?,
             kafka_options(settings, engine.directory()),
-            store.door().clone(),
-            store.reader().clone(),
+            shards.clone(),
             coordinator.clone(),
         )
         .await
@@ -68,17 +68,12 @@ impl Node {
         let subscriptions = Subscriptions::start(store.clone());
         let sources = Sources::start(store.clone()).context("can't start the sources")?;
         sources.declare(defined_sources(settings)?).await?;
-        let sql_door = SqlDoor::open(settings, store, sources.clone(), &stopped).await?;
+        let sql_door = SqlDoor::open(settings, shards.of_metadata().clone(), sources.clone(), &stopped).await?;
         let routes = daybook_admin_api::routes(operator)
             .merge(event_door::routes(store, subscriptions.clone(), &stopped))
             .merge(sql_door.routes(settings, &stopped));
 
-        let cleaner = Cleaner::start(
-            store.door().clone(),
-            store.reader().clone(),
-            Arc::new(RealClock),
-            cleaner_options(settings),
-        )?;
+        let cleaner = Cleaner::start(shards.of_metadata().clone(), Arc::new(RealClock), cleaner_options(settings))?;
         let (kafka_addr, http_addr, sql_addr) = (kafka.local_addr(), http.local_addr(), sql_door.address());
         let until_stopped = |mut stopped: watch::Receiver<bool>| async move {
             // An error means that the node is gone, which stops its doors too.

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use axum::Router;
-use daybook::SHARD_DIR;
 use daybook_capture::Sources;
-use daybook_event_store::EventStore;
 use daybook_session::{STACK_BYTES, Sql, SqlOptions, SqlParts};
 use daybook_settings::Settings;
+use daybook_shard::Storage;
+use daybook_shards::ShardHandle;
 use daybook_sql_api::{Options, Server, subscribe};
 use daybook_view::{ViewOptions, Views};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -83,20 +83,19 @@ impl SqlDoor {
     /// When this returns, the listener accepts. It stops when `stopped` says so.
     pub async fn open(
         settings: &Settings,
-        store: &EventStore,
+        shard: ShardHandle,
         sources: Sources,
         stopped: &watch::Receiver<bool>,
     ) -> anyhow::Result<Self> {
         let (threads, runtime) = Threads::start()?;
-        let (reader, door) = (store.reader().clone(), store.door().clone());
-        let directory = settings.data.join(SHARD_DIR).join(VIEWS_DIR);
+        let directory = settings.data.join(Storage::shard_dir(shard.id())).join(VIEWS_DIR);
         let views = runtime
-            .spawn(Views::start(reader.clone(), door.clone(), directory, view_options(settings)))
+            .spawn(Views::start(shard.clone(), directory, view_options(settings)))
             .await?
             .context("can't start the materialized views")?;
         let options =
             SqlOptions { memory_bytes_max: settings.sql.memory_bytes_max.0 as usize, ..SqlOptions::default() };
-        let sql = Sql::new(SqlParts { reader, door, views: views.clone(), sources: Some(Arc::new(sources)), options });
+        let sql = Sql::new(SqlParts { shard, views: views.clone(), sources: Some(Arc::new(sources)), options });
         let address = resolve(&settings.sql.listen)?;
         let server = runtime
             .spawn(Server::bind(address, door_options(settings), sql.clone()))

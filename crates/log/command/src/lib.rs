@@ -9,14 +9,15 @@ mod compaction;
 mod config;
 mod declare;
 mod definition;
-mod door;
 mod encoding;
 mod entry;
 mod events;
 mod offsets;
 mod producer;
+mod proposal;
 mod share;
 mod source;
+mod status;
 mod subscription;
 mod topic;
 mod transaction;
@@ -27,7 +28,6 @@ pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal};
 pub use config::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
 pub use declare::Proposable;
 pub use definition::{AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition};
-pub use door::{Applied, Door, Inbox, Pending, Proposal, ProposeError, Stage, Waiter};
 pub use encoding::DecodeError;
 pub use entry::Entry;
 pub use events::{
@@ -36,11 +36,13 @@ pub use events::{
 };
 pub use offsets::{CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, GroupRefusal, OffsetToCommit};
 pub use producer::{AllocateProducerId, ProducerIdAllocated};
+pub use proposal::{Applied, Inbox, Pending, Proposal, ProposalSender, ProposeError, Stage, Waiter};
 pub use share::{
     AlterGroupConfigs, DeleteShareState, GroupConfigsRefusal, PutSharePartition, SharePartitionState, ShareRefusal,
     ShareRun,
 };
 pub use source::{AdvanceRefusal, AdvanceSource, Advanced};
+pub use status::{Leadership, ShardStatus, StatusWatch};
 pub use subscription::{DeleteSubscription, PutSubscription, SubscriptionMustBe, SubscriptionRefusal};
 pub use topic::{AlterTopicConfigs, CreatePartitions, CreateTopic, DeleteTopic, TopicRefusal};
 pub use transaction::{

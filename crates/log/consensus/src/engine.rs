@@ -10,11 +10,13 @@ use daybook_types::{Lsn, NodeId, Term};
 use daybook_wal::Wal;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::BasicNode;
-use openraft::{Config, Raft, ServerState, SnapshotPolicy};
+use openraft::raft::VoteRequest;
+use openraft::type_config::alias::CommittedLeaderIdOf;
+use openraft::{Config, Raft, RaftMetrics, ServerState, SnapshotPolicy};
 use thiserror::Error;
 
 use crate::apply_committed::{ApplyTarget, Machine};
-use crate::config::{Answering, Commands, LogId, Types, lsn_of};
+use crate::config::{Answering, Commands, LogId, Types, Vote, lsn_of, term_of};
 use crate::log_store::LogStore;
 use crate::network::NoPeers;
 
@@ -48,6 +50,7 @@ pub struct Stopped {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Status {
     pub term: Term,
+    /// Whether this node leads and has applied the first entry of its term.
     pub is_leader: bool,
     pub applied: Lsn,
     /// What the last checkpoint holds.
@@ -91,17 +94,17 @@ impl<M: ApplyTarget> Consensus<M> {
         }
         // Nobody else can lead: no reason to wait for an election timeout.
         raft.trigger().elect(false).await.map_err(|error| engine(&error))?;
-        let leads = |metrics: &openraft::RaftMetrics<Types>| {
-            let applied = metrics.last_applied.as_ref().map(|log_id| log_id.index());
-            let blank_applied = metrics.last_applied.as_ref().map(|log_id| log_id.committed_leader_id().term);
-            metrics.state == ServerState::Leader && applied >= recover_to && blank_applied == Some(metrics.current_term)
+        let recovered = |metrics: &RaftMetrics<Types>| {
+            leads(metrics) && metrics.last_applied.as_ref().map(|log_id| log_id.index()) >= recover_to
         };
-        raft.wait(None).metrics(leads, "lead and apply the log").await.map_err(|error| engine(&error))?;
+        raft.wait(None).metrics(recovered, "lead and apply the log").await.map_err(|error| engine(&error))?;
         Ok(Self { raft, wal })
     }
 
     /// Proposes an entry; returns once the engine has it. Proposals stand in the log in the order of these calls.
-    pub async fn propose(&self, entry: Entry, done: Done) -> Result<(), Stopped> {
+    ///
+    /// `done` receives `NotLeader` unless this node leads in `term`.
+    pub async fn propose(&self, term: Term, entry: Entry, done: Done) -> Result<(), Stopped> {
         let answering = Answering::new(move |result: openraft::raft::ClientWriteResult<Types>| {
             done(match result {
                 Ok(response) => Ok((Lsn(response.log_id.index()), response.data)),
@@ -109,7 +112,9 @@ impl<M: ApplyTarget> Consensus<M> {
             });
         });
         self.raft
-            .client_write_ff(Commands(Arc::new(entry)), Some(answering))
+            .write(Commands(Arc::new(entry)))
+            .with_leader(CommittedLeaderIdOf::<Types>::new(term.0))
+            .responder(answering)
             .await
             .map_err(|error| self.stopped(&error))
     }
@@ -133,6 +138,33 @@ impl<M: ApplyTarget> Consensus<M> {
         }
     }
 
+    /// Gives up leadership, and starts no election until [`Self::campaign`]. All proposals must have been answered.
+    pub async fn step_down(&self) -> Result<(), Stopped> {
+        // A leader steps down when it sees a higher term. The vote of that term goes to an id that no node can have.
+        const NO_NODE: u64 = u64::MAX;
+        self.raft.runtime_config().elect(false);
+        let last = self.wal.last().map(|(term, lsn)| crate::config::log_id(term, lsn));
+        let last = last.max(self.raft.metrics().borrow_watched().last_applied);
+        let mut request = VoteRequest::new(Vote::new(self.status().term.0 + 1, NO_NODE), last);
+        request.leadership_transfer = true;
+        self.raft.vote(request).await.map_err(|error| self.stopped(&error))?;
+        self.wait_until_leads(false).await
+    }
+
+    /// Starts an election and waits until this node leads.
+    pub async fn campaign(&self) -> Result<(), Stopped> {
+        self.raft.trigger().elect(false).await.map_err(|error| self.stopped(&error))?;
+        self.wait_until_leads(true).await?;
+        self.raft.runtime_config().elect(true);
+        Ok(())
+    }
+
+    async fn wait_until_leads(&self, wanted: bool) -> Result<(), Stopped> {
+        let wait = self.raft.wait(None);
+        let changed = wait.metrics(|metrics| leads(metrics) == wanted, "change of leadership").await;
+        changed.map(drop).map_err(|error| self.stopped(&error))
+    }
+
     pub fn status(&self) -> Status {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -141,7 +173,7 @@ impl<M: ApplyTarget> Consensus<M> {
         let checkpoint = lsn(metrics.snapshot.as_ref()).max(lsn(self.raft.watch_snapshot_progress().get().as_ref()));
         Status {
             term: Term(metrics.current_term),
-            is_leader: metrics.state == ServerState::Leader,
+            is_leader: leads(&metrics),
             applied: lsn(metrics.last_applied.as_ref()),
             checkpoint,
         }
@@ -185,4 +217,9 @@ pub enum StartError {
     Gap { next: Lsn, first: Lsn },
     #[error("consensus can't start: {cause}")]
     Engine { cause: String },
+}
+
+fn leads(metrics: &RaftMetrics<Types>) -> bool {
+    metrics.state == ServerState::Leader
+        && metrics.last_applied.as_ref().map(term_of) == Some(Term(metrics.current_term))
 }

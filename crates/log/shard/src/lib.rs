@@ -12,11 +12,9 @@ mod checkpoint;
 mod flight;
 mod proposer;
 mod shard;
-mod status;
 mod storage;
 
 pub use shard::{Shard, ShardOptions, StartShardError};
-pub use status::{ShardStatus, StatusWatch};
 pub use storage::{OpenStorageError, Storage, StorageOptions};
 
 pub use daybook_consensus::record_kind;

@@ -3,20 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_command::{Applied, Command, Entry, Inbox, Proposal, ProposeError, Stage, Waiter};
+use daybook_command::{Applied, Command, Entry, Inbox, Leadership, Proposal, ProposeError, ShardStatus, Stage, Waiter};
 use daybook_consensus::{Consensus, Stopped};
 use daybook_segment::PartitionStore;
 use daybook_state_machine::StateMachine;
-use daybook_types::{ENTRY_BYTES_MAX, Lsn, TimestampMs};
+use daybook_types::{ENTRY_BYTES_MAX, Lsn, Term, TimestampMs};
 use daybook_wal::Wal;
 use daybook_world::Clock;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::apply::Applier;
 use crate::flight::Flight;
 use crate::shard::ShardOptions;
-use crate::status::ShardStatus;
 
 /// How often the WAL's growth is looked at when nothing lands.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -34,6 +33,14 @@ pub(crate) struct Proposer<M: StateMachine> {
     pub options: ShardOptions,
     pub status: watch::Sender<ShardStatus>,
     pub stop: Stop,
+    pub role_changes: mpsc::Receiver<RoleChange>,
+}
+
+/// A request to become the leader or to step down.
+#[derive(Debug)]
+pub(crate) struct RoleChange {
+    pub leads: bool,
+    pub done: oneshot::Sender<()>,
 }
 
 /// Whether the shard was told to stop: by a word, or by dropping its handle.
@@ -42,6 +49,8 @@ pub(crate) struct Stop(pub watch::Receiver<bool>);
 /// Commands that wait to become an entry.
 #[derive(Default)]
 struct Gathering {
+    /// The term in which this node leads. Without one, every proposal is refused.
+    term: Option<Term>,
     commands: Vec<Command>,
     waiters: Vec<Waiter>,
     bytes: usize,
@@ -61,16 +70,20 @@ impl<M: StateMachine> Proposer<M> {
             Ok(()) => self.finish().await,
             Err(stopped) => Err(stopped),
         };
+        // Callers that wait for a change of role receive an error.
+        self.role_changes.close();
+        while self.role_changes.try_recv().is_ok() {}
         if let Err(stopped) = served {
             self.poison(&stopped);
             self.refuse(&stopped).await;
         }
+        self.status.send_modify(|status| status.leadership = None);
         self.consensus.stop().await;
     }
 
     async fn serve(&mut self) -> Result<(), Stopped> {
         let flight = Arc::new(Flight::default());
-        let mut gathering = Gathering::default();
+        let mut gathering = Gathering { term: self.publish_role(), ..Gathering::default() };
         let mut time = TimestampMs(0);
         let mut checkpoint = CheckpointClock { running_to: None, last: Instant::now() };
         let mut look_at = Instant::now();
@@ -88,6 +101,7 @@ impl<M: StateMachine> Proposer<M> {
             tokio::select! {
                 biased;
                 () = self.stop.told() => break,
+                Some(change) = self.role_changes.recv() => self.change_role(change, &mut gathering, &flight).await?,
                 () = flight.landed() => {}
                 proposal = self.inbox.proposals.recv(), if may_gather => match proposal {
                     Some(proposal) => gathering.add(proposal),
@@ -116,8 +130,45 @@ impl<M: StateMachine> Proposer<M> {
         }
     }
 
+    async fn change_role(&self, change: RoleChange, gathering: &mut Gathering, flight: &Flight) -> Result<(), Stopped> {
+        if change.leads {
+            self.consensus.campaign().await?;
+        } else {
+            // Entries in flight are decided first, so that every caller learns whether its proposal was applied.
+            while !flight.is_empty() {
+                tokio::select! {
+                    () = flight.landed() => {}
+                    stopped = self.consensus.failed() => return Err(stopped),
+                }
+            }
+            self.consensus.step_down().await?;
+        }
+        let term = self.publish_role();
+        if term != gathering.term {
+            let stale = std::mem::replace(gathering, Gathering { term, ..Gathering::default() });
+            stale.waiters.into_iter().for_each(|waiter| waiter.answer(Err(ProposeError::NotLeader)));
+        }
+        let _ = change.done.send(());
+        Ok(())
+    }
+
+    /// Copies the role from consensus into the status. Returns the term if this node leads.
+    pub fn publish_role(&self) -> Option<Term> {
+        let now = self.consensus.status();
+        let term = now.is_leader.then_some(now.term);
+        self.status.send_modify(|status| {
+            status.term = now.term;
+            if status.leadership.map(|leadership| leadership.term) != term {
+                status.leadership = term.map(|term| Leadership { term, since: now.applied });
+            }
+        });
+        term
+    }
+
     async fn propose(&self, gathering: &mut Gathering, time: TimestampMs, flight: &Arc<Flight>) -> Result<(), Stopped> {
-        let Gathering { commands, waiters, bytes } = std::mem::take(gathering);
+        let Gathering { term, commands, waiters, bytes } = std::mem::take(gathering);
+        gathering.term = term;
+        let term = term.expect("only a leader gathers proposals");
         metrics::counter!("daybook_entries_total").increment(1);
         metrics::counter!("daybook_commands_total").increment(commands.len() as u64);
         metrics::counter!("daybook_entry_bytes_total").increment(bytes as u64);
@@ -129,8 +180,8 @@ impl<M: StateMachine> Proposer<M> {
                 Ok((lsn, outcomes)) => {
                     let mut outcomes = outcomes.into_iter();
                     for waiter in waiters {
-                        let outcomes = outcomes.by_ref().take(waiter.count).collect();
-                        waiter.answer(Ok(Applied { lsn, stage: Stage::Applied, outcomes }));
+                        let answer = outcomes.by_ref().take(waiter.count).collect();
+                        waiter.answer(Ok(Applied { lsn, stage: Stage::Applied, answer }));
                     }
                 }
                 Err(daybook_consensus::ProposalFailure::NotLeader) => {
@@ -138,7 +189,7 @@ impl<M: StateMachine> Proposer<M> {
                 }
             }
         };
-        self.consensus.propose(entry, Box::new(done)).await
+        self.consensus.propose(term, entry, Box::new(done)).await
     }
 
     /// Asks for a checkpoint when one is due. Whether writers must wait for the one that runs.
@@ -239,6 +290,9 @@ impl Gathering {
     }
 
     fn add(&mut self, proposal: Proposal) {
+        if self.term.is_none() || proposal.term.is_some_and(|term| Some(term) != self.term) {
+            return proposal.split().1.answer(Err(ProposeError::NotLeader));
+        }
         self.bytes += proposal.bytes;
         let (mut commands, waiter) = proposal.split();
         self.commands.append(&mut commands);

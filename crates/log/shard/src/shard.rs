@@ -5,17 +5,16 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use daybook_command::{Door, Inbox};
+use daybook_command::{Inbox, ProposalSender, ProposeError, ShardStatus, StatusWatch};
 use daybook_consensus::{Consensus, StartError};
 use daybook_state_machine::StateMachine;
-use daybook_types::{Lsn, NodeId, ShardId, Term};
+use daybook_types::{NodeId, ShardId};
 use daybook_world::Clock;
 use thiserror::Error;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::apply::Applier;
-use crate::proposer::{Proposer, Stop};
-use crate::status::{ShardStatus, StatusWatch};
+use crate::proposer::{Proposer, RoleChange, Stop};
 use crate::storage::Storage;
 
 #[derive(Clone, Debug)]
@@ -33,7 +32,8 @@ pub struct ShardOptions {
 /// A shard at work. Dropping it without `stop` leaves the last writes to recovery, which loses nothing.
 #[derive(Debug)]
 pub struct Shard {
-    door: Door,
+    role_changes: mpsc::Sender<RoleChange>,
+    sender: ProposalSender,
     status: StatusWatch,
     stop: watch::Sender<bool>,
     thread: Option<JoinHandle<()>>,
@@ -57,10 +57,11 @@ impl Shard {
         clock: Arc<dyn Clock>,
         options: ShardOptions,
     ) -> Result<Self, StartShardError> {
-        let (door, inbox) = Door::new(options.in_flight_bytes_max);
-        let (status_sender, status) =
-            watch::channel(ShardStatus { serving: false, failure: None, term: Term(0), checkpoint: Lsn(0) });
+        let (sender, inbox) = ProposalSender::new(options.in_flight_bytes_max);
+        let (status_sender, status) = watch::channel(ShardStatus::default());
         let (stop_sender, stop) = watch::channel(false);
+        let (role_sender, role_changes) = mpsc::channel(1);
+        let channels = Channels { inbox, status: status_sender, stop, role_changes };
         let (ready_sender, ready) = oneshot::channel();
         let thread = std::thread::Builder::new()
             .name(format!("shard-{}", options.shard))
@@ -73,7 +74,7 @@ impl Shard {
                     }
                 };
                 runtime.block_on(async move {
-                    match begin(storage, machine, clock, options, inbox, status_sender, stop).await {
+                    match begin(storage, machine, clock, options, channels).await {
                         Ok(proposer) => {
                             let _ = ready_sender.send(Ok(()));
                             proposer.run().await;
@@ -86,11 +87,28 @@ impl Shard {
             })
             .map_err(StartShardError::Thread)?;
         ready.await.map_err(|_| StartShardError::Gone)??;
-        Ok(Self { door, status, stop: stop_sender, thread: Some(thread) })
+        Ok(Self { role_changes: role_sender, sender, status, stop: stop_sender, thread: Some(thread) })
     }
 
-    pub fn door(&self) -> Door {
-        self.door.clone()
+    pub fn sender(&self) -> ProposalSender {
+        self.sender.clone()
+    }
+
+    /// Gives up leadership until [`Self::campaign`]. Entries that are in the log are applied first. All other proposals
+    /// fail with `NotLeader`. Returns `Closed` if the shard has failed or stopped.
+    pub async fn step_down(&self) -> Result<(), ProposeError> {
+        self.change_role(false).await
+    }
+
+    /// Wins an election for a new term, unless this node already leads. Returns `Closed` if the shard has failed or stopped.
+    pub async fn campaign(&self) -> Result<(), ProposeError> {
+        self.change_role(true).await
+    }
+
+    async fn change_role(&self, leads: bool) -> Result<(), ProposeError> {
+        let (done, changed) = oneshot::channel();
+        self.role_changes.send(RoleChange { leads, done }).await.map_err(|_| ProposeError::Closed)?;
+        changed.await.map_err(|_| ProposeError::Closed)
     }
 
     pub fn status(&self) -> StatusWatch {
@@ -109,15 +127,22 @@ impl Shard {
     }
 }
 
+/// The ends of the channels that the shard's thread holds.
+struct Channels {
+    inbox: Inbox,
+    status: watch::Sender<ShardStatus>,
+    stop: watch::Receiver<bool>,
+    role_changes: mpsc::Receiver<RoleChange>,
+}
+
 async fn begin<M: StateMachine>(
     storage: Storage,
     machine: M,
     clock: Arc<dyn Clock>,
     options: ShardOptions,
-    inbox: Inbox,
-    status: watch::Sender<ShardStatus>,
-    stop: watch::Receiver<bool>,
+    channels: Channels,
 ) -> Result<Proposer<M>, StartShardError> {
+    let Channels { inbox, status, stop, role_changes } = channels;
     let Storage { kv, files, wal, raft_meta } = storage;
     let wal = Arc::new(wal);
     let applier = Applier { machine, kv, files: Arc::clone(&files) };
@@ -125,8 +150,9 @@ async fn begin<M: StateMachine>(
     let now = consensus.status();
     status.send_modify(|shown| {
         shown.serving = true;
-        shown.term = now.term;
         shown.checkpoint = now.checkpoint;
     });
-    Ok(Proposer { consensus, wal, files, inbox, clock, options, status, stop: Stop(stop) })
+    let proposer = Proposer { consensus, wal, files, inbox, clock, options, status, stop: Stop(stop), role_changes };
+    proposer.publish_role();
+    Ok(proposer)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_kv::{KvError, Space, Store};
 use daybook_segment::{FileEnds, PartitionStore, RestoreError};
-use daybook_types::{FaultKind, PartitionId, PartitionIndex, TopicId};
+use daybook_types::{FaultKind, PartitionId, PartitionIndex, ShardId, TopicId};
 use daybook_wal::{Options as WalOptions, Wal};
 use daybook_world::{Disk, DiskError};
 use thiserror::Error;
@@ -88,6 +88,11 @@ impl Storage {
         }
         files.sweep()?;
         Ok((Arc::new(kv), Arc::new(files)))
+    }
+
+    /// The directory of a shard, relative to the data directory.
+    pub fn shard_dir(shard: ShardId) -> PathBuf {
+        format!("shard-{shard}").into()
     }
 
     pub fn wal_dir(dir: &Path) -> PathBuf {

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use daybook_shard::StatusWatch;
+use daybook_command::StatusWatch;
 use metrics_exporter_prometheus::PrometheusHandle;
 
 use crate::nowhere;

@@ -8,7 +8,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode, header};
 use axum::routing::{get, post};
-use daybook_shard::{ShardStatus, StatusWatch};
+use daybook_command::{ShardStatus, StatusWatch};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -20,7 +20,7 @@ use crate::{HttpPort, OperatorOptions, PortOptions, ShardView, routes};
 
 fn status(serving: bool, failure: Option<&str>) -> StatusWatch {
     let failure = failure.map(Arc::from);
-    let status = ShardStatus { serving, failure, term: Default::default(), checkpoint: Default::default() };
+    let status = ShardStatus { serving, failure, ..ShardStatus::default() };
     watch::channel(status).1
 }
 

@@ -34,7 +34,6 @@ use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
 use daybook_event_store::EventStore;
-use daybook_types::ShardId;
 use tokio::sync::{Semaphore, watch};
 
 use self::problem::Problem;
@@ -44,8 +43,6 @@ const OPENAPI: &str = include_str!("../openapi.json");
 
 #[derive(Clone, Debug)]
 pub struct HttpOptions {
-    /// The shard of the store: part of every token.
-    pub shard: ShardId,
     /// Turns true when event streams have to end.
     pub stopping: watch::Receiver<bool>,
     /// How long a read waits until its token is applied.
@@ -57,9 +54,8 @@ pub struct HttpOptions {
 }
 
 impl HttpOptions {
-    pub fn new(shard: ShardId, stopping: watch::Receiver<bool>) -> Self {
+    pub fn new(stopping: watch::Receiver<bool>) -> Self {
         Self {
-            shard,
             stopping,
             token_wait_max: Duration::from_secs(10),
             keep_alive: Duration::from_secs(15),

@@ -4,9 +4,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use daybook_command::{Applied, Command, Door, Outcome, ProposeError};
 use daybook_group_coordinator::Coordinator;
-use daybook_shards::Reader;
+use daybook_shards::Shards;
 use daybook_share_coordinator::ShareCoordinator;
 use daybook_types::TimestampMs;
 use tokio::sync::watch;
@@ -22,8 +21,7 @@ use crate::wire::{StrBytes, text};
 /// One node as its Kafka clients see it. Shared by all connections.
 pub(crate) struct Broker {
     pub options: Options,
-    pub door: Door,
-    pub reader: Reader,
+    pub shards: Shards,
     pub coordinator: Coordinator,
     pub share: ShareCoordinator,
     pub fetch_sessions: FetchSessions,
@@ -64,16 +62,9 @@ impl Caller {
 }
 
 impl Broker {
-    /// Writes one command and waits until it is applied.
-    pub async fn apply(&self, command: Command) -> Result<Outcome, ProposeError> {
-        let Applied { mut outcomes, .. } = self.door.propose(vec![command]).await?.await?;
-        // One outcome a command is the door's promise; were it broken, nobody could say what happened.
-        outcomes.pop().ok_or(ProposeError::Unknown)
-    }
-
     /// Notes how long a request of the client kept the server busy: how long it has to wait for the next.
     pub fn throttle_request(&self, caller: &Caller, busy: Duration) -> u32 {
-        self.quotas.record_request(&self.reader.catalog(), &caller.client_id, busy, self.monotonic_ms())
+        self.quotas.record_request(&self.shards.catalog(), &caller.client_id, busy, self.monotonic_ms())
     }
 
     /// Milliseconds since the server started: a clock that doesn't go back.

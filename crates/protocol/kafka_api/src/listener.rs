@@ -6,10 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_command::Door;
 use daybook_group_coordinator::Coordinator;
 use daybook_listen::{Connection, Limits, Listener, Protocol, Task};
-use daybook_shards::Reader;
+use daybook_shards::Shards;
 use daybook_share_coordinator::ShareCoordinator;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -42,15 +41,14 @@ impl Server {
     pub async fn bind(
         addr: SocketAddr,
         options: Options,
-        door: Door,
-        reader: Reader,
+        shards: Shards,
         coordinator: Coordinator,
     ) -> io::Result<Self> {
         let limits = Limits { connections_max: options.connections_max, shutdown_grace: options.shutdown_grace };
         let listener = Listener::bind(addr, limits).await?;
         let (stop, stopping) = watch::channel(false);
         let options = options.within_wire_limits();
-        let share = ShareCoordinator::start(options.share.clone(), door.clone(), reader.clone());
+        let share = ShareCoordinator::start(options.share.clone(), shards.of_metadata().clone());
         let broker = Broker {
             share,
             advertised: Broker::endpoint(&options, listener.local_addr().port()),
@@ -60,8 +58,7 @@ impl Server {
             telemetry: Telemetry::default(),
             started: Instant::now(),
             options,
-            door,
-            reader,
+            shards,
             coordinator,
             stopping,
         };
@@ -99,7 +96,7 @@ impl Protocol for Kafka {
     fn serve(&self, Connection { stream, peer, .. }: Connection) -> Task {
         debug!(%peer, "accept");
         let (kafka, broker) = (self.clone(), Arc::clone(&self.broker));
-        let held_ms = broker.quotas.record_connection(&broker.reader.catalog(), peer.ip(), broker.monotonic_ms());
+        let held_ms = broker.quotas.record_connection(&broker.shards.catalog(), peer.ip(), broker.monotonic_ms());
         if held_ms > 0 {
             // As in Kafka: closed at once, the peer would come again at once.
             broker.meter.throttled();

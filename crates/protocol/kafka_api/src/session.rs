@@ -177,7 +177,7 @@ impl Session {
         if !commands.is_empty() {
             trace!(peer = %self.peer, correlation_id = head.correlation_id, commands = commands.len(), "propose");
             let broker = Arc::clone(&self.broker);
-            waiting.proposed(self.while_answering(broker.door.propose(commands)).await?);
+            waiting.proposed(self.while_answering(broker.shards.of_whole_request().submit_all(commands)).await?);
         }
         self.in_flight.push_back(InFlight { head, busy, bytes, read_at, waiting });
         Ok(())
@@ -249,7 +249,7 @@ impl Session {
 
     /// Notes the request, whose quotas are two: of bytes, and of time.
     fn throttle_produce(&self, head: &Head, bytes: usize, busy: Duration) -> u32 {
-        let (catalog, now_ms) = (self.broker.reader.catalog(), self.broker.monotonic_ms());
+        let (catalog, now_ms) = (self.broker.shards.catalog(), self.broker.monotonic_ms());
         let (quotas, client_id) = (&self.broker.quotas, head.client_id.as_deref().unwrap_or_default());
         let of_bytes = quotas.record(&catalog, Measure::Produce, client_id, bytes as f64, now_ms);
         of_bytes.max(quotas.record_request(&catalog, client_id, busy, now_ms))

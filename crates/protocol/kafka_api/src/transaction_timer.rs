@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use daybook_command::{Command, SweepTransaction};
+use daybook_command::SweepTransaction;
 use daybook_types::TransactionalId;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
@@ -24,7 +24,7 @@ pub(crate) async fn keep_time(broker: SharedBroker) {
     let mut forget_at = Instant::now() + FORGET_INTERVAL;
     loop {
         sleep(LOOK_INTERVAL).await;
-        let due = broker.reader.look_at_transactions(|all| all.timed_out(now(), SWEEPS_MAX));
+        let due = broker.shards.of_whole_request().look_at_transactions(|all| all.timed_out(now(), SWEEPS_MAX));
         sweep(&broker, due).await;
         if Instant::now() >= forget_at {
             forget_unused(&broker).await;
@@ -38,7 +38,7 @@ async fn forget_unused(broker: &Broker) {
     loop {
         let unused_ms = broker.options.transactional_id_expiration_ms;
         let look = |all: &daybook_shards::Transactions| all.unused(now(), unused_ms, after.as_ref(), IDS_LOOKED_MAX);
-        let (unused, looked_to) = broker.reader.look_at_transactions(look);
+        let (unused, looked_to) = broker.shards.of_whole_request().look_at_transactions(look);
         sweep(broker, unused).await;
         if looked_to.is_none() {
             return;
@@ -59,12 +59,7 @@ async fn sweep(broker: &Broker, sweeps: Vec<SweepTransaction>) {
             metrics::counter!("daybook_transactions_timed_out_total").increment(1);
         }
     }
-    let commands = sweeps.into_iter().map(Command::SweepTransaction).collect();
-    let applied = match broker.door.propose(commands).await {
-        Ok(pending) => pending.await,
-        Err(error) => Err(error),
-    };
-    if let Err(error) = applied {
+    if let Err(error) = broker.shards.of_whole_request().propose_all(sweeps).await {
         debug!(%error, "cannot expire transactions now; trying again");
     }
 }

@@ -13,7 +13,7 @@ use daybook_codec::DecodeError;
 use daybook_partition::PartitionCut;
 use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, ProducerId, TimestampMs, TopicId};
 
-use crate::reader::Reader;
+use crate::handle::ShardHandle;
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -89,7 +89,7 @@ impl Cut {
     }
 }
 
-impl Reader {
+impl ShardHandle {
     /// All partitions now, exactly as of one LSN.
     pub fn cut(&self) -> Cut {
         self.latest_cut(None)

@@ -1,15 +1,19 @@
-//! The one read path: tail in memory → segment files; and waiting for what is not there yet.
+//! The only way to reach a shard from above the log.
 //!
-//! A `Reader` is a cheap handle to one shard's posted state. What it returns never changes later: it serves committed and
-//! applied records only.
+//! [`Shards`] finds the shard of a topic, group or transaction. Its [`ShardHandle`] proposes commands, reads applied state and
+//! records, and reports whether this node leads. Reads return only committed and applied data, which never changes later.
 
+mod applied_state;
 mod cut;
+mod handle;
 mod picked;
-mod reader;
 mod records;
+mod routing;
+mod token;
 mod visible;
 mod watch;
 
+pub use applied_state::PartitionEnds;
 pub use cut::Cut;
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, SharePartitions};
 pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress};
@@ -17,9 +21,11 @@ pub use daybook_event_stream::{Located, Order, Place, Stream, StreamId, StreamIn
 pub use daybook_partition::{AbortedTransaction, PartitionCut, ProducerWindow};
 pub use daybook_segment::FileSlice;
 pub use daybook_transaction::{Open, Phase, Transactional, Transactions};
+pub use handle::ShardHandle;
 pub use picked::RecordPicker;
-pub use reader::{PartitionEnds, Reader};
 pub use records::{Fetched, Isolation, Piece, ReadError};
+pub use routing::Shards;
+pub use token::Token;
 pub use visible::{VisibleError, VisibleRecords};
 pub use watch::Watch;
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use daybook_record::{Record, Records, batches, records};
 use daybook_types::{Offset, PartitionId};
 
-use crate::reader::Reader;
+use crate::handle::ShardHandle;
 use crate::records::ReadError;
 
 /// Read at once where neighbours are wanted.
@@ -21,7 +21,7 @@ const PARTITIONS_MAX: usize = 64;
 /// Picks records of one shard. Holds some of what it read, so make it for one read and drop it.
 #[derive(Debug)]
 pub struct RecordPicker<'a> {
-    reader: &'a Reader,
+    shard: &'a ShardHandle,
     partitions: HashMap<PartitionId, Picked>,
 }
 
@@ -55,8 +55,8 @@ struct OpenBatch {
 }
 
 impl<'a> RecordPicker<'a> {
-    pub fn new(reader: &'a Reader) -> Self {
-        Self { reader, partitions: HashMap::new() }
+    pub fn new(shard: &'a ShardHandle) -> Self {
+        Self { shard, partitions: HashMap::new() }
     }
 
     /// The record at `offset`; `None` if the log has it no more. Blocks where it lies in a file.
@@ -68,12 +68,12 @@ impl<'a> RecordPicker<'a> {
         let is_run = picked.expected == Some(offset);
         picked.expected = Some(offset.next());
         if !picked.is_open_at(offset) && !picked.open_ahead(offset)? {
-            if let Some(batch) = self.reader.tail_batch(partition, offset) {
+            if let Some(batch) = self.shard.tail_batch(partition, offset) {
                 picked.open(&Batch { span: batch.base_offset..batch.next_offset, bytes: batch.bytes })?;
             } else if picked.covered.contains(&offset) {
                 return Ok(None);
             } else {
-                let Some((ahead, next)) = read_ahead(self.reader, partition, offset, is_run)? else { return Ok(None) };
+                let Some((ahead, next)) = read_ahead(self.shard, partition, offset, is_run)? else { return Ok(None) };
                 (picked.ahead, picked.covered) = (ahead, offset..next);
                 if !picked.open_ahead(offset)? {
                     return Ok(None);
@@ -120,17 +120,17 @@ impl OpenBatch {
 
 /// Batches from the one that holds `offset` on, and the offset after them: that one alone, or many where neighbours are wanted.
 fn read_ahead(
-    reader: &Reader,
+    shard: &ShardHandle,
     partition: PartitionId,
     offset: Offset,
     is_run: bool,
 ) -> Result<Option<(Vec<Batch>, Offset)>, ReadError> {
-    if !is_run && let Some(batch) = reader.file_batch(partition, offset)? {
+    if !is_run && let Some(batch) = shard.file_batch(partition, offset)? {
         let only = split(batch)?;
         let next = only.last().map_or(offset, |batch| batch.span.end);
         return Ok(Some((only, next)));
     }
-    match reader.read(partition, offset, RUN_BYTES, true) {
+    match shard.read(partition, offset, RUN_BYTES, true) {
         Ok(fetched) => Ok(Some((split(fetched.to_bytes()?)?, fetched.next_offset))),
         Err(ReadError::UnknownPartition { .. } | ReadError::OffsetOutOfRange { .. }) => Ok(None),
         Err(error) => Err(error),

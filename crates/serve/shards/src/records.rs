@@ -10,7 +10,7 @@ use daybook_types::{FaultKind, Offset, PartitionId, TimestampMs};
 use daybook_world::DiskError;
 use thiserror::Error;
 
-use crate::reader::Reader;
+use crate::handle::ShardHandle;
 
 /// Smaller batches are copied: two parts of a vectored write cost more than so few bytes.
 const REFERENCED_BYTES_MIN: usize = 1024;
@@ -70,7 +70,7 @@ impl ReadError {
     }
 }
 
-impl Reader {
+impl ShardHandle {
     /// Whether `read` from here answers from memory, without touching the disk.
     pub fn is_hot(&self, id: PartitionId, from: Offset) -> bool {
         self.posted

@@ -11,7 +11,7 @@ use log::{Action, Log};
 fn offsets(log: &Log, from: &Cut, to: &Cut) -> Vec<i64> {
     let beginning = PartitionCut::default();
     let (from, to) = (from.partition(log.partition).unwrap_or(&beginning), to.partition(log.partition).unwrap());
-    let records = log.reader.visible(log.partition, from, to);
+    let records = log.shard.visible(log.partition, from, to);
     records.flat_map(|records| records.unwrap()).map(|record| record.offset.0).collect()
 }
 
@@ -21,14 +21,14 @@ fn a_transaction_is_visible_whole_from_its_end_on_also_behind_an_open_one() {
     log.apply(Action::InTransaction(0)); // offset 0, stays open
     log.apply(Action::InTransaction(1)); // 1
     log.apply(Action::Plain); // 2
-    let before = log.reader.cut();
+    let before = log.shard.cut();
     assert_eq!(offsets(&log, &Cut::empty(), &before), [2]);
     log.apply(Action::End(1, true)); // marker at 3
-    let after = log.reader.cut();
+    let after = log.shard.cut();
     assert_eq!(offsets(&log, &Cut::empty(), &after), [1, 2]);
     assert_eq!(offsets(&log, &before, &after), [1]);
     log.apply(Action::End(0, false)); // marker at 4
-    let aborted = log.reader.cut();
+    let aborted = log.shard.cut();
     assert_eq!(offsets(&log, &after, &aborted), [0_i64; 0]);
     assert_eq!(offsets(&log, &Cut::empty(), &aborted), [1, 2]);
 }
@@ -36,34 +36,34 @@ fn a_transaction_is_visible_whole_from_its_end_on_also_behind_an_open_one() {
 #[test]
 fn cuts_come_one_for_every_change_of_the_topics_asked_for() {
     let mut log = Log::new();
-    let begin = log.reader.applied();
+    let begin = log.shard.applied();
     let first = log.apply(Action::Plain);
     log.apply(Action::OtherTopic);
     let second = log.apply(Action::Plain);
-    let cuts = log.reader.cuts_after(begin, &[log.partition.topic], 10).unwrap();
+    let cuts = log.shard.cuts_after(begin, &[log.partition.topic], 10).unwrap();
     assert_eq!(cuts.iter().map(|cut| cut.lsn).collect::<Vec<_>>(), [first, second]);
     assert_eq!(cuts[0].time, TimestampMs(first.0 as i64 * 10));
     assert_eq!(cuts[0].partitions().count(), 1);
-    assert_eq!(log.reader.cuts_after(begin, &[log.partition.topic], 1).unwrap(), cuts[..1]);
-    assert_eq!(log.reader.cuts_after(second, &[log.partition.topic], 10).unwrap(), []);
-    assert_eq!(log.reader.cut_at(first).unwrap().partition(log.partition), cuts[0].partition(log.partition));
-    assert_eq!(log.reader.cut_at(Lsn(second.0 + 1)), None);
-    assert_eq!(log.reader.cut_at_time(TimestampMs(second.0 as i64 * 10 - 1)).unwrap().lsn, Lsn(second.0 - 1));
-    assert_eq!(log.reader.cut_at_time(TimestampMs(i64::MAX)).unwrap(), log.reader.cut());
+    assert_eq!(log.shard.cuts_after(begin, &[log.partition.topic], 1).unwrap(), cuts[..1]);
+    assert_eq!(log.shard.cuts_after(second, &[log.partition.topic], 10).unwrap(), []);
+    assert_eq!(log.shard.cut_at(first).unwrap().partition(log.partition), cuts[0].partition(log.partition));
+    assert_eq!(log.shard.cut_at(Lsn(second.0 + 1)), None);
+    assert_eq!(log.shard.cut_at_time(TimestampMs(second.0 as i64 * 10 - 1)).unwrap().lsn, Lsn(second.0 - 1));
+    assert_eq!(log.shard.cut_at_time(TimestampMs(i64::MAX)).unwrap(), log.shard.cut());
 }
 
 #[test]
 fn what_was_trimmed_is_passed_over_from_the_beginning_only() {
     let mut log = Log::new();
     log.apply(Action::Plain);
-    let early = log.reader.cut();
+    let early = log.shard.cut();
     log.apply(Action::Plain);
     log.apply(Action::Plain);
     log.apply(Action::Trim(2));
-    let late = log.reader.cut();
+    let late = log.shard.cut();
     assert_eq!(offsets(&log, &Cut::empty(), &late), [2]);
     let (from, to) = (early.partition(log.partition).unwrap(), late.partition(log.partition).unwrap());
-    let error = log.reader.visible(log.partition, from, to).next().unwrap().unwrap_err();
+    let error = log.shard.visible(log.partition, from, to).next().unwrap().unwrap_err();
     assert!(
         matches!(error, VisibleError::Trimmed { wanted: Offset(1), start: Offset(2), .. }),
         "it was refused otherwise: {error}"
@@ -88,16 +88,16 @@ proptest! {
         actions in proptest::collection::vec(action(), 1..40), first: prop::sample::Index, second: prop::sample::Index
     ) {
         let mut log = Log::new();
-        let mut seen = vec![(log.reader.cut(), Vec::new())];
+        let mut seen = vec![(log.shard.cut(), Vec::new())];
         for action in actions {
             log.apply(action);
-            seen.push((log.reader.cut(), log.visible_offsets()));
+            seen.push((log.shard.cut(), log.visible_offsets()));
         }
         let (a, b) = (first.index(seen.len()), second.index(seen.len()));
         let ((from, before), (to, after)) = (&seen[a.min(b)], &seen[a.max(b)]);
         let new: Vec<i64> = after.iter().filter(|offset| !before.contains(offset)).copied().collect();
         prop_assert_eq!(offsets(&log, from, to), new);
-        prop_assert_eq!(log.reader.cut_at(from.lsn), Some(from.clone()));
+        prop_assert_eq!(log.shard.cut_at(from.lsn), Some(from.clone()));
         prop_assert_eq!(&Cut::decode(to.encode()).unwrap(), to);
     }
 }

@@ -6,7 +6,7 @@ use daybook_record::{BatchError, BatchHeader, Record, batches, records};
 use daybook_types::{Offset, PartitionId, ProducerId};
 use thiserror::Error;
 
-use crate::reader::Reader;
+use crate::handle::ShardHandle;
 use crate::records::ReadError;
 
 /// What one step of [`VisibleRecords`] reads from the log, about.
@@ -35,7 +35,7 @@ impl From<BatchError> for VisibleError {
 /// Visible records in the order of their offsets, in chunks. Blocks where they lie in files. Ends after the first error.
 #[derive(Debug)]
 pub struct VisibleRecords {
-    reader: Reader,
+    shard: ShardHandle,
     partition: PartitionId,
     from: PartitionCut,
     to: PartitionCut,
@@ -45,14 +45,14 @@ pub struct VisibleRecords {
     is_ended: bool,
 }
 
-impl Reader {
+impl ShardHandle {
     /// The records visible at `to` and not at `from`. Where the partition's start has moved up: from the beginning, they are those
     /// that are left; from a cut further on it is an error.
     pub fn visible(&self, partition: PartitionId, from: &PartitionCut, to: &PartitionCut) -> VisibleRecords {
         let ended: Vec<_> = from.open.iter().filter(|open| !to.open.contains(open)).copied().collect();
         let first = ended.iter().map(|(_, first)| *first).min();
         VisibleRecords {
-            reader: self.clone(),
+            shard: self.clone(),
             partition,
             next: first.unwrap_or(from.end),
             from: from.clone(),
@@ -88,7 +88,7 @@ impl VisibleRecords {
     }
 
     fn chunk(&mut self) -> Result<Vec<Record>, VisibleError> {
-        let fetched = match self.reader.read_below(self.partition, self.next, self.to.end, CHUNK_BYTES) {
+        let fetched = match self.shard.read_below(self.partition, self.next, self.to.end, CHUNK_BYTES) {
             Ok(fetched) => fetched,
             Err(ReadError::OffsetOutOfRange { start, .. }) if start > self.next => {
                 self.pass_trimmed(start)?;
@@ -121,7 +121,7 @@ impl VisibleRecords {
 
     /// Compaction removes records for the sake of later ones. Where these come after `to`, what was visible at `to` is gone.
     fn check_compaction(&self) -> Result<(), VisibleError> {
-        let log = self.reader.log(self.partition).ok_or(ReadError::UnknownPartition { partition: self.partition })?;
+        let log = self.shard.log(self.partition).ok_or(ReadError::UnknownPartition { partition: self.partition })?;
         let bounds = log.look(|tail| tail.compaction);
         if bounds.to > self.to.end {
             return Err(VisibleError::Compacted { partition: self.partition, end: self.to.end, to: bounds.to });
@@ -157,7 +157,7 @@ impl VisibleRecords {
 
     fn is_committed(&self, producer: ProducerId, offset: Offset) -> bool {
         let is_aborted = || {
-            self.reader
+            self.shard
                 .log(self.partition)
                 .is_none_or(|log| log.look(|tail| tail.aborted.of_record(producer, offset).is_some()))
         };

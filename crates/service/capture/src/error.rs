@@ -24,6 +24,6 @@ pub(crate) enum Ended {
     Event(#[from] AppendError),
     #[error("a change exceeds the maximum record size")]
     TooLarge,
-    #[error("the log answered another question")]
-    Answer,
+    #[error("internal error: the task that waits for the log ended unexpectedly")]
+    Internal,
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use daybook_command::{AlterDefinition, Command, CreateDefinition, Outcome};
+use daybook_command::{AlterDefinition, CreateDefinition};
 use daybook_event_store::EventStore;
 use daybook_postgres::CaptureError;
 use daybook_shards::{Definition, DefinitionKind};
@@ -83,21 +83,15 @@ impl Sources {
     pub async fn declare(&self, sources: Vec<SourceDefinition>) -> Result<(), SqlError> {
         for source in sources {
             let (kind, name, text, uses) = (DefinitionKind::Source, source.name.clone(), source.text(), Vec::new());
-            let definitions = self.inner.store.reader().definitions();
-            let command = match definitions.get(&name) {
+            let definitions = self.inner.store.shard().definitions();
+            let shard = self.inner.store.shard();
+            let answer = match definitions.get(&name) {
                 Some(known) if known.kind == kind && known.text == text => continue,
-                Some(_) => Command::AlterDefinition(AlterDefinition { kind, name, text, uses }),
-                None => Command::CreateDefinition(CreateDefinition { kind, name, text, uses }),
+                Some(_) => shard.propose(AlterDefinition { kind, name, text, uses }).await,
+                None => shard.propose(CreateDefinition { kind, name, text, uses }).await,
             };
             let refused = |what: String| error_of(format!("source {}: {what}", source.name), None);
-            let pending = self.inner.store.door().propose(vec![command]).await;
-            let pending = pending.map_err(|error| refused(error.to_string()))?;
-            let applied = pending.await.map_err(|error| refused(error.to_string()))?;
-            if let Some(Outcome::CreateDefinition(Err(error)) | Outcome::AlterDefinition(Err(error))) =
-                applied.outcomes.into_iter().next()
-            {
-                return Err(refused(error.to_string()));
-            }
+            answer.map_err(|error| refused(error.to_string()))?.map_err(|refusal| refused(refusal.to_string()))?;
         }
         Ok(())
     }
@@ -128,7 +122,7 @@ impl Drop for Inner {
 
 impl Inner {
     async fn supervise(self: Arc<Self>) {
-        let mut definitions = self.store.reader().watch_definitions();
+        let mut definitions = self.store.shard().watch_definitions();
         let mut stop = self.stop.subscribe();
         loop {
             let defined = Arc::clone(&definitions.borrow_and_update());

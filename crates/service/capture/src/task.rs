@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_command::{Pending, ProposeError};
+use daybook_command::ProposeError;
 use daybook_event_store::EventStore;
 use daybook_postgres::{Capture, Keeper, Mark};
 use daybook_source::{SourceDefinition, SourceState, SourceStatus};
@@ -13,7 +13,7 @@ use tracing::{error, info, warn};
 
 use crate::error::Ended;
 use crate::meter::Meter;
-use crate::writer::{Writer, check};
+use crate::writer::{PendingStep, Writer, check};
 
 /// Steps that are on their way into the log. While they are, what comes next gathers into a larger one.
 const STEPS_IN_FLIGHT_MAX: usize = 4;
@@ -116,12 +116,12 @@ impl Task {
 
 /// Tells the capture what is in the log.
 async fn keep(
-    mut answers: mpsc::Receiver<(Mark, Pending)>,
+    mut answers: mpsc::Receiver<(Mark, PendingStep)>,
     keeper: Keeper,
     status: watch::Sender<SourceStatus>,
 ) -> Result<(), Ended> {
     while let Some((mark, pending)) = answers.recv().await {
-        check(&pending.await?.outcomes)?;
+        check(pending.await?.answer)?;
         keeper.kept(mark);
         status.send_modify(|status| status.lsn = mark.lsn());
     }
@@ -131,6 +131,6 @@ async fn keep(
 fn joined(ended: Result<Result<(), Ended>, tokio::task::JoinError>) -> Ended {
     match ended {
         Ok(Err(ended)) => ended,
-        _ => Ended::Answer,
+        _ => Ended::Internal,
     }
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_catalog::Topic;
 use daybook_command::{
-    AdvanceSource, AppendBatch, AppendEvents, AppendToTransaction, Command, EndTransaction, InitProducer, Outcome,
-    Pending, ProducerIdAllocated, TransactionalProducer,
+    AdvanceRefusal, AdvanceSource, Advanced, AppendBatch, AppendEvents, AppendToTransaction, EndTransaction,
+    InitProducer, Pending, ProducerIdAllocated, TransactionalProducer,
 };
 use daybook_event_store::{Append, EventStore, Expected, NewEvent, StreamAppend};
 use daybook_postgres::{OutboxEvent, Record, Step};
@@ -19,6 +19,9 @@ use crate::error::Ended;
 
 /// Records are gathered into batches of about this size: what Kafka's consumers fetch by default.
 const BATCH_BYTES: usize = 512 * 1024;
+
+/// A step that was proposed and is not applied yet.
+pub(crate) type PendingStep = Pending<Result<Advanced, AdvanceRefusal>>;
 
 pub(crate) struct Writer {
     store: EventStore,
@@ -42,12 +45,8 @@ impl Writer {
         let transactional_id = TransactionalId::new(&format!("daybook.source.{}", source.name));
         // It ends with its step, however long the upstream transaction is.
         let init = InitProducer { transactional_id: transactional_id.clone(), timeout_ms: i32::MAX, expected: None };
-        let applied = store.door().propose(vec![Command::InitProducer(init)]).await?.await?;
-        let Some(Outcome::InitProducer(allocated)) = applied.outcomes.into_iter().next() else {
-            return Err(Ended::Answer);
-        };
-        let ProducerIdAllocated { id, epoch } = allocated?;
-        let kept = store.reader().source_progress(&source.name);
+        let ProducerIdAllocated { id, epoch } = store.shard().propose(init).await??;
+        let kept = store.shard().source_progress(&source.name);
         Ok(Self {
             store,
             source,
@@ -67,7 +66,7 @@ impl Writer {
 
     /// Hands a step to the log; `None`: it is there already, and has brought the source no further. Steps are applied in the order in which
     /// they are handed over; a refusal of one refuses all after it.
-    pub async fn write(&mut self, step: Step) -> Result<Option<Pending>, Ended> {
+    pub async fn write(&mut self, step: Step) -> Result<Option<PendingStep>, Ended> {
         let Step { records, events, is_open, progress, .. } = step;
         let mut appends = Vec::with_capacity(events.len());
         for event in events {
@@ -88,16 +87,18 @@ impl Writer {
         let commands: Vec<_> = batches
             .map(|(partition, batch)| {
                 let transactional_id = producer.transactional_id.clone();
-                Command::AppendToTransaction(AppendToTransaction { transactional_id, partition, joins: true, batch })
+                AppendToTransaction { transactional_id, partition, joins: true, batch }
             })
             .collect();
         if !commands.is_empty() {
-            check(&self.store.door().propose(commands).await?.await?.outcomes)?;
+            for answer in self.store.shard().propose_all(commands).await? {
+                answer?;
+            }
         }
         if is_open {
             if !appends.is_empty() {
                 // Seen at once; should the transaction be taken anew, they are known by their ids.
-                check(&self.advance(Vec::new(), appends, None).await?.await?.outcomes)?;
+                check(self.advance(Vec::new(), appends, None).await?.await?.answer)?;
             }
             return Ok(None);
         }
@@ -110,7 +111,7 @@ impl Writer {
         batches: Vec<AppendBatch>,
         events: Vec<AppendEvents>,
         end: Option<EndTransaction>,
-    ) -> Result<Pending, Ended> {
+    ) -> Result<PendingStep, Ended> {
         self.step += 1;
         let advance = AdvanceSource {
             source: self.source.name.clone(),
@@ -120,7 +121,7 @@ impl Writer {
             batches,
             events,
         };
-        Ok(self.store.door().propose(vec![Command::AdvanceSource(advance)]).await?)
+        Ok(self.store.shard().submit(advance).await?)
     }
 
     /// Records by partition, each partition's in their order. In a transaction they are the producer's.
@@ -183,7 +184,7 @@ impl Writer {
     fn has_records(&self, topic: &Topic) -> bool {
         let has_any = |index| {
             let id = PartitionId { topic: topic.id, index: PartitionIndex(index) };
-            self.store.reader().partition(id).is_some_and(|partition| partition.end_offset > Offset(0))
+            self.store.shard().partition(id).is_some_and(|partition| partition.end_offset > Offset(0))
         };
         self.written.contains(&topic.id) || (0..topic.partitions).any(has_any)
     }
@@ -207,22 +208,13 @@ impl Writer {
 pub(crate) async fn topic(store: &EventStore, source: &SourceDefinition, name: &str) -> Result<Arc<Topic>, Ended> {
     let partitions = if name == source.description_topic() { 1 } else { source.partitions as i32 };
     // What was true upstream stays: tables are made of it.
-    Ok(store.topic(&TopicName::new(name)?, partitions, &[("retention.ms", "-1")]).await?)
+    Ok(store.shard().ensure_topic(&TopicName::new(name)?, partitions, &[("retention.ms", "-1")]).await?)
 }
 
 /// Whether all that was proposed was taken. An event that its stream refuses is told, and left out.
-pub(crate) fn check(outcomes: &[Outcome]) -> Result<(), Ended> {
-    for outcome in outcomes {
-        match outcome {
-            Outcome::AdvanceSource(Ok(advanced)) => {
-                for refusal in advanced.events.iter().filter_map(|event| event.as_ref().err()) {
-                    tracing::error!(%refusal, "an event of an outbox was refused by its stream");
-                }
-            }
-            Outcome::AdvanceSource(Err(refusal)) => return Err(refusal.clone().into()),
-            Outcome::AppendToTransaction(Err(refusal)) => return Err(refusal.clone().into()),
-            _ => {}
-        }
+pub(crate) fn check(answer: Result<Advanced, AdvanceRefusal>) -> Result<(), Ended> {
+    for refusal in answer?.events.iter().filter_map(|event| event.as_ref().err()) {
+        tracing::error!(%refusal, "an event of an outbox was refused by its stream");
     }
     Ok(())
 }

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use daybook_command::{Command, Door, Outcome};
 use daybook_rewrite::Stop;
-use daybook_shards::Reader;
+use daybook_shards::ShardHandle;
 use daybook_types::PartitionId;
 use daybook_world::Clock;
 use thiserror::Error;
@@ -54,8 +53,7 @@ pub struct Cleaner {
 /// Does a piece of work at a time, on the caller's thread, which must not be a runtime's.
 #[derive(Debug)]
 pub struct Worker {
-    pub(crate) door: Door,
-    pub(crate) reader: Reader,
+    pub(crate) shard: ShardHandle,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) options: Options,
     pub(crate) runtime: Handle,
@@ -69,8 +67,8 @@ impl Cleaner {
     ///
     /// # Panics
     /// Outside a runtime of tokio.
-    pub fn start(door: Door, reader: Reader, clock: Arc<dyn Clock>, options: Options) -> Result<Self, StartError> {
-        let worker = Worker::new(door, reader, clock, options);
+    pub fn start(shard: ShardHandle, clock: Arc<dyn Clock>, options: Options) -> Result<Self, StartError> {
+        let worker = Worker::new(shard, clock, options);
         let stop = worker.stop.clone();
         let thread =
             std::thread::Builder::new().name("cleaner".to_owned()).spawn(move || worker.run()).map_err(StartError)?;
@@ -98,9 +96,9 @@ impl Drop for Cleaner {
 impl Worker {
     /// # Panics
     /// Outside a runtime of tokio.
-    pub fn new(door: Door, reader: Reader, clock: Arc<dyn Clock>, options: Options) -> Self {
+    pub fn new(shard: ShardHandle, clock: Arc<dyn Clock>, options: Options) -> Self {
         let (stop, failed) = (Stop::default(), HashMap::new());
-        Self { door, reader, clock, options, runtime: Handle::current(), stop, failed }
+        Self { shard, clock, options, runtime: Handle::current(), stop, failed }
     }
 
     /// The word that ends it.
@@ -132,12 +130,5 @@ impl Worker {
             }
             self.stop.look()?;
         }
-    }
-
-    /// Waits until `commands` are applied. One outcome each.
-    pub(crate) fn propose(&self, commands: Vec<Command>) -> Result<Vec<Outcome>, Broken> {
-        let door = self.door.clone();
-        let applied = self.runtime.block_on(async move { door.propose(commands).await?.await })?;
-        Ok(applied.outcomes)
     }
 }

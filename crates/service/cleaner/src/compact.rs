@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_catalog::Topic;
-use daybook_command::{Command, CompactedTo, CompactionBounds, Outcome};
+use daybook_command::{CompactedTo, CompactionBounds};
 use daybook_partition::PartitionLog;
 use daybook_record::{batches, records};
 use daybook_rewrite::{Pace, Takeover};
@@ -85,7 +85,7 @@ impl Worker {
         self.failed.retain(|_, since| since.elapsed() < RETRY_INTERVAL);
         let mut most: Option<Due> = None;
         let mut count = 0;
-        for topic in self.reader.catalog().topics().filter(|topic| topic.settings.is_compacted()) {
+        for topic in self.shard.catalog().topics().filter(|topic| topic.settings.is_compacted()) {
             for partition in topic.partition_ids().filter(|id| !self.failed.contains_key(id)) {
                 let Some(plan) = self.plan(topic, partition) else { continue };
                 count += 1;
@@ -103,8 +103,8 @@ impl Worker {
     }
 
     fn plan(&self, topic: &Topic, partition: PartitionId) -> Option<Plan> {
-        let files = self.reader.files().get(partition)?;
-        let log = self.reader.log(partition)?;
+        let files = self.shard.files().get(partition)?;
+        let log = self.shard.log(partition)?;
         let (start, stable, decided) = log.look(|tail| (tail.start, tail.stable, tail.compaction));
         let look = Compactable {
             segments: &files.segments(),
@@ -120,11 +120,11 @@ impl Worker {
 
     fn compact_partition(&self, topic: &Topic, partition: PartitionId, plan: &Plan) -> Result<Compacted, Broken> {
         let gone = Compacted { partition, ..Compacted::default() };
-        let (Some(files), Some(log)) = (self.reader.files().get(partition), self.reader.log(partition)) else {
+        let (Some(files), Some(log)) = (self.shard.files().get(partition), self.shard.log(partition)) else {
             return Ok(gone);
         };
         let mut pace = Pace::new(self.options.bytes_per_second_max, self.stop.clone());
-        let mut takeover = Takeover::new(self.door.clone(), self.runtime.clone(), self.stop.clone());
+        let mut takeover = Takeover::new(self.shard.clone(), self.runtime.clone(), self.stop.clone());
         if files.has_unpublished_rewrites() {
             takeover.add(&files, 0);
             takeover.wait()?;
@@ -202,15 +202,8 @@ impl Worker {
 
     /// `None`: the topic is gone, or compacted no more.
     fn decide(&self, partition: PartitionId, to: Offset, done_to: Offset) -> Result<Option<CompactionBounds>, Broken> {
-        let outcomes = self.propose(vec![Command::CompactedTo(CompactedTo { partition, to, done_to })])?;
-        Ok(match outcomes.first() {
-            Some(Outcome::CompactedTo(Ok(bounds))) => Some(*bounds),
-            Some(Outcome::CompactedTo(Err(refusal))) => {
-                tracing::info!(%partition, %refusal, "a compaction was refused");
-                None
-            }
-            _ => None,
-        })
+        let answer = self.runtime.block_on(self.shard.propose(CompactedTo { partition, to, done_to }))?;
+        Ok(answer.inspect_err(|refusal| tracing::info!(%partition, %refusal, "a compaction was refused")).ok())
     }
 
     fn rewrite(

@@ -1,6 +1,6 @@
 //! Proposes new starts for partitions that hold more than their topics' limits.
 
-use daybook_command::{Command, Outcome, TrimPartition};
+use daybook_command::TrimPartition;
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
 use crate::cleaner::Worker;
@@ -15,7 +15,7 @@ impl Worker {
     pub fn retain(&mut self) -> Result<usize, Broken> {
         let now = TimestampMs(self.clock.now_ms());
         let mut trims = Vec::new();
-        for topic in self.reader.catalog().topics() {
+        for topic in self.shard.catalog().topics() {
             let limits = Limits::of(&topic.settings);
             if limits.is_none() {
                 continue;
@@ -24,13 +24,11 @@ impl Worker {
         }
         let mut trimmed = 0;
         for some in trims.chunks(TRIMS_MAX) {
-            let command = |(id, to): &(PartitionId, Offset)| {
-                Command::TrimPartition(TrimPartition { partition: *id, to: Some(*to) })
-            };
-            let outcomes = self.propose(some.iter().map(command).collect())?;
+            let command = |(id, to): &(PartitionId, Offset)| TrimPartition { partition: *id, to: Some(*to) };
+            let outcomes = self.runtime.block_on(self.shard.propose_all(some.iter().map(command).collect()))?;
             for ((id, to), outcome) in some.iter().zip(outcomes) {
                 // A refusal: the topic was deleted, or its policy changed.
-                if let Outcome::TrimPartition(Ok(_)) = outcome {
+                if outcome.is_ok() {
                     trimmed += 1;
                     tracing::info!(partition = %id, start = to.0, "retention advanced the start offset of a partition");
                 }
@@ -41,8 +39,8 @@ impl Worker {
     }
 
     fn start_kept(&self, id: PartitionId, limits: Limits, now: TimestampMs) -> Option<Offset> {
-        let files = self.reader.files().get(id)?;
-        let (start, stable) = self.reader.log(id)?.look(|tail| (tail.start, tail.stable));
+        let files = self.shard.files().get(id)?;
+        let (start, stable) = self.shard.log(id)?.look(|tail| (tail.start, tail.stable));
         start_kept(&files.segments(), start, stable, limits, now)
     }
 }

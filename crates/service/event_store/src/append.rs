@@ -7,8 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use daybook_catalog::Topic;
 use daybook_command::{
-    ActualVersion, AppendCondition, AppendEvents, Command, CreateTopic, EventBatch, EventsRefusal, ExpectedVersion,
-    Outcome, Pending, ProposeError, Stage, StreamCheck, StreamSpan, TermQuery,
+    ActualVersion, AppendCondition, AppendEvents, EventBatch, EventsAppended, EventsRefusal, ExpectedVersion, Pending,
+    ProposeError, Stage, StreamCheck, StreamSpan, TermQuery,
 };
 use daybook_event::{IllegalStreamName, NewEvent, StreamName, StreamSettings, header, push, push_tombstone};
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
@@ -89,7 +89,7 @@ pub struct QueryItem {
 #[derive(Debug)]
 pub struct PendingAppend {
     checks: Vec<(StreamName, Expected)>,
-    answer: Pending,
+    answer: Pending<Result<EventsAppended, EventsRefusal>>,
 }
 
 /// The answer to an append; a retry gets the first one again, but for its LSN.
@@ -287,8 +287,8 @@ impl EventStore {
         condition: Option<Condition>,
         payloads: &[(Option<&StreamName>, Payload<'_>)],
     ) -> Result<PendingAppend, AppendError> {
-        let command = Command::AppendEvents(self.prepare(&checks, condition, payloads).await?);
-        let answer = self.door.propose(vec![command]).await?;
+        let command = self.prepare(&checks, condition, payloads).await?;
+        let answer = self.shard.submit(command).await?;
         Ok(PendingAppend { checks, answer })
     }
 
@@ -296,29 +296,23 @@ impl EventStore {
     pub async fn finish_append(&self, pending: PendingAppend) -> Result<Appended, AppendError> {
         let PendingAppend { checks, answer } = pending;
         let applied = answer.await?;
-        match applied.outcomes.into_iter().next() {
-            Some(Outcome::AppendEvents(Ok(appended))) => {
-                let spans = checks.into_iter().zip(appended.spans).filter_map(|((stream, _), span)| {
-                    let StreamSpan { first_version, last_version, last_position } = span?;
-                    Some(StreamAppended { stream, first_version, last_version, last_position })
-                });
-                Ok(Appended {
-                    lsn: applied.lsn,
-                    stage: applied.stage,
-                    streams: spans.collect(),
-                    last_position: appended.last_position,
-                    repeated: appended.repeated,
-                })
-            }
-            Some(Outcome::AppendEvents(Err(refusal))) => Err(self.refused(refusal, &checks)),
-            // One outcome of its kind a command is the door's promise.
-            _ => Err(ProposeError::Unknown.into()),
-        }
+        let appended = applied.answer.map_err(|refusal| self.refused(refusal, &checks))?;
+        let spans = checks.into_iter().zip(appended.spans).filter_map(|((stream, _), span)| {
+            let StreamSpan { first_version, last_version, last_position } = span?;
+            Some(StreamAppended { stream, first_version, last_version, last_position })
+        });
+        Ok(Appended {
+            lsn: applied.lsn,
+            stage: applied.stage,
+            streams: spans.collect(),
+            last_position: appended.last_position,
+            repeated: appended.repeated,
+        })
     }
 
     /// Refuses what is expected of streams if none of their topics is there: these aren't made for an append that can't be.
     fn check_topics(&self, checks: &[(StreamName, Expected)]) -> Result<(), AppendError> {
-        let catalog = self.reader.catalog();
+        let catalog = self.shard.catalog();
         if checks.iter().any(|(stream, _)| catalog.topic(stream.topic().as_str()).is_some()) {
             return Ok(());
         }
@@ -335,32 +329,14 @@ impl EventStore {
     async fn event_topic(&self, name: &TopicName) -> Result<Arc<Topic>, AppendError> {
         // Events are facts: they stay until someone says otherwise.
         let configs = [("daybook.streams", "true"), ("retention.ms", "-1")];
-        let topic = self.topic(name, self.options.default_partitions, &configs).await?;
+        let topic = self.shard.ensure_topic(name, self.options.default_partitions, &configs).await?;
         if topic.settings.streams { Ok(topic) } else { Err(AppendError::NoEventTopic { topic: name.to_string() }) }
-    }
-
-    /// The topic of that name. If there is none, it is made with these partitions and configs.
-    pub async fn topic(
-        &self,
-        name: &TopicName,
-        partitions: i32,
-        configs: &[(&str, &str)],
-    ) -> Result<Arc<Topic>, ProposeError> {
-        loop {
-            if let Some(topic) = self.reader.catalog().topic(name.as_str()) {
-                return Ok(Arc::clone(topic));
-            }
-            let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-            let create = CreateTopic { id: TopicId(Uuid::new_v4()), name: name.clone(), partitions, configs };
-            // Whether this one made it or another: it is there afterwards.
-            self.door.propose(vec![Command::CreateTopic(create)]).await?.await?;
-        }
     }
 
     fn refused(&self, refusal: EventsRefusal, checks: &[(StreamName, Expected)]) -> AppendError {
         let stream = |number: u32| checks[number as usize].0.clone();
         let topic =
-            |id: TopicId| self.reader.catalog().topic_by_id(id).map_or(id.to_string(), |topic| topic.name.to_string());
+            |id: TopicId| self.shard.catalog().topic_by_id(id).map_or(id.to_string(), |topic| topic.name.to_string());
         match refusal {
             EventsRefusal::Conflicts(conflicts) => AppendError::Conflict(
                 conflicts

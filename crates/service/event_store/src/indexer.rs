@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_command::{Command, IndexRecords};
+use daybook_command::IndexRecords;
 use daybook_record::batches;
-use daybook_shards::Reader;
+use daybook_shards::ShardHandle;
 use daybook_types::{Offset, PartitionId};
 
 use crate::store::EventStore;
@@ -20,10 +20,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs until dropped.
 pub async fn keep_indexing(store: EventStore) {
-    let mut building = store.reader.streams().building();
+    let mut building = store.shard.streams().building();
     // An error means that the log is closed.
     while building.wait_for(|building| *building).await.is_ok() {
-        for (topic, found) in store.reader.streams().topics() {
+        for (topic, found) in store.shard.streams().topics() {
             for (index, from) in found.pending {
                 let partition = PartitionId { topic, index };
                 if let Err(cause) = advance(&store, partition, from).await {
@@ -38,21 +38,14 @@ pub async fn keep_indexing(store: EventStore) {
 /// Indexes a partition up to its end as of the last step.
 async fn advance(store: &EventStore, partition: PartitionId, mut from: Offset) -> Result<(), String> {
     loop {
-        let reader = store.reader.clone();
-        let step = tokio::task::spawn_blocking(move || step(&reader, partition, from)).await;
+        let shard = store.shard.clone();
+        let step = tokio::task::spawn_blocking(move || step(&shard, partition, from)).await;
         let commands = step.map_err(|error| error.to_string())??;
         let Some(last) = commands.last() else { return Ok(()) };
         from = last.to;
-        let commands = commands.into_iter().map(Command::IndexRecords).collect();
-        store
-            .door
-            .propose(commands)
-            .await
-            .map_err(|error| error.to_string())?
-            .await
-            .map_err(|error| error.to_string())?;
+        store.shard.propose_all(commands).await.map_err(|error| error.to_string())?;
         if store
-            .reader
+            .shard
             .streams()
             .topic(partition.topic)
             .is_none_or(|topic| !topic.pending.contains_key(&partition.index))
@@ -63,14 +56,14 @@ async fn advance(store: &EventStore, partition: PartitionId, mut from: Offset) -
     }
 }
 
-fn step(reader: &Reader, partition: PartitionId, from: Offset) -> Result<Vec<IndexRecords>, String> {
-    let Some(ends) = reader.partition(partition) else { return Ok(Vec::new()) };
+fn step(shard: &ShardHandle, partition: PartitionId, from: Offset) -> Result<Vec<IndexRecords>, String> {
+    let Some(ends) = shard.partition(partition) else { return Ok(Vec::new()) };
     if from < ends.start_offset {
         // What was trimmed meanwhile has no place in the index.
         let to = ends.start_offset;
         return Ok(vec![IndexRecords { partition, from, to, batch: Bytes::new() }]);
     }
-    let fetched = reader.read(partition, from, STEP_BYTES, true).map_err(|error| error.to_string())?;
+    let fetched = shard.read(partition, from, STEP_BYTES, true).map_err(|error| error.to_string())?;
     let whole = fetched.to_bytes().map_err(|error| error.to_string())?;
     let mut commands = Vec::new();
     let mut at = from;

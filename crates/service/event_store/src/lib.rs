@@ -16,10 +16,11 @@ pub use append::{
     APPEND_BYTES_MAX, Append, AppendError, Appended, Condition, Conflict, Delete, DeleteKind, Expected, PendingAppend,
     Query, QueryItem, StreamAppend, StreamAppended, StreamState,
 };
-pub use daybook_command::{ProposeError, SubscriptionMustBe, SubscriptionRefusal};
+pub use daybook_command::ProposeError;
 pub use daybook_event::{NewEvent, StreamName, StreamSettings};
+pub use daybook_shards::Token;
 pub use indexer::keep_indexing;
 pub use read::{AllFrom, Direction, Filter, Page, ReadError, Recorded, StreamFrom, StreamInfo, StreamPage};
 pub use scavenge::{SCAVENGE_BYTES_PER_SECOND_MAX, ScavengeReport, ScavengeState, StartScavengeError};
-pub use store::{EventStore, Options, Token};
+pub use store::{EventStore, Options};
 pub use subscribe::{FollowFrom, Followed, Subscription, Target};

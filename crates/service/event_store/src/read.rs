@@ -178,7 +178,7 @@ impl EventStore {
         look_max: usize,
     ) -> Result<Page, ReadError> {
         let is_hot = match (from, direction) {
-            (AllFrom::Position(position), Direction::Forwards) => position >= self.reader.streams().memory_from(),
+            (AllFrom::Position(position), Direction::Forwards) => position >= self.shard.streams().memory_from(),
             (from, direction) => from == AllFrom::End && direction == Direction::Forwards,
         };
         let filter = filter.clone();
@@ -198,18 +198,18 @@ impl EventStore {
 
     /// All categories: the names of the event topics, and `_streams` where there are streams of no legal topic.
     pub fn categories(&self) -> Vec<String> {
-        let catalog = self.reader.catalog();
+        let catalog = self.shard.catalog();
         catalog.topics().filter(|topic| topic.settings.streams).map(|topic| topic.name.to_string()).collect()
     }
 
     /// Waits until reads see `lsn`.
     pub async fn wait_applied(&self, lsn: Lsn) {
-        self.reader.wait_applied(lsn).await;
+        self.shard.wait_applied(lsn).await;
     }
 
     /// Position after the last event.
     pub fn end(&self) -> Position {
-        *self.reader.streams().end().borrow()
+        *self.shard.streams().end().borrow()
     }
 
     /// Runs a read here if it needs no disk, else where it may block.
@@ -229,16 +229,16 @@ impl EventStore {
     }
 
     fn is_hot(&self, stream: &StreamName) -> bool {
-        let catalog = self.reader.catalog();
+        let catalog = self.shard.catalog();
         let topic = catalog.topic(stream.topic().as_str());
-        topic.is_none_or(|topic| self.reader.streams().is_in_memory(topic.id, stream.as_str().as_bytes()))
+        topic.is_none_or(|topic| self.shard.streams().is_in_memory(topic.id, stream.as_str().as_bytes()))
     }
 
     pub(crate) fn look_up(&self, name: &StreamName) -> Result<LookedUp, ReadError> {
-        let catalog = self.reader.catalog();
+        let catalog = self.shard.catalog();
         let topic = catalog.topic(name.topic().as_str()).map(|topic| topic.id);
         let stream = match topic {
-            Some(topic) => self.reader.streams().stream(topic, name.as_str().as_bytes())?,
+            Some(topic) => self.shard.streams().stream(topic, name.as_str().as_bytes())?,
             None => None,
         };
         let info = self.info(topic, name.clone(), stream.as_ref())?;
@@ -263,7 +263,7 @@ impl EventStore {
     /// The stream's first version whose record its topic still has. What the topic's retention drops, the index isn't told.
     fn first_kept(&self, topic: TopicId, name: &StreamName, stream: &Stream) -> Result<StreamVersion, ReadError> {
         let start_of = |place: &Place| {
-            let partition = self.reader.partition(PartitionId { topic, index: place.partition });
+            let partition = self.shard.partition(PartitionId { topic, index: place.partition });
             partition.map_or(Offset(0), |partition| partition.start_offset)
         };
         let first = stream.first();
@@ -271,7 +271,7 @@ impl EventStore {
             return Ok(first);
         }
         let is_gone = |version: StreamVersion| -> Result<bool, ReadError> {
-            let places = self.reader.streams().places_of_known(
+            let places = self.shard.streams().places_of_known(
                 topic,
                 name.as_str().as_bytes(),
                 stream.id,
@@ -298,7 +298,7 @@ impl EventStore {
 
     /// Why a stream isn't in the index.
     fn missing(&self, topic: Option<TopicId>, stream: StreamName) -> ReadError {
-        let topic = topic.and_then(|topic| self.reader.streams().topic(topic));
+        let topic = topic.and_then(|topic| self.shard.streams().topic(topic));
         if topic.is_none_or(|topic| topic.is_ready()) {
             return ReadError::NoStream { stream };
         }
@@ -342,7 +342,7 @@ impl EventStore {
                 (high.saturating_sub(max).max(first), high)
             }
         };
-        let mut places = self.reader.streams().places_of_known(
+        let mut places = self.shard.streams().places_of_known(
             topic,
             name.as_str().as_bytes(),
             id,
@@ -353,7 +353,7 @@ impl EventStore {
             places.reverse();
         }
         let oldest = info.settings.max_age_seconds.map(|age| now().0.saturating_sub_unsigned(age.saturating_mul(1000)));
-        let mut picker = RecordPicker::new(&self.reader);
+        let mut picker = RecordPicker::new(&self.shard);
         let mut events = Vec::with_capacity(places.len());
         let mut bytes = 0;
         let mut reached = None;
@@ -398,7 +398,7 @@ impl EventStore {
             Direction::Forwards => at >= end,
             Direction::Backwards => at.0 == 0,
         };
-        let catalog = self.reader.catalog();
+        let catalog = self.shard.catalog();
         let wanted_topic = match &filter.category {
             None => None,
             Some(category) => {
@@ -406,7 +406,7 @@ impl EventStore {
                 Some(topic.and_then(|topic| catalog.topic(topic.as_str()).map(|topic| topic.id)))
             }
         };
-        let mut picker = RecordPicker::new(&self.reader);
+        let mut picker = RecordPicker::new(&self.shard);
         let (mut events, mut bytes, mut looked) = (Vec::new(), 0, 0);
         'read: while !is_over(at) && events.len() < max && looked < look_max {
             let found = self.candidates(at, direction, filter, BLOCK.min(look_max - looked))?;
@@ -452,7 +452,7 @@ impl EventStore {
         filter: &Filter,
         limit: usize,
     ) -> Result<Vec<Located>, ReadError> {
-        let index = self.reader.streams();
+        let index = self.shard.streams();
         let order = match direction {
             Direction::Forwards => Order::Ascending,
             Direction::Backwards => Order::Descending,
@@ -480,7 +480,7 @@ impl EventStore {
         after: Option<&StreamName>,
         max: usize,
     ) -> Result<Vec<StreamInfo>, ReadError> {
-        let catalog = self.reader.catalog();
+        let catalog = self.shard.catalog();
         let wanted = category.and_then(|category| StreamName::new(category).ok()).map(|name| name.topic());
         let mut found = Vec::new();
         for topic in catalog.topics().filter(|topic| topic.settings.streams) {
@@ -490,7 +490,7 @@ impl EventStore {
             let mut after = after.map_or(Vec::new(), |after| after.as_str().as_bytes().to_vec());
             let mut of_topic = 0;
             while of_topic < max {
-                let block = self.reader.streams().streams(topic.id, &after, BLOCK)?;
+                let block = self.shard.streams().streams(topic.id, &after, BLOCK)?;
                 let Some((last, _)) = block.last() else { break };
                 after = last.clone();
                 for (name, stream) in &block {

@@ -135,7 +135,7 @@ impl EventStore {
         if let Some(id) = running {
             return Err(StartScavengeError::Running { id });
         }
-        let takeover = Takeover::new(self.door.clone(), Handle::current(), self.scavenger.stop.clone());
+        let takeover = Takeover::new(self.shard.clone(), Handle::current(), self.scavenger.stop.clone());
         let run = Run { store: self.clone(), takeover };
         match thread::Builder::new().name("scavenge".to_owned()).spawn(move || run.run()) {
             Ok(_) => Ok(new),
@@ -228,7 +228,7 @@ impl Run {
     }
 
     fn every_topic(&mut self) -> Result<(), Broken> {
-        let catalog = self.store.reader.catalog();
+        let catalog = self.store.shard.catalog();
         let topics: Vec<Arc<Topic>> = catalog.topics().filter(|topic| self.is_ready(topic.id)).cloned().collect();
         let partitions: usize = topics.iter().map(|topic| topic.partition_ids().count()).sum();
         self.report(|report| report.partitions = partitions as u64);
@@ -245,11 +245,11 @@ impl Run {
 
     /// Before the index knows all of a topic's streams it can't tell what they keep.
     fn is_ready(&self, topic: TopicId) -> bool {
-        self.store.reader.streams().topic(topic).is_some_and(|topic| topic.is_ready())
+        self.store.shard.streams().topic(topic).is_some_and(|topic| topic.is_ready())
     }
 
     fn partition(&mut self, id: PartitionId, index_interval_bytes: u64) -> Result<(), Broken> {
-        let Some(files) = self.store.reader.files().get(id) else { return Ok(()) };
+        let Some(files) = self.store.shard.files().get(id) else { return Ok(()) };
         if files.has_unpublished_rewrites() {
             // Of a run that was stopped.
             self.takeover.add(&files, 0);
@@ -289,7 +289,7 @@ impl Run {
         let partition = files.id();
         for _ in 0..BUSY_TRIES_MAX {
             let pace = Pace::new(SCAVENGE_BYTES_PER_SECOND_MAX, self.store.scavenger.stop.clone());
-            let Some(mut sieve) = StreamSieve::new(&self.store.reader, partition, now(), pace) else { return Ok(None) };
+            let Some(mut sieve) = StreamSieve::new(&self.store.shard, partition, now(), pace) else { return Ok(None) };
             match files.rewrite(base, index_interval_bytes, &mut sieve) {
                 Ok(rewritten) => return Ok(rewritten),
                 Err(RewriteError::Busy) => self.store.scavenger.stop.sleep(BUSY_INTERVAL)?,

@@ -160,15 +160,15 @@ impl Subscription {
 
     fn appearance(&self) -> Change {
         let Follow::Stream { name, .. } = &self.follow else { return Change::Of(self.end()) };
-        let catalog = self.store.reader.catalog();
+        let catalog = self.store.shard.catalog();
         let Some(topic) = catalog.topic(name.topic().as_str()) else { return Change::Of(self.end()) };
         let index = partition_of_key(name.partition_key(), topic.partitions);
-        Change::In(self.store.reader.watch(&[PartitionId { topic: topic.id, index }]))
+        Change::In(self.store.shard.watch(&[PartitionId { topic: topic.id, index }]))
     }
 
     fn end(&self) -> watch::Receiver<Position> {
         // As of now: what came before this moment will be seen by the look.
-        self.store.reader.streams().end()
+        self.store.shard.streams().end()
     }
 }
 

@@ -6,10 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_event_store::{
-    AppendError, Delete, DeleteKind, EventStore, Expected, ReadError, StreamName, SubscriptionMustBe,
-    SubscriptionRefusal,
-};
+use daybook_command::{DeleteSubscription, PutSubscription, SubscriptionMustBe, SubscriptionRefusal};
+use daybook_event_store::{AppendError, Delete, DeleteKind, EventStore, Expected, ReadError, StreamName};
 use parking_lot::RwLock;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tracing::{error, warn};
@@ -72,7 +70,8 @@ impl Subscriptions {
         }
         let progress = Progress { checkpoint: self.start_of(&definition).await?, has_come_on: false };
         let body = body::encode(progress, &definition);
-        match self.inner.store.put_subscription(&name.to_string(), SubscriptionMustBe::New, body).await? {
+        let command = PutSubscription { name: name.to_string(), only_if: SubscriptionMustBe::New, body };
+        match self.inner.store.shard().propose(command).await? {
             Ok(()) => self.run(definition, progress),
             Err(SubscriptionRefusal::Exists | SubscriptionRefusal::Unknown) => Err(ManageError::Exists(name)),
         }
@@ -90,7 +89,8 @@ impl Subscriptions {
             progress.checkpoint = start;
         }
         let body = body::encode(progress, &definition);
-        let put = self.inner.store.put_subscription(&name.to_string(), SubscriptionMustBe::Known, body).await;
+        let command = PutSubscription { name: name.to_string(), only_if: SubscriptionMustBe::Known, body };
+        let put = self.inner.store.shard().propose(command).await;
         match put {
             Ok(Ok(())) => self.run(definition, progress),
             Ok(Err(_)) => Err(ManageError::Unknown(name)),
@@ -106,7 +106,7 @@ impl Subscriptions {
     pub async fn delete(&self, name: &SubscriptionName) -> Result<(), ManageError> {
         let _changes = self.inner.changes.lock().await;
         self.stop(name, Ended::Dropped).await?;
-        match self.inner.store.delete_subscription(&name.to_string()).await {
+        match self.inner.store.shard().propose(DeleteSubscription { name: name.to_string() }).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(ManageError::Unknown(name.clone())),
             Err(error) => {
@@ -191,7 +191,8 @@ impl Subscriptions {
                 continue;
             }
             let body = body::encode(progress, &running.definition);
-            match self.inner.store.put_subscription(&name.to_string(), SubscriptionMustBe::Known, body).await {
+            let command = PutSubscription { name: name.to_string(), only_if: SubscriptionMustBe::Known, body };
+            match self.inner.store.shard().propose(command).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
                     warn!(subscription = %name, %error, "the last checkpoint of a subscription was not stored")
@@ -205,7 +206,7 @@ impl Subscriptions {
 
     /// Runs what the log has and isn't running.
     fn load(&self) {
-        for (name, body) in self.inner.store.subscriptions() {
+        for (name, body) in self.inner.store.shard().subscriptions() {
             let (progress, definition) = match body::decode(&body) {
                 Ok(decoded) => decoded,
                 Err(error) => {
@@ -244,7 +245,7 @@ impl Subscriptions {
 
     fn kept(&self, name: &SubscriptionName) -> Result<Progress, ManageError> {
         let text = name.to_string();
-        let kept = self.inner.store.subscriptions().into_iter().find(|(other, _)| *other == text);
+        let kept = self.inner.store.shard().subscriptions().into_iter().find(|(other, _)| *other == text);
         let decoded = kept.and_then(|(_, body)| body::decode(&body).ok());
         decoded.map(|(progress, _)| progress).ok_or_else(|| ManageError::Unknown(name.clone()))
     }

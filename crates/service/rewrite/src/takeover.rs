@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_command::{Door, ProposeError};
+use daybook_command::{Command, ProposeError};
 use daybook_segment::PartitionFiles;
+use daybook_shards::ShardHandle;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
@@ -34,7 +35,7 @@ pub enum TakeoverError {
 /// The partitions in which something waits.
 #[derive(Debug)]
 pub struct Takeover {
-    door: Door,
+    shard: ShardHandle,
     runtime: Handle,
     stop: Stop,
     waiting: Vec<Arc<PartitionFiles>>,
@@ -42,8 +43,8 @@ pub struct Takeover {
 }
 
 impl Takeover {
-    pub fn new(door: Door, runtime: Handle, stop: Stop) -> Self {
-        Self { door, runtime, stop, waiting: Vec::new(), bytes: 0 }
+    pub fn new(shard: ShardHandle, runtime: Handle, stop: Stop) -> Self {
+        Self { shard, runtime, stop, waiting: Vec::new(), bytes: 0 }
     }
 
     /// Something of `files` waits that replaces so many bytes.
@@ -68,8 +69,7 @@ impl Takeover {
             }
             // An entry without commands: a checkpoint only comes if the log has grown since the last one. Again and again, since it
             // also tells when the shard has ended.
-            let door = self.door.clone();
-            self.runtime.block_on(async move { door.propose(Vec::new()).await?.await })?;
+            self.runtime.block_on(self.shard.propose_all::<Command>(Vec::new()))?;
             let asked = Instant::now();
             while asked.elapsed() < ASK_INTERVAL && self.is_waiting() {
                 self.stop.sleep(LOOK_INTERVAL)?;

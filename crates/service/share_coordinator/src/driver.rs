@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use daybook_command::Door;
 use daybook_delivery::MonotonicMs;
-use daybook_shards::Reader;
+use daybook_shards::ShardHandle;
 use daybook_types::{GroupId, PartitionId, TopicId, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -40,8 +39,7 @@ pub struct ShareCoordinator {
 
 struct Inner {
     settings: Settings,
-    door: Door,
-    reader: Reader,
+    shard: ShardHandle,
     groups: Mutex<HashMap<GroupId, Group>>,
     sessions: Mutex<Sessions>,
     partitions: Mutex<BTreeMap<(GroupId, PartitionId), Arc<SharePartition>>>,
@@ -60,13 +58,12 @@ struct Timer {
 
 impl ShareCoordinator {
     /// Needs a tokio runtime for its timer task, which ends with the last clone.
-    pub fn start(settings: Settings, door: Door, reader: Reader) -> Self {
+    pub fn start(settings: Settings, shard: ShardHandle) -> Self {
         let timer = Arc::new(Timer::default());
         let inner = Arc::new(Inner {
             sessions: Mutex::new(Sessions::new(settings.sessions_max)),
             settings,
-            door,
-            reader,
+            shard,
             groups: Mutex::default(),
             partitions: Mutex::default(),
             released: Mutex::default(),
@@ -133,12 +130,12 @@ impl Inner {
     }
 
     fn group_settings(&self, group: &GroupId) -> GroupSettings {
-        GroupSettings::of(&self.reader.group_configs(group), &self.settings)
+        GroupSettings::of(&self.shard.group_configs(group), &self.settings)
     }
 
     fn topic(&self, name: &str) -> Option<(TopicId, i32)> {
         let name = TopicName::new(name).ok()?;
-        self.reader.catalog().topic(name.as_str()).map(|topic| (topic.id, topic.partitions))
+        self.shard.catalog().topic(name.as_str()).map(|topic| (topic.id, topic.partitions))
     }
 
     fn end_session(self: &Arc<Self>, key: &SessionKey) {

@@ -7,7 +7,7 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_codec::DecodeError;
 use daybook_record::Record;
-use daybook_shards::Reader;
+use daybook_shards::ShardHandle;
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
@@ -77,8 +77,8 @@ impl Decoder {
         Ok(Self(Kind::Table(Box::new(TableDecoder::new(definition, schema)?))))
     }
 
-    pub(crate) fn events(reader: Reader) -> Self {
-        Self(Kind::Events(Box::new(EventsDecoder::new(reader))))
+    pub(crate) fn events(shard: ShardHandle) -> Self {
+        Self(Kind::Events(Box::new(EventsDecoder::new(shard))))
     }
 
     /// Records of one partition, in the order of their offsets.

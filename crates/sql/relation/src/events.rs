@@ -13,7 +13,7 @@ use datafusion::arrow::array::{
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use daybook_event::{Event, METADATA_PREFIX};
 use daybook_record::Record;
-use daybook_shards::{Order, Reader};
+use daybook_shards::{Order, ShardHandle};
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId, Position, StreamVersion};
 use daybook_value::write_json_string;
@@ -52,7 +52,7 @@ fn tag_field() -> Field {
 
 #[derive(Debug)]
 pub(crate) struct EventsDecoder {
-    reader: Reader,
+    shard: ShardHandle,
     schema: SchemaRef,
     /// For each partition the position after its last event that was decoded: where those that follow are looked for.
     next: BTreeMap<PartitionId, Position>,
@@ -61,8 +61,8 @@ pub(crate) struct EventsDecoder {
 type Places = Vec<Option<(Position, Option<StreamVersion>)>>;
 
 impl EventsDecoder {
-    pub fn new(reader: Reader) -> Self {
-        Self { reader, schema: schema(), next: BTreeMap::new() }
+    pub fn new(shard: ShardHandle) -> Self {
+        Self { shard, schema: schema(), next: BTreeMap::new() }
     }
 
     pub fn remembered(&self) -> Remembered {
@@ -95,7 +95,7 @@ impl EventsDecoder {
         let mut position = self.next.get(&partition).copied().unwrap_or(Position(0));
         let last = records.last().map_or(Offset(-1), |record| record.offset);
         'walk: while at < records.len() {
-            let block = self.reader.streams().located(position, Order::Ascending, BLOCK);
+            let block = self.shard.streams().located(position, Order::Ascending, BLOCK);
             let block = block.map_err(|error| RelationError::Index { cause: error.to_string() })?;
             let Some(end) = block.last().map(|located| Position(located.position.0 + 1)) else { break };
             for located in &block {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_catalog::Catalog;
 use daybook_codec::DecodeError;
-use daybook_shards::{ReadError, Reader, VisibleError};
+use daybook_shards::{ReadError, ShardHandle, VisibleError};
 use daybook_text::SqlError;
 use daybook_types::TopicId;
 use thiserror::Error;
@@ -112,10 +112,10 @@ impl Relation {
     }
 
     /// What makes its rows from records. The reader is asked where events stand.
-    pub fn decoder(&self, reader: &Reader) -> Result<Decoder, RelationError> {
+    pub fn decoder(&self, shard: &ShardHandle) -> Result<Decoder, RelationError> {
         match self {
             Self::Table { definition, schema } => Ok(Decoder::table(definition, Arc::clone(schema))?),
-            Self::Events { .. } => Ok(Decoder::events(reader.clone())),
+            Self::Events { .. } => Ok(Decoder::events(shard.clone())),
         }
     }
 }

@@ -13,7 +13,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::stream::RecordBatchReceiverStream;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
-use daybook_shards::{Cut, PartitionCut, Reader};
+use daybook_shards::{Cut, PartitionCut, ShardHandle};
 use daybook_types::PartitionId;
 use tokio::sync::mpsc::Sender;
 
@@ -28,14 +28,14 @@ const BATCHES_AHEAD: usize = 2;
 #[derive(Clone, Debug)]
 pub struct RelationTable {
     relation: Arc<Relation>,
-    reader: Reader,
+    shard: ShardHandle,
     cut: Cut,
 }
 
 impl RelationTable {
     /// The cut must say what the relation's topics are.
-    pub fn new(relation: Arc<Relation>, reader: Reader, cut: Cut) -> Self {
-        Self { relation, reader, cut }
+    pub fn new(relation: Arc<Relation>, shard: ShardHandle, cut: Cut) -> Self {
+        Self { relation, shard, cut }
     }
 
     pub fn relation(&self) -> &Arc<Relation> {
@@ -57,7 +57,7 @@ impl RelationTable {
 
     /// Its partitions, spread over at most `max` scans.
     fn shares(&self, max: usize) -> Result<Vec<Vec<(PartitionId, PartitionCut)>>, RelationError> {
-        let topics = self.relation.topics(&self.reader.catalog())?;
+        let topics = self.relation.topics(&self.shard.catalog())?;
         let partitions = topics.iter().flat_map(|topic| self.cut.of_topic(*topic));
         let mut shares = Vec::new();
         for (index, (id, cut)) in partitions.enumerate() {
@@ -99,7 +99,7 @@ impl TableProvider for RelationTable {
         let scan = |partitions| {
             Arc::new(Scan {
                 relation: Arc::clone(&self.relation),
-                reader: self.reader.clone(),
+                shard: self.shard.clone(),
                 partitions,
                 schema: Arc::clone(&schema),
                 projection: projection.cloned(),
@@ -115,7 +115,7 @@ impl TableProvider for RelationTable {
 #[derive(Clone, Debug)]
 struct Scan {
     relation: Arc<Relation>,
-    reader: Reader,
+    shard: ShardHandle,
     partitions: Vec<(PartitionId, PartitionCut)>,
     /// Of the columns asked for.
     schema: SchemaRef,
@@ -138,7 +138,7 @@ impl PartitionStream for Scan {
 
 impl Scan {
     fn run(&self, out: &Sender<Result<RecordBatch, DataFusionError>>) -> Result<(), DataFusionError> {
-        let mut decoder = self.relation.decoder(&self.reader).map_err(external)?;
+        let mut decoder = self.relation.decoder(&self.shard).map_err(external)?;
         let mut left = self.limit.unwrap_or(usize::MAX);
         for (partition, cut) in &self.partitions {
             let sent = if self.relation.is_keyed() {
@@ -162,7 +162,7 @@ impl Scan {
         left: &mut usize,
         out: &Sender<Result<RecordBatch, DataFusionError>>,
     ) -> Result<bool, DataFusionError> {
-        for records in self.reader.visible(partition, &PartitionCut::default(), cut) {
+        for records in self.shard.visible(partition, &PartitionCut::default(), cut) {
             let records = records.map_err(external)?;
             let rows = self.project(decoder.decode(&records, partition).map_err(external)?.rows)?;
             *left = left.saturating_sub(rows.num_rows());
@@ -184,7 +184,7 @@ impl Scan {
         out: &Sender<Result<RecordBatch, DataFusionError>>,
     ) -> Result<bool, DataFusionError> {
         let mut last = LastRows::default();
-        for records in self.reader.visible(partition, &PartitionCut::default(), cut) {
+        for records in self.shard.visible(partition, &PartitionCut::default(), cut) {
             let decoded = decoder.decode(&records.map_err(external)?, partition).map_err(external)?;
             let mut changes = decoded.changes.unwrap_or_default();
             if let Some(projection) = &self.projection {

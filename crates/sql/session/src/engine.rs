@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
-use daybook_command::Door;
 use daybook_query::SqlError;
 use daybook_relation::{Relation, TableDefinition};
-use daybook_shards::{Definition, Reader};
+use daybook_shards::{Definition, ShardHandle};
 use daybook_source::SourceControl;
 use daybook_types::Lsn;
 use daybook_view::Views;
@@ -21,8 +20,7 @@ use crate::Session;
 /// What the engine works with.
 #[derive(Clone)]
 pub struct SqlParts {
-    pub reader: Reader,
-    pub door: Door,
+    pub shard: ShardHandle,
     pub views: Views,
     /// Whoever runs the sources, if anybody does.
     pub sources: Option<Arc<dyn SourceControl>>,
@@ -61,8 +59,7 @@ pub struct Sql {
 
 /// What all sessions look at.
 pub(crate) struct Shared {
-    pub reader: Reader,
-    pub door: Door,
+    pub shard: ShardHandle,
     pub views: Views,
     pub sources: Option<Arc<dyn SourceControl>>,
     pub options: SqlOptions,
@@ -74,14 +71,13 @@ pub(crate) struct Shared {
 
 impl Sql {
     pub fn new(parts: SqlParts) -> Self {
-        let SqlParts { reader, door, views, sources, options } = parts;
+        let SqlParts { shard, views, sources, options } = parts;
         let runtime = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(FairSpillPool::new(options.memory_bytes_max)))
             .build_arc()
             .expect("a runtime without caches can be made");
         let shared = Shared {
-            reader,
-            door,
+            shard,
             views,
             sources,
             options,
@@ -122,7 +118,7 @@ impl Shared {
         let table = TableDefinition::parse(&definition.text)?;
         let relation = Arc::new(Relation::table(table));
         relations.insert(definition.name.clone(), (definition.altered, Arc::clone(&relation)));
-        let definitions = self.reader.definitions();
+        let definitions = self.shard.definitions();
         relations.retain(|name, _| definitions.get(name).is_some());
         Ok(relation)
     }

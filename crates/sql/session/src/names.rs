@@ -50,7 +50,7 @@ impl SessionNames {
 
     /// The same names with what is defined now.
     pub fn now(&self) -> Self {
-        let definitions = self.shared.reader.definitions();
+        let definitions = self.shared.shard.definitions();
         Self::new(Arc::clone(&self.shared), definitions, Arc::clone(&self.at), Arc::clone(&self.settings))
     }
 
@@ -94,7 +94,7 @@ impl SessionNames {
     }
 
     fn topic_scan(&self, relation: Arc<Relation>) -> Arc<dyn TableProvider> {
-        Arc::new(TopicScan { relation, reader: self.shared.reader.clone(), at: Arc::clone(&self.at) })
+        Arc::new(TopicScan { relation, shard: self.shared.shard.clone(), at: Arc::clone(&self.at) })
     }
 
     fn system(&self, schema: &str, name: &str) -> Result<Option<Named>, SqlError> {
@@ -123,7 +123,7 @@ impl Names for SessionNames {
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {
         let relation = Relation::events(topic);
-        relation.topics(&self.shared.reader.catalog()).map_err(|error| SqlError::new("42P01", error.to_string()))?;
+        relation.topics(&self.shared.shard.catalog()).map_err(|error| SqlError::new("42P01", error.to_string()))?;
         self.uses.lock().topics = true;
         Ok(self.topic_scan(Arc::new(relation)))
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daybook_query::SqlError;
-use daybook_shards::{Cut, Reader};
+use daybook_shards::{Cut, ShardHandle, Token};
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::SnapshotError;
 use tokio::time::Instant;
@@ -41,25 +41,26 @@ impl Patience {
 }
 
 /// The LSN in a token, as every write returns it: `shard:lsn`.
-pub(crate) fn token_lsn(token: &str) -> Result<Lsn, SqlError> {
+pub(crate) fn token_lsn(shard: &ShardHandle, token: &str) -> Result<Lsn, SqlError> {
     let invalid = || {
         SqlError::invalid_parameter(format!("\"{token}\" is not a valid token"))
             .with_hint("use the token that a write returned, for example 0:1042")
     };
-    let (shard, lsn) = token.trim().split_once(':').ok_or_else(invalid)?;
-    match (shard.parse::<u32>(), lsn.parse()) {
-        (Ok(0), Ok(lsn)) => Ok(Lsn(lsn)),
-        (Ok(shard), Ok(_)) => {
-            Err(SqlError::invalid_parameter(format!("the token is of shard {shard}, this is shard 0")))
-        }
-        _ => Err(invalid()),
+    let token: Token = token.trim().parse().map_err(|()| invalid())?;
+    if token.shard != shard.id() {
+        return Err(SqlError::invalid_parameter(format!(
+            "the token belongs to shard {}, but this is shard {}",
+            token.shard,
+            shard.id()
+        )));
     }
+    Ok(token.lsn)
 }
 
 /// The position for a statement that reads `uses`. `attempt` counts from 0: the first takes the LSN that all views have at once,
 /// later ones the latest that any has, because what lies between can be gone.
 pub(crate) async fn find(
-    reader: &Reader,
+    shard: &ShardHandle,
     uses: &Uses,
     wanted: Wanted,
     patience: Patience,
@@ -67,24 +68,24 @@ pub(crate) async fn find(
 ) -> Result<Cut, SqlError> {
     match wanted {
         Wanted::Exactly(lsn) => {
-            reach(reader, uses, lsn, patience).await?;
-            at(reader, uses, lsn)
+            reach(shard, uses, lsn, patience).await?;
+            at(shard, uses, lsn)
         }
         Wanted::Time(time) => {
-            let cut = reader.cut_at_time(time).ok_or_else(|| gone("that time", reader))?;
-            reach(reader, uses, cut.lsn, patience).await?;
+            let cut = shard.cut_at_time(time).ok_or_else(|| gone("that time", shard))?;
+            reach(shard, uses, cut.lsn, patience).await?;
             Ok(cut)
         }
-        Wanted::AtHand if uses.views.is_empty() => Ok(reader.cut()),
-        Wanted::AtHand => at(reader, uses, common(uses, false)),
+        Wanted::AtHand if uses.views.is_empty() => Ok(shard.cut()),
+        Wanted::AtHand => at(shard, uses, common(uses, false)),
         Wanted::AtLeast(lsn) => {
-            reach(reader, uses, lsn, patience).await?;
+            reach(shard, uses, lsn, patience).await?;
             if uses.views.is_empty() {
-                return Ok(reader.cut());
+                return Ok(shard.cut());
             }
             let lsn = common(uses, attempt > 0);
-            reach(reader, uses, lsn, patience).await?;
-            at(reader, uses, lsn)
+            reach(shard, uses, lsn, patience).await?;
+            at(shard, uses, lsn)
         }
     }
 }
@@ -95,26 +96,26 @@ fn common(uses: &Uses, latest: bool) -> Lsn {
     found.unwrap_or(Lsn(0))
 }
 
-fn at(reader: &Reader, uses: &Uses, lsn: Lsn) -> Result<Cut, SqlError> {
-    match reader.cut_at(lsn) {
+fn at(shard: &ShardHandle, uses: &Uses, lsn: Lsn) -> Result<Cut, SqlError> {
+    match shard.cut_at(lsn) {
         Some(cut) => Ok(cut),
         // Views answer for themselves.
         None if !uses.topics => Ok(Cut::new(lsn, TimestampMs::NONE, Default::default())),
-        None => Err(gone(&format!("LSN {lsn}"), reader)),
+        None => Err(gone(&format!("LSN {lsn}"), shard)),
     }
 }
 
-fn gone(what: &str, reader: &Reader) -> SqlError {
-    let (oldest, latest) = reader.cut_range();
+fn gone(what: &str, shard: &ShardHandle) -> SqlError {
+    let (oldest, latest) = shard.cut_range();
     SqlError::new("22023", format!("topics can't be read as of {what}"))
         .with_detail(format!("history is available from LSN {oldest} to LSN {latest}"))
         .with_hint("use an LSN in this range")
 }
 
 /// Waits until the log and every view have come to `lsn`.
-pub(crate) async fn reach(reader: &Reader, uses: &Uses, lsn: Lsn, patience: Patience) -> Result<(), SqlError> {
-    if tokio::time::timeout_at(patience.deadline, reader.wait_applied(lsn)).await.is_err() {
-        let applied = reader.applied();
+pub(crate) async fn reach(shard: &ShardHandle, uses: &Uses, lsn: Lsn, patience: Patience) -> Result<(), SqlError> {
+    if tokio::time::timeout_at(patience.deadline, shard.wait_applied(lsn)).await.is_err() {
+        let applied = shard.applied();
         return Err(late(format!("the log has not reached LSN {lsn} after {}", seconds(patience.wait)))
             .with_detail(format!("it is at LSN {applied}"))
             .with_hint("check that the token or LSN comes from this server, or SET daybook.wait_ms to wait longer"));

@@ -16,7 +16,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_query::SqlError;
 use daybook_relation::{Relation, RelationTable};
-use daybook_shards::Reader;
+use daybook_shards::ShardHandle;
 use daybook_types::Lsn;
 use daybook_view::{Snapshot, SnapshotError, ViewHandle};
 use parking_lot::Mutex;
@@ -27,13 +27,13 @@ use crate::read_at::ReadAt;
 #[derive(Debug)]
 pub(crate) struct TopicScan {
     pub relation: Arc<Relation>,
-    pub reader: Reader,
+    pub shard: ShardHandle,
     pub at: Arc<ReadAt>,
 }
 
 impl TopicScan {
     fn table(&self) -> RelationTable {
-        RelationTable::new(Arc::clone(&self.relation), self.reader.clone(), self.at.cut())
+        RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), self.at.cut())
     }
 }
 

@@ -146,7 +146,7 @@ impl Session {
 
     /// What names stand for, for one plan.
     pub(crate) fn names(&self) -> SessionNames {
-        let definitions = self.shared.reader.definitions();
+        let definitions = self.shared.shard.definitions();
         let settings = Arc::new(self.settings.clone());
         SessionNames::new(Arc::clone(&self.shared), definitions, Arc::clone(&self.at), settings)
     }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use daybook_command::{AppendBatch, Command, CreateTopic, Outcome, TopicRefusal};
+use daybook_command::{AppendBatch, CreateTopic, TopicRefusal};
 use daybook_dataflow::ZBatch;
 use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, partition_of_key, records};
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId, TopicName};
@@ -57,7 +57,7 @@ impl Changelog {
         let topic = make_topic(runner, name, partitions)?;
         let mut changelog =
             Self { topic, name: name.to_owned(), partitions, version: runner.version, emitted, ahead: None };
-        let catalog = runner.reader.catalog();
+        let catalog = runner.shard.catalog();
         let known = catalog.topic_by_id(topic).ok_or_else(|| changelog.gone())?;
         changelog.partitions = known.partitions;
         for partition in known.partition_ids() {
@@ -169,7 +169,7 @@ impl Live<'_> {
                      option"
                 ))
             })?;
-            commands.push(Command::AppendBatch(AppendBatch { partition, batch }));
+            commands.push(AppendBatch { partition, batch });
         }
         append(self.runner, changelog, commands)
     }
@@ -213,23 +213,22 @@ struct LastRow {
     count: i64,
 }
 
-fn append(runner: &Runner, changelog: &Changelog, commands: Vec<Command>) -> Result<(), RunError> {
-    let door = &runner.door;
-    let applied = futures::executor::block_on(async { door.propose(commands).await?.await });
+fn append(runner: &Runner, changelog: &Changelog, commands: Vec<AppendBatch>) -> Result<(), RunError> {
+    let applied = futures::executor::block_on(runner.shard.propose_all(commands));
     let applied = applied.map_err(|error| {
         RunError::Stalled(format!(
             "its changelog topic can't be written: {error}; the view resumes when the server is restarted"
         ))
     })?;
-    for outcome in applied.outcomes {
+    for outcome in applied {
         match outcome {
-            Outcome::AppendBatch(Ok(_)) => {}
-            Outcome::AppendBatch(Err(daybook_command::AppendRefusal::UnknownPartition { .. })) => {
+            Ok(_) => {}
+            Err(daybook_command::AppendRefusal::UnknownPartition { .. }) => {
                 return Err(changelog.gone());
             }
-            refused => {
+            Err(refusal) => {
                 return Err(RunError::Stalled(format!(
-                    "its changelog topic can't be written: {refused:?}; drop the view and create it again with \
+                    "its changelog topic can't be written: {refusal}; drop the view and create it again with \
                      another topic"
                 )));
             }
@@ -249,19 +248,18 @@ fn make_topic(runner: &Runner, name: &str, partitions: i32) -> Result<TopicId, R
     let id = TopicId(uuid::Uuid::new_v4());
     let configs = vec![("cleanup.policy".to_owned(), "compact".to_owned())];
     let create = CreateTopic { id, name: legal, partitions, configs };
-    let door = &runner.door;
-    let applied = futures::executor::block_on(async { door.propose(vec![Command::CreateTopic(create)]).await?.await });
+    let applied = futures::executor::block_on(async { runner.shard.submit(create).await?.await });
     let applied = applied.map_err(|error| {
         RunError::Stalled(format!(
             "its changelog topic can't be created: {error}; the view resumes when the server is restarted"
         ))
     })?;
-    futures::executor::block_on(runner.reader.wait_applied(applied.lsn));
-    match applied.outcomes.into_iter().next() {
-        Some(Outcome::CreateTopic(Ok(()))) => Ok(id),
-        Some(Outcome::CreateTopic(Err(TopicRefusal::Exists { id, .. }))) => Ok(id),
-        refused => Err(RunError::Stalled(format!(
-            "its changelog topic \"{name}\" can't be created: {refused:?}; drop the view and create it with another \
+    futures::executor::block_on(runner.shard.wait_applied(applied.lsn));
+    match applied.answer {
+        Ok(()) => Ok(id),
+        Err(TopicRefusal::Exists { id, .. }) => Ok(id),
+        Err(refusal) => Err(RunError::Stalled(format!(
+            "its changelog topic \"{name}\" can't be created: {refusal}; drop the view and create it with another \
              topic"
         ))),
     }
@@ -269,7 +267,7 @@ fn make_topic(runner: &Runner, name: &str, partitions: i32) -> Result<TopicId, R
 
 /// The last thing that this version of the view has written to a partition.
 fn last_emitted(runner: &Runner, partition: PartitionId, version: Lsn) -> Result<Option<Emitted>, RunError> {
-    let Some(ends) = runner.reader.partition(partition) else { return Ok(None) };
+    let Some(ends) = runner.shard.partition(partition) else { return Ok(None) };
     for searched in SEARCHED {
         let from = ends.start_offset.max(Offset(ends.end_offset.0.saturating_sub(searched)));
         let found = latest_from(runner, partition, from, ends.end_offset, version)
@@ -290,7 +288,7 @@ fn latest_from(
 ) -> Result<Option<Emitted>, daybook_shards::ReadError> {
     let (mut next, mut latest) = (from, None::<Emitted>);
     while next < end {
-        let fetched = runner.reader.read(partition, next, READ_BYTES, true)?;
+        let fetched = runner.shard.read(partition, next, READ_BYTES, true)?;
         let after = fetched.next_offset;
         for batch in batches(fetched.to_bytes()?) {
             for record in records(&batch?.1)? {

@@ -106,7 +106,7 @@ impl<'a> Live<'a> {
             dataflow,
             codec,
             inputs,
-            catalog: runner.reader.catalog(),
+            catalog: runner.shard.catalog(),
             topics: BTreeMap::new(),
             position,
             is_exact: progress.is_exact,
@@ -238,7 +238,7 @@ fn write_fingerprint(runner: &Runner, tables: &Tables, meta: &Table) -> Result<(
 
 fn open_inputs(runner: &Runner, meta: &Table) -> Result<Vec<InputRelation>, RunError> {
     let open = |relation: &Arc<daybook_relation::Relation>| {
-        let decoder = relation.decoder(&runner.reader).map_err(relation_failed)?;
+        let decoder = relation.decoder(&runner.shard).map_err(relation_failed)?;
         let mut input = InputRelation { relation: Arc::clone(relation), decoder };
         if let Some(state) = meta.get(decoder_key(&input).as_bytes()).map_err(lost)? {
             input.decoder.restore(state).map_err(|error| RunError::StartOver(error.to_string()))?;

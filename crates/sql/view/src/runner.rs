@@ -8,8 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use daybook_command::Door;
-use daybook_shards::Reader;
+use daybook_shards::ShardHandle;
 use daybook_types::{Lsn, TimestampMs};
 use thiserror::Error;
 use tokio::sync::watch;
@@ -37,8 +36,7 @@ pub(crate) struct Runner {
     pub definition: ViewDefinition,
     /// Tells this definition from an earlier or later one of the same name.
     pub version: Lsn,
-    pub reader: Reader,
-    pub door: Door,
+    pub shard: ShardHandle,
     pub dir: PathBuf,
     pub options: ViewOptions,
 }
@@ -124,7 +122,7 @@ impl Runner {
     }
 
     fn follow(&self, live: &mut Live<'_>) -> Result<(), RunError> {
-        let mut applied = self.reader.watch_applied();
+        let mut applied = self.shard.watch_applied();
         let mut stop = self.shared.stop.subscribe();
         live.resume_changelog()?;
         loop {

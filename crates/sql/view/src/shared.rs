@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
-use daybook_shards::Reader;
+use daybook_shards::ShardHandle;
 use daybook_types::{Lsn, PartitionId, TimestampMs, TopicId};
 use daybook_world::Clock;
 use parking_lot::{Mutex, RwLock};
@@ -38,7 +38,7 @@ pub(crate) struct Shared {
     pub wants_checkpoint: AtomicBool,
     /// Checkpoints made. Nobody waits for more once the view has ended.
     pub checkpoints: watch::Sender<u64>,
-    pub reader: Reader,
+    pub shard: ShardHandle,
     pub clock: Arc<dyn Clock>,
 }
 

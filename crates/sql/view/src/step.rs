@@ -80,12 +80,12 @@ struct Step {
 impl Live<'_> {
     /// Goes on to where the log is. False: there was nothing to do.
     pub fn pass(&mut self) -> Result<bool, RunError> {
-        let applied = self.runner.reader.applied();
+        let applied = self.runner.shard.applied();
         self.find_topics()?;
         let topics: Vec<TopicId> = self.topics.keys().copied().collect();
         let steps_max = self.runner.options.steps_behind_max;
-        let reader = &self.runner.reader;
-        let cuts = if self.is_exact { reader.cuts_after(self.position.lsn, &topics, steps_max + 1) } else { None };
+        let shard = &self.runner.shard;
+        let cuts = if self.is_exact { shard.cuts_after(self.position.lsn, &topics, steps_max + 1) } else { None };
         match cuts.filter(|cuts| cuts.len() <= steps_max) {
             Some(cuts) => {
                 for cut in &cuts {
@@ -101,7 +101,7 @@ impl Live<'_> {
                 Ok(!cuts.is_empty())
             }
             None => {
-                let cut = self.runner.reader.cut_of(&topics);
+                let cut = self.runner.shard.cut_of(&topics);
                 if self.was_exact {
                     tracing::info!(view = %self.runner.shared.name, from = %self.position.lsn, to = %cut.lsn, "view skips to the latest position");
                 }
@@ -145,7 +145,7 @@ impl Live<'_> {
         step: &mut Step,
     ) -> Result<(), RunError> {
         let runner = self.runner;
-        for records in runner.reader.visible(partition, from, to) {
+        for records in runner.shard.visible(partition, from, to) {
             let records = records.map_err(|error| self.unreadable(error))?;
             let Some(last) = records.last() else { continue };
             let next = last.offset.next();
@@ -298,7 +298,7 @@ impl Live<'_> {
 
     /// Finds out what the inputs are made of. What has been read must still be there.
     pub fn find_topics(&mut self) -> Result<(), RunError> {
-        let catalog = self.runner.reader.catalog();
+        let catalog = self.runner.shard.catalog();
         if Arc::ptr_eq(&catalog, &self.catalog) && !self.topics.is_empty() {
             return Ok(());
         }
@@ -335,7 +335,7 @@ impl Live<'_> {
             let start = if self.is_exact {
                 read
             } else {
-                self.runner.reader.partition(partition).map_or(Offset(0), |ends| ends.start_offset)
+                self.runner.shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset)
             };
             let read = read.max(start);
             step.of += u64::try_from(cut.end.0 - start.0).unwrap_or(0);

@@ -8,10 +8,9 @@ use std::thread::JoinHandle;
 
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_catalog::Catalog;
-use daybook_command::Door;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, STACK_BYTES, SqlError};
-use daybook_shards::{Definition, DefinitionKind, Definitions, Reader};
+use daybook_shards::{Definition, DefinitionKind, Definitions, ShardHandle};
 use daybook_types::{Lsn, TopicId, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -37,8 +36,7 @@ pub struct Views {
 }
 
 struct Inner {
-    reader: Reader,
-    door: Door,
+    shard: ShardHandle,
     dir: PathBuf,
     options: ViewOptions,
     running: Mutex<Set>,
@@ -79,10 +77,9 @@ pub struct Checked {
 impl Views {
     /// Runs what is defined, and from now on follows what becomes defined. State is kept in `dir`. When this returns, every view that
     /// is defined can be asked for.
-    pub async fn start(reader: Reader, door: Door, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
+    pub async fn start(shard: ShardHandle, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
         let inner = Arc::new(Inner {
-            reader,
-            door,
+            shard,
             dir,
             options,
             running: Mutex::default(),
@@ -96,7 +93,7 @@ impl Views {
             starting.remove_strangers()
         });
         started.await.expect("starting views does not panic, and is not cancelled")?;
-        let follower = tokio::spawn(follow(Arc::downgrade(&inner), inner.reader.watch_definitions()));
+        let follower = tokio::spawn(follow(Arc::downgrade(&inner), inner.shard.watch_definitions()));
         *inner.follower.lock() = Some(follower);
         Ok(Self { inner })
     }
@@ -104,10 +101,10 @@ impl Views {
     /// Plans a view without running it. What can't be kept up is refused, with its name and its place in the text of the SELECT.
     pub fn check(&self, create: &CreateView) -> Result<Checked, SqlError> {
         let view = ViewDefinition::of(create, self.inner.options.retain)?;
-        let definitions = self.inner.reader.definitions();
+        let definitions = self.inner.shard.definitions();
         let compiled = Compiled::plan(&view.select, definitions)?;
         let Shape { schema, key, operators } = compiled.shape()?;
-        let catalog = self.inner.reader.catalog();
+        let catalog = self.inner.shard.catalog();
         let mut topics = Vec::new();
         for input in &compiled.inputs {
             topics.extend(input.topics(&catalog).map_err(|error| SqlError::new("55000", error.to_string()))?);
@@ -134,7 +131,7 @@ impl Views {
 
     /// Runs a SELECT as a view until the answer is dropped. It is built from the log first.
     pub fn temporary(&self, select: &str) -> Result<TemporaryView, SqlError> {
-        let compiled = Compiled::plan(select, self.inner.reader.definitions())?;
+        let compiled = Compiled::plan(select, self.inner.shard.definitions())?;
         let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMPORARY} {number}");
         let dir = self.inner.dir.join(TEMPORARY).join(number.to_string());
@@ -270,7 +267,7 @@ impl Inner {
     /// Starts and ends views so that those run that are defined now.
     fn follow_definitions(&self) {
         let mut set = self.running.lock();
-        let definitions = self.reader.definitions();
+        let definitions = self.shard.definitions();
         let is_known = set.definitions.as_ref().is_some_and(|known| Arc::ptr_eq(known, &definitions));
         if is_known || set.is_closed {
             return;
@@ -340,7 +337,7 @@ impl Inner {
             stop: watch::Sender::new(Stop::Not),
             wants_checkpoint: false.into(),
             checkpoints: watch::Sender::new(0),
-            reader: self.reader.clone(),
+            shard: self.shard.clone(),
             clock: Arc::clone(&self.options.clock),
         })
     }
@@ -358,8 +355,7 @@ impl Inner {
             compiled,
             definition,
             version,
-            reader: self.reader.clone(),
-            door: self.door.clone(),
+            shard: self.shard.clone(),
             dir: dir.clone(),
             options: self.options.clone(),
         };

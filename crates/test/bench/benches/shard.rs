@@ -66,7 +66,7 @@ fn fetch_hot(bencher: Bencher<'_, '_>) {
     let running = Running::start(dir.path());
     running.fill(128);
     bencher.counter(BytesCount::new(1024 * 1024usize)).bench_local(|| {
-        running.reader.read(partition(3), Offset(100), 1024 * 1024, true).expect("the partition is readable")
+        running.shard.read(partition(3), Offset(100), 1024 * 1024, true).expect("the partition is readable")
     });
     running.stop();
 }
@@ -80,7 +80,7 @@ fn fetch_cold(bencher: Bencher<'_, '_>) {
     running.stop();
     let running = Running::start(dir.path());
     bencher.counter(BytesCount::new(1024 * 1024usize)).bench_local(|| {
-        running.reader.read(partition(3), Offset(100), 1024 * 1024, true).expect("the partition is readable")
+        running.shard.read(partition(3), Offset(100), 1024 * 1024, true).expect("the partition is readable")
     });
     running.stop();
 }

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_apply::ShardState;
-use daybook_command::{AppendBatch, Command, CreateTopic, Door, Entry};
+use daybook_command::{AppendBatch, Command, CreateTopic, Entry};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
-use daybook_shards::Reader;
+use daybook_shards::ShardHandle;
 use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::{Lsn, NodeId, PartitionId, PartitionIndex, ShardId, Term, TimestampMs, TopicId, TopicName};
 use daybook_wal::{Options as WalOptions, SyncPolicy};
@@ -31,8 +31,8 @@ const SHARD_DIR: &str = "shard-0";
 
 /// A running shard with one topic.
 pub struct Running {
-    pub shard: Shard,
-    pub reader: Reader,
+    pub log: Shard,
+    pub shard: ShardHandle,
     runtime: tokio::runtime::Runtime,
 }
 
@@ -82,7 +82,7 @@ impl Running {
         let options = StorageOptions { wal, kv: daybook_kv::Options::default() };
         let storage = Storage::open(&disk, dir, Path::new(SHARD_DIR), options).expect("the shard opens");
         let state = ShardState::restore(&storage.kv).expect("the checkpoint is readable");
-        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
+        let shard = ShardHandle::read_only(ShardId(0), state.posted(), Arc::clone(&storage.files));
         let options = ShardOptions {
             node: NodeId(1),
             shard: ShardId(0),
@@ -91,32 +91,33 @@ impl Running {
             checkpoint_interval: Duration::from_secs(3600),
         };
         let started = Shard::start(storage, state, Arc::new(RealClock), options);
-        let shard = runtime.block_on(started).expect("the shard starts");
-        Self { shard, reader, runtime }
+        let log = runtime.block_on(started).expect("the shard starts");
+        let shard = shard.connected(log.sender(), log.status());
+        Self { log, shard, runtime }
     }
 
     /// Makes the topic and appends `rounds` batches to each partition.
     pub fn fill(&self, rounds: usize) {
-        let door = self.shard.door();
+        let shard = self.shard.clone();
         self.runtime.block_on(async {
-            if self.reader.partition(partition(0)).is_none() {
-                propose(&door, vec![create_topic()]).await;
+            if self.shard.partition(partition(0)).is_none() {
+                propose(&shard, vec![create_topic()]).await;
             }
             let batch = batch();
             for _ in 0..rounds {
-                propose(&door, (0..PARTITIONS).map(|index| append(index, &batch)).collect()).await;
+                propose(&shard, (0..PARTITIONS).map(|index| append(index, &batch)).collect()).await;
             }
         });
     }
 
     /// Stops in good order, with a last checkpoint.
     pub fn stop(self) {
-        self.runtime.block_on(self.shard.stop());
+        self.runtime.block_on(self.log.stop());
     }
 }
 
-async fn propose(door: &Door, commands: Vec<Command>) {
-    let pending = door.propose(commands).await.expect("the shard takes writes");
+async fn propose(shard: &ShardHandle, commands: Vec<Command>) {
+    let pending = shard.submit_all(commands).await.expect("the shard takes writes");
     pending.await.expect("the shard answers");
 }
 

@@ -11,7 +11,7 @@ use daybook_event_store::EventStore;
 use daybook_partition::Fate;
 use daybook_record::{BatchHeader, STAMP_BYTES, stamp};
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
-use daybook_shards::{Order, Reader};
+use daybook_shards::{Order, ShardHandle};
 use daybook_sim::FaultDisk;
 use daybook_types::{LeaderEpoch, NodeId, Offset, PartitionId, Position, ShardId, StreamVersion, TopicId};
 use daybook_wal::{Options as WalOptions, SyncPolicy};
@@ -32,8 +32,8 @@ pub struct Machine {
 
 /// A shard at work.
 pub struct Running {
-    pub shard: Shard,
-    pub reader: Reader,
+    pub log: Shard,
+    pub shard: ShardHandle,
     pub posted: Journaled,
     indexer: JoinHandle<()>,
 }
@@ -58,7 +58,7 @@ impl Machine {
         let options = StorageOptions { wal, kv: daybook_kv::Options::default() };
         let storage = Storage::open(&disk, self.index.path(), Path::new("shard-0"), options).expect("the shard opens");
         let state = ShardState::restore(&storage.kv).expect("the checkpoint is readable");
-        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
+        let shard = ShardHandle::read_only(ShardId(0), state.posted(), Arc::clone(&storage.files));
         let posted = self.journal.over(state);
         let options = ShardOptions {
             node: NodeId(1),
@@ -67,11 +67,11 @@ impl Machine {
             checkpoint_wal_bytes,
             checkpoint_interval: Duration::from_secs(3600),
         };
-        let shard =
-            Shard::start(storage, posted.clone(), Arc::new(RealClock), options).await.expect("the shard starts");
-        let store = EventStore::new(shard.door(), reader.clone(), daybook_event_store::Options::default());
+        let log = Shard::start(storage, posted.clone(), Arc::new(RealClock), options).await.expect("the shard starts");
+        let shard = shard.connected(log.sender(), log.status());
+        let store = EventStore::new(shard.clone(), daybook_event_store::Options::default());
         let indexer = tokio::spawn(daybook_event_store::keep_indexing(store));
-        Running { shard, reader, posted, indexer }
+        Running { log, shard, posted, indexer }
     }
 
     /// Cuts the power under a running shard and leaves what the next start finds.
@@ -85,18 +85,18 @@ impl Machine {
 impl Running {
     /// Waits until no index is being built, so that nothing changes by itself any more.
     pub async fn settle(&self) {
-        let mut building = self.reader.streams().building();
+        let mut building = self.shard.streams().building();
         building.wait_for(|building| !building).await.expect("the index outlives whoever waits for it");
     }
 
     /// An orderly stop.
     pub async fn stop(self) {
-        let Self { shard, reader, posted, indexer } = self;
+        let Self { log, shard, posted, indexer } = self;
         indexer.abort();
         // It may be at work on a reader; that ends with it.
         let _ = indexer.await;
-        shard.stop().await;
-        drop((reader, posted));
+        log.stop().await;
+        drop((shard, posted));
     }
 
     /// Checks everything that must hold at a quiet moment.
@@ -110,7 +110,7 @@ impl Running {
                 continue;
             }
             // What was trimmed need not be there.
-            if self.reader.partition(*partition).is_some_and(|ends| *offset < ends.start_offset) {
+            if self.shard.partition(*partition).is_some_and(|ends| *offset < ends.start_offset) {
                 continue;
             }
             let found = stored.get(&(*partition, *offset));
@@ -127,18 +127,18 @@ impl Running {
     }
 
     fn is_aborted(&self, partition: PartitionId, header: &BatchHeader) -> bool {
-        let log = self.reader.log(partition).expect("the partition is there");
+        let log = self.shard.log(partition).expect("the partition is there");
         log.fate(header.producer_id, header.base_offset) == Fate::Aborted
     }
 
     /// Checks the index of streams against the records: every record of a topic whose index is ready stands in it once, but for markers
     /// and what was aborted; versions are gapless, and each stream ends where its records do.
     fn check_streams(&self, stored: &BTreeMap<(PartitionId, Offset), Bytes>) {
-        let index = self.reader.streams();
+        let index = self.shard.streams();
         let is_whole = |topic: TopicId| {
-            let catalog = self.reader.catalog();
+            let catalog = self.shard.catalog();
             let partitions = catalog.topic_by_id(topic).into_iter().flat_map(|topic| topic.partition_ids());
-            partitions.filter_map(|id| self.reader.partition(id)).all(|ends| ends.start_offset == Offset(0))
+            partitions.filter_map(|id| self.shard.partition(id)).all(|ends| ends.start_offset == Offset(0))
         };
         // The index knows what was trimmed, the files don't.
         let ready = |topic| index.topic(topic).is_some_and(|topic| topic.is_ready()) && is_whole(topic);
@@ -188,13 +188,12 @@ impl Running {
     /// Every batch of every partition by its base offset, without the bytes that the log sets.
     pub fn read_everything(&self) -> BTreeMap<(PartitionId, Offset), Bytes> {
         let mut all = BTreeMap::new();
-        for topic in self.reader.catalog().topics() {
+        for topic in self.shard.catalog().topics() {
             for partition in topic.partition_ids() {
-                let ends = self.reader.partition(partition).expect("a listed partition exists");
+                let ends = self.shard.partition(partition).expect("a listed partition exists");
                 let mut next = ends.start_offset;
                 while next < ends.end_offset {
-                    let fetched =
-                        self.reader.read(partition, next, 64 * 1024, true).expect("the partition is readable");
+                    let fetched = self.shard.read(partition, next, 64 * 1024, true).expect("the partition is readable");
                     for batch in daybook_record::batches(fetched.to_bytes().expect("the files are readable")) {
                         let (header, bytes) = batch.expect("whole batches are read");
                         if header.is_control() {

@@ -7,12 +7,13 @@ use daybook_command::{
     AdvanceRefusal, AdvanceSource, AllocateProducerId, AlterConfigs, AlterDefinition, AlterGroupConfigs,
     AlterTopicConfigs, AppendBatch, AppendCondition, AppendEvents, AppendRefusal, Applied, Command, CommitOffsets,
     CompactedTo, ConfigResource, CreateDefinition, CreatePartitions, CreateTopic, DefinitionKind, DeleteGroup,
-    DeleteOffsets, DeleteShareState, DeleteTopic, Door, DropDefinition, EventBatch, ExpectedVersion, OffsetToCommit,
-    Outcome, ProducerIdAllocated, PutSharePartition, ResourceKind, SharePartitionState, ShareRun, StreamCheck,
-    TermQuery, TrimPartition,
+    DeleteOffsets, DeleteShareState, DeleteTopic, DropDefinition, EventBatch, ExpectedVersion, OffsetToCommit, Outcome,
+    ProducerIdAllocated, PutSharePartition, ResourceKind, SharePartitionState, ShareRun, StreamCheck, TermQuery,
+    TrimPartition,
 };
 use daybook_event::{NewEvent, StreamSettings, header, push, push_tombstone};
 use daybook_record::{BatchBuilder, BatchHeader, Compression, STAMP_BYTES};
+use daybook_shards::ShardHandle;
 use daybook_types::{
     GroupId, Offset, PartitionId, PartitionIndex, Position, ProducerEpoch, ProducerId, StreamVersion, TimestampMs,
     TopicId, TopicName,
@@ -72,7 +73,7 @@ impl Workload {
     }
 
     /// Sends `count` proposals, some at once, and notes the answers. Stops at the first that is not answered.
-    pub async fn run(&mut self, door: &Door, count: usize, acknowledged: &mut Acknowledged) {
+    pub async fn run(&mut self, shard: &ShardHandle, count: usize, acknowledged: &mut Acknowledged) {
         let mut left = count;
         while left > 0 {
             let mut pending = Vec::new();
@@ -80,11 +81,11 @@ impl Workload {
                 left -= 1;
                 let commands: Vec<Command> =
                     (0..self.random.random_range(1..4)).map(|_| self.command(acknowledged)).collect();
-                let Ok(answer) = door.propose(commands.clone()).await else { return };
+                let Ok(answer) = shard.submit_all(commands.clone()).await else { return };
                 pending.push((commands, answer));
             }
             for (commands, answer) in pending {
-                let Ok(Applied { outcomes, .. }) = answer.await else { return };
+                let Ok(Applied { answer: outcomes, .. }) = answer.await else { return };
                 assert_eq!(outcomes.len(), commands.len());
                 for (command, outcome) in commands.into_iter().zip(outcomes) {
                     self.catch_up(&command, &outcome);
@@ -306,13 +307,13 @@ impl Workload {
     }
 
     /// A transaction that is committed and one that is aborted, each answered at once.
-    pub async fn transact_for_certain(&mut self, door: &Door, acknowledged: &mut Acknowledged) {
+    pub async fn transact_for_certain(&mut self, shard: &ShardHandle, acknowledged: &mut Acknowledged) {
         let name = TopicName::new("ledger").expect("a legal name");
         let create = CreateTopic { id: self.next_topic_id(), name, partitions: PARTITIONS, configs: Vec::new() };
         let partition = PartitionId { topic: create.id, index: PartitionIndex(0) };
-        self.carry_out(door, Command::CreateTopic(create), acknowledged).await;
+        self.carry_out(shard, Command::CreateTopic(create), acknowledged).await;
         let id = transactions::id(0);
-        self.carry_out(door, transactions::init(id.clone(), None), acknowledged).await;
+        self.carry_out(shard, transactions::init(id.clone(), None), acknowledged).await;
         for commits in [true, false] {
             let producer = self.transactions.producer(&id).expect("it was told");
             let sequence = self.sequences.entry((partition, producer.id, producer.epoch)).or_default();
@@ -323,14 +324,14 @@ impl Workload {
             );
             *sequence += 1;
             let batch = self.fill(builder, 1);
-            self.carry_out(door, transactions::append(id.clone(), partition, true, batch), acknowledged).await;
-            self.carry_out(door, transactions::end(id.clone(), producer, commits, true), acknowledged).await;
+            self.carry_out(shard, transactions::append(id.clone(), partition, true, batch), acknowledged).await;
+            self.carry_out(shard, transactions::end(id.clone(), producer, commits, true), acknowledged).await;
         }
     }
 
-    async fn carry_out(&mut self, door: &Door, command: Command, acknowledged: &mut Acknowledged) {
-        let answer = door.propose(vec![command.clone()]).await.expect("the shard runs");
-        let Applied { outcomes, .. } = answer.await.expect("the shard answers");
+    async fn carry_out(&mut self, shard: &ShardHandle, command: Command, acknowledged: &mut Acknowledged) {
+        let answer = shard.submit_all(vec![command.clone()]).await.expect("the shard runs");
+        let Applied { answer: outcomes, .. } = answer.await.expect("the shard answers");
         let [outcome] = &outcomes[..] else { panic!("{} outcomes of one command", outcomes.len()) };
         self.learn(&command, outcome);
         note(command, outcome.clone(), acknowledged);

@@ -17,7 +17,7 @@ pub const HEADER: &str = "daybook-token";
 pub const PARAMETER: &str = "token";
 
 pub fn of(api: &Api, lsn: Lsn) -> Token {
-    Token { shard: api.options.shard, lsn }
+    api.store.shard().token(lsn)
 }
 
 pub fn into_header(mut response: Response, token: Token) -> Response {
@@ -37,9 +37,12 @@ pub async fn wait(api: &Api, parameters: &Parameters, headers: &HeaderMap) -> Re
     };
     let token: Token =
         text.parse().map_err(|()| Problem::malformed(format!("{text} is not a token; the format is shard:lsn")))?;
-    if token.shard != api.options.shard {
-        let detail =
-            format!("the token belongs to shard {}, but these events are in shard {}", token.shard, api.options.shard);
+    if token.shard != api.store.shard().id() {
+        let detail = format!(
+            "the token belongs to shard {}, but these events are in shard {}",
+            token.shard,
+            api.store.shard().id()
+        );
         return Err(Problem::unprocessable(detail));
     }
     let limit = api.options.token_wait_max;

@@ -1,6 +1,6 @@
 //! AddOffsetsToTxn: a group whose offsets a producer is about to commit in its transaction.
 
-use daybook_command::{AddToTransaction, Command, Outcome};
+use daybook_command::AddToTransaction;
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
@@ -21,11 +21,7 @@ pub(super) async fn handle(
     } else {
         let groups = vec![GroupId::new(&request.group_id.0)];
         let command = AddToTransaction { producer, partitions: Vec::new(), groups };
-        transactional::apply(broker, Command::AddToTransaction(command), |outcome| match outcome {
-            Outcome::AddToTransaction(result) => Some(result),
-            _ => None,
-        })
-        .await
+        transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), command).await
     };
     let error = result.err().map(transactional::fenced_since(FENCED_FROM, caller.version));
     AddOffsetsToTxnResponse::default().with_error_code(error_code::code(error))

@@ -1,7 +1,7 @@
 //! AddPartitionsToTxn: partitions that a producer is about to write to in its transaction. All of a request are added, or none.
 
-use daybook_command::{AddToTransaction, Command, Outcome, TransactionalProducer};
-use daybook_shards::Reader;
+use daybook_command::{AddToTransaction, TransactionalProducer};
+use daybook_shards::ShardHandle;
 use daybook_types::PartitionId;
 
 use crate::broker::{Broker, Caller};
@@ -61,17 +61,13 @@ async fn add(
     let partitions: Vec<PartitionId> =
         found.iter().flatten().filter_map(|found| found.as_ref().ok()).copied().collect();
     let outcomes: Vec<Option<ErrorCode>> = if verify_only {
-        verify(&broker.reader, &producer, &partitions)
+        verify(broker.shards.of_transaction(&producer.transactional_id), &producer, &partitions)
     } else {
         let error = if producer.transactional_id.as_str().is_empty() {
             Some(ErrorCode::InvalidRequest)
         } else {
             let command = AddToTransaction { producer, partitions: partitions.clone(), groups: Vec::new() };
-            let told = |outcome| match outcome {
-                Outcome::AddToTransaction(result) => Some(result),
-                _ => None,
-            };
-            transactional::apply(broker, Command::AddToTransaction(command), told).await.err()
+            transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), command).await.err()
         };
         let error = error.map(transactional::fenced_since(FENCED_FROM, caller.version)).map(|error| match error {
             // A topic that takes no transactions: ends the transaction, not the producer.
@@ -86,7 +82,7 @@ async fn add(
 }
 
 fn find(broker: &Broker, topics: &[AddPartitionsToTxnTopic]) -> Vec<Vec<Result<PartitionId, ErrorCode>>> {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let of_topic = |asked: &AddPartitionsToTxnTopic| {
         let topic = TopicRef::Name(asked.name.0.clone()).find(&catalog);
         let of =
@@ -97,8 +93,8 @@ fn find(broker: &Broker, topics: &[AddPartitionsToTxnTopic]) -> Vec<Vec<Result<P
 }
 
 /// Whether each partition is part of the producer's open transaction.
-fn verify(reader: &Reader, producer: &TransactionalProducer, partitions: &[PartitionId]) -> Vec<Option<ErrorCode>> {
-    reader.look_at_transactions(|transactions| {
+fn verify(shard: &ShardHandle, producer: &TransactionalProducer, partitions: &[PartitionId]) -> Vec<Option<ErrorCode>> {
+    shard.look_at_transactions(|transactions| {
         let all = |error| vec![Some(error); partitions.len()];
         let Some(found) = transactions.get(&producer.transactional_id) else {
             return all(ErrorCode::InvalidProducerIdMapping);

@@ -17,7 +17,7 @@ pub(super) async fn handle(
     _caller: &Caller,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let topics = request.topics.into_iter().map(|topic| {
         let partition = |asked: &ReassignablePartition| {
             let (code, message) = code_and_text(&judge(broker, &catalog, &topic.name.0, asked));

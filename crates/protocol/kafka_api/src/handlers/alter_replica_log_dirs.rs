@@ -12,7 +12,7 @@ pub(super) async fn handle(
     _caller: &Caller,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let mut results = Vec::new();
     for directory in request.dirs {
         let is_here = *directory.path == *broker.options.log_dir;

@@ -19,7 +19,7 @@ pub(super) async fn handle(
     _caller: &Caller,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let mut starts: HashMap<PartitionId, Offset> = HashMap::new();
     for asked in &request.topics {
         let Some(topic) = catalog.topic(&asked.topic_name.0) else { continue };

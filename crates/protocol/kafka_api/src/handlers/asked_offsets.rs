@@ -29,7 +29,7 @@ pub(super) fn sort<T: IntoIterator<Item = AskedOffset>>(
     topics: impl IntoIterator<Item = (TopicName, T)>,
     check: impl Fn(PartitionId) -> Result<(), ErrorCode>,
 ) -> (Outcomes, Vec<OffsetToCommit>) {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let mut offsets = Vec::new();
     let mut outcomes = Vec::new();
     for (name, asked) in topics {

@@ -89,7 +89,7 @@ pub(super) async fn alter(broker: &Broker, asked: Vec<Asked>, mode: Mode, valida
     for asked in &asked {
         *times.entry((asked.resource_type, asked.name.clone())).or_default() += 1;
     }
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let plan = |asked: Asked| {
         let plan = match times.get(&(asked.resource_type, asked.name.clone())) {
             Some(1) => plan(broker, &catalog, &asked, mode),
@@ -162,7 +162,8 @@ fn plan(broker: &Broker, catalog: &Catalog, asked: &Asked, mode: Mode) -> Result
             }
             let group = GroupId::new(name);
             // None of a group's configs is a list.
-            let (changes, after) = change(asked, mode, &broker.reader.group_configs(&group), |_| None)?;
+            let (changes, after) =
+                change(asked, mode, &broker.shards.of_group(&group).group_configs(&group), |_| None)?;
             group_configs::check(broker, &after)?;
             Ok(Command::AlterGroupConfigs(AlterGroupConfigs { group, changes }))
         }

@@ -64,7 +64,7 @@ fn asked(broker: &Broker, caller: &Caller, request: &ConsumerGroupHeartbeatReque
 
 /// What is set for this group alone.
 fn group_config(broker: &Broker, group: &GroupId, name: &str) -> Option<u64> {
-    broker.reader.group_configs(group).get(name).and_then(|value| value.trim().parse().ok())
+    broker.shards.of_group(group).group_configs(group).get(name).and_then(|value| value.trim().parse().ok())
 }
 
 fn accepted(answer: &HeartbeatAnswer) -> ConsumerGroupHeartbeatResponse {

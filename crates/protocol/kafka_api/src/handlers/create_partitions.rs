@@ -43,7 +43,7 @@ pub(super) async fn handle(
 type Outcome = (TopicName, Result<(TopicId, i32), Refusal>);
 
 fn plans(broker: &Broker, asked: Vec<CreatePartitionsTopic>) -> Vec<Outcome> {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let mut count: BTreeMap<TopicName, usize> = BTreeMap::new();
     for topic in &asked {
         *count.entry(topic.name.clone()).or_default() += 1;

@@ -52,7 +52,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: CreateTopi
 
 /// One outcome a name, in the order in which they were asked.
 fn plans(broker: &Broker, asked: Vec<CreatableTopic>) -> Vec<(TopicName, Result<Plan, Refusal>)> {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let mut collisions = Collisions::among(&catalog);
     let mut count: BTreeMap<TopicName, usize> = BTreeMap::new();
     for topic in &asked {

@@ -1,6 +1,6 @@
 //! DeleteGroups: groups without members go, with their offsets.
 
-use daybook_command::{Command, DeleteGroup, Outcome};
+use daybook_command::DeleteGroup;
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
@@ -23,15 +23,19 @@ async fn delete(broker: &Broker, group: GroupId) -> Result<(), ErrorCode> {
     }
     broker.coordinator.may_delete(&group).map_err(error_code::of_group)?;
     let was_remembered = broker.coordinator.listed(&group).map_err(error_code::of_group)?.is_some();
-    let command = Command::DeleteGroup(DeleteGroup { group: group.clone() });
-    let outcome = broker.apply(command).await.map_err(|error| error_code::of_propose_to_coordinator(&error))?;
+    let command = DeleteGroup { group: group.clone() };
+    let outcome = broker
+        .shards
+        .of_group(&command.group)
+        .propose(command)
+        .await
+        .map_err(|error| error_code::of_propose_to_coordinator(&error))?;
     // Somebody may have joined meanwhile; then the group stands, and starts without offsets.
     broker.coordinator.remove(&group).map_err(error_code::of_group)?;
     match outcome {
-        Outcome::DeleteGroup(Ok(())) => Ok(()),
-        Outcome::DeleteGroup(Err(_)) if was_remembered => Ok(()),
-        Outcome::DeleteGroup(Err(refusal)) => Err(error_code::of_group_refusal(&refusal)),
-        _ => Err(ErrorCode::UnknownServerError),
+        Ok(()) => Ok(()),
+        Err(_) if was_remembered => Ok(()),
+        Err(refusal) => Err(error_code::of_group_refusal(&refusal)),
     }
 }
 

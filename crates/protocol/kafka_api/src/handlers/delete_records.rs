@@ -1,6 +1,6 @@
 //! DeleteRecords: partitions begin later from now on. What lies before is no longer read, and its files go.
 
-use daybook_command::{Command, Outcome, TrimPartition};
+use daybook_command::{TrimPartition, TrimRefusal};
 use daybook_types::{Offset, PartitionId};
 
 use crate::broker::{Broker, Caller};
@@ -23,7 +23,7 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DeleteRec
         }
     }
     // One proposal: all that is asked for in one request goes at one place of the log.
-    let commands: Vec<Command> = planned.iter().flatten().copied().map(Command::TrimPartition).collect();
+    let commands: Vec<TrimPartition> = planned.iter().flatten().copied().collect();
     let mut outcomes = match propose(broker, commands).await {
         Ok(outcomes) => outcomes.into_iter().map(Ok).collect::<Vec<_>>(),
         Err(error) => vec![Err(error); planned.len()],
@@ -32,10 +32,10 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DeleteRec
     let mut results = planned.into_iter().map(|plan| {
         plan?;
         match outcomes.next() {
-            Some(Ok(Outcome::TrimPartition(Ok(start)))) => Ok(start),
-            Some(Ok(Outcome::TrimPartition(Err(refusal)))) => Err(error_code::of_trim(&refusal)),
+            Some(Ok(Ok(start))) => Ok(start),
+            Some(Ok(Err(refusal))) => Err(error_code::of_trim(&refusal)),
             Some(Err(error)) => Err(error),
-            _ => Err(ErrorCode::UnknownServerError),
+            None => Err(ErrorCode::UnknownServerError),
         }
     });
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -53,7 +53,7 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DeleteRec
 }
 
 fn plan(broker: &Broker, topic: &TopicName, asked: &DeleteRecordsPartition) -> Result<TrimPartition, ErrorCode> {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let topic = TopicRef::Name(topic.0.clone()).find(&catalog)?;
     let partition: PartitionId = topic.partition(asked.partition_index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     // Before the offset is looked at, as in Kafka; apply decides.
@@ -67,15 +67,11 @@ fn plan(broker: &Broker, topic: &TopicName, asked: &DeleteRecordsPartition) -> R
     }
 }
 
-async fn propose(broker: &Broker, commands: Vec<Command>) -> Result<Vec<Outcome>, ErrorCode> {
+async fn propose(broker: &Broker, commands: Vec<TrimPartition>) -> Result<Vec<Result<Offset, TrimRefusal>>, ErrorCode> {
     if commands.is_empty() {
         return Ok(Vec::new());
     }
-    let applied = match broker.door.propose(commands).await {
-        Ok(pending) => pending.await,
-        Err(error) => Err(error),
-    };
-    applied.map(|applied| applied.outcomes).map_err(|error| error_code::of_propose(&error))
+    broker.shards.of_whole_request().propose_all(commands).await.map_err(|error| error_code::of_propose(&error))
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

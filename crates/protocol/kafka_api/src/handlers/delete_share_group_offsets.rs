@@ -18,7 +18,7 @@ pub(super) async fn handle(
     if !broker.share.is_known(&group) {
         return refused(&ShareError::UnknownGroup { group });
     }
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let topics: Vec<_> = request.topics.iter().map(|asked| catalog.topic(&asked.topic_name.0)).collect();
     let partitions = topics.iter().flatten().flat_map(|topic| topic.partition_ids()).collect();
     if let Err(error) = broker.share.delete(&group, Some(partitions)).await {

@@ -32,7 +32,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DeleteTopi
     } else {
         request.topic_names.into_iter().map(|name| (Some(name), Uuid::nil())).collect()
     };
-    let mut asked = find(&broker.reader.catalog(), named);
+    let mut asked = find(&broker.shards.catalog(), named);
     let found = asked.iter().filter_map(|asked| asked.outcome.as_ref().ok().copied());
     let commands = found.map(|id| Command::DeleteTopic(DeleteTopic { id })).collect();
     let mut results = topic_change::apply(broker, commands).await.into_iter();

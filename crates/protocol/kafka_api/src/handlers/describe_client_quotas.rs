@@ -31,7 +31,7 @@ pub(super) async fn handle(
             .with_error_message(message)
             .with_entries(None);
     }
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let quotas = catalog.dynamic_configs().of_kind(ResourceKind::ClientQuota);
     let entries = quotas.filter_map(|(name, values)| {
         let entity = Entity::decode(name)?;

@@ -63,7 +63,7 @@ pub(super) async fn handle(
 }
 
 fn describe(broker: &Broker, with: With, resource: DescribeConfigsResource) -> DescribeConfigsResult {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let name = &*resource.resource_name;
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let outcome = match resource.resource_type {

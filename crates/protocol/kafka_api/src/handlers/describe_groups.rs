@@ -28,7 +28,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeGr
             return of_another_kind(caller.version).with_group_id(asked.clone());
         }
         let known = broker.coordinator.describe(&id);
-        let offsets_type = || broker.reader.group_offsets(&id).map(|offsets| offsets.protocol_type);
+        let offsets_type = || broker.shards.of_group(&id).group_offsets(&id).map(|offsets| offsets.protocol_type);
         let group = describe(caller.version, known, offsets_type).with_group_id(asked.clone());
         let shows_operations = request.include_authorized_operations && group.error_code == 0;
         if shows_operations { group.with_authorized_operations(authorized_operations::GROUP) } else { group }

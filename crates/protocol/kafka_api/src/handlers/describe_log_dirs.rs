@@ -19,7 +19,7 @@ pub(super) async fn handle(
     _caller: &Caller,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let topics: Vec<DescribeLogDirsTopic> = match request.topics {
         None => catalog.topics().map(|topic| described(broker, topic, 0..topic.partitions)).collect(),
         // What doesn't exist isn't told of, as in Kafka.
@@ -42,7 +42,7 @@ pub(super) async fn handle(
 
 fn described(broker: &Broker, topic: &Topic, indexes: impl IntoIterator<Item = i32>) -> DescribeLogDirsTopic {
     let partition = |index| {
-        let bytes = broker.reader.partition_bytes(topic.partition(index)?)?;
+        let bytes = broker.shards.of_topic(topic.id).partition_bytes(topic.partition(index)?)?;
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         Some(DescribeLogDirsPartition::default().with_partition_index(index).with_partition_size(bytes))
     };

@@ -33,11 +33,12 @@ pub(super) async fn handle(
 }
 
 fn producers(broker: &Broker, topic: &TopicName, index: i32) -> Result<Vec<ProducerState>, ErrorCode> {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let topic = TopicRef::Name(topic.0.clone()).find(&catalog)?;
     let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let found = broker.reader.producers(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let coordinator_epoch = broker.reader.leader_epoch().0;
+    let found =
+        broker.shards.of_topic(partition.topic).producers(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let coordinator_epoch = broker.shards.of_topic(partition.topic).leader_epoch().0;
     let state = |(id, window): (daybook_types::ProducerId, daybook_shards::ProducerWindow)| {
         ProducerState::default()
             .with_producer_id(ProducerId(id.0))

@@ -21,14 +21,14 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeQu
         return DescribeQuorumResponse::default().with_error_code(code);
     }
     let node = broker.advertised.node;
-    let end = i64::try_from(broker.reader.applied().0 + 1).unwrap_or(i64::MAX);
+    let end = i64::try_from(broker.shards.of_metadata().applied().0 + 1).unwrap_or(i64::MAX);
     let mut this = ReplicaState::default().with_replica_id(node).with_log_end_offset(end);
     if caller.version >= SEEN_FROM {
         this = this.with_last_fetch_timestamp(now().0).with_last_caught_up_timestamp(now().0);
     }
     let partition = PartitionData::default()
         .with_leader_id(node)
-        .with_leader_epoch(broker.reader.leader_epoch().0)
+        .with_leader_epoch(broker.shards.of_metadata().leader_epoch().0)
         .with_high_watermark(end)
         .with_current_voters(vec![this]);
     let topics = request

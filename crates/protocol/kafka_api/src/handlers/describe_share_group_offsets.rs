@@ -50,7 +50,7 @@ pub(super) async fn answer(
             Err(error) => (Vec::new(), Some(error)),
         };
         out.length(topics.len());
-        let leader_epoch = broker.reader.leader_epoch().0;
+        let leader_epoch = broker.shards.of_whole_request().leader_epoch().0;
         topics.iter().for_each(|topic| write(&mut out, caller.version, leader_epoch, topic));
         out.i16(error_code::code(error.as_ref().map(error_code::of_share)));
         match error {
@@ -69,7 +69,7 @@ pub(super) async fn answer(
 
 fn topics(broker: &Broker, asked: &DescribeShareGroupOffsetsRequestGroup) -> Result<Vec<Topic>, ShareError> {
     let kept = broker.share.offsets(&group_id(&asked.group_id))?;
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let Some(names) = &asked.topics else {
         let of_topic = |of_topic: &[KeptOffset]| {
             let topic = catalog.topic_by_id(of_topic.first()?.partition.topic)?;

@@ -22,7 +22,7 @@ pub(super) async fn handle(
     _caller: &Caller,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let (from_topic, from_partition) = match &request.cursor {
         Some(cursor) => (cursor.topic_name.0.clone(), cursor.partition_index),
         None => (StrBytes::default(), 0),
@@ -70,7 +70,7 @@ fn described(
     topic: &Topic,
     partitions: std::ops::Range<usize>,
 ) -> DescribeTopicPartitionsResponseTopic {
-    let (node, leader_epoch) = (broker.advertised.node, broker.reader.leader_epoch().0);
+    let (node, leader_epoch) = (broker.advertised.node, broker.shards.of_topic(topic.id).leader_epoch().0);
     let partition = |index: usize| {
         DescribeTopicPartitionsResponsePartition::default()
             .with_partition_index(i32::try_from(index).unwrap_or(0))

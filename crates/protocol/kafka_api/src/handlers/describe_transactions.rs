@@ -17,13 +17,14 @@ pub(super) async fn handle(
     _caller: &Caller,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let mut asked = request.transactional_ids;
     // Each is told once: an answer can't be made larger by asking for it again.
     asked.sort();
     asked.dedup();
     let states = asked.into_iter().map(|id| {
-        let found = broker.reader.look_at_transactions(|all| all.get(&TransactionalId::new(&id.0)).cloned());
+        let key = TransactionalId::new(&id.0);
+        let found = broker.shards.of_transaction(&key).look_at_transactions(|all| all.get(&key).cloned());
         state(&catalog, &id, found).with_transactional_id(id)
     });
     DescribeTransactionsResponse::default().with_transaction_states(states.collect())

@@ -13,7 +13,7 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: ElectLead
     if !ELECTION_TYPES.contains(&request.election_type) {
         return ElectLeadersResponse::default().with_error_code(error_code::code(Some(ErrorCode::InvalidRequest)));
     }
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     // Where all partitions are asked for, those that need no election aren't told of.
     let asked = request.topic_partitions.unwrap_or_default();
     let results = asked.into_iter().map(|asked| {

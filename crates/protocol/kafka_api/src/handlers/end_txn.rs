@@ -1,6 +1,6 @@
 //! EndTxn: all of a transaction becomes visible at once, or none of it ever does.
 
-use daybook_command::{Command, EndTransaction, Outcome};
+use daybook_command::EndTransaction;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
@@ -21,10 +21,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: EndTxnRequ
         commits: request.committed,
         bumps_epoch,
     };
-    let ended = transactional::apply(broker, Command::EndTransaction(end), |outcome| match outcome {
-        Outcome::EndTransaction(result) => Some(result),
-        _ => None,
-    });
+    let ended = transactional::apply(broker.shards.of_transaction(&end.producer.transactional_id), end);
     match ended.await {
         Ok(told) if bumps_epoch => {
             EndTxnResponse::default().with_producer_id(ProducerId(told.id.0)).with_producer_epoch(told.epoch.0)

@@ -32,13 +32,13 @@ pub(super) async fn answer(
     request: FetchRequest,
 ) -> Result<Answer, super::RequestError> {
     let version = caller.version;
-    let window_max = broker.quotas.window_max(&broker.reader.catalog(), Measure::Fetch, &caller.client_id);
+    let window_max = broker.quotas.window_max(&broker.shards.catalog(), Measure::Fetch, &caller.client_id);
     let limits = Limits {
         bytes_max: usize::try_from(request.max_bytes)
             .unwrap_or(0)
             .min(broker.options.fetch_bytes_max)
             .min(window_max.unwrap_or(usize::MAX)),
-        leader_epoch: broker.reader.leader_epoch(),
+        leader_epoch: broker.shards.of_whole_request().leader_epoch(),
         isolation: isolation::of(request.isolation_level),
     };
     let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0).min(limits.bytes_max);
@@ -48,7 +48,7 @@ pub(super) async fn answer(
         Ok(fetching) => fetching,
         Err(error) => return Ok(encode_error(version, correlation_id, error)),
     };
-    let targets = targets(&broker.reader.catalog(), &limits, &fetching.partitions);
+    let targets = targets(&broker.shards.catalog(), &limits, &fetching.partitions);
     let Handled { output: gathered, busy } = busy(wait_for_records(broker, targets, limits, bytes_min, wait_max)).await;
     let throttle_ms = throttle(broker, caller, gathered.iter().map(|gathered| gathered.bytes).sum(), busy);
     if throttle_ms > 0 {
@@ -73,7 +73,7 @@ pub(super) async fn answer(
 
 /// Notes what the client gets, and how long it took: how long it has to wait. If it has to, it gets nothing, which isn't counted.
 fn throttle(broker: &Broker, caller: &Caller, bytes: usize, busy: Duration) -> u32 {
-    let (catalog, now_ms) = (broker.reader.catalog(), broker.monotonic_ms());
+    let (catalog, now_ms) = (broker.shards.catalog(), broker.monotonic_ms());
     let (quotas, client_id, bytes) = (&broker.quotas, &*caller.client_id, bytes as f64);
     let of_bytes = quotas.record(&catalog, Measure::Fetch, client_id, bytes, now_ms);
     let throttle_ms = of_bytes.max(quotas.record_request(&catalog, client_id, busy, now_ms));
@@ -123,7 +123,7 @@ async fn wait_for_records(
     wait_max: Duration,
 ) -> Vec<Gathered> {
     let deadline = Instant::now() + wait_max;
-    let (mut targets, mut gathered) = gather(&broker.reader, targets, limits).await;
+    let (mut targets, mut gathered) = gather(broker.shards.of_whole_request(), targets, limits).await;
     let existing: Vec<_> = targets.iter().filter_map(|target| target.partition.ok()).collect();
     if is_enough(&targets, &gathered, bytes_min) || wait_max.is_zero() || existing.is_empty() {
         return gathered;
@@ -131,8 +131,8 @@ async fn wait_for_records(
     let mut stopping = broker.stopping.clone();
     loop {
         // Made before the read: what is added after it ends the wait.
-        let mut watch = broker.reader.watch(&existing);
-        (targets, gathered) = gather(&broker.reader, targets, limits).await;
+        let mut watch = broker.shards.of_whole_request().watch(&existing);
+        (targets, gathered) = gather(broker.shards.of_whole_request(), targets, limits).await;
         if is_enough(&targets, &gathered, bytes_min) {
             return gathered;
         }

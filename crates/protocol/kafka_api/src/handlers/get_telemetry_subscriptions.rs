@@ -17,7 +17,7 @@ pub(super) async fn handle(
     request: GetTelemetrySubscriptionsRequest,
 ) -> GetTelemetrySubscriptionsResponse {
     let instance = if request.client_instance_id.is_nil() { Uuid::new_v4() } else { request.client_instance_id };
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let subscribed =
         broker.telemetry.subscribe(catalog.dynamic_configs(), instance, &caller.as_client(), broker.monotonic_ms());
     match subscribed {

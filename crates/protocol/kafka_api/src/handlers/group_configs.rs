@@ -24,7 +24,8 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Told>, Refusal
     if name.is_empty() {
         return Err(Refusal::new(ErrorCode::InvalidRequest, "a group needs a name"));
     }
-    let mut own = broker.reader.group_configs(&GroupId::new(name));
+    let group = GroupId::new(name);
+    let mut own = broker.shards.of_group(&group).group_configs(&group);
     let told = |definition: &'static Definition| Told {
         definition,
         own: own.remove(definition.name),

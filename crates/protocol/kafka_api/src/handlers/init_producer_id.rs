@@ -1,7 +1,7 @@
 //! InitProducerId: an id with which a producer's batches are written once, however often it sends them (KIP-98); and, for a
 //! transactional id, the only producer it has from now on.
 
-use daybook_command::{AllocateProducerId, Command, InitProducer, Outcome, ProducerIdAllocated};
+use daybook_command::{AllocateProducerId, InitProducer, ProducerIdAllocated};
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
 
 use crate::broker::{Broker, Caller};
@@ -33,11 +33,8 @@ async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Produce
     }
     let Some(transactional_id) = request.transactional_id else {
         // A producer that already has an id gets another all the same, as in Kafka: only transactions need the old one bumped.
-        return match broker.apply(Command::AllocateProducerId(AllocateProducerId)).await {
-            Ok(Outcome::AllocateProducerId(allocated)) => Ok(allocated),
-            Ok(_) => Err(ErrorCode::UnknownServerError),
-            Err(error) => Err(error_code::of_propose_to_coordinator(&error)),
-        };
+        let allocated = broker.shards.of_metadata().propose(AllocateProducerId).await;
+        return allocated.map_err(|error| error_code::of_propose_to_coordinator(&error));
     };
     if transactional_id.0.is_empty() {
         return Err(ErrorCode::InvalidRequest);
@@ -49,11 +46,7 @@ async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Produce
     let expected = (request.producer_id.0 != -1)
         .then_some((ProducerId(request.producer_id.0), ProducerEpoch(request.producer_epoch)));
     let command = InitProducer { transactional_id: TransactionalId::new(&transactional_id.0), timeout_ms, expected };
-    transactional::apply(broker, Command::InitProducer(command), |outcome| match outcome {
-        Outcome::InitProducer(result) => Some(result),
-        _ => None,
-    })
-    .await
+    transactional::apply(broker.shards.of_transaction(&command.transactional_id), command).await
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

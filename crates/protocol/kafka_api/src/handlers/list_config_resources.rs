@@ -36,7 +36,7 @@ pub(super) async fn handle(
 }
 
 fn names(broker: &Broker, resource_type: i8) -> Vec<String> {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     match resource_type {
         TOPIC => catalog.topics().map(|topic| topic.name.to_string()).collect(),
         BROKER => vec![broker.options.node_id.to_string()],
@@ -44,7 +44,12 @@ fn names(broker: &Broker, resource_type: i8) -> Vec<String> {
             let subscriptions = catalog.dynamic_configs().of_kind(ResourceKind::ClientMetrics);
             subscriptions.map(|(name, _)| name.to_owned()).collect()
         }
-        GROUP => broker.reader.groups_with_configs().into_iter().map(|group| group.as_str().to_owned()).collect(),
+        GROUP => broker
+            .shards
+            .all()
+            .flat_map(|shard| shard.groups_with_configs())
+            .map(|group| group.as_str().to_owned())
+            .collect(),
         // Log levels are nothing that clients see here.
         _ => Vec::new(),
     }

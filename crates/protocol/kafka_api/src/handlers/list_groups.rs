@@ -16,7 +16,8 @@ use crate::wire::{StrBytes, text};
 const SHARE_TYPE: &str = "share";
 
 pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
-    let mut response = answer(&request, broker.coordinator.list(), broker.reader.groups());
+    let mut response =
+        answer(&request, broker.coordinator.list(), broker.shards.all().flat_map(|shard| shard.groups()).collect());
     if response.error_code == 0 && passes(&request.types_filter, SHARE_TYPE) {
         response.groups.extend(broker.share.list().iter().filter_map(|group| listed_share_group(&request, group)));
     }

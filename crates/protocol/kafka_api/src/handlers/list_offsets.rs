@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use daybook_shards::{Isolation, ReadError, Reader};
+use daybook_shards::{Isolation, ReadError, ShardHandle};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 use tracing::error;
 
@@ -102,14 +102,15 @@ async fn answer(
     asked: &ListOffsetsPartition,
 ) -> Result<Found, ErrorCode> {
     let what = what(asked.timestamp, version)?;
-    let leader_epoch = broker.reader.leader_epoch();
     let partition = {
-        let catalog = broker.reader.catalog();
+        let catalog = broker.shards.catalog();
         let topic = TopicRef::Name(topic.0.clone()).find(&catalog)?.clone();
         topic.partition(asked.partition_index).ok_or(ErrorCode::UnknownTopicOrPartition)?
     };
+    let shard = broker.shards.of_topic(partition.topic);
+    let leader_epoch = shard.leader_epoch();
     error_code::check_leader_epoch(asked.current_leader_epoch, leader_epoch)?;
-    let ends = broker.reader.partition(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let ends = shard.partition(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let end = match isolation {
         Isolation::Uncommitted => ends.end_offset,
         Isolation::Committed => ends.stable_offset,
@@ -121,11 +122,11 @@ async fn answer(
         Asked::LatestTiered => Ok(NOTHING),
         // Look-ups by time may have to ask the disk.
         Asked::AtOrAfter(timestamp) => {
-            let look = move |reader: &Reader| reader.offset_for_timestamp(partition, timestamp);
+            let look = move |shard: &ShardHandle| shard.offset_for_timestamp(partition, timestamp);
             look_up(broker, partition, leader_epoch.0, look).await.map(|found| found.before(end))
         }
         Asked::MaxTimestamp => {
-            let look = move |reader: &Reader| reader.max_timestamp(partition);
+            let look = move |shard: &ShardHandle| shard.max_timestamp(partition);
             look_up(broker, partition, leader_epoch.0, look).await.map(|found| found.before(end))
         }
     }
@@ -135,10 +136,10 @@ async fn look_up(
     broker: &Broker,
     partition: PartitionId,
     leader_epoch: i32,
-    how: impl FnOnce(&Reader) -> Result<Option<(Offset, TimestampMs)>, ReadError> + Send + 'static,
+    how: impl FnOnce(&ShardHandle) -> Result<Option<(Offset, TimestampMs)>, ReadError> + Send + 'static,
 ) -> Result<Found, ErrorCode> {
-    let reader = broker.reader.clone();
-    match tokio::task::spawn_blocking(move || how(&reader)).await {
+    let shard = broker.shards.of_topic(partition.topic).clone();
+    match tokio::task::spawn_blocking(move || how(&shard)).await {
         Ok(Ok(Some((offset, timestamp)))) => Ok(Found { offset: offset.0, timestamp: timestamp.0, leader_epoch }),
         Ok(Ok(None)) => Ok(NOTHING),
         Ok(Err(fault)) => {

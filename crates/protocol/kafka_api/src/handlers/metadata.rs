@@ -47,7 +47,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: MetadataRe
 }
 
 fn all(broker: &Broker, with_operations: bool) -> Vec<MetadataResponseTopic> {
-    broker.reader.catalog().topics().map(|topic| describe(broker, topic, with_operations)).collect()
+    broker.shards.catalog().topics().map(|topic| describe(broker, topic, with_operations)).collect()
 }
 
 async fn some(
@@ -63,7 +63,7 @@ async fn some(
     }
     let names: BTreeSet<StrBytes> = asked.into_iter().filter_map(|topic| topic.name).map(|name| name.0).collect();
     let missing: Vec<LegalName> = {
-        let catalog = broker.reader.catalog();
+        let catalog = broker.shards.catalog();
         let missing = names.iter().filter(|name| catalog.topic(name).is_none());
         missing.filter_map(|name| LegalName::new(name).ok()).collect()
     };
@@ -71,7 +71,7 @@ async fn some(
         true => topic_change::create_with_defaults(broker, &missing).await,
         false => Ok(()),
     };
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let topic = |name: StrBytes| match catalog.topic(&name) {
         Some(topic) => describe(broker, topic, with_operations),
         None => {
@@ -87,7 +87,7 @@ async fn some(
 }
 
 fn by_id(broker: &Broker, asked: Vec<MetadataRequestTopic>, with_operations: bool) -> Vec<MetadataResponseTopic> {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let ids: BTreeSet<_> = asked.iter().map(|topic| topic.topic_id).filter(|id| !id.is_nil()).collect();
     let topic = |id| match catalog.topic_by_id(TopicId(id)) {
         Some(topic) => describe(broker, topic, with_operations),
@@ -104,7 +104,7 @@ fn unknown(error: ErrorCode, name: Option<TopicName>) -> MetadataResponseTopic {
 }
 
 fn describe(broker: &Broker, topic: &Topic, with_operations: bool) -> MetadataResponseTopic {
-    let (node, leader_epoch) = (broker.advertised.node, broker.reader.leader_epoch().0);
+    let (node, leader_epoch) = (broker.advertised.node, broker.shards.of_topic(topic.id).leader_epoch().0);
     let partition = |index| {
         MetadataResponsePartition::default()
             .with_partition_index(index)

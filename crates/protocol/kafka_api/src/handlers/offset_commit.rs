@@ -1,6 +1,6 @@
 //! OffsetCommit: a group keeps how far it has come.
 
-use daybook_command::{Command, CommitOffsets, OffsetToCommit};
+use daybook_command::{CommitOffsets, OffsetToCommit};
 use daybook_group_coordinator::{Generation, InstanceId, MemberClaim, MemberId};
 use daybook_types::GroupId;
 
@@ -42,8 +42,13 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetComm
 
 async fn commit(broker: &Broker, group: GroupId, offsets: Vec<OffsetToCommit>) -> Result<(), ErrorCode> {
     let protocol_type = protocol_type(broker, &group);
-    let command = Command::CommitOffsets(CommitOffsets { group, protocol_type, offsets });
-    broker.apply(command).await.map(drop).map_err(|error| error_code::of_propose_to_coordinator(&error))
+    let command = CommitOffsets { group, protocol_type, offsets };
+    broker
+        .shards
+        .of_group(&command.group)
+        .propose(command)
+        .await
+        .map_err(|error| error_code::of_propose_to_coordinator(&error))
 }
 
 fn response((name, partitions): TopicOutcomes) -> OffsetCommitResponseTopic {

@@ -1,6 +1,6 @@
 //! OffsetDelete: a group forgets how far it has come in some partitions, unless somebody in it reads them.
 
-use daybook_command::{Command, DeleteOffsets, Outcome};
+use daybook_command::DeleteOffsets;
 use daybook_types::{GroupId, PartitionId};
 
 use super::member_ref::group_id;
@@ -32,10 +32,10 @@ fn sort(broker: &Broker, group: &GroupId, request: OffsetDeleteRequest) -> Resul
     let names: Vec<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
     let subscribed = broker.coordinator.subscribed(group, &names).map_err(error_code::of_group)?;
     let is_known = broker.coordinator.listed(group).map_err(error_code::of_group)?.is_some();
-    if !is_known && broker.reader.group_offsets(group).is_none() {
+    if !is_known && broker.shards.of_group(group).group_offsets(group).is_none() {
         return Err(ErrorCode::GroupIdNotFound);
     }
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let topics = request.topics.into_iter().zip(subscribed).map(|(asked, is_subscribed)| {
         let found = TopicRef::Name(asked.name.0.clone()).find(&catalog);
         let outcome = |index: i32| {
@@ -53,11 +53,10 @@ async fn delete(broker: &Broker, group: GroupId, partitions: Vec<PartitionId>) -
     if partitions.is_empty() {
         return Ok(());
     }
-    let command = Command::DeleteOffsets(DeleteOffsets { group, partitions });
-    match broker.apply(command).await {
+    let command = DeleteOffsets { group, partitions };
+    match broker.shards.of_group(&command.group).propose(command).await {
         // A group that has members and no offsets has nothing to forget.
-        Ok(Outcome::DeleteOffsets(_)) => Ok(()),
-        Ok(_) => Err(ErrorCode::UnknownServerError),
+        Ok(_) => Ok(()),
         Err(error) => Err(error_code::of_propose_to_coordinator(&error)),
     }
 }

@@ -62,7 +62,9 @@ fn error_of(broker: &Broker, asked: &OffsetFetchRequestGroup) -> Option<ErrorCod
     match broker.coordinator.check_fetch(&group, &member_id(member), Generation(asked.member_epoch)) {
         Err(error) => Some(error_code::of_group(error)),
         Ok(Some(())) => None,
-        Ok(None) => broker.reader.group_offsets(&group).is_none().then_some(ErrorCode::GroupIdNotFound),
+        Ok(None) => {
+            broker.shards.of_group(&group).group_offsets(&group).is_none().then_some(ErrorCode::GroupIdNotFound)
+        }
     }
 }
 
@@ -74,10 +76,11 @@ fn topics(
 ) -> Vec<OffsetFetchResponseTopics> {
     let group = GroupId::new(group);
     // Looked at first: what a transaction commits between the two looks is then told as committed, never as if it weren't there.
-    let unstable = if require_stable { broker.reader.unstable_offsets(&group) } else { BTreeSet::new() };
-    let offsets = broker.reader.group_offsets(&group).unwrap_or_default();
+    let unstable =
+        if require_stable { broker.shards.of_group(&group).unstable_offsets(&group) } else { BTreeSet::new() };
+    let offsets = broker.shards.of_group(&group).group_offsets(&group).unwrap_or_default();
     let committed = Told { offsets, unstable };
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     match asked {
         Some(asked) => asked.into_iter().map(|topic| some(&catalog, &committed, topic)).collect(),
         None => all(&catalog, &committed),

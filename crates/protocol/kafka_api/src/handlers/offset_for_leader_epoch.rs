@@ -20,7 +20,7 @@ pub(super) async fn handle(
     _caller: &Caller,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let topics = request.topics.into_iter().map(|topic| {
         let partition = |asked: &OffsetForLeaderPartition| {
             let found = end(broker, &catalog, &topic.topic.0, asked);
@@ -44,9 +44,10 @@ fn end(
     asked: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
     let partition = catalog.topic(topic).and_then(|topic| topic.partition(asked.partition));
-    let ends = partition.and_then(|partition| broker.reader.partition(partition));
-    let ends = ends.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let current = broker.reader.leader_epoch();
+    let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let shard = broker.shards.of_topic(partition.topic);
+    let ends = shard.partition(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let current = shard.leader_epoch();
     check_leader_epoch(asked.current_leader_epoch, current)?;
     match asked.leader_epoch {
         epoch if (0..=current.0).contains(&epoch) => Ok((epoch, ends.end_offset.0)),

@@ -70,7 +70,7 @@ pub(crate) struct Produced {
 
 /// Checks a request. The commands, if any, are to be proposed, and [`Waiting::proposed`] told of it.
 pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -> (Vec<Command>, Waiting) {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let acks_refusal = (!matches!(request.acks, -1..=1)).then_some(ErrorCode::InvalidRequiredAcks);
     let now = now();
     let transactional_id = request.transactional_id.as_ref().map(|id| TransactionalId::new(&id.0));
@@ -135,7 +135,7 @@ impl Waiting {
             Proposal::Pending(pending) => Some(pending.await),
             Proposal::Refused(error) => Some(Err(error.clone())),
         };
-        let nothing = Applied { lsn: Default::default(), stage: daybook_command::Stage::Applied, outcomes: Vec::new() };
+        let nothing = Applied { lsn: Default::default(), stage: daybook_command::Stage::Applied, answer: Vec::new() };
         Produced { acks: self.acks, topics: std::mem::take(&mut self.topics), applied: applied.unwrap_or(Ok(nothing)) }
     }
 }
@@ -144,7 +144,7 @@ impl Waiting {
 pub(crate) fn answer(head: &Head, produced: Produced, throttle_ms: u32) -> Result<Option<Answer>, End> {
     let Produced { acks, topics, applied } = produced;
     let version = head.version;
-    let mut outcomes = applied.map(|applied| applied.outcomes.into_iter());
+    let mut outcomes = applied.map(|applied| applied.answer.into_iter());
     let mut first_error = None;
     let mut responses = Vec::with_capacity(topics.len());
     for topic in topics {

@@ -15,7 +15,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: PushTeleme
         is_known_compression: COMPRESSIONS.contains(&request.compression_type),
         bytes: request.metrics.len(),
     };
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     let (instance, now_ms) = (request.client_instance_id, broker.monotonic_ms());
     let judged = broker.telemetry.push(catalog.dynamic_configs(), instance, &caller.as_client(), push, now_ms);
     if judged.is_ok() {

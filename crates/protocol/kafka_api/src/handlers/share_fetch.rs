@@ -44,7 +44,7 @@ pub(super) async fn answer(
 /// Notes what the member gets, and how long it took: how long it has to wait for the next. What it has acquired goes out all the
 /// same, as nobody else may have it meanwhile.
 fn throttle(broker: &Broker, caller: &Caller, bytes: usize, busy: Duration) -> u32 {
-    let (catalog, now_ms) = (broker.reader.catalog(), broker.monotonic_ms());
+    let (catalog, now_ms) = (broker.shards.catalog(), broker.monotonic_ms());
     let of_bytes = broker.quotas.record(&catalog, Measure::Fetch, &caller.client_id, bytes as f64, now_ms);
     of_bytes.max(broker.quotas.record_request(&catalog, &caller.client_id, busy, now_ms))
 }
@@ -71,7 +71,7 @@ async fn handle(
     if request.share_session_epoch == EPOCH_FINAL {
         broker.share.end_session(&group, &member);
     } else if !fetches_nothing {
-        let window_max = broker.quotas.window_max(&broker.reader.catalog(), Measure::Fetch, &caller.client_id);
+        let window_max = broker.quotas.window_max(&broker.shards.catalog(), Measure::Fetch, &caller.client_id);
         let bytes_max = broker.options.fetch_bytes_max.min(window_max.unwrap_or(usize::MAX));
         let fetch = FetchAsk {
             group,

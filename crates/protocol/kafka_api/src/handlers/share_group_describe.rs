@@ -21,7 +21,7 @@ pub(super) async fn handle(
     _caller: &Caller,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
-    let catalog = broker.reader.catalog();
+    let catalog = broker.shards.catalog();
     // Told once each: the answer can't be made larger than the groups are by asking for the same ones again.
     let mut seen = HashSet::new();
     let groups = request.group_ids.iter().filter(|asked| seen.insert(*asked)).map(|asked| {

@@ -79,7 +79,7 @@ fn beat(
 
 /// Whether a group of this name has members or offsets of another protocol.
 fn is_of_other_kind(broker: &Broker, group: &GroupId) -> bool {
-    broker.coordinator.may_delete(group).is_err() || broker.reader.group_offsets(group).is_some()
+    broker.coordinator.may_delete(group).is_err() || broker.shards.of_group(group).group_offsets(group).is_some()
 }
 
 fn assignment(assignment: &Assignment) -> share_group_heartbeat_response::Assignment {

@@ -60,7 +60,7 @@ fn acknowledgement((first, last, types): RawBatch<'_>, renews: bool) -> Result<A
 /// The code for one partition: one whose topic isn't there is told apart from one that its topic doesn't have.
 pub(super) fn code_of(broker: &Broker, partition: PartitionId, error: &ShareError) -> ErrorCode {
     match error_code::of_share(error) {
-        ErrorCode::UnknownTopicOrPartition if broker.reader.catalog().topic_by_id(partition.topic).is_none() => {
+        ErrorCode::UnknownTopicOrPartition if broker.shards.catalog().topic_by_id(partition.topic).is_none() => {
             ErrorCode::UnknownTopicId
         }
         code => code,

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use daybook_catalog::Catalog;
-use daybook_command::{Applied, Command, CreateTopic, Outcome, TopicRefusal};
+use daybook_command::{Command, CreateTopic, Outcome, TopicRefusal};
 use daybook_types::{TopicId, TopicName};
 use uuid::Uuid;
 
@@ -21,12 +21,8 @@ pub(super) async fn apply(broker: &Broker, commands: Vec<Command>) -> Vec<Result
     if count == 0 {
         return Vec::new();
     }
-    let applied = match broker.door.propose(commands).await {
-        Ok(pending) => pending.await,
-        Err(error) => Err(error),
-    };
-    match applied {
-        Ok(Applied { outcomes, .. }) => outcomes.into_iter().map(outcome).collect(),
+    match broker.shards.of_metadata().propose_all(commands).await {
+        Ok(outcomes) => outcomes.into_iter().map(outcome).collect(),
         Err(error) => {
             let refusal = Refusal::new(error_code::of_propose_to_controller(&error), error.to_string());
             vec![Err(refusal); count]
@@ -50,7 +46,7 @@ fn of_topic(refusal: &TopicRefusal) -> Refusal {
 
 /// Makes topics that somebody asked about, with everything by default. One that another request made meanwhile is as good.
 pub(super) async fn create_with_defaults(broker: &Broker, names: &[TopicName]) -> Result<(), ErrorCode> {
-    let mut collisions = Collisions::among(&broker.reader.catalog());
+    let mut collisions = Collisions::among(&broker.shards.catalog());
     let mut commands = Vec::new();
     for name in names.iter().take(TOPICS_PER_REQUEST_MAX) {
         if collisions.with(name.as_str()).is_none() {

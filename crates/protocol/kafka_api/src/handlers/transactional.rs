@@ -1,9 +1,9 @@
 //! What the requests of transactions share: how they name a producer, and which codes their versions know.
 
-use daybook_command::{Command, Outcome, ProposeError, TransactionRefusal, TransactionalProducer};
+use daybook_command::{Proposable, ProposeError, TransactionRefusal, TransactionalProducer};
+use daybook_shards::ShardHandle;
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
 
-use crate::broker::Broker;
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages;
 
@@ -19,23 +19,17 @@ pub(super) fn producer(
     }
 }
 
-/// Writes one step of a transaction and waits until it is decided; `told` picks the answer out of the outcome.
+/// Proposes one step of a transaction and waits until it is decided.
 pub(super) async fn apply<T>(
-    broker: &Broker,
-    command: Command,
-    told: impl FnOnce(Outcome) -> Option<Result<T, TransactionRefusal>>,
+    shard: &ShardHandle,
+    command: impl Proposable<Answer = Result<T, TransactionRefusal>>,
 ) -> Result<T, ErrorCode> {
-    let outcome: Result<Outcome, ProposeError> = broker.apply(command).await;
-    let outcome = outcome.map_err(|error| match error {
-        // It may have happened; asked again, it is answered as the first time.
+    let answer = shard.propose(command).await.map_err(|error| match error {
+        // The step may have been applied. A retry receives the same answer as the first attempt.
         ProposeError::Unknown => ErrorCode::CoordinatorNotAvailable,
         error => error_code::of_propose_to_coordinator(&error),
     })?;
-    match told(outcome) {
-        Some(result) => result.map_err(|refusal| error_code::of_transaction(&refusal)),
-        // One outcome of its kind a command is the door's promise; were it broken, nobody could say what happened.
-        None => Err(ErrorCode::UnknownServerError),
-    }
+    answer.map_err(|refusal| error_code::of_transaction(&refusal))
 }
 
 /// PRODUCER_FENCED came with newer versions (KIP-360): before `first_version` the code for it is the one of an old epoch.

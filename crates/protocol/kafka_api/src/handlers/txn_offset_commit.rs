@@ -1,6 +1,6 @@
 //! TxnOffsetCommit: how far a group has come, once the transaction is committed (KIP-98, KIP-447).
 
-use daybook_command::{Command, CommitOffsets, CommitOffsetsInTransaction, Outcome};
+use daybook_command::{CommitOffsets, CommitOffsetsInTransaction};
 use daybook_group_coordinator::{Generation, InstanceId, MemberClaim, MemberId};
 use daybook_types::GroupId;
 
@@ -63,11 +63,7 @@ async fn commit(
 ) -> Result<(), ErrorCode> {
     let group = &command.commit.group;
     broker.coordinator.check_transactional_commit(group, claim).map_err(error_code::of_group)?;
-    let told = |outcome| match outcome {
-        Outcome::CommitOffsetsInTransaction(result) => Some(result),
-        _ => None,
-    };
-    let result = transactional::apply(broker, Command::CommitOffsetsInTransaction(command), told).await;
+    let result = transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), command).await;
     result.map_err(|error| match error {
         // What the group's log tells of a fenced producer, in Kafka.
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,

@@ -2,7 +2,7 @@
 //!
 //! Between Kafka's brokers it also commits; here ending is the log's own affair, and a transaction is ended whole or not at all.
 
-use daybook_command::{Command, Outcome, SweepTransaction};
+use daybook_command::SweepTransaction;
 use daybook_types::{ProducerEpoch, ProducerId};
 
 use crate::broker::{Broker, Caller};
@@ -43,16 +43,13 @@ async fn abort(broker: &Broker, marker: &WritableTxnMarker, topic: &TopicName, i
         return Err(ErrorCode::InvalidTxnState);
     }
     let partition = {
-        let catalog = broker.reader.catalog();
+        let catalog = broker.shards.catalog();
         let topic = TopicRef::Name(topic.0.clone()).find(&catalog)?;
         topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?
     };
     let (producer, epoch) = (ProducerId(marker.producer_id.0), ProducerEpoch(marker.producer_epoch));
-    let command = Command::SweepTransaction(SweepTransaction::Hanging { partition, producer, epoch });
-    let aborted = transactional::apply(broker, command, |outcome| match outcome {
-        Outcome::SweepTransaction(result) => Some(result),
-        _ => None,
-    });
+    let command = SweepTransaction::Hanging { partition, producer, epoch };
+    let aborted = transactional::apply(broker.shards.of_topic(partition.topic), command);
     aborted.await.map_err(|error| match error {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         error => error,

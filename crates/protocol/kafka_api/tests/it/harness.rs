@@ -1,19 +1,15 @@
 //! A server over a shard in a directory of its own, and a client that speaks in the library's messages.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use daybook_apply::ShardState;
 use daybook_group_coordinator::Coordinator;
 use daybook_kafka_api::{Options, Server};
 use daybook_record::{BatchBuilder, Compression};
-use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
-use daybook_shards::Reader;
-use daybook_types::{NodeId, ShardId, TimestampMs};
-use daybook_world::{Disk, RealClock, RealDisk};
+use daybook_test_shard::TestShard;
+use daybook_types::TimestampMs;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
@@ -36,10 +32,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub port: u16,
-    shard: Shard,
+    log: TestShard,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<()>,
-    dir: TempDir,
 }
 
 /// Options of tests: what a default would let wait or hide is short and plain.
@@ -53,31 +48,18 @@ impl Node {
     }
 
     async fn start_in(dir: TempDir, options: Options) -> Self {
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).expect("the directory opens"));
-        let wal = daybook_wal::Options { segment_bytes: 4 * 1024 * 1024, ..daybook_wal::Options::default() };
-        let storage_options = StorageOptions { wal, kv: daybook_kv::Options::default() };
-        let storage = Storage::open(&disk, dir.path(), Path::new("shard-0"), storage_options).expect("it is sound");
-        let state = ShardState::restore(&storage.kv).expect("it is sound");
-        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
-        let shard_options = ShardOptions {
-            node: NodeId(0),
-            shard: ShardId(0),
-            in_flight_bytes_max: 64 * 1024 * 1024,
-            checkpoint_wal_bytes: 64 * 1024 * 1024,
-            checkpoint_interval: Duration::from_secs(3600),
-        };
-        let shard = Shard::start(storage, state, Arc::new(RealClock), shard_options).await.expect("the shard starts");
-        let topics = reader.clone();
+        let log = TestShard::start_in(dir).await;
+        let topics = log.handle();
         let coordinator =
             Coordinator::start(daybook_group_coordinator::Settings::default(), Arc::new(move || topics.catalog()));
         let addr = ([127, 0, 0, 1], 0).into();
-        let server = Server::bind(addr, options, shard.door(), reader, coordinator).await.expect("a port is free");
+        let server = Server::bind(addr, options, log.shards(), coordinator).await.expect("a port is free");
         let port = server.local_addr().port();
         let (stop, stopped) = oneshot::channel();
         let serving = tokio::spawn(server.run(async move {
             let _ = stopped.await;
         }));
-        Self { port, shard, stop, serving, dir }
+        Self { port, log, stop, serving }
     }
 
     pub async fn connect(&self) -> Client {
@@ -89,8 +71,7 @@ impl Node {
     pub async fn stop(self) -> TempDir {
         drop(self.stop);
         timeout(PATIENCE, self.serving).await.expect("it stops").expect("it doesn't panic");
-        self.shard.stop().await;
-        self.dir
+        self.log.stop().await
     }
 
     /// Stops and starts again: all that was in memory is in files then.

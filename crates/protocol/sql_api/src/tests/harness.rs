@@ -1,17 +1,11 @@
 //! The door over an engine in a directory of its own, and a client of raw messages.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_apply::ShardState;
 use daybook_session::{Sql, SqlOptions, SqlParts};
-use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
-use daybook_shards::Reader;
-use daybook_types::{NodeId, ShardId};
+use daybook_test_shard::TestShard;
 use daybook_view::{ViewOptions, Views};
-use daybook_world::{Disk, RealClock, RealDisk};
-use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -28,11 +22,10 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// Less than most answers, so that writes have to wait for reads.
 const PIPE_BYTES: usize = 4096;
 
-pub struct Door {
+pub struct TestServer {
     pub stop: watch::Sender<bool>,
     shared: Shared,
-    _shard: Shard,
-    _dir: TempDir,
+    _log: TestShard,
 }
 
 /// A message from the server.
@@ -43,31 +36,16 @@ pub struct Client {
     served: JoinHandle<End>,
 }
 
-impl Door {
+impl TestServer {
     pub async fn open() -> Self {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).expect("the directory opens"));
-        let wal = daybook_wal::Options { segment_bytes: 4 * 1024 * 1024, ..daybook_wal::Options::default() };
-        let storage_options = StorageOptions { wal, kv: daybook_kv::Options::default() };
-        let storage = Storage::open(&disk, dir.path(), Path::new("shard-0"), storage_options).expect("it is sound");
-        let state = ShardState::restore(&storage.kv).expect("it is sound");
-        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
-        let shard_options = ShardOptions {
-            node: NodeId(0),
-            shard: ShardId(0),
-            in_flight_bytes_max: 64 * 1024 * 1024,
-            checkpoint_wal_bytes: 64 * 1024 * 1024,
-            checkpoint_interval: Duration::from_secs(3600),
-        };
-        let shard = Shard::start(storage, state, Arc::new(RealClock), shard_options).await.expect("it starts");
-        let door = shard.door();
-        let views = Views::start(reader.clone(), door.clone(), dir.path().join("views"), ViewOptions::default());
+        let log = TestShard::start().await;
+        let views = Views::start(log.handle(), log.dir().join("views"), ViewOptions::default());
         let views = views.await.expect("they start");
-        let sql = Sql::new(SqlParts { reader, door, views, sources: None, options: SqlOptions::default() });
+        let sql = Sql::new(SqlParts { shard: log.handle(), views, sources: None, options: SqlOptions::default() });
         let (stop, stopping) = watch::channel(false);
         let options = Arc::new(Options { message_bytes_max: 1024 * 1024, ..Options::default() });
         let shared = Shared { sql, options, cancels: Cancels::default(), meter: Meter::new(), stopping };
-        Self { stop, shared, _shard: shard, _dir: dir }
+        Self { stop, shared, _log: log }
     }
 
     /// The part of the HTTP port.

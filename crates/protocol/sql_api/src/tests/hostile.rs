@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
-use super::harness::{Door, bind, execute, message, parse, query, startup, text};
+use super::harness::{TestServer, bind, execute, message, parse, query, startup, text};
 
 const CASES: u32 = 200;
 
@@ -53,9 +53,9 @@ fn conversation() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// What the door says to that, whole messages up to its end; a panic is told as what it is.
-fn answers_to(runtime: &tokio::runtime::Runtime, door: &Door, bytes: &[u8]) -> Result<(), TestCaseError> {
+fn answers_to(runtime: &tokio::runtime::Runtime, server: &TestServer, bytes: &[u8]) -> Result<(), TestCaseError> {
     runtime.block_on(async {
-        let mut client = door.connect().await;
+        let mut client = server.connect().await;
         client.send_all(bytes).await;
         client.hang_up().await;
         for (kind, body) in client.until_end().await {
@@ -69,17 +69,17 @@ fn answers_to(runtime: &tokio::runtime::Runtime, door: &Door, bytes: &[u8]) -> R
 #[test]
 fn no_bytes_make_the_door_panic() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let door = runtime.block_on(Door::open());
+    let server = runtime.block_on(TestServer::open());
     let mut runner = TestRunner::new(Config { cases: CASES, ..Config::default() });
     let after_startup = conversation().prop_map(|bytes| [startup(&[("user", "ann")]), bytes].concat());
     let anything = proptest::collection::vec(any::<u8>(), 0..200);
     let startups = proptest::collection::vec(any::<u8>(), 0..60)
         .prop_map(|body| [&(body.len() as u32 + 8).to_be_bytes()[..], &(3u32 << 16).to_be_bytes(), &body].concat());
     let hostile = prop_oneof![8 => after_startup, 1 => anything, 1 => startups];
-    runner.run(&hostile, |bytes| answers_to(&runtime, &door, &bytes)).unwrap();
+    runner.run(&hostile, |bytes| answers_to(&runtime, &server, &bytes)).unwrap();
     // It still serves.
     runtime.block_on(async {
-        let mut client = door.client().await;
+        let mut client = server.client().await;
         client.send(&query("SELECT 1")).await;
         assert_eq!(client.kinds_until_ready().await, "TDCZ");
     });

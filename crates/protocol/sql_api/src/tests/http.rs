@@ -6,18 +6,18 @@ use futures::StreamExt;
 use serde_json::Value;
 use tower::ServiceExt;
 
-use super::harness::{Door, PATIENCE};
+use super::harness::{PATIENCE, TestServer};
 
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
-async fn get(door: &Door, path: &str) -> (StatusCode, Body) {
+async fn get(server: &TestServer, path: &str) -> (StatusCode, Body) {
     let request = Request::get(path).body(Body::empty()).unwrap();
-    let response = door.router().oneshot(request).await.unwrap();
+    let response = server.router().oneshot(request).await.unwrap();
     (response.status(), response.into_body())
 }
 
-async fn refusal(door: &Door, path: &str) -> (StatusCode, Value) {
-    let (status, body) = get(door, path).await;
+async fn refusal(server: &TestServer, path: &str) -> (StatusCode, Value) {
+    let (status, body) = get(server, path).await;
     let body = to_bytes(body, BODY_BYTES_MAX).await.unwrap();
     (status, serde_json::from_slice(&body).unwrap())
 }
@@ -34,7 +34,7 @@ async fn until(stream: &mut BodyDataStream, word: &str) -> String {
 
 #[tokio::test]
 async fn what_is_wrong_is_told_as_a_problem() {
-    let door = Door::open().await;
+    let server = TestServer::open().await;
     for (path, status, sqlstate) in [
         ("/sql/subscribe", 400, "22023"),
         ("/sql/subscribe?query=SELECT%201&form=3", 400, "22023"),
@@ -44,21 +44,21 @@ async fn what_is_wrong_is_told_as_a_problem() {
         ("/sql/subscribe?query=SUBSCRIBE%20nowhere", 404, "42P01"),
         ("/sql/subscribe?query=SELECT%201)%3B%20SELECT%20(2", 400, "42601"),
     ] {
-        let (got, problem) = refusal(&door, path).await;
+        let (got, problem) = refusal(&server, path).await;
         assert_eq!((got.as_u16(), problem["sqlstate"].as_str()), (status, Some(sqlstate)), "{path}: {problem}");
     }
 }
 
 #[tokio::test]
 async fn rows_come_as_messages_until_the_server_stops() {
-    let door = Door::open().await;
-    let (status, body) = get(&door, "/sql/subscribe?query=SELECT%201%20AS%20one%2C%20'a%22b'%20AS%20text").await;
+    let server = TestServer::open().await;
+    let (status, body) = get(&server, "/sql/subscribe?query=SELECT%201%20AS%20one%2C%20'a%22b'%20AS%20text").await;
     assert_eq!(status, StatusCode::OK);
     let mut stream = body.into_data_stream();
     let text = until(&mut stream, "event: progress").await;
     assert!(text.contains("\"diff\":1,\"row\":{\"one\":1,\"text\":\"a\\\"b\"}}\n\n"), "{text}");
     assert!(text.contains("\nid: "), "{text}");
-    door.stop.send_replace(true);
+    server.stop.send_replace(true);
     while let Some(chunk) = tokio::time::timeout(PATIENCE, stream.next()).await.expect("an end") {
         chunk.unwrap();
     }

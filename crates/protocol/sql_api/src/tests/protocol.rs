@@ -1,11 +1,11 @@
 //! What drivers rely on, message by message.
 
-use super::harness::{Door, bind, execute, message, parse, query, startup, startup_packet, text};
+use super::harness::{TestServer, bind, execute, message, parse, query, startup, startup_packet, text};
 
 #[tokio::test]
 async fn a_client_is_welcomed_with_settings_and_a_key() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let server = TestServer::open().await;
+    let mut client = server.connect().await;
     // A request for encryption is answered with one letter, and the connection goes on.
     client.send(&startup_packet(80_877_103, &[])).await;
     assert_eq!(client.byte().await, b'N');
@@ -24,13 +24,13 @@ async fn a_client_is_welcomed_with_settings_and_a_key() {
 
 #[tokio::test]
 async fn a_newer_protocol_is_negotiated_down_and_another_is_refused() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let server = TestServer::open().await;
+    let mut client = server.connect().await;
     client.send(&startup_packet(3 << 16 | 2, &[("user", "ann"), ("_pq_.more", "1")])).await;
     let answers = client.until_ready().await;
     assert_eq!(answers[0], (b'v', [&[0, 3, 0, 0, 0, 0, 0, 1][..], b"_pq_.more\0"].concat()));
     for packet in [startup_packet(2 << 16, &[("user", "ann")]), startup(&[("database", "d")])] {
-        let mut client = door.connect().await;
+        let mut client = server.connect().await;
         client.send(&packet).await;
         let answers = client.until_end().await;
         assert!(answers.iter().any(|(kind, body)| *kind == b'E' && text(body).starts_with("SFATAL")), "{answers:?}");
@@ -39,8 +39,8 @@ async fn a_newer_protocol_is_negotiated_down_and_another_is_refused() {
 
 #[tokio::test]
 async fn a_simple_query_may_have_several_statements_and_ends_at_the_first_error() {
-    let door = Door::open().await;
-    let mut client = door.client().await;
+    let server = TestServer::open().await;
+    let mut client = server.client().await;
     client.send(&query("SELECT 1 AS a, 'x' AS b; SELECT 2")).await;
     assert_eq!(client.kinds_until_ready().await, "TDCTDCZ");
     client.send(&query("SELECT 1; SELECT 1/0; SELECT 2")).await;
@@ -60,8 +60,8 @@ async fn a_simple_query_may_have_several_statements_and_ends_at_the_first_error(
 
 #[tokio::test]
 async fn parameters_come_in_text_and_binary_and_so_do_results() {
-    let door = Door::open().await;
-    let mut client = door.client().await;
+    let server = TestServer::open().await;
+    let mut client = server.client().await;
     let mut request = parse("s", "SELECT $1::bigint + 1 AS n, $2::text AS t", &[20, 25]);
     request.extend(message(b'D', b"Ss\0"));
     request.extend(bind("p", "s", &[1, 0], &[Some(&41i64.to_be_bytes()), Some("ä".as_bytes())], &[1, 0]));
@@ -79,8 +79,8 @@ async fn parameters_come_in_text_and_binary_and_so_do_results() {
 
 #[tokio::test]
 async fn a_portal_gives_its_rows_as_many_at_a_time_as_are_asked_for() {
-    let door = Door::open().await;
-    let mut client = door.client().await;
+    let server = TestServer::open().await;
+    let mut client = server.client().await;
     let mut request = parse("", "SELECT * FROM generate_series(1, 5)", &[]);
     request.extend(bind("", "", &[], &[], &[]));
     for rows in [2, 2, 2, 0] {
@@ -97,8 +97,8 @@ async fn a_portal_gives_its_rows_as_many_at_a_time_as_are_asked_for() {
 
 #[tokio::test]
 async fn in_a_transaction_a_portal_outlives_a_sync() {
-    let door = Door::open().await;
-    let mut client = door.client().await;
+    let server = TestServer::open().await;
+    let mut client = server.client().await;
     client.send(&query("BEGIN")).await;
     assert_eq!(client.until_ready().await.last().unwrap().1, b"T");
     let mut request = parse("", "SELECT * FROM generate_series(1, 3)", &[]);
@@ -114,8 +114,8 @@ async fn in_a_transaction_a_portal_outlives_a_sync() {
 
 #[tokio::test]
 async fn after_an_error_everything_up_to_the_sync_is_passed_over() {
-    let door = Door::open().await;
-    let mut client = door.client().await;
+    let server = TestServer::open().await;
+    let mut client = server.client().await;
     let mut request = parse("", "SELECT nothing_of_that_name", &[]);
     request.extend([bind("", "", &[], &[], &[]), execute("", 0), message(b'S', b"")].concat());
     client.send(&request).await;
@@ -140,8 +140,8 @@ async fn after_an_error_everything_up_to_the_sync_is_passed_over() {
 
 #[tokio::test]
 async fn a_cancel_request_with_the_right_key_ends_a_statement() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let server = TestServer::open().await;
+    let mut client = server.connect().await;
     client.send(&startup(&[("user", "ann")])).await;
     let key = client.until_ready().await.into_iter().find(|(kind, _)| *kind == b'K').unwrap().1;
     // It never ends by itself.
@@ -150,7 +150,7 @@ async fn a_cancel_request_with_the_right_key_ends_a_statement() {
     let mut wrong = key.clone();
     wrong[7] ^= 1;
     for key in [wrong, key] {
-        let mut canceller = door.connect().await;
+        let mut canceller = server.connect().await;
         canceller.send(&[&[0, 0, 0, 16][..], &80_877_102u32.to_be_bytes(), &key].concat()).await;
         assert!(canceller.until_end().await.is_empty(), "who cancels is told nothing");
     }
@@ -163,8 +163,8 @@ async fn a_cancel_request_with_the_right_key_ends_a_statement() {
 
 #[tokio::test]
 async fn copy_streams_lines() {
-    let door = Door::open().await;
-    let mut client = door.client().await;
+    let server = TestServer::open().await;
+    let mut client = server.client().await;
     client
         .send(&query("COPY (SELECT 1 AS a, 'x' || chr(9) || 'y' AS b UNION ALL SELECT 2, NULL ORDER BY 1) TO STDOUT"))
         .await;
@@ -178,12 +178,12 @@ async fn copy_streams_lines() {
 
 #[tokio::test]
 async fn a_stop_is_told_to_who_waits_and_to_who_runs_something() {
-    let door = Door::open().await;
-    let mut idle = door.client().await;
-    let mut busy = door.client().await;
+    let server = TestServer::open().await;
+    let mut idle = server.client().await;
+    let mut busy = server.client().await;
     busy.send(&query("SUBSCRIBE (SELECT 1 AS one)")).await;
     assert_eq!(busy.next().await.unwrap().0, b'T');
-    door.stop.send_replace(true);
+    server.stop.send_replace(true);
     for client in [&mut idle, &mut busy] {
         let answers = client.until_end().await;
         let (kind, body) = answers.last().expect("last words");

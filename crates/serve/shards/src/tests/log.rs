@@ -12,14 +12,16 @@ use daybook_command::{
 use daybook_record::{BatchBuilder, Compression};
 use daybook_segment::PartitionStore;
 use daybook_state_machine::{EntryId, StateMachine};
-use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, Term, TimestampMs, TopicId, TopicName, TransactionalId};
+use daybook_types::{
+    Lsn, Offset, PartitionId, PartitionIndex, ShardId, Term, TimestampMs, TopicId, TopicName, TransactionalId,
+};
 use daybook_world::RealDisk;
 use tempfile::TempDir;
 
-use crate::Reader;
+use crate::ShardHandle;
 
 pub struct Log {
-    pub reader: Reader,
+    pub shard: ShardHandle,
     pub partition: PartitionId,
     other: PartitionId,
     state: ShardState,
@@ -46,10 +48,10 @@ impl Log {
         let dir = tempfile::tempdir().unwrap();
         let files = PartitionStore::open(Arc::new(RealDisk::open(dir.path()).unwrap()), dir.path()).unwrap();
         let state = ShardState::empty();
-        let reader = Reader::new(state.posted(), Arc::new(files));
+        let shard = ShardHandle::read_only(ShardId(0), state.posted(), Arc::new(files));
         let partition = |topic| PartitionId { topic: TopicId::from_bytes([topic; 16]), index: PartitionIndex(0) };
         let mut log = Self {
-            reader,
+            shard,
             partition: partition(1),
             other: partition(2),
             state,

@@ -12,7 +12,7 @@ use daybook_event::{Facts, METADATA_PREFIX};
 use daybook_record::Record;
 use daybook_rewrite::Pace;
 use daybook_segment::Sieve;
-use daybook_shards::{Reader, Stream, StreamIndex};
+use daybook_shards::{ShardHandle, Stream, StreamIndex};
 use daybook_types::{Offset, PartitionId, StreamVersion, TimestampMs};
 
 use super::Broken;
@@ -49,9 +49,9 @@ const KEEPS_ALL: Floor = Floor { from: Offset(0), recorded: None, last: None };
 
 impl<'a> StreamSieve<'a> {
     /// `None` if the partition is no more.
-    pub fn new(reader: &'a Reader, partition: PartitionId, now: TimestampMs, pace: Pace) -> Option<Self> {
-        let end = reader.partition(partition)?.end_offset;
-        Some(Self { index: reader.streams(), partition, end, now, floors: HashMap::new(), pace })
+    pub fn new(shard: &'a ShardHandle, partition: PartitionId, now: TimestampMs, pace: Pace) -> Option<Self> {
+        let end = shard.partition(partition)?.end_offset;
+        Some(Self { index: shard.streams(), partition, end, now, floors: HashMap::new(), pace })
     }
 
     fn floor(&mut self, name: &Bytes) -> Result<Floor, Broken> {

@@ -1,11 +1,8 @@
 //! A store over a shard in a directory of its own, and subscriptions over it.
 
 use std::future::Future;
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_apply::ShardState;
 use daybook_event_store::{
     Append, Direction, EventStore, Expected, NewEvent, Options, Recorded, StreamAppend, StreamFrom, StreamName,
 };
@@ -13,10 +10,7 @@ use daybook_persistent_subscription::{
     Consumer, Definition, Delivery, FilterText, Info, Profile, Settings, Source, StartFrom, SubscriptionName,
     Subscriptions,
 };
-use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
-use daybook_shards::Reader;
-use daybook_types::{NodeId, ShardId};
-use daybook_world::{Disk, RealClock, RealDisk};
+use daybook_test_shard::TestShard;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
@@ -26,8 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub struct Node {
     pub store: EventStore,
     pub subscriptions: Subscriptions,
-    shard: Shard,
-    dir: TempDir,
+    log: TestShard,
 }
 
 impl Node {
@@ -36,23 +29,10 @@ impl Node {
     }
 
     async fn start_in(dir: TempDir) -> Self {
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
-        let wal = daybook_wal::Options { segment_bytes: 4 * 1024 * 1024, ..daybook_wal::Options::default() };
-        let storage_options = StorageOptions { wal, kv: daybook_kv::Options::default() };
-        let storage = Storage::open(&disk, dir.path(), Path::new("shard-0"), storage_options).unwrap();
-        let state = ShardState::restore(&storage.kv).unwrap();
-        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
-        let shard_options = ShardOptions {
-            node: NodeId(0),
-            shard: ShardId(0),
-            in_flight_bytes_max: 64 * 1024 * 1024,
-            checkpoint_wal_bytes: 64 * 1024 * 1024,
-            checkpoint_interval: Duration::from_secs(3600),
-        };
-        let shard = Shard::start(storage, state, Arc::new(RealClock), shard_options).await.unwrap();
-        let store = EventStore::new(shard.door(), reader, Options::default());
+        let log = TestShard::start_in(dir).await;
+        let store = EventStore::new(log.handle(), Options::default());
         let subscriptions = Subscriptions::start(store.clone());
-        Self { store, subscriptions, shard, dir }
+        Self { store, subscriptions, log }
     }
 
     /// In order, or as after a crash: then nobody keeps a last checkpoint.
@@ -61,8 +41,7 @@ impl Node {
             self.subscriptions.close().await;
         }
         drop((self.subscriptions, self.store));
-        self.shard.stop().await;
-        Self::start_in(self.dir).await
+        Self::start_in(self.log.stop().await).await
     }
 
     /// Appends events of these types; returns their positions' end.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_command::{Command, DeleteShareState, Outcome, SharePartitionState};
+use daybook_command::{DeleteShareState, SharePartitionState};
 use daybook_types::{GroupId, Offset, PartitionId};
 
 use super::ShareCoordinator;
@@ -50,14 +50,14 @@ pub type AlterOutcome = (PartitionId, Result<(), ShareError>);
 impl ShareCoordinator {
     /// Every group that has members or has kept something.
     pub fn list(&self) -> Vec<GroupInfo> {
-        let kept = self.inner.reader.share_groups().into_iter().map(|group| (group, false));
+        let kept = self.inner.shard.share_groups().into_iter().map(|group| (group, false));
         let mut all: BTreeMap<GroupId, bool> = kept.collect();
         all.extend(self.inner.groups.lock().keys().map(|group| (group.clone(), true)));
         all.into_iter().map(|(group, has_members)| GroupInfo { group, has_members }).collect()
     }
 
     pub fn is_known(&self, group: &GroupId) -> bool {
-        self.has_members(group) || self.inner.reader.share_group(group).is_some()
+        self.has_members(group) || self.inner.shard.share_group(group).is_some()
     }
 
     pub fn has_members(&self, group: &GroupId) -> bool {
@@ -78,7 +78,7 @@ impl ShareCoordinator {
             };
             return Some(Described { epoch: group.epoch(), members: group.members().map(member).collect() });
         }
-        self.inner.reader.share_group(group).map(|_| Described::default())
+        self.inner.shard.share_group(group).map(|_| Described::default())
     }
 
     /// How far a group has come, by partition.
@@ -86,9 +86,9 @@ impl ShareCoordinator {
         if !self.is_known(group) {
             return Err(ShareError::UnknownGroup { group: group.clone() });
         }
-        let kept = self.inner.reader.share_group(group).unwrap_or_default();
+        let kept = self.inner.shard.share_group(group).unwrap_or_default();
         let offset = |(partition, state): (PartitionId, SharePartitionState)| {
-            let end = self.inner.reader.partition(partition).map(|ends| ends.end_offset);
+            let end = self.inner.shard.partition(partition).map(|ends| ends.end_offset);
             KeptOffset { partition, start: state.start, lag: end.map(|end| lag(&state, end)) }
         };
         Ok(kept.into_iter().map(offset).collect())
@@ -117,7 +117,7 @@ impl ShareCoordinator {
         let inner = &*self.inner;
         let target = inner.share_partition(group, partition)?;
         let mut writing = target.writing().await;
-        let kept = inner.reader.share_partition(group, partition).map(|state| state.epoch);
+        let kept = inner.shard.share_partition(group, partition).map(|state| state.epoch);
         let epoch = kept.map_or(0, |epoch| epoch.wrapping_add(1).max(0));
         let put = target.put(inner, kept, SharePartitionState { epoch, start, runs: Vec::new() }).await;
         // What is kept may be either, if it can't be known: it is looked at again.
@@ -139,15 +139,12 @@ impl ShareCoordinator {
             writing.push((target, target.writing().await));
         }
         let command = DeleteShareState { group: group.clone(), partitions: partitions.clone() };
-        let outcome = inner.propose(Command::DeleteShareState(command)).await;
+        let outcome = inner.shard.propose(command).await;
         for (target, writing) in &mut writing {
             target.forget(writing);
             inner.partitions.lock().remove(&(group.clone(), target.partition));
         }
-        match outcome? {
-            Outcome::DeleteShareState(outcome) => Ok(outcome?),
-            _ => Err(ShareError::Lost),
-        }
+        Ok(outcome??)
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use daybook_partition::{Fate, PartitionLog};
 use daybook_record::{BatchHeader, HEADER_BYTES};
-use daybook_shards::{Piece, ReadError, Reader};
+use daybook_shards::{Piece, ReadError, ShardHandle};
 use daybook_types::{GroupId, Offset, PartitionId};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -85,7 +85,7 @@ impl ShareCoordinator {
         loop {
             // Both made before the look: what comes after it ends the wait.
             released.borrow_and_update();
-            let mut watch = inner.reader.watch(&existing);
+            let mut watch = inner.shard.watch(&existing);
             let is_last = Instant::now() >= deadline;
             let (fetched, has_archived) = inner.look_and_acquire(ask, &targets, is_last).await;
             if has_archived && fetched.is_empty() && !is_last {
@@ -184,8 +184,8 @@ impl Inner {
         if bytes_max == 0 && !at_least_one {
             return Ok(Looked::default());
         }
-        let ends = self.reader.partition(target.partition).ok_or(ShareError::UnknownPartition)?;
-        let log = self.reader.log(target.partition).filter(|_| settings.read_committed);
+        let ends = self.shard.partition(target.partition).ok_or(ShareError::UnknownPartition)?;
+        let log = self.shard.log(target.partition).filter(|_| settings.read_committed);
         let end = log.as_ref().map_or(ends.end_offset, |log| log.look(|tail| tail.stable));
         let (start, end) = (number(ends.start_offset), number(end));
         let now = self.now();
@@ -199,10 +199,10 @@ impl Inner {
         let spans: Vec<Span> = spans.into_iter().filter(|span| span.first < end).collect();
         let Some(first) = spans.first() else { return Ok(Looked::default()) };
         let (partition, records_max) = (target.partition, ask.records_max);
-        let is_hot = self.reader.is_hot(partition, Offset(i64::try_from(first.first).unwrap_or(i64::MAX)));
-        let reader = self.reader.clone();
+        let is_hot = self.shard.is_hot(partition, Offset(i64::try_from(first.first).unwrap_or(i64::MAX)));
+        let shard = self.shard.clone();
         let limits = Limits { end, records_max, bytes_max, at_least_one };
-        let read = move || read_spans(&reader, partition, &spans, limits, log.as_deref());
+        let read = move || read_spans(&shard, partition, &spans, limits, log.as_deref());
         let looked =
             if is_hot { read() } else { tokio::task::spawn_blocking(read).await.map_err(|_| ShareError::Lost)? };
         Ok(looked?)
@@ -261,7 +261,7 @@ struct Limits {
 }
 
 fn read_spans(
-    reader: &Reader,
+    shard: &ShardHandle,
     partition: PartitionId,
     spans: &[Span],
     limits: Limits,
@@ -279,7 +279,7 @@ fn read_spans(
             if records >= records_max || (looked.bytes >= bytes_max && !(is_first && at_least_one)) {
                 return Ok(looked);
             }
-            let fetched = reader.read(partition, Offset(i64::try_from(at).unwrap_or(i64::MAX)), 1, true)?;
+            let fetched = shard.read(partition, Offset(i64::try_from(at).unwrap_or(i64::MAX)), 1, true)?;
             let next = number(fetched.next_offset);
             let is_too_much = looked.bytes + fetched.bytes > bytes_max && !(is_first && at_least_one);
             if fetched.bytes == 0 || next <= at || is_too_much {

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use daybook_command::{Command, Outcome, PutSharePartition, SharePartitionState};
+use daybook_command::{PutSharePartition, SharePartitionState};
 use daybook_delivery::MonotonicMs;
 use daybook_types::{GroupId, Offset, PartitionId, TimestampMs};
 use parking_lot::Mutex;
@@ -66,7 +66,7 @@ impl SharePartition {
         if self.window.lock().is_some() {
             return Ok(());
         }
-        let state = match inner.reader.share_partition(&self.group, self.partition) {
+        let state = match inner.shard.share_partition(&self.group, self.partition) {
             Some(state) => state,
             None => {
                 let state = SharePartitionState { start: self.first_offset(inner).await?, ..Default::default() };
@@ -101,21 +101,18 @@ impl SharePartition {
 
     pub async fn put(&self, inner: &Inner, only_if: Option<i32>, state: SharePartitionState) -> Result<(), ShareError> {
         let put = PutSharePartition { group: self.group.clone(), partition: self.partition, only_if, state };
-        match inner.propose(Command::PutSharePartition(put)).await? {
-            Outcome::PutSharePartition(outcome) => Ok(outcome?),
-            _ => Err(ShareError::Lost),
-        }
+        Ok(inner.shard.propose(put).await??)
     }
 
     async fn first_offset(&self, inner: &Inner) -> Result<Offset, ShareError> {
-        let ends = inner.reader.partition(self.partition).ok_or(ShareError::UnknownPartition)?;
+        let ends = inner.shard.partition(self.partition).ok_or(ShareError::UnknownPartition)?;
         match inner.group_settings(&self.group).reset {
             Reset::Earliest => Ok(ends.start_offset),
             Reset::Latest => Ok(ends.end_offset),
             Reset::ByDuration(before_ms) => {
                 let at = wall_clock().0.saturating_sub(i64::try_from(before_ms).unwrap_or(i64::MAX));
-                let (reader, partition) = (inner.reader.clone(), self.partition);
-                let look = move || reader.offset_for_timestamp(partition, TimestampMs(at.max(0)));
+                let (shard, partition) = (inner.shard.clone(), self.partition);
+                let look = move || shard.offset_for_timestamp(partition, TimestampMs(at.max(0)));
                 let found = tokio::task::spawn_blocking(look).await.map_err(|_| ShareError::Lost)??;
                 Ok(found.map_or(ends.end_offset, |(offset, _)| offset))
             }
@@ -135,7 +132,7 @@ impl Inner {
         if let Some(found) = partitions.get(&key) {
             return Ok(Arc::clone(found));
         }
-        if self.reader.partition(partition).is_none() {
+        if self.shard.partition(partition).is_none() {
             return Err(ShareError::UnknownPartition);
         }
         if partitions.len() >= self.settings.share_partitions_max {
@@ -148,11 +145,6 @@ impl Inner {
         let made = Arc::new(SharePartition::new(group.clone(), partition));
         partitions.insert(key, Arc::clone(&made));
         Ok(made)
-    }
-
-    pub(super) async fn propose(&self, command: Command) -> Result<Outcome, ShareError> {
-        let mut applied = self.door.propose(vec![command]).await?.await?;
-        applied.outcomes.pop().ok_or(ShareError::Lost)
     }
 }
 

@@ -9,16 +9,16 @@ use daybook_apply::ShardState;
 use daybook_command::{AppendBatch, Command, CreateTopic, Entry, Outcome};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_segment::PartitionStore;
-use daybook_shards::{Cut, Reader};
+use daybook_shards::{Cut, ShardHandle};
 use daybook_state_machine::{EntryId, StateMachine};
-use daybook_types::{Lsn, PartitionId, PartitionIndex, Term, TimestampMs, TopicId, TopicName};
+use daybook_types::{Lsn, PartitionId, PartitionIndex, ShardId, Term, TimestampMs, TopicId, TopicName};
 use daybook_world::RealDisk;
 use tempfile::TempDir;
 
 use crate::{Relation, RelationTable, TableDefinition};
 
 pub struct Log {
-    pub reader: Reader,
+    pub shard: ShardHandle,
     state: ShardState,
     lsn: u64,
     _dir: TempDir,
@@ -30,8 +30,8 @@ impl Log {
         let dir = tempfile::tempdir().unwrap();
         let files = PartitionStore::open(Arc::new(RealDisk::open(dir.path()).unwrap()), dir.path()).unwrap();
         let state = ShardState::empty();
-        let reader = Reader::new(state.posted(), Arc::new(files));
-        let mut log = Self { reader, state, lsn: 0, _dir: dir };
+        let shard = ShardHandle::read_only(ShardId(0), state.posted(), Arc::new(files));
+        let mut log = Self { shard, state, lsn: 0, _dir: dir };
         for (index, (name, partitions)) in topics.iter().enumerate() {
             let is_of_events = name.starts_with("event");
             let configs = is_of_events.then(|| ("daybook.streams".to_owned(), "true".to_owned())).into_iter().collect();
@@ -43,7 +43,7 @@ impl Log {
     }
 
     pub fn partition(&self, topic: &str, index: i32) -> PartitionId {
-        let topic = self.reader.catalog().topic(topic).unwrap().id;
+        let topic = self.shard.catalog().topic(topic).unwrap().id;
         PartitionId { topic, index: PartitionIndex(index) }
     }
 
@@ -65,7 +65,7 @@ impl Log {
     /// Rows of a query over one relation, called `t`, sorted as texts.
     pub async fn query(&self, relation: Relation, cut: Cut, sql: &str) -> Result<Vec<String>, String> {
         let context = SessionContext::new_with_config(SessionConfig::new().with_target_partitions(2));
-        let table = RelationTable::new(Arc::new(relation), self.reader.clone(), cut);
+        let table = RelationTable::new(Arc::new(relation), self.shard.clone(), cut);
         context.register_table("t", Arc::new(table)).unwrap();
         let found = context.sql(sql).await.map_err(|error| error.to_string())?;
         let found = found.collect().await.map_err(|error| error.to_string())?;

@@ -11,11 +11,11 @@ use crate::Relation;
 async fn a_scan_sees_the_rows_of_its_cut_and_all_that_fit() {
     let mut log = Log::new(&[("orders", 3)]);
     let orders = || table("CREATE TABLE t (id INT NOT NULL, name TEXT) FROM TOPIC orders");
-    assert_eq!(log.query(orders(), log.reader.cut(), "SELECT count(*) FROM t").await.unwrap(), ["0"]);
+    assert_eq!(log.query(orders(), log.shard.cut(), "SELECT count(*) FROM t").await.unwrap(), ["0"]);
     log.append("orders", 0, &[(None, Some(r#"{"id": 1, "name": "a"}"#)), (None, Some("broken"))]);
-    let early = log.reader.cut();
+    let early = log.shard.cut();
     log.append("orders", 2, &[(None, Some(r#"{"id": 2, "name": "b"}"#)), (None, Some(r#"{"id": 3}"#))]);
-    let late = log.reader.cut();
+    let late = log.shard.cut();
     assert_eq!(log.query(orders(), early, "SELECT * FROM t").await.unwrap(), ["1|a"]);
     assert_eq!(log.query(orders(), late.clone(), "SELECT * FROM t").await.unwrap(), ["1|a", "2|b", "3|∅"]);
     assert_eq!(log.query(orders(), late.clone(), "SELECT name FROM t WHERE id > 1").await.unwrap(), ["b", "∅"]);
@@ -28,12 +28,12 @@ async fn a_keyed_scan_sees_the_last_row_of_each_key() {
     let mut log = Log::new(&[("orders", 2)]);
     let orders = || table("CREATE TABLE t (n INT) FROM TOPIC orders ENVELOPE UPSERT");
     log.append("orders", 0, &[(Some("a"), Some(r#"{"n": 1}"#)), (Some("b"), Some(r#"{"n": 2}"#))]);
-    let early = log.reader.cut();
+    let early = log.shard.cut();
     log.append("orders", 0, &[(Some("a"), Some(r#"{"n": 3}"#)), (Some("b"), None), (Some("c"), Some(r#"{"n": "x"}"#))]);
     log.append("orders", 1, &[(Some("d"), Some(r#"{"n": 4}"#))]);
     assert_eq!(log.query(orders(), early, "SELECT n FROM t").await.unwrap(), ["1", "2"]);
-    assert_eq!(log.query(orders(), log.reader.cut(), "SELECT n FROM t").await.unwrap(), ["3", "4"]);
-    assert_eq!(log.query(orders(), log.reader.cut(), "SELECT count(*) FROM t").await.unwrap(), ["2"]);
+    assert_eq!(log.query(orders(), log.shard.cut(), "SELECT n FROM t").await.unwrap(), ["3", "4"]);
+    assert_eq!(log.query(orders(), log.shard.cut(), "SELECT count(*) FROM t").await.unwrap(), ["2"]);
 }
 
 #[tokio::test]
@@ -57,8 +57,7 @@ async fn events_know_their_stream_version_and_position() {
         push(&mut batch, TimestampMs(1500), Some(stream), &event);
         log.append_batch(topic, partition, batch.build().unwrap());
     }
-    let of_orders =
-        log.query(Relation::events(Some("event_order")), log.reader.cut(), "SELECT * FROM t").await.unwrap();
+    let of_orders = log.query(Relation::events(Some("event_order")), log.shard.cut(), "SELECT * FROM t").await.unwrap();
     assert_eq!(
         of_orders,
         [
@@ -68,10 +67,10 @@ async fn events_know_their_stream_version_and_position() {
         ]
     );
     let all = "SELECT stream, data, position FROM t WHERE category = 'other'";
-    let of_all = log.query(Relation::events(None), log.reader.cut(), all).await.unwrap();
+    let of_all = log.query(Relation::events(None), log.shard.cut(), all).await.unwrap();
     assert_eq!(of_all, ["other-1|\"text\"|1"]);
-    let refused = log.query(Relation::events(Some("plain")), log.reader.cut(), "SELECT * FROM t").await.unwrap_err();
+    let refused = log.query(Relation::events(Some("plain")), log.shard.cut(), "SELECT * FROM t").await.unwrap_err();
     assert!(refused.contains("has no streams"), "{refused}");
-    let refused = log.query(Relation::events(Some("none")), log.reader.cut(), "SELECT * FROM t").await.unwrap_err();
+    let refused = log.query(Relation::events(Some("none")), log.shard.cut(), "SELECT * FROM t").await.unwrap_err();
     assert!(refused.contains("does not exist"), "{refused}");
 }

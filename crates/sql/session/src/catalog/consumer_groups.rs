@@ -24,13 +24,13 @@ pub(super) fn consumer_groups(shared: &Arc<Shared>) -> SystemTable {
     ];
     let shared = Arc::clone(shared);
     SystemTable::new(fields, move || {
-        let catalog = shared.reader.catalog();
+        let catalog = shared.shard.catalog();
         let mut rows = Vec::new();
-        for (group, protocol) in shared.reader.groups() {
-            let Some(offsets) = shared.reader.group_offsets(&group) else { continue };
+        for (group, protocol) in shared.shard.groups() {
+            let Some(offsets) = shared.shard.group_offsets(&group) else { continue };
             for (partition, committed) in &offsets.offsets {
                 let Some(topic) = catalog.topic_by_id(partition.topic) else { continue };
-                let end = shared.reader.partition(*partition).map_or(Offset(0), |ends| ends.end_offset);
+                let end = shared.shard.partition(*partition).map_or(Offset(0), |ends| ends.end_offset);
                 let lag = (end.0 - committed.offset.0).max(0);
                 rows.push(vec![
                     texts(group.as_str()),
@@ -55,7 +55,7 @@ fn lag_seconds(shared: &Shared, partition: PartitionId, committed: Offset, end: 
         return Some(0.0);
     }
     let cut = |end| PartitionCut { end, open: vec![] };
-    let next = shared.reader.visible(partition, &cut(committed), &cut(end)).next()?.ok()?;
+    let next = shared.shard.visible(partition, &cut(committed), &cut(end)).next()?.ok()?;
     let written = next.first()?.timestamp.0;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_millis();
     let now = i64::try_from(now).ok()?;

@@ -30,7 +30,7 @@ pub(super) fn definitions(shared: &Arc<Shared>) -> SystemTable {
     ];
     let shared = Arc::clone(shared);
     SystemTable::new(fields, move || {
-        let definitions = shared.reader.definitions();
+        let definitions = shared.shard.definitions();
         let rows = definitions.all().map(|definition| {
             vec![
                 texts(definition.name.clone()),

@@ -74,7 +74,7 @@ pub(super) fn tables(shared: &Arc<Shared>) -> SystemTable {
 }
 
 fn statuses(shared: &Shared) -> Vec<(String, SourceStatus)> {
-    let definitions = shared.reader.definitions();
+    let definitions = shared.shard.definitions();
     let status = |name: &String| shared.sources.as_ref().and_then(|sources| sources.status(name)).unwrap_or_default();
     definitions.of_kind(DefinitionKind::Source).map(|source| (source.name.clone(), status(&source.name))).collect()
 }

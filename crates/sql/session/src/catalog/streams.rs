@@ -47,7 +47,7 @@ impl Streams {
     /// The event topics, by name: only the one that the filters name, if they do.
     fn topics(&self, filters: &[Expr]) -> VecDeque<(TopicId, String)> {
         let wanted = filters.iter().find_map(topic_of);
-        let catalog = self.shared.reader.catalog();
+        let catalog = self.shared.shard.catalog();
         let event_topics = catalog.topics().filter(|topic| topic.settings.streams);
         event_topics
             .filter(|topic| wanted.as_deref().is_none_or(|wanted| wanted == topic.name.as_str()))
@@ -139,7 +139,7 @@ impl Pages {
     fn next(&mut self, after: Vec<u8>) -> Result<Option<(RecordBatch, Vec<u8>)>> {
         let mut after = after;
         while let Some((topic, name)) = self.topics.front().cloned() {
-            let streams = self.shared.reader.streams().streams(topic, &after, PAGE).map_err(|error| {
+            let streams = self.shared.shard.streams().streams(topic, &after, PAGE).map_err(|error| {
                 DataFusionError::External(Box::new(SqlError::new(
                     "58030",
                     format!("cannot read the stream index: {error}"),

@@ -19,13 +19,13 @@ pub(super) fn topics(shared: &Arc<Shared>) -> SystemTable {
     ];
     let shared = Arc::clone(shared);
     SystemTable::new(fields, move || {
-        let catalog = shared.reader.catalog();
+        let catalog = shared.shard.catalog();
         let rows = catalog.topics().map(|topic| {
             let (mut records, mut bytes) = (0, 0);
             for id in topic.partition_ids() {
-                let ends = shared.reader.partition(id);
+                let ends = shared.shard.partition(id);
                 records += ends.map_or(0, |ends| ends.end_offset.0 - ends.start_offset.0);
-                bytes += shared.reader.partition_bytes(id).unwrap_or(0);
+                bytes += shared.shard.partition_bytes(id).unwrap_or(0);
             }
             let configs: Vec<_> = topic.configs.iter().map(|(name, value)| format!("{name}={value}")).collect();
             vec![
@@ -53,18 +53,18 @@ pub(super) fn partitions(shared: &Arc<Shared>) -> SystemTable {
     ];
     let shared = Arc::clone(shared);
     SystemTable::new(fields, move || {
-        let catalog = shared.reader.catalog();
+        let catalog = shared.shard.catalog();
         let mut rows = Vec::new();
         for topic in catalog.topics() {
             for id in topic.partition_ids() {
-                let Some(ends) = shared.reader.partition(id) else { continue };
+                let Some(ends) = shared.shard.partition(id) else { continue };
                 rows.push(vec![
                     texts(topic.name.as_str()),
                     ScalarValue::Int32(Some(id.index.0)),
                     number(ends.start_offset.0),
                     number(ends.end_offset.0),
                     number(ends.stable_offset.0),
-                    number(shared.reader.partition_bytes(id).unwrap_or(0)),
+                    number(shared.shard.partition_bytes(id).unwrap_or(0)),
                 ]);
             }
         }

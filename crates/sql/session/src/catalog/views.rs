@@ -30,7 +30,7 @@ pub(super) fn views(shared: &Arc<Shared>) -> SystemTable {
     ];
     let shared = Arc::clone(shared);
     SystemTable::new(fields, move || {
-        let definitions = shared.reader.definitions();
+        let definitions = shared.shard.definitions();
         Ok(definitions.of_kind(DefinitionKind::MaterializedView).map(|view| row(&shared, &view.name)).collect())
     })
 }
@@ -93,7 +93,7 @@ pub(super) fn errors(shared: &Arc<Shared>) -> SystemTable {
     ];
     let shared = Arc::clone(shared);
     SystemTable::new(fields, move || {
-        let definitions = shared.reader.definitions();
+        let definitions = shared.shard.definitions();
         let mut rows = Vec::new();
         for definition in definitions.of_kind(DefinitionKind::MaterializedView) {
             let Some(view) = shared.views.view(&definition.name) else { continue };
@@ -104,7 +104,7 @@ pub(super) fn errors(shared: &Arc<Shared>) -> SystemTable {
 }
 
 fn error_row(shared: &Shared, view: &str, record: &RejectedRecord) -> Row {
-    let topic = shared.reader.catalog().topic_by_id(record.partition.topic).map(|topic| topic.name.as_str().to_owned());
+    let topic = shared.shard.catalog().topic_by_id(record.partition.topic).map(|topic| topic.name.as_str().to_owned());
     vec![
         texts(view),
         texts(record.table.clone()),

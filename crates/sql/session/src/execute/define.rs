@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use daybook_command::{
-    AlterDefinition, Command, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Outcome,
+    AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Proposable,
 };
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::{Relation, TableDefinition};
@@ -23,8 +23,8 @@ impl Session {
         let (name, if_not_exists) = (table.name.clone(), table.if_not_exists);
         refuse_system_name(&name)?;
         let relation = Relation::table(table);
-        relation.decoder(&self.shared.reader).map_err(|error| SqlError::new("42601", error.to_string()))?;
-        let notice = match relation.topics(&self.shared.reader.catalog()) {
+        relation.decoder(&self.shared.shard).map_err(|error| SqlError::new("42601", error.to_string()))?;
+        let notice = match relation.topics(&self.shared.shard.catalog()) {
             Ok(_) => None,
             Err(error) => Some(format!("{error}; it cannot be read until the topic exists")),
         };
@@ -40,7 +40,7 @@ impl Session {
             Some(offset) => error.moved_by(offset),
             None => SqlError { position: None, ..error },
         };
-        if view.materialized && view.or_replace && self.shared.reader.definitions().get(&view.name).is_some() {
+        if view.materialized && view.or_replace && self.shared.shard.definitions().get(&view.name).is_some() {
             return Err(SqlError::unsupported("a materialized view can't be replaced")
                 .with_hint("DROP MATERIALIZED VIEW, then CREATE it again: it is rebuilt from the log"));
         }
@@ -50,7 +50,7 @@ impl Session {
             self.check_select(&view.select).map_err(moved)?
         };
         let kind = if view.materialized { DefinitionKind::MaterializedView } else { DefinitionKind::View };
-        let exists = self.shared.reader.definitions().get(&view.name).map(|found| found.kind);
+        let exists = self.shared.shard.definitions().get(&view.name).map(|found| found.kind);
         if view.or_replace && exists == Some(kind) {
             let alter = AlterDefinition { kind, name: view.name.clone(), text: text.to_owned(), uses };
             return self.alter(alter, tag).await;
@@ -84,34 +84,30 @@ impl Session {
         notice: Option<String>,
     ) -> Result<Answer, SqlError> {
         let (name, kind) = (create.name.clone(), create.kind);
-        let (lsn, outcome) = self.propose(Command::CreateDefinition(create)).await?;
+        let (lsn, outcome) = self.propose(create).await?;
         match outcome {
-            Outcome::CreateDefinition(Ok(())) => {
+            Ok(()) => {
                 self.saw(lsn).await;
                 if kind == DefinitionKind::MaterializedView {
                     self.wait_for_view(&name).await;
                 }
                 Ok(Answer::Done { tag: tag.to_owned(), notice })
             }
-            Outcome::CreateDefinition(Err(DefinitionRefusal::Exists { kind: found, .. }))
-                if if_not_exists && found == kind =>
-            {
+            Err(DefinitionRefusal::Exists { kind: found, .. }) if if_not_exists && found == kind => {
                 let notice = Some(format!("relation \"{name}\" already exists, skipping"));
                 Ok(Answer::Done { tag: tag.to_owned(), notice })
             }
-            Outcome::CreateDefinition(Err(error)) => Err(refusal(&error)),
-            _ => Err(SqlError::internal("the log answered another question")),
+            Err(error) => Err(refusal(&error)),
         }
     }
 
     pub(super) async fn alter(&mut self, alter: AlterDefinition, tag: &str) -> Result<Answer, SqlError> {
-        match self.propose(Command::AlterDefinition(alter)).await? {
-            (lsn, Outcome::AlterDefinition(Ok(()))) => {
+        match self.propose(alter).await? {
+            (lsn, Ok(())) => {
                 self.saw(lsn).await;
                 Ok(done(tag))
             }
-            (_, Outcome::AlterDefinition(Err(error))) => Err(refusal(&error)),
-            _ => Err(SqlError::internal("the log answered another question")),
+            (_, Err(error)) => Err(refusal(&error)),
         }
     }
 
@@ -126,35 +122,32 @@ impl Session {
         let mut notices = Vec::new();
         for name in &drop.names {
             let command = DropDefinition { kind, name: name.clone(), cascade: drop.cascade };
-            match self.propose(Command::DropDefinition(command)).await? {
-                (lsn, Outcome::DropDefinition(Ok(gone))) => {
+            match self.propose(command).await? {
+                (lsn, Ok(gone)) => {
                     self.saw(lsn).await;
                     let others: Vec<_> = gone.iter().filter(|other| *other != name).map(String::as_str).collect();
                     if !others.is_empty() {
                         notices.push(format!("drop cascades to {}", others.join(", ")));
                     }
                 }
-                (_, Outcome::DropDefinition(Err(DefinitionRefusal::Unknown { .. }))) if drop.if_exists => {
+                (_, Err(DefinitionRefusal::Unknown { .. })) if drop.if_exists => {
                     notices.push(format!("{} \"{name}\" does not exist, skipping", drop.kind.words().to_lowercase()));
                 }
-                (_, Outcome::DropDefinition(Err(error))) => return Err(refusal(&error)),
-                _ => return Err(SqlError::internal("the log answered another question")),
+                (_, Err(error)) => return Err(refusal(&error)),
             }
         }
         Ok(Answer::Done { tag, notice: (!notices.is_empty()).then(|| notices.join("; ")) })
     }
 
-    pub(super) async fn propose(&mut self, command: Command) -> Result<(Lsn, Outcome), SqlError> {
-        let pending = self.shared.door.propose(vec![command]).await.map_err(|error| propose(&error))?;
+    pub(super) async fn propose<C: Proposable>(&mut self, command: C) -> Result<(Lsn, C::Answer), SqlError> {
+        let pending = self.shared.shard.submit(command).await.map_err(|error| propose(&error))?;
         let applied = pending.await.map_err(|error| propose(&error))?;
-        let outcome =
-            applied.outcomes.into_iter().next().ok_or_else(|| SqlError::internal("the log gave no answer"))?;
-        Ok((applied.lsn, outcome))
+        Ok((applied.lsn, applied.answer))
     }
 
     /// What was written is seen by the statements that follow.
     pub(super) async fn saw(&mut self, lsn: Lsn) {
-        let _ = tokio::time::timeout(self.settings.wait(), self.shared.reader.wait_applied(lsn)).await;
+        let _ = tokio::time::timeout(self.settings.wait(), self.shared.shard.wait_applied(lsn)).await;
         self.last_lsn = Some(lsn);
     }
 

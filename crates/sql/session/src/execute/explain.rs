@@ -83,7 +83,7 @@ impl Session {
 
     pub(super) fn explain_view(&mut self, name: &str) -> Result<Answer, SqlError> {
         let Some(view) = self.shared.views.view(name) else {
-            let error = match self.shared.reader.definitions().get(name) {
+            let error = match self.shared.shard.definitions().get(name) {
                 Some(found) => SqlError::new("42809", format!("\"{name}\" is a {}", found.kind))
                     .with_hint("only a materialized view has a dataflow; EXPLAIN SELECT shows how a query is run"),
                 None => SqlError::unknown_relation(name),

@@ -59,7 +59,7 @@ impl Session {
         query: &QueryStatement,
         given: &[Option<DataType>],
     ) -> Result<Arc<Planned>, SqlError> {
-        let definitions = self.shared.reader.definitions();
+        let definitions = self.shared.shard.definitions();
         if let Some(planned) = self.plans.get(kind, given, &definitions) {
             return Ok(planned);
         }
@@ -124,10 +124,10 @@ impl Session {
         for attempt in 0.. {
             let cut = match &snapshot {
                 Some(cut) => {
-                    reach(&self.shared.reader, &planned.uses, cut.lsn, patience).await?;
+                    reach(&self.shared.shard, &planned.uses, cut.lsn, patience).await?;
                     cut.clone()
                 }
-                None => find(&self.shared.reader, &planned.uses, wanted, patience, attempt).await?,
+                None => find(&self.shared.shard, &planned.uses, wanted, patience, attempt).await?,
             };
             self.at.set(cut.clone());
             let physical = match key_lookup::rows(bound, context.state()) {
@@ -182,11 +182,14 @@ impl Session {
                 }
             }
             None => {
-                let token = Some(self.settings.token()).filter(|token| !token.is_empty()).map(token_lsn).transpose()?;
+                let token = Some(self.settings.token())
+                    .filter(|token| !token.is_empty())
+                    .map(|token| token_lsn(&self.shared.shard, token))
+                    .transpose()?;
                 match token {
                     None if self.settings.stale_reads() => Ok(Wanted::AtHand),
                     Some(token) if self.settings.stale_reads() => Ok(Wanted::AtLeast(token)),
-                    token => Ok(Wanted::AtLeast(token.unwrap_or(Lsn(0)).max(self.shared.reader.applied()))),
+                    token => Ok(Wanted::AtLeast(token.unwrap_or(Lsn(0)).max(self.shared.shard.applied()))),
                 }
             }
         }

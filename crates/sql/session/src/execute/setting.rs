@@ -23,7 +23,7 @@ impl Session {
                 if name.eq_ignore_ascii_case("daybook.token")
                     && let Some(token) = value.as_deref().filter(|token| !token.is_empty())
                 {
-                    token_lsn(token)?;
+                    token_lsn(&self.shared.shard, token)?;
                 }
                 let is_open = self.transaction.state == TransactionState::Open;
                 if *local && !is_open {
@@ -71,7 +71,7 @@ impl Session {
 
     fn shown(&self, name: &str) -> Result<String, SqlError> {
         if name.eq_ignore_ascii_case("daybook.lsn") {
-            return Ok(self.last_lsn.unwrap_or(self.shared.reader.applied()).to_string());
+            return Ok(self.last_lsn.unwrap_or(self.shared.shard.applied()).to_string());
         }
         self.settings.get(name).map(str::to_owned)
     }

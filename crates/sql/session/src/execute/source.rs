@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_command::{
-    AlterDefinition, Command, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Outcome,
-};
+use daybook_command::{AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition};
 use daybook_query::SqlError;
 use daybook_source::{Alteration, SourceControl, SourceDefinition, SourceState, SourceStatement, quote_identifier};
 
@@ -34,7 +32,7 @@ impl Session {
         self.refuse_in_transaction(TAG)?;
         refuse_system_name(&source.name)?;
         let mut notice = None;
-        if self.shared.reader.definitions().get(&source.name).is_none() {
+        if self.shared.shard.definitions().get(&source.name).is_none() {
             let warnings = self.source_control()?.examine(source, true).await?;
             notice = (!warnings.is_empty()).then(|| warnings.join("; "));
         }
@@ -100,16 +98,15 @@ impl Session {
         const TAG: &str = "DROP SOURCE";
         self.refuse_in_transaction(TAG)?;
         let done = |notice: String| Ok(Answer::Done { tag: TAG.to_owned(), notice: Some(notice) });
-        if if_exists && self.shared.reader.definitions().get(name).is_none() {
+        if if_exists && self.shared.shard.definitions().get(name).is_none() {
             return done(format!("source \"{name}\" does not exist, skipping"));
         }
         let source = self.defined_source(name)?;
         let control = self.source_control()?;
         let drop = DropDefinition { kind: DefinitionKind::Source, name: name.to_owned(), cascade: false };
-        match self.propose(Command::DropDefinition(drop)).await? {
-            (lsn, Outcome::DropDefinition(Ok(_))) => self.saw(lsn).await,
-            (_, Outcome::DropDefinition(Err(error))) => return Err(refusal(&error)),
-            _ => return Err(SqlError::internal("the log answered another question")),
+        match self.propose(drop).await? {
+            (lsn, Ok(_)) => self.saw(lsn).await,
+            (_, Err(error)) => return Err(refusal(&error)),
         }
         match control.remove_upstream(&source).await {
             Ok(removed) if removed.is_empty() => {
@@ -154,7 +151,7 @@ impl Session {
     }
 
     fn defined_source(&self, name: &str) -> Result<SourceDefinition, SqlError> {
-        let definitions = self.shared.reader.definitions();
+        let definitions = self.shared.shard.definitions();
         match definitions.get(name) {
             Some(found) if found.kind == DefinitionKind::Source => {
                 SourceDefinition::parse(&found.text).map_err(|error| SqlError::internal(error.to_string()))

@@ -56,7 +56,7 @@ impl Session {
         let from = match self.wanted(subscribe.as_of.as_ref(), parameters).await? {
             Wanted::Exactly(lsn) => Some(lsn),
             Wanted::Time(time) => {
-                let cut = self.shared.reader.cut_at_time(time);
+                let cut = self.shared.shard.cut_at_time(time);
                 Some(cut.ok_or_else(|| SqlError::new("22023", "the history for that time is no longer available"))?.lsn)
             }
             wanted => {

@@ -1,7 +1,5 @@
 //! An engine over a shard in a directory of its own, and a session that is asked in texts.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,17 +7,14 @@ use datafusion::arrow::array::{Array, RecordBatch};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::scalar::ScalarValue;
-use daybook_apply::ShardState;
 use daybook_command::{AppendBatch, Command, CreateTopic, Outcome};
 use daybook_record::{BatchBuilder, Compression, Record};
 use daybook_session::{Answer, Session, Sql, SqlError, SqlOptions, SqlParts, to_sql_error};
-use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
-use daybook_shards::Reader;
-use daybook_types::{Lsn, NodeId, Offset, PartitionId, PartitionIndex, ShardId, TimestampMs, TopicId, TopicName};
+use daybook_shards::ShardHandle;
+use daybook_test_shard::TestShard;
+use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TopicName};
 use daybook_view::{ViewOptions, Views};
-use daybook_world::{Disk, RealClock, RealDisk};
 use futures::TryStreamExt;
-use tempfile::TempDir;
 
 pub const ORDERS: &str = "CREATE TABLE orders (id BIGINT, customer TEXT, amount DECIMAL(18,2), PRIMARY KEY (id)) \
                           FROM TOPIC orders FORMAT JSON ENVELOPE UPSERT";
@@ -27,10 +22,9 @@ pub const SPEND: &str = "CREATE MATERIALIZED VIEW spend AS \
                          SELECT customer, count(*) AS n, sum(amount) AS total FROM orders GROUP BY customer";
 
 pub struct Node {
-    shard: Shard,
-    pub reader: Reader,
+    _log: TestShard,
+    pub shard: ShardHandle,
     pub sql: Sql,
-    _dir: TempDir,
 }
 
 /// A session, and what it was answered last.
@@ -40,26 +34,12 @@ pub struct Client {
 
 impl Node {
     pub async fn start() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
-        let wal = daybook_wal::Options { segment_bytes: 4 * 1024 * 1024, ..daybook_wal::Options::default() };
-        let storage_options = StorageOptions { wal, kv: daybook_kv::Options::default() };
-        let storage = Storage::open(&disk, dir.path(), Path::new("shard-0"), storage_options).unwrap();
-        let state = ShardState::restore(&storage.kv).unwrap();
-        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
-        let options = ShardOptions {
-            node: NodeId(0),
-            shard: ShardId(0),
-            in_flight_bytes_max: 64 * 1024 * 1024,
-            checkpoint_wal_bytes: 64 * 1024 * 1024,
-            checkpoint_interval: Duration::from_secs(3600),
-        };
-        let shard = Shard::start(storage, state, Arc::new(RealClock), options).await.unwrap();
+        let log = TestShard::start().await;
         let views = ViewOptions { steps_behind_max: 1_000_000, ..ViewOptions::default() };
-        let views = Views::start(reader.clone(), shard.door(), dir.path().join("views"), views).await.unwrap();
+        let views = Views::start(log.handle(), log.dir().join("views"), views).await.unwrap();
         let options = SqlOptions { wait_max: Duration::from_secs(60), query_threads: 1, ..SqlOptions::default() };
-        let sql = Sql::new(SqlParts { reader: reader.clone(), door: shard.door(), views, sources: None, options });
-        Self { shard, reader, sql, _dir: dir }
+        let sql = Sql::new(SqlParts { shard: log.handle(), views, sources: None, options });
+        Self { shard: log.handle(), sql, _log: log }
     }
 
     /// One with the topic `orders`, the table over it and the view `spend`, and three orders.
@@ -80,9 +60,9 @@ impl Node {
     }
 
     pub async fn propose(&self, command: Command) -> (Lsn, Outcome) {
-        let applied = self.shard.door().propose(vec![command]).await.unwrap().await.unwrap();
-        self.reader.wait_applied(applied.lsn).await;
-        (applied.lsn, applied.outcomes.into_iter().next().unwrap())
+        let applied = self.shard.submit_all(vec![command]).await.unwrap().await.unwrap();
+        self.shard.wait_applied(applied.lsn).await;
+        (applied.lsn, applied.answer.into_iter().next().unwrap())
     }
 
     pub async fn topic(&self, name: &str) -> TopicId {

@@ -19,7 +19,7 @@ async fn every_answer_tells_its_lsn_and_a_token_is_waited_for() {
         // The entry that the token below names is this one, or a later one of the log's own.
         node.order(topic, 5, "dan", "1").await
     };
-    client.done(&format!("SET daybook.token = '0:{}'", node.reader.applied().0 + 1)).await;
+    client.done(&format!("SET daybook.token = '0:{}'", node.shard.applied().0 + 1)).await;
     let (rows, _) = tokio::join!(client.rows("SELECT n FROM spend WHERE customer = 'dan'"), writing);
     assert_eq!(rows, ["1"]);
     client.done("SET daybook.token = '0:999999'; SET daybook.wait_ms = 20").await;
@@ -35,7 +35,7 @@ async fn every_answer_tells_its_lsn_and_a_token_is_waited_for() {
 async fn the_past_is_read_as_of_an_lsn() {
     let (node, topic, mut client) = Node::with_orders().await;
     client.sorted("SELECT * FROM spend").await;
-    let before = node.reader.applied();
+    let before = node.shard.applied();
     node.order(topic, 1, "bob", "1").await;
     assert_eq!(client.sorted("SELECT * FROM spend").await, ["ann|1|0.25", "bob|2|4.00"]);
     let as_of = format!("SELECT * FROM spend AS OF LSN {before}");
@@ -53,7 +53,7 @@ async fn the_past_is_read_as_of_an_lsn() {
 #[tokio::test]
 async fn before_what_a_view_keeps_it_is_computed_from_the_log() {
     let (node, topic, mut client) = Node::with_orders().await;
-    let before = node.reader.applied();
+    let before = node.shard.applied();
     node.order(topic, 4, "ann", "1").await;
     client
         .done(

@@ -49,7 +49,7 @@ async fn a_query_is_followed_as_a_view_of_its_own() {
 async fn changes_after_an_lsn_come_with_progress() {
     let (node, topic, mut client) = Node::with_orders().await;
     client.sorted("SELECT * FROM spend").await;
-    let from = node.reader.applied();
+    let from = node.shard.applied();
     node.order(topic, 7, "eve", "1").await;
     let mut changes = stream(&mut client, &format!("SUBSCRIBE spend WITH (PROGRESS) AS OF LSN {from}")).await;
     let found = take(&mut changes, 2).await;

@@ -8,23 +8,23 @@ use datafusion::catalog::TableProvider;
 use datafusion::physical_plan::collect;
 use daybook_query::{CreateView, Named, Names, QueryContext, SqlError};
 use daybook_relation::{Relation, RelationTable, TableDefinition};
-use daybook_shards::{Cut, DefinitionKind, Reader};
+use daybook_shards::{Cut, DefinitionKind, ShardHandle};
 
 #[derive(Debug)]
 struct AsOf {
-    reader: Reader,
+    shard: ShardHandle,
     cut: Cut,
 }
 
 impl AsOf {
     fn table(&self, relation: Relation) -> Arc<dyn TableProvider> {
-        Arc::new(RelationTable::new(Arc::new(relation), self.reader.clone(), self.cut.clone()))
+        Arc::new(RelationTable::new(Arc::new(relation), self.shard.clone(), self.cut.clone()))
     }
 }
 
 impl Names for AsOf {
     fn relation(&self, _schema: Option<&str>, name: &str) -> Result<Option<Named>, SqlError> {
-        let definitions = self.reader.definitions();
+        let definitions = self.shard.definitions();
         Ok(definitions.get(name).map(|definition| match definition.kind {
             DefinitionKind::Table => {
                 Named::Table(self.table(Relation::table(TableDefinition::parse(&definition.text).unwrap())))
@@ -43,8 +43,8 @@ impl Names for AsOf {
 }
 
 /// The rows of `select` over the log at `cut`, as sorted texts.
-pub async fn batch(reader: &Reader, select: &str, cut: Cut) -> Vec<String> {
-    let context = QueryContext::new(Arc::new(AsOf { reader: reader.clone(), cut }));
+pub async fn batch(shard: &ShardHandle, select: &str, cut: Cut) -> Vec<String> {
+    let context = QueryContext::new(Arc::new(AsOf { shard: shard.clone(), cut }));
     let plan = context.optimized(select).unwrap();
     let plan = context.state().query_planner().create_physical_plan(&plan, context.state()).await.unwrap();
     texts(&collect(plan, context.state().task_ctx()).await.unwrap())

@@ -52,7 +52,7 @@ async fn keys_have_their_last_row_or_none() {
         record("bob", Some(r#"{"customer":"bob","n":2,"total":3}"#), second),
     ];
     assert_eq!(records, expected);
-    let topic = node.reader.catalog().topic("changes").unwrap().clone();
+    let topic = node.shard.catalog().topic("changes").unwrap().clone();
     assert_eq!(topic.configs.get("cleanup.policy").map(String::as_str), Some("compact"));
 }
 

@@ -25,7 +25,7 @@ async fn node() -> Node {
 async fn through_upserts_deletions_and_what_comes_back() {
     let node = node().await;
     let (orders, clicks) = (node.topic_id("orders"), node.topic_id("clicks"));
-    let from = node.reader.applied();
+    let from = node.shard.applied();
     node.append(orders, 0, &[("1", Some(&order("ada", 10))), ("2", Some(&order("ada", 5)))]).await;
     node.append(orders, 1, &[("3", Some(&order("bob", 7)))]).await;
     node.append(
@@ -57,7 +57,7 @@ async fn through_upserts_deletions_and_what_comes_back() {
 async fn through_transactions_over_partitions() {
     let node = node().await;
     let orders = node.topic_id("orders");
-    let from = node.reader.applied();
+    let from = node.shard.applied();
     let mut long = node.transactional("long").await;
     let mut short = node.transactional("short").await;
     let mut aborted = node.transactional("aborted").await;
@@ -67,7 +67,7 @@ async fn through_transactions_over_partitions() {
     node.append_in(&mut aborted, orders, 1, &[("4", Some(&order("cyd", 4)))]).await;
     // Of a key that an open transaction has below it: what comes later is what counts, also when that ends.
     node.append(orders, 0, &[("1", Some(&order("dan", 5)))]).await;
-    let before = node.reader.applied();
+    let before = node.shard.applied();
     let committed = node.end(&short, true).await;
     node.end(&aborted, false).await;
     node.end(&long, true).await;

@@ -1,11 +1,9 @@
 //! A shard with views, in a directory that stays while they come and go.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_apply::ShardState;
 use daybook_command::{
     AppendBatch, AppendToTransaction, Applied, Command, CreateDefinition, CreateTopic, DefinitionKind, DropDefinition,
     EndTransaction, InitProducer, Outcome, TransactionalProducer,
@@ -13,14 +11,13 @@ use daybook_command::{
 use daybook_query::CreateView;
 use daybook_record::{BatchBuilder, Compression, Record, batches, records};
 use daybook_relation::TableDefinition;
-use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
-use daybook_shards::Reader;
+use daybook_shards::ShardHandle;
+use daybook_test_shard::TestShard;
 use daybook_types::{
-    Lsn, NodeId, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, ShardId, TimestampMs, TopicId,
-    TopicName, TransactionalId,
+    Lsn, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicName,
+    TransactionalId,
 };
 use daybook_view::{ViewHandle, ViewOptions, ViewState, Views};
-use daybook_world::{Disk, RealClock, RealDisk};
 use tempfile::TempDir;
 
 use crate::batch::{batch, texts};
@@ -32,11 +29,10 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 pub type Pair<'a> = (&'a str, Option<&'a str>);
 
 pub struct Node {
-    shard: Shard,
-    pub reader: Reader,
+    log: TestShard,
+    pub shard: ShardHandle,
     pub views: Views,
     pub options: ViewOptions,
-    dir: TempDir,
 }
 
 /// A producer with a transactional id.
@@ -60,41 +56,27 @@ impl Node {
     }
 
     async fn start_in(dir: TempDir, options: ViewOptions) -> Self {
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
-        let wal = daybook_wal::Options { segment_bytes: 4 * 1024 * 1024, ..daybook_wal::Options::default() };
-        let storage_options = StorageOptions { wal, kv: daybook_kv::Options::default() };
-        let storage = Storage::open(&disk, dir.path(), Path::new("shard-0"), storage_options).unwrap();
-        let state = ShardState::restore(&storage.kv).unwrap();
-        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
-        let shard_options = ShardOptions {
-            node: NodeId(0),
-            shard: ShardId(0),
-            in_flight_bytes_max: 64 * 1024 * 1024,
-            checkpoint_wal_bytes: 64 * 1024 * 1024,
-            checkpoint_interval: Duration::from_secs(3600),
-        };
-        let shard = Shard::start(storage, state, Arc::new(RealClock), shard_options).await.unwrap();
-        let views = Self::start_views(&reader, &shard, &dir, &options).await;
-        Self { shard, reader, views, options, dir }
+        let log = TestShard::start_in(dir).await;
+        let views = Self::start_views(&log, &options).await;
+        Self { shard: log.handle(), log, views, options }
     }
 
-    async fn start_views(reader: &Reader, shard: &Shard, dir: &TempDir, options: &ViewOptions) -> Views {
-        Views::start(reader.clone(), shard.door(), dir.path().join("views"), options.clone()).await.unwrap()
+    async fn start_views(log: &TestShard, options: &ViewOptions) -> Views {
+        Views::start(log.handle(), log.dir().join("views"), options.clone()).await.unwrap()
     }
 
     /// The whole node again, as after a kill: no view keeps anything in the end.
     pub async fn kill(self) -> Self {
         self.views.abandon().await;
-        drop(self.reader);
-        self.shard.stop().await;
-        Self::start_in(self.dir, self.options).await
+        drop(self.shard);
+        Self::start_in(self.log.stop().await, self.options).await
     }
 
     /// The views again, with these options, after they ended in order and `meanwhile` was done.
     pub async fn without_views(mut self, options: ViewOptions, meanwhile: impl AsyncFnOnce(&Self)) -> Self {
         self.views.clone().close().await;
         meanwhile(&self).await;
-        self.views = Self::start_views(&self.reader, &self.shard, &self.dir, &options).await;
+        self.views = Self::start_views(&self.log, &options).await;
         self.options = options;
         self
     }
@@ -103,17 +85,17 @@ impl Node {
     pub async fn kill_views(mut self, meanwhile: impl AsyncFnOnce(&Self)) -> Self {
         self.views.clone().abandon().await;
         meanwhile(&self).await;
-        self.views = Self::start_views(&self.reader, &self.shard, &self.dir, &self.options).await;
+        self.views = Self::start_views(&self.log, &self.options).await;
         self
     }
 
     pub fn views_dir(&self) -> PathBuf {
-        self.dir.path().join("views")
+        self.log.dir().join("views")
     }
 
     pub async fn propose(&self, command: Command) -> Applied {
-        let applied = self.shard.door().propose(vec![command]).await.unwrap().await.unwrap();
-        self.reader.wait_applied(applied.lsn).await;
+        let applied = self.shard.submit_all(vec![command]).await.unwrap().await.unwrap();
+        self.shard.wait_applied(applied.lsn).await;
         applied
     }
 
@@ -121,7 +103,7 @@ impl Node {
         let id = TopicId(uuid::Uuid::new_v4());
         let create = CreateTopic { id, name: TopicName::new(name).unwrap(), partitions, configs: vec![] };
         let applied = self.propose(Command::CreateTopic(create)).await;
-        assert!(matches!(applied.outcomes[0], Outcome::CreateTopic(Ok(()))));
+        assert!(matches!(applied.answer[0], Outcome::CreateTopic(Ok(()))));
         id
     }
 
@@ -129,7 +111,7 @@ impl Node {
     pub async fn append(&self, topic: TopicId, partition: i32, pairs: &[Pair<'_>]) -> Lsn {
         let batch = build(pairs, |batch| batch);
         let applied = self.propose(Command::AppendBatch(AppendBatch { partition: id(topic, partition), batch })).await;
-        assert!(matches!(applied.outcomes[0], Outcome::AppendBatch(Ok(_))));
+        assert!(matches!(applied.answer[0], Outcome::AppendBatch(Ok(_))));
         applied.lsn
     }
 
@@ -137,7 +119,7 @@ impl Node {
         let transactional_id = TransactionalId::new(name);
         let init = InitProducer { transactional_id: transactional_id.clone(), timeout_ms: 600_000, expected: None };
         let applied = self.propose(Command::InitProducer(init)).await;
-        let Outcome::InitProducer(Ok(allocated)) = &applied.outcomes[0] else { panic!("{applied:?}") };
+        let Outcome::InitProducer(Ok(allocated)) = &applied.answer[0] else { panic!("{applied:?}") };
         let producer = TransactionalProducer { transactional_id, id: allocated.id, epoch: allocated.epoch };
         Transactional { producer, sequence: 0 }
     }
@@ -159,14 +141,14 @@ impl Node {
             batch,
         };
         let applied = self.propose(Command::AppendToTransaction(append)).await;
-        assert!(matches!(applied.outcomes[0], Outcome::AppendToTransaction(Ok(_))), "{applied:?}");
+        assert!(matches!(applied.answer[0], Outcome::AppendToTransaction(Ok(_))), "{applied:?}");
         applied.lsn
     }
 
     pub async fn end(&self, transactional: &Transactional, commits: bool) -> Lsn {
         let end = EndTransaction { producer: transactional.producer.clone(), commits, bumps_epoch: false };
         let applied = self.propose(Command::EndTransaction(end)).await;
-        assert!(matches!(applied.outcomes[0], Outcome::EndTransaction(Ok(_))), "{applied:?}");
+        assert!(matches!(applied.answer[0], Outcome::EndTransaction(Ok(_))), "{applied:?}");
         applied.lsn
     }
 
@@ -200,20 +182,20 @@ impl Node {
     async fn define(&self, kind: DefinitionKind, name: String, text: &str, uses: Vec<String>) -> Lsn {
         let create = CreateDefinition { kind, name, text: text.to_owned(), uses };
         let applied = self.propose(Command::CreateDefinition(create)).await;
-        assert!(matches!(applied.outcomes[0], Outcome::CreateDefinition(Ok(()))), "{applied:?}");
+        assert!(matches!(applied.answer[0], Outcome::CreateDefinition(Ok(()))), "{applied:?}");
         applied.lsn
     }
 
     pub async fn drop_view(&self, name: &str) {
         let drop = DropDefinition { kind: DefinitionKind::MaterializedView, name: name.to_owned(), cascade: false };
         let applied = self.propose(Command::DropDefinition(drop)).await;
-        assert!(matches!(applied.outcomes[0], Outcome::DropDefinition(Ok(_))), "{applied:?}");
+        assert!(matches!(applied.answer[0], Outcome::DropDefinition(Ok(_))), "{applied:?}");
     }
 
     /// What the view shows as of now, once it has come to now.
     pub async fn rows(&self, view: &str) -> Vec<String> {
         let view = self.views.view(view).unwrap();
-        let lsn = self.reader.applied();
+        let lsn = self.shard.applied();
         view.wait(lsn, PATIENCE).await.unwrap();
         texts(&view.snapshot_and_subscribe().unwrap().0.collect::<Result<Vec<_>, _>>().unwrap())
     }
@@ -221,13 +203,13 @@ impl Node {
     /// What the view should show as of `lsn`.
     pub async fn batch(&self, view: &str, lsn: Lsn) -> Vec<String> {
         let select = format!("SELECT * FROM {view}");
-        batch(&self.reader, &select, self.reader.cut_at(lsn).unwrap()).await
+        batch(&self.shard, &select, self.shard.cut_at(lsn).unwrap()).await
     }
 
     /// The view is what it should be as of every LSN from `from` up to now. Returns how many of them differ from the one before.
     pub async fn assert_equal(&self, view: &str, from: Lsn) -> usize {
         let handle = self.views.view(view).unwrap();
-        let now = self.reader.applied();
+        let now = self.shard.applied();
         handle.wait(now, PATIENCE).await.unwrap();
         let (mut last, mut changes) = (None, 0);
         for lsn in from.0..=now.0 {
@@ -258,9 +240,9 @@ impl Node {
     pub fn records(&self, topic: TopicId, partition: i32) -> Vec<Record> {
         let partition = id(topic, partition);
         let (mut next, mut found) = (Offset(0), Vec::new());
-        let end = self.reader.partition(partition).unwrap().end_offset;
+        let end = self.shard.partition(partition).unwrap().end_offset;
         while next < end {
-            let fetched = self.reader.read(partition, next, 1 << 20, true).unwrap();
+            let fetched = self.shard.read(partition, next, 1 << 20, true).unwrap();
             next = fetched.next_offset;
             for batch in batches(fetched.to_bytes().unwrap()) {
                 found.extend(records(&batch.unwrap().1).unwrap().map(Result::unwrap));
@@ -270,7 +252,7 @@ impl Node {
     }
 
     pub fn topic_id(&self, name: &str) -> TopicId {
-        self.reader.catalog().topic(name).unwrap().id
+        self.shard.catalog().topic(name).unwrap().id
     }
 }
 

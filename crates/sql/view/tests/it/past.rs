@@ -58,7 +58,7 @@ async fn a_result_that_does_not_fit_in_memory_is_read_from_disk_and_memory() {
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
     let view = node.view(SPEND).await;
-    let from = node.reader.applied();
+    let from = node.shard.applied();
     for round in 0..3 {
         let values: Vec<(String, String)> =
             (0..200).map(|id| (id.to_string(), order(&format!("customer {}", id * (round + 1) % 150), id))).collect();
@@ -70,5 +70,5 @@ async fn a_result_that_does_not_fit_in_memory_is_read_from_disk_and_memory() {
     assert!(view.status().memory_bytes < 100_000, "{:?}", view.status());
     drop(view);
     let node = node.kill().await;
-    assert_eq!(node.rows("spend").await, node.batch("spend", node.reader.applied()).await);
+    assert_eq!(node.rows("spend").await, node.batch("spend", node.shard.applied()).await);
 }

@@ -78,7 +78,7 @@ async fn in_the_middle_of_a_backfill() {
     let view = node.new_view(SPEND).await;
     let waiting = Arc::clone(&gate);
     tokio::task::spawn_blocking(move || waiting.wait_reached()).await.unwrap();
-    assert!(matches!(view.snapshot(node.reader.applied()), Err(daybook_view::SnapshotError::NotYet { .. })));
+    assert!(matches!(view.snapshot(node.shard.applied()), Err(daybook_view::SnapshotError::NotYet { .. })));
     let ending = tokio::spawn(node.views.clone().abandon());
     // It is told to stop before it may go on: it stops in between.
     while !ending.is_finished() {
@@ -100,7 +100,7 @@ async fn in_the_middle_of_a_backfill() {
         })
         .await;
     assert_eq!(node.rows("spend").await, expected);
-    assert_ne!(node.batch("spend", node.reader.applied()).await, expected);
+    assert_ne!(node.batch("spend", node.shard.applied()).await, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -121,7 +121,7 @@ async fn after_a_kill_it_goes_on_from_its_checkpoint() {
     drop(view);
     let node = node.kill().await;
     assert_eq!(node.rows("spend").await, ["ada|2|12", "bob|1|3"]);
-    let from = node.reader.applied();
+    let from = node.shard.applied();
     node.append(orders, 0, &[("1", None)]).await;
     assert_eq!(node.assert_equal("spend", from).await, 2);
 }
@@ -169,7 +169,7 @@ async fn a_dropped_view_leaves_nothing_and_its_name_is_free() {
     node.rows("spend").await;
     node.drop_view("spend").await;
     assert!(node.views.view("spend").is_none());
-    assert!(matches!(view.snapshot(node.reader.applied()), Err(daybook_view::SnapshotError::Dropped { .. })));
+    assert!(matches!(view.snapshot(node.shard.applied()), Err(daybook_view::SnapshotError::Dropped { .. })));
     node.view("CREATE MATERIALIZED VIEW spend AS SELECT count(*) AS n FROM orders").await;
     assert_eq!(node.rows("spend").await, ["1"]);
     // One that was dropped while nobody looked goes at the next start.

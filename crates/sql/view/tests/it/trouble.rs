@@ -23,14 +23,14 @@ async fn a_topic_trimmed_below_what_the_view_has_read() {
             node.append(orders, 0, &[("3", Some(&order("cyd", 1)))]).await;
             let trim = TrimPartition { partition: id(orders, 0), to: Some(Offset(2)) };
             let applied = node.propose(Command::TrimPartition(trim)).await;
-            assert_eq!(applied.outcomes, [Outcome::TrimPartition(Ok(Offset(2)))]);
+            assert_eq!(applied.answer, [Outcome::TrimPartition(Ok(Offset(2)))]);
         })
         .await;
     let reason = node.stalled("spend").await;
     assert!(reason.contains("topic \"orders\" was trimmed past the view's position"), "{reason}");
     assert!(reason.contains("create it again"), "{reason}");
     let view = node.views.view("spend").unwrap();
-    let refused = view.snapshot(node.reader.applied()).unwrap_err();
+    let refused = view.snapshot(node.shard.applied()).unwrap_err();
     assert_eq!(refused, SnapshotError::Stalled { view: "spend".into(), reason });
     // A new one takes what is left.
     node.drop_view("spend").await;
@@ -52,7 +52,7 @@ async fn a_topic_deleted_and_made_anew() {
     assert!(reason.contains("orders"), "{reason}");
     assert!(reason.contains("create it again"), "{reason}");
     let view = node.views.view("spend").unwrap();
-    assert!(matches!(view.wait(node.reader.applied(), Duration::ZERO).await, Err(SnapshotError::Stalled { .. })));
+    assert!(matches!(view.wait(node.shard.applied(), Duration::ZERO).await, Err(SnapshotError::Stalled { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread")]

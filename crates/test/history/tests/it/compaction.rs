@@ -12,7 +12,7 @@ use daybook_history::{Machine, Running};
 use daybook_record::{BatchBuilder, Compression, Record, batches, records, verify};
 use daybook_shards::Piece;
 use daybook_types::{Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicName};
-use daybook_world::{Disk, RealClock};
+use daybook_world::RealClock;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -38,8 +38,8 @@ pub fn partition() -> PartitionId {
 }
 
 pub async fn propose(running: &Running, command: Command) -> Outcome {
-    let applied = running.shard.door().propose(vec![command]).await.unwrap().await.unwrap();
-    applied.outcomes.into_iter().next().unwrap()
+    let applied = running.shard.submit_all(vec![command]).await.unwrap().await.unwrap();
+    applied.answer.into_iter().next().unwrap()
 }
 
 impl Log {
@@ -110,7 +110,7 @@ impl Log {
 
     pub fn worker(&self, key_map_bytes_max: u64) -> Worker {
         let options = Options { key_map_bytes_max, bytes_per_second_max: u64::MAX, ..Options::default() };
-        Worker::new(self.running.shard.door(), self.running.reader.clone(), Arc::new(RealClock), options)
+        Worker::new(self.running.shard.clone(), Arc::new(RealClock), options)
     }
 
     /// Compacts as often as it is worth it.
@@ -130,12 +130,12 @@ impl Log {
 
     /// What a consumer finds that begins at `from` and reads to the end.
     pub fn read(&self, from: Offset) -> BTreeMap<Offset, Record> {
-        let reader = &self.running.reader;
-        let end = reader.partition(partition()).unwrap().end_offset;
+        let shard = &self.running.shard;
+        let end = shard.partition(partition()).unwrap().end_offset;
         let mut all = BTreeMap::new();
         let mut next = from;
         while next < end {
-            let fetched = reader.read(partition(), next, 2_000, true).unwrap();
+            let fetched = shard.read(partition(), next, 2_000, true).unwrap();
             assert!(fetched.next_offset > next, "a consumer stands still at {next}");
             let mut whole = BytesMut::new();
             for piece in &fetched.pieces {
@@ -165,7 +165,7 @@ impl Log {
 
     /// What must hold at any moment. With `keeps_tombstones` no time of grace is over.
     fn check(&self, keeps_tombstones: bool) {
-        let start = self.running.reader.partition(partition()).unwrap().start_offset;
+        let start = self.running.shard.partition(partition()).unwrap().start_offset;
         let found = self.read(start);
         for (offset, record) in &found {
             assert_eq!(self.written.get(offset), Some(record), "a record that was not there, or another one");
@@ -182,14 +182,14 @@ impl Log {
             }
         }
         // From wherever a reader comes it finds the same.
-        let end = self.running.reader.partition(partition()).unwrap().end_offset;
+        let end = self.running.shard.partition(partition()).unwrap().end_offset;
         for from in start.0..=end.0 {
             let rest: BTreeMap<_, _> = found.range(Offset(from)..).map(|(at, record)| (*at, record.clone())).collect();
             if from % 7 == 0 || from > end.0 - 3 {
                 assert_eq!(self.read(Offset(from)), rest);
             }
         }
-        if let Some(files) = self.running.reader.files().get(partition()) {
+        if let Some(files) = self.running.shard.files().get(partition()) {
             files.verify(|_| {}).unwrap();
         }
         let live = self.running.posted.state.lock().digest();
@@ -198,7 +198,7 @@ impl Log {
 
     /// Below where the files are compacted, each key stands once.
     fn check_compacted(&self) {
-        let to = self.running.reader.files().get(partition()).unwrap().compacted_to();
+        let to = self.running.shard.files().get(partition()).unwrap().compacted_to();
         let mut keys = BTreeSet::new();
         for (offset, record) in self.read(Offset(0)).range(..to) {
             assert!(keys.insert(record.key.clone()), "{:?} stands twice, at {offset} too", record.key);
@@ -288,12 +288,11 @@ async fn space_comes_back_and_small_segments_become_one() {
         log.write(6).await;
     }
     log = log.restart().await;
-    let (bytes, segments) =
-        (log.bytes_on_disk(), log.running.reader.files().get(partition()).unwrap().segments().len());
+    let (bytes, segments) = (log.bytes_on_disk(), log.running.shard.files().get(partition()).unwrap().segments().len());
     let done = log.compact(PLENTY).await;
     assert_eq!(done.len(), 1);
     assert!(done[0].keys <= 6 && done[0].records_removed > 500, "{done:?}");
-    let files = log.running.reader.files().get(partition()).unwrap();
+    let files = log.running.shard.files().get(partition()).unwrap();
     // What is left fits one segment; the last one was not touched.
     assert!(segments > 10 && files.segments().len() == 2, "{segments} segments became {:?}", files.segments());
     assert!(log.bytes_on_disk() * 5 < bytes);
@@ -344,7 +343,7 @@ async fn records_without_key_go_when_a_topic_becomes_compacted() {
     }
     log = log.restart().await;
     log.compact(PLENTY).await;
-    let to = log.running.reader.files().get(partition()).unwrap().compacted_to();
+    let to = log.running.shard.files().get(partition()).unwrap().compacted_to();
     assert!(to > Offset(10));
     assert!(log.read(Offset(0)).range(..to).all(|(_, record)| record.key.is_some()));
     log.running.stop().await;

@@ -41,16 +41,16 @@ async fn history(seed: u64, checkpoint_wal_bytes: u64) -> Acknowledged {
         let running = machine.start(checkpoint_wal_bytes).await;
         running.settle().await;
         running.check(&machine.journal, &acknowledged);
-        let door = running.shard.door();
+        let shard = running.shard.clone();
         if cut == 0 {
-            workload.transact_for_certain(&door, &mut acknowledged).await;
+            workload.transact_for_certain(&shard, &mut acknowledged).await;
         }
-        workload.run(&door, random.random_range(0..60), &mut acknowledged).await;
+        workload.run(&shard, random.random_range(0..60), &mut acknowledged).await;
         running.settle().await;
         running.check(&machine.journal, &acknowledged);
         if random.random_bool(0.2) {
             // An orderly stop, for once.
-            drop(door);
+            drop(shard);
             running.stop().await;
             continue;
         }
@@ -62,12 +62,12 @@ async fn history(seed: u64, checkpoint_wal_bytes: u64) -> Acknowledged {
             }
         };
         tokio::select! {
-            () = workload.run(&door, 40, &mut in_flight) => {}
+            () = workload.run(&shard, 40, &mut in_flight) => {}
             () = cutting => {}
         }
         acknowledged = in_flight;
         acknowledged.decided.lose_track();
-        drop(door);
+        drop(shard);
         machine.cut_power(running, seed.wrapping_mul(31).wrapping_add(cut as u64)).await;
     }
     let running = machine.start(checkpoint_wal_bytes).await;

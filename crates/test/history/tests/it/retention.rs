@@ -31,12 +31,12 @@ async fn retain(log: &Log) -> usize {
 }
 
 fn start(log: &Log) -> Offset {
-    log.running.reader.partition(partition()).unwrap().start_offset
+    log.running.shard.partition(partition()).unwrap().start_offset
 }
 
 /// Where the files begin; the end if there are none.
 fn files_start(log: &Log) -> Option<Offset> {
-    log.running.reader.files().get(partition()).and_then(|files| files.start_offset())
+    log.running.shard.files().get(partition()).and_then(|files| files.start_offset())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,7 +49,7 @@ async fn a_new_start_survives_and_its_files_go() {
     let refusal = TrimRefusal::OutOfRange { partition: partition(), asked: Offset(41), end: Offset(40) };
     assert_eq!(trim(&log, Some(41)).await, Err(refusal));
     assert!(matches!(
-        log.running.reader.read(partition(), Offset(12), 1, true),
+        log.running.shard.read(partition(), Offset(12), 1, true),
         Err(ReadError::OffsetOutOfRange { .. })
     ));
     assert_eq!(log.read(Offset(13)).keys().next(), Some(&Offset(13)));
@@ -61,8 +61,8 @@ async fn a_new_start_survives_and_its_files_go() {
     // From files, and all of it.
     assert_eq!(trim(&log, Some(30)).await, Ok(Offset(30)));
     assert_eq!(trim(&log, None).await, Ok(Offset(40)));
-    assert_eq!(log.running.reader.max_timestamp(partition()).unwrap(), None);
-    assert_eq!(log.running.reader.offset_for_timestamp(partition(), TimestampMs(0)).unwrap(), None);
+    assert_eq!(log.running.shard.max_timestamp(partition()).unwrap(), None);
+    assert_eq!(log.running.shard.offset_for_timestamp(partition(), TimestampMs(0)).unwrap(), None);
     log = log.restart().await;
     assert_eq!((start(&log), files_start(&log)), (Offset(40), None));
     // What comes next stands where it would have stood.
@@ -83,13 +83,13 @@ async fn the_latest_timestamp_is_of_what_is_left() {
         let left = log.written.range(Offset(to)..);
         let latest = left.clone().map(|(_, record)| record.timestamp).max().unwrap();
         let first = left.clone().find(|(_, record)| record.timestamp == latest).unwrap().0;
-        assert_eq!(log.running.reader.max_timestamp(partition()).unwrap(), Some((*first, latest)));
+        assert_eq!(log.running.shard.max_timestamp(partition()).unwrap(), Some((*first, latest)));
         let first_at = |at: i64| {
             let found = left.clone().find(|(_, record)| record.timestamp >= TimestampMs(at));
             found.map(|(offset, record)| (*offset, record.timestamp))
         };
         for at in [0, 1_200, 1_500, 1_900, 2_000] {
-            assert_eq!(log.running.reader.offset_for_timestamp(partition(), TimestampMs(at)).unwrap(), first_at(at));
+            assert_eq!(log.running.shard.offset_for_timestamp(partition(), TimestampMs(at)).unwrap(), first_at(at));
         }
     }
     log.running.stop().await;
@@ -113,7 +113,7 @@ async fn age_and_size_move_the_start() {
     let kept = start(&log);
     assert!(kept > Offset(0) && kept < Offset(34), "{kept}");
     log = log.restart().await;
-    let bytes = log.running.reader.files().get(partition()).unwrap().bytes();
+    let bytes = log.running.shard.files().get(partition()).unwrap().bytes();
     assert!((15_000..15_000 + 6 * 1024).contains(&bytes), "{bytes}");
     assert_eq!(log.read(kept).len(), 40 - kept.0 as usize);
     assert_eq!(retain(&log).await, 0);
@@ -165,7 +165,7 @@ async fn a_batch_much_later_than_a_segments_first_begins_another() {
                 bases.push(base);
             }
         }
-        let segments = log.running.reader.files().get(partition()).unwrap().segments();
+        let segments = log.running.shard.files().get(partition()).unwrap().segments();
         assert_eq!(segments.iter().map(|segment| segment.base_offset.0).collect::<Vec<_>>(), bases);
         assert_eq!(log.read(Offset(0)), log.written);
         most = most.max(bases.len());

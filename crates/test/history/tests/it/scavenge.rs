@@ -14,7 +14,6 @@ use daybook_event_store::{
 use daybook_history::{Machine, Running};
 use daybook_record::{BatchBuilder, Compression, Record, batches, records, verify};
 use daybook_types::{Offset, PartitionId, PartitionIndex, StreamVersion, TimestampMs, TopicId, TopicName};
-use daybook_world::Disk;
 
 const CHECKPOINT_WAL_BYTES: u64 = 64 * 1024;
 const EVENT_BYTES: usize = 300;
@@ -70,12 +69,12 @@ impl Shop {
     /// Every record, as a Kafka consumer gets it.
     fn contents(&self) -> Contents {
         let mut all = Contents::new();
-        for topic in self.running.reader.catalog().topics() {
+        for topic in self.running.shard.catalog().topics() {
             for partition in topic.partition_ids() {
-                let ends = self.running.reader.partition(partition).unwrap();
+                let ends = self.running.shard.partition(partition).unwrap();
                 let mut next = ends.start_offset;
                 while next < ends.end_offset {
-                    let fetched = self.running.reader.read(partition, next, 20_000, true).unwrap();
+                    let fetched = self.running.shard.read(partition, next, 20_000, true).unwrap();
                     assert!(fetched.next_offset > next, "a consumer stands still at {next}");
                     for batch in batches(fetched.to_bytes().unwrap()) {
                         let (header, bytes) = batch.unwrap();
@@ -201,12 +200,12 @@ impl Shop {
 async fn start(machine: &Machine) -> (Running, EventStore) {
     let running = machine.start(CHECKPOINT_WAL_BYTES).await;
     running.settle().await;
-    let store = EventStore::new(running.shard.door(), running.reader.clone(), daybook_event_store::Options::default());
+    let store = EventStore::new(running.shard.clone(), daybook_event_store::Options::default());
     (running, store)
 }
 
 async fn propose(store: &EventStore, command: Command) -> Outcome {
-    store.door().propose(vec![command]).await.unwrap().await.unwrap().outcomes.remove(0)
+    store.shard().submit_all(vec![command]).await.unwrap().await.unwrap().answer.remove(0)
 }
 
 fn name(stream: &str) -> StreamName {
@@ -320,7 +319,7 @@ async fn what_streams_keep_no_more_goes_and_nothing_else_changes() {
     let stays = must_stay(&before, &kept);
     let (streams, all, disk) = (read_streams(&shop).await, shop.all(Direction::Forwards).await, shop.bytes_on_disk());
     assert_eq!(all.len(), before.len());
-    let files = shop.running.reader.files().get(partition()).unwrap();
+    let files = shop.running.shard.files().get(partition()).unwrap();
     let (bytes, end) = (files.bytes(), shop.store.end());
 
     let report = shop.scavenge().await;
@@ -383,7 +382,7 @@ async fn killed_in_the_middle_it_is_begun_again() {
         shop = shop.cut_power(seed as u64).await;
         check_left(&before, &shop.contents(), &stays);
         assert_eq!(read_streams(&shop).await, streams);
-        shop.running.reader.files().get(partition()).unwrap().verify(|_| {}).unwrap();
+        shop.running.shard.files().get(partition()).unwrap().verify(|_| {}).unwrap();
     }
     shop.scavenge().await;
     let removed = check_left(&before, &shop.contents(), &stays);
@@ -414,7 +413,7 @@ async fn the_segment_that_is_written_to_is_scavenged_too() {
     let shop = shop.restart().await;
     shop.scavenge().await;
     assert!(shop.bytes_on_disk() < disk / 2);
-    assert_eq!(shop.running.reader.files().get(partition()).unwrap().segments().len(), 2);
+    assert_eq!(shop.running.shard.files().get(partition()).unwrap().segments().len(), 2);
     shop.running.stop().await;
 }
 
@@ -518,14 +517,14 @@ async fn the_latest_record_is_another_one_after_it_went() {
     };
     let before = latest(&shop);
     assert_eq!(before.1, TimestampMs(late + 9));
-    assert_eq!(shop.running.reader.max_timestamp(partition()).unwrap(), Some(before));
+    assert_eq!(shop.running.shard.max_timestamp(partition()).unwrap(), Some(before));
     shop.scavenge().await;
     let after = latest(&shop);
     assert!(after.1 < TimestampMs(late));
-    assert_eq!(shop.running.reader.max_timestamp(partition()).unwrap(), Some(after));
+    assert_eq!(shop.running.shard.max_timestamp(partition()).unwrap(), Some(after));
     // With something in memory, too, before files have it.
     shop.produce(partition(), None, late - 1).await;
-    assert_eq!(shop.running.reader.max_timestamp(partition()).unwrap(), Some(latest(&shop)));
+    assert_eq!(shop.running.shard.max_timestamp(partition()).unwrap(), Some(latest(&shop)));
     shop.running.stop().await;
 }
 

@@ -65,7 +65,7 @@ fn markers_and_records(log: &Log) -> (Vec<i64>, Vec<i64>) {
 }
 
 fn aborted(log: &Log) -> usize {
-    log.running.reader.log(partition()).unwrap().look(|tail| tail.aborted.iter().count())
+    log.running.shard.log(partition()).unwrap().look(|tail| tail.aborted.iter().count())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,7 +113,7 @@ async fn nothing_from_the_last_stable_offset_on_is_touched() {
     log = log.restart().await;
     let before = log.read(open);
     log.compact(PLENTY).await;
-    let files = log.running.reader.files().get(partition()).unwrap();
+    let files = log.running.shard.files().get(partition()).unwrap();
     assert!(files.compacted_to() <= open);
     assert_eq!(log.read(open), before);
     // Once it is decided it goes its way.
@@ -121,7 +121,7 @@ async fn nothing_from_the_last_stable_offset_on_is_touched() {
     fill(&mut log).await;
     log = log.restart().await;
     log.compact(PLENTY).await;
-    let files = log.running.reader.files().get(partition()).unwrap();
+    let files = log.running.shard.files().get(partition()).unwrap();
     assert!(files.compacted_to() > open);
     assert_eq!(markers_and_records(&log).1, [0; 0]);
     log.running.stop().await;

@@ -1,22 +1,15 @@
 //! A shard in a directory of its own, and requests to the router over it.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, BodyDataStream, to_bytes};
 use axum::http::{HeaderMap, Request, StatusCode};
 use bytes::Bytes;
-use daybook_apply::ShardState;
 use daybook_event_store::{EventStore, Options};
-use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
-use daybook_shards::Reader;
-use daybook_types::{NodeId, ShardId};
-use daybook_world::{Disk, RealClock, RealDisk};
+use daybook_test_shard::TestShard;
 use futures::StreamExt;
 use serde_json::Value;
-use tempfile::TempDir;
 use tokio::sync::watch;
 use tower::ServiceExt;
 
@@ -29,8 +22,7 @@ pub struct Node {
     pub router: Router,
     pub store: EventStore,
     pub stop: watch::Sender<bool>,
-    _shard: Shard,
-    _dir: TempDir,
+    _log: TestShard,
 }
 
 pub struct Answer {
@@ -45,26 +37,12 @@ impl Node {
     }
 
     pub async fn start_with(change: impl FnOnce(&mut HttpOptions)) -> Self {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).expect("the directory opens"));
-        let wal = daybook_wal::Options { segment_bytes: 4 * 1024 * 1024, ..daybook_wal::Options::default() };
-        let storage_options = StorageOptions { wal, kv: daybook_kv::Options::default() };
-        let storage = Storage::open(&disk, dir.path(), Path::new("shard-0"), storage_options).expect("it is sound");
-        let state = ShardState::restore(&storage.kv).expect("it is sound");
-        let reader = Reader::new(state.posted(), Arc::clone(&storage.files));
-        let shard_options = ShardOptions {
-            node: NodeId(0),
-            shard: ShardId(0),
-            in_flight_bytes_max: 64 * 1024 * 1024,
-            checkpoint_wal_bytes: 64 * 1024 * 1024,
-            checkpoint_interval: Duration::from_secs(3600),
-        };
-        let shard = Shard::start(storage, state, Arc::new(RealClock), shard_options).await.expect("the shard starts");
-        let store = EventStore::new(shard.door(), reader, Options::default());
+        let log = TestShard::start().await;
+        let store = EventStore::new(log.handle(), Options::default());
         let (stop, stopping) = watch::channel(false);
-        let mut options = HttpOptions::new(ShardId(0), stopping);
+        let mut options = HttpOptions::new(stopping);
         change(&mut options);
-        Self { router: routes(store.clone(), options), store, stop, _shard: shard, _dir: dir }
+        Self { router: routes(store.clone(), options), store, stop, _log: log }
     }
 
     pub async fn send(&self, request: Request<Body>) -> Answer {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use bytes::Bytes;
-use daybook_command::{AppendBatch, Command};
+use daybook_command::AppendBatch;
 use daybook_record::{BatchBuilder, Compression};
 use daybook_types::{PartitionId, PartitionIndex, TimestampMs};
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ async fn an_event_comes_back_as_it_was_sent() {
 async fn a_record_of_a_kafka_producer_is_an_event() {
     let node = Node::start().await;
     node.fill("order-1", 0, 1).await;
-    let topic = node.store.reader().catalog().topic("order").expect("the append made it").id;
+    let topic = node.store.shard().catalog().topic("order").expect("the append made it").id;
     let headers = [("content-type", Some(&b"application/json"[..])), ("ce_type", Some(b"placed")), ("null", None)];
     let headers: Vec<_> =
         headers.into_iter().map(|(name, value)| (name.into(), value.map(Bytes::from_static))).collect();
@@ -78,7 +78,7 @@ async fn a_record_of_a_kafka_producer_is_an_event() {
     batch.push(TimestampMs(1_700_000_000_123), None, Some(b"without a key"), &[]);
     let partition = PartitionId { topic, index: PartitionIndex(0) };
     let append = AppendBatch { partition, batch: batch.build().expect("it has records") };
-    node.store.door().propose(vec![Command::AppendBatch(append)]).await.expect("taken").await.expect("applied");
+    node.store.shard().propose(append).await.expect("applied").expect("accepted");
 
     let page = node.page("/streams/order-1?from=1").await;
     assert_eq!(numbers(&page, "version"), [1, 2, 3]);

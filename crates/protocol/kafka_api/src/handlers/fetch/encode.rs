@@ -48,7 +48,7 @@ pub(super) fn encode(
     told: Vec<Told<'_>>,
 ) -> Answer {
     let leader = &broker.advertised;
-    let context = Context { version, leader, leader_epoch: broker.reader.leader_epoch().0 };
+    let context = Context { version, leader, leader_epoch: broker.shards.of_whole_request().leader_epoch().0 };
     let names_leader =
         version >= 16 && told.iter().any(|told| told.gathered.error.is_some_and(error_code::asks_for_leader));
     let mut out = head(version, correlation_id, 0, None, session_id, topics(&told));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use daybook_catalog::Catalog;
-use daybook_shards::{AbortedTransaction, Isolation, Piece, ReadError, Reader};
+use daybook_shards::{AbortedTransaction, Isolation, Piece, ReadError, ShardHandle};
 use daybook_types::{LeaderEpoch, Offset, PartitionId};
 use tracing::error;
 
@@ -95,16 +95,16 @@ fn find(
 }
 
 /// Reads all targets; gives them back for the next pass. Goes to another thread if a disk may have to be asked.
-pub(super) async fn gather(reader: &Reader, targets: Vec<Target>, limits: Limits) -> (Vec<Target>, Vec<Gathered>) {
-    let hot = |target: &Target| target.partition.map_or(true, |partition| reader.is_hot(partition, target.from));
+pub(super) async fn gather(shard: &ShardHandle, targets: Vec<Target>, limits: Limits) -> (Vec<Target>, Vec<Gathered>) {
+    let hot = |target: &Target| target.partition.map_or(true, |partition| shard.is_hot(partition, target.from));
     if targets.iter().all(hot) {
-        let gathered = read_all(reader, &targets, limits);
+        let gathered = read_all(shard, &targets, limits);
         return (targets, gathered);
     }
-    let (reader, targets) = (reader.clone(), Arc::new(targets));
+    let (shard, targets) = (shard.clone(), Arc::new(targets));
     let blocking = {
         let targets = Arc::clone(&targets);
-        tokio::task::spawn_blocking(move || read_all(&reader, &targets, limits)).await
+        tokio::task::spawn_blocking(move || read_all(&shard, &targets, limits)).await
     };
     let gathered = blocking.unwrap_or_else(|fault| {
         error!(%fault, "a read ended without a result");
@@ -113,7 +113,7 @@ pub(super) async fn gather(reader: &Reader, targets: Vec<Target>, limits: Limits
     (Arc::unwrap_or_clone(targets), gathered)
 }
 
-fn read_all(reader: &Reader, targets: &[Target], limits: Limits) -> Vec<Gathered> {
+fn read_all(shard: &ShardHandle, targets: &[Target], limits: Limits) -> Vec<Gathered> {
     let mut bytes_left = limits.bytes_max;
     // The first records of an answer are sent whatever their size: else a batch above the limit would stop its consumer for good.
     let mut is_empty = true;
@@ -121,12 +121,12 @@ fn read_all(reader: &Reader, targets: &[Target], limits: Limits) -> Vec<Gathered
         let gathered = match target.partition {
             Ok(partition) => {
                 let bytes_max = target.bytes_max.min(bytes_left);
-                let mut gathered = read(reader, partition, target, limits.isolation, bytes_max, is_empty);
+                let mut gathered = read(shard, partition, target, limits.isolation, bytes_max, is_empty);
                 // After the reads: what they gave was decided before.
                 if limits.isolation == Isolation::Committed && gathered.error.is_none() {
                     let offsets = target.from..gathered.next_offset;
                     let has_records = gathered.bytes > 0;
-                    gathered.aborted = Some(if has_records { reader.aborted(partition, offsets) } else { Vec::new() });
+                    gathered.aborted = Some(if has_records { shard.aborted(partition, offsets) } else { Vec::new() });
                 }
                 gathered
             }
@@ -141,7 +141,7 @@ fn read_all(reader: &Reader, targets: &[Target], limits: Limits) -> Vec<Gathered
 
 /// A read may end where file and memory meet; what follows is asked for while there is room.
 fn read(
-    reader: &Reader,
+    shard: &ShardHandle,
     partition: PartitionId,
     target: &Target,
     isolation: Isolation,
@@ -152,7 +152,7 @@ fn read(
     let mut from = target.from;
     loop {
         let bytes_left = bytes_max.saturating_sub(gathered.bytes);
-        match reader.read_isolated(partition, from, bytes_left, at_least_one && gathered.bytes == 0, isolation) {
+        match shard.read_isolated(partition, from, bytes_left, at_least_one && gathered.bytes == 0, isolation) {
             Ok(fetched) => {
                 gathered.high_watermark = fetched.end_offset.0;
                 gathered.last_stable_offset = fetched.stable_offset.0;

@@ -37,7 +37,7 @@ pub(super) fn encode(
     mut told: IndexMap<PartitionId, Told>,
 ) -> Answer {
     let leader = &broker.advertised;
-    let leader_epoch = broker.reader.leader_epoch().0;
+    let leader_epoch = broker.shards.of_whole_request().leader_epoch().0;
     // Partitions of a topic stand together; a stable sort keeps their turn.
     told.sort_by(|one, _, other, _| one.topic.cmp(&other.topic));
     let topics = told.as_slice().keys().collect::<Vec<_>>().chunk_by(|one, next| one.topic == next.topic).count();

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_event_store::{EventStore, Followed, ProposeError, ReadError, Recorded, SubscriptionMustBe};
+use daybook_command::{PutSubscription, SubscriptionMustBe};
+use daybook_event_store::{EventStore, Followed, ProposeError, ReadError, Recorded};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
@@ -261,7 +262,9 @@ impl Task {
 async fn keep(store: &EventStore, name: &str, progress: Progress, definition: &Definition) -> bool {
     let mut pause = RETRY_MIN;
     loop {
-        match store.put_subscription(name, SubscriptionMustBe::Known, body::encode(progress, definition)).await {
+        let body = body::encode(progress, definition);
+        let command = PutSubscription { name: name.to_owned(), only_if: SubscriptionMustBe::Known, body };
+        match store.shard().propose(command).await {
             Ok(Ok(())) => return true,
             Ok(Err(refusal)) => {
                 // It was deleted meanwhile: its task is being closed.

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use daybook_types::{FaultKind, Lsn};
+use daybook_types::{FaultKind, Lsn, Term};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -32,7 +32,7 @@ pub enum Stage {
 
 /// A handle through which commands reach one shard. Clones share the shard's bound on bytes in flight.
 #[derive(Clone, Debug)]
-pub struct Door {
+pub struct ProposalSender {
     proposals: mpsc::Sender<Proposal>,
     room: Arc<Semaphore>,
     room_bytes: usize,
@@ -49,22 +49,25 @@ pub struct Inbox {
 pub struct Proposal {
     pub commands: Vec<Command>,
     pub bytes: usize,
+    /// If set, the proposal is refused unless this node leads in exactly this term.
+    pub term: Option<Term>,
     pub answer: oneshot::Sender<Result<Applied, ProposeError>>,
     room: OwnedSemaphorePermit,
 }
 
-/// The answer to a proposal: one outcome a command.
+/// The result of a proposal. `A` is the answer of its command, or one answer per command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Applied {
-    /// The entry's place in the log: what a read waits for to see this write.
+pub struct Applied<A = Vec<Outcome>> {
+    /// The LSN of the entry. A read that waits for it sees this write.
     pub lsn: Lsn,
     pub stage: Stage,
-    pub outcomes: Vec<Outcome>,
+    pub answer: A,
 }
 
 /// A proposal on its way. Dropping it withdraws nothing.
 #[derive(Debug)]
-pub struct Pending {
+pub struct Pending<A = Vec<Outcome>> {
+    unpack: fn(Vec<Outcome>) -> Option<A>,
     answer: oneshot::Receiver<Result<Applied, ProposeError>>,
 }
 
@@ -91,33 +94,48 @@ impl ProposeError {
     }
 }
 
-impl Door {
+impl ProposalSender {
     /// A door for at most `in_flight_bytes_max` bytes of commands between acceptance and answer.
     pub fn new(in_flight_bytes_max: usize) -> (Self, Inbox) {
         let (sender, receiver) = mpsc::channel(PROPOSALS_WAITING_MAX);
         let room_bytes = in_flight_bytes_max.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
-        let door = Self { proposals: sender, room: Arc::new(Semaphore::new(room_bytes)), room_bytes };
-        (door, Inbox { proposals: receiver })
+        (
+            Self { proposals: sender, room: Arc::new(Semaphore::new(room_bytes)), room_bytes },
+            Inbox { proposals: receiver },
+        )
     }
 
-    /// Hands `commands` to the shard, waiting while too much is in flight. Proposals of one caller that awaits each
-    /// `propose` before the next are applied in that order; their answers may be awaited later.
-    pub async fn propose(&self, commands: Vec<Command>) -> Result<Pending, ProposeError> {
+    /// Queues `commands` as one proposal, waiting while too many bytes are in flight. `term` is described at
+    /// [`Proposal::term`]. `unpack` converts the outcomes into the answer.
+    pub async fn send<A>(
+        &self,
+        commands: Vec<Command>,
+        term: Option<Term>,
+        unpack: fn(Vec<Outcome>) -> Option<A>,
+    ) -> Result<Pending<A>, ProposeError> {
+        Ok(Pending { unpack, answer: self.enqueue(commands, term).await? })
+    }
+
+    async fn enqueue(
+        &self,
+        commands: Vec<Command>,
+        term: Option<Term>,
+    ) -> Result<oneshot::Receiver<Result<Applied, ProposeError>>, ProposeError> {
         let bytes: usize = commands.iter().map(Command::bytes).sum();
         // A proposal larger than all the room takes all of it.
         let permits = u32::try_from(bytes.min(self.room_bytes)).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.room).acquire_many_owned(permits).await.map_err(|_| ProposeError::Closed)?;
         let (sender, receiver) = oneshot::channel();
-        let proposal = Proposal { commands, bytes, answer: sender, room };
+        let proposal = Proposal { commands, bytes, term, answer: sender, room };
         self.proposals.send(proposal).await.map_err(|_| ProposeError::Closed)?;
-        Ok(Pending { answer: receiver })
+        Ok(receiver)
     }
 }
 
 impl Proposal {
     /// Takes the commands; what remains answers the caller and then makes room for others.
     pub fn split(self) -> (Vec<Command>, Waiter) {
-        let Self { commands, bytes: _, answer, room } = self;
+        let Self { commands, bytes: _, term: _, answer, room } = self;
         let count = commands.len();
         (commands, Waiter { count, answer, _room: room })
     }
@@ -139,10 +157,14 @@ impl Waiter {
     }
 }
 
-impl Future for Pending {
-    type Output = Result<Applied, ProposeError>;
+impl<A> Future for Pending<A> {
+    type Output = Result<Applied<A>, ProposeError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Poll::Ready(ready!(Pin::new(&mut self.answer).poll(context)).unwrap_or(Err(ProposeError::Unknown)))
+        let Applied { lsn, stage, answer } =
+            ready!(Pin::new(&mut self.answer).poll(context)).unwrap_or(Err(ProposeError::Unknown))?;
+        // Apply returns one outcome of the right kind per command. Without it, the result is not known.
+        let answer = (self.unpack)(answer).ok_or(ProposeError::Unknown)?;
+        Poll::Ready(Ok(Applied { lsn, stage, answer }))
     }
 }

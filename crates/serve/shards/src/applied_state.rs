@@ -1,10 +1,9 @@
-//! The handle through which everything is read.
+//! Reads of the applied state: catalog, partition ends, groups, transactions, streams.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_apply::Posted;
 use daybook_catalog::Catalog;
 use daybook_command::SharePartitionState;
 use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, SharePartitions};
@@ -16,14 +15,8 @@ use daybook_transaction::Transactions;
 use daybook_types::{GroupId, LeaderEpoch, Lsn, Offset, PartitionId, ProducerId};
 use tokio::sync::watch;
 
+use crate::handle::ShardHandle;
 use crate::watch::Watch;
-
-/// Reads one shard. Clones are cheap.
-#[derive(Clone, Debug)]
-pub struct Reader {
-    pub(crate) posted: Arc<Posted>,
-    pub(crate) files: Arc<PartitionStore>,
-}
 
 /// Where a partition begins and ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,11 +29,7 @@ pub struct PartitionEnds {
     pub stable_offset: Offset,
 }
 
-impl Reader {
-    pub fn new(posted: Arc<Posted>, files: Arc<PartitionStore>) -> Self {
-        Self { posted, files }
-    }
-
+impl ShardHandle {
     /// The topics as they are now.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.posted.catalog()

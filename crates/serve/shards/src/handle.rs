@@ -1,0 +1,107 @@
+//! The handle of one shard: proposing commands, and leadership. The other modules of this crate add the reads.
+
+use std::sync::Arc;
+
+use daybook_apply::Posted;
+use daybook_catalog::Topic;
+use daybook_command::{
+    CreateTopic, Leadership, Pending, Proposable, ProposalSender, ProposeError, ShardStatus, StatusWatch,
+};
+use daybook_segment::PartitionStore;
+use daybook_types::{ShardId, Term, TopicId, TopicName};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+/// Proposes to one shard and reads from it. Clones are cheap.
+#[derive(Clone, Debug)]
+pub struct ShardHandle {
+    id: ShardId,
+    pub(crate) posted: Arc<Posted>,
+    pub(crate) files: Arc<PartitionStore>,
+    log: Arc<LogChannels>,
+    /// If set, proposals are accepted only in this term.
+    term: Option<Term>,
+}
+
+#[derive(Debug)]
+struct LogChannels {
+    sender: ProposalSender,
+    status: StatusWatch,
+}
+
+impl ShardHandle {
+    /// A handle to state without a running log. It never leads, and its proposals fail with `Closed`.
+    pub fn read_only(id: ShardId, posted: Arc<Posted>, files: Arc<PartitionStore>) -> Self {
+        let log = LogChannels { sender: ProposalSender::new(0).0, status: watch::channel(ShardStatus::default()).1 };
+        Self { id, posted, files, log: Arc::new(log), term: None }
+    }
+
+    /// Connects the handle to the running log that applies to its state.
+    pub fn connected(self, sender: ProposalSender, status: StatusWatch) -> Self {
+        Self { log: Arc::new(LogChannels { sender, status }), ..self }
+    }
+
+    pub fn id(&self) -> ShardId {
+        self.id
+    }
+
+    /// Whether this node leads the shard, and since when.
+    pub fn leads(&self) -> Option<Leadership> {
+        self.log.status.borrow().leadership
+    }
+
+    /// The status of the shard, and its changes.
+    pub fn status(&self) -> StatusWatch {
+        self.log.status.clone()
+    }
+
+    /// A handle whose proposals fail with `NotLeader` in every other term, even if this node leads again.
+    pub fn fenced(&self, term: Term) -> Self {
+        Self { term: Some(term), ..self.clone() }
+    }
+
+    /// Appends a command to the log, waits until it is applied, and returns its answer. A refusal by apply is part of the answer.
+    ///
+    /// # Errors
+    /// After `Unknown` the command may have been applied. After any other error it was not.
+    pub async fn propose<C: Proposable>(&self, command: C) -> Result<C::Answer, ProposeError> {
+        Ok(self.submit(command).await?.await?.answer)
+    }
+
+    /// Like [`Self::propose`], for commands that become visible together at one LSN. Returns one answer per command.
+    pub async fn propose_all<C: Proposable>(&self, commands: Vec<C>) -> Result<Vec<C::Answer>, ProposeError> {
+        Ok(self.submit_all(commands).await?.await?.answer)
+    }
+
+    /// Queues a command, waiting only while too many bytes are in flight. The returned future gives the answer and the LSN.
+    ///
+    /// Commands are applied in the order in which these calls return, so a caller can pipeline them.
+    pub async fn submit<C: Proposable>(&self, command: C) -> Result<Pending<C::Answer>, ProposeError> {
+        self.log.sender.send(vec![command.into()], self.term, |mut outcomes| C::answer(outcomes.pop()?)).await
+    }
+
+    /// Like [`Self::submit`], for commands that become visible together at one LSN.
+    pub async fn submit_all<C: Proposable>(&self, commands: Vec<C>) -> Result<Pending<Vec<C::Answer>>, ProposeError> {
+        let commands = commands.into_iter().map(Into::into).collect();
+        self.log.sender.send(commands, self.term, |outcomes| outcomes.into_iter().map(C::answer).collect()).await
+    }
+
+    /// Returns the topic. If it does not exist, creates it with these partitions and configs.
+    pub async fn ensure_topic(
+        &self,
+        name: &TopicName,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Result<Arc<Topic>, ProposeError> {
+        loop {
+            if let Some(topic) = self.catalog().topic(name.as_str()) {
+                return Ok(Arc::clone(topic));
+            }
+            let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+            // A refusal means that another caller created the topic first.
+            let _ = self
+                .propose(CreateTopic { id: TopicId(Uuid::new_v4()), name: name.clone(), partitions, configs })
+                .await?;
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Which shard holds a topic, a group or a transaction. A node has one shard today, so every answer is that shard.
+
+use std::sync::Arc;
+
+use daybook_catalog::Catalog;
+use daybook_types::{GroupId, TopicId, TransactionalId};
+
+use crate::handle::ShardHandle;
+
+/// The shards of a node. Clones are cheap.
+#[derive(Clone, Debug)]
+pub struct Shards {
+    only: ShardHandle,
+}
+
+impl Shards {
+    pub fn single(shard: ShardHandle) -> Self {
+        Self { only: shard }
+    }
+
+    /// The shard that holds all partitions of a topic.
+    pub fn of_topic(&self, _topic: TopicId) -> &ShardHandle {
+        &self.only
+    }
+
+    /// The shard that holds the offsets and configs of a group.
+    pub fn of_group(&self, _group: &GroupId) -> &ShardHandle {
+        &self.only
+    }
+
+    /// The shard that decides the transactions of a transactional id.
+    pub fn of_transaction(&self, _id: &TransactionalId) -> &ShardHandle {
+        &self.only
+    }
+
+    /// The shard that holds the catalog, the broker configs, the SQL definitions and the producer ids.
+    pub fn of_metadata(&self) -> &ShardHandle {
+        &self.only
+    }
+
+    /// The shard for a request that covers many topics or transactions in one step. Before a node can have several shards,
+    /// each caller must split its request by shard.
+    pub fn of_whole_request(&self) -> &ShardHandle {
+        &self.only
+    }
+
+    /// All shards, in the order of their ids.
+    pub fn all(&self) -> impl Iterator<Item = &ShardHandle> {
+        std::iter::once(&self.only)
+    }
+
+    /// The current topics.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.of_metadata().catalog()
+    }
+}

@@ -1,0 +1,75 @@
+//! A real shard in a temporary directory, for the tests of all layers above the log.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_apply::ShardState;
+use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
+use daybook_shards::{ShardHandle, Shards};
+use daybook_types::{NodeId, ShardId};
+use daybook_world::{Disk, RealClock, RealDisk};
+use tempfile::TempDir;
+
+/// A running shard. It writes a checkpoint when it stops, and otherwise only after 64 MiB of entries.
+pub struct TestShard {
+    handle: ShardHandle,
+    shard: Shard,
+    dir: TempDir,
+}
+
+impl TestShard {
+    /// Starts an empty shard.
+    pub async fn start() -> Self {
+        Self::start_in(tempfile::tempdir().expect("a temporary directory can be created")).await
+    }
+
+    /// Starts the shard in a directory that [`Self::stop`] returned. All handles of the earlier run must have been dropped.
+    pub async fn start_in(dir: TempDir) -> Self {
+        let id = ShardId(0);
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).expect("the directory opens"));
+        let wal = daybook_wal::Options { segment_bytes: 4 * 1024 * 1024, ..daybook_wal::Options::default() };
+        let options = StorageOptions { wal, kv: daybook_kv::Options::default() };
+        let storage = Storage::open(&disk, dir.path(), &Storage::shard_dir(id), options).expect("the files open");
+        let state = ShardState::restore(&storage.kv).expect("the checkpoint is readable");
+        let handle = ShardHandle::read_only(id, state.posted(), Arc::clone(&storage.files));
+        let options = ShardOptions {
+            node: NodeId(0),
+            shard: id,
+            in_flight_bytes_max: 64 * 1024 * 1024,
+            checkpoint_wal_bytes: 64 * 1024 * 1024,
+            checkpoint_interval: Duration::from_secs(3600),
+        };
+        let shard = Shard::start(storage, state, Arc::new(RealClock), options).await.expect("the shard starts");
+        Self { handle: handle.connected(shard.sender(), shard.status()), shard, dir }
+    }
+
+    pub fn handle(&self) -> ShardHandle {
+        self.handle.clone()
+    }
+
+    pub fn shards(&self) -> Shards {
+        Shards::single(self.handle())
+    }
+
+    /// The temporary directory. Tests may put their own files in it.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Takes leadership away.
+    pub async fn step_down(&self) {
+        self.shard.step_down().await.expect("the shard runs");
+    }
+
+    /// Gives leadership back, in a new term.
+    pub async fn campaign(&self) {
+        self.shard.campaign().await.expect("the shard runs");
+    }
+
+    /// Writes a last checkpoint and stops.
+    pub async fn stop(self) -> TempDir {
+        self.shard.stop().await;
+        self.dir
+    }
+}
