@@ -3,11 +3,11 @@
 //! [`Group::tick`].
 //!
 //! ```text
-//!            first join                  all joined, or time over
+//!            first join                  all joined, or timeout
 //!   Empty ─────────────▶ PreparingRebalance ─────────────▶ CompletingRebalance
 //!     ▲                    │      ▲    ▲                      │      │
-//!     └────── nobody left ─┘      │    └── who owes a sync ───┘      │ the leader syncs
-//!                                 │        left or never sent it     ▼
+//!     └────── no members ──┘      │    └── a member left or ──┘      │ the leader syncs
+//!                                 │        did not sync in time      ▼
 //!                                 └───── joins, leaves, expiry ─── Stable
 //! ```
 //!

@@ -7,7 +7,7 @@
 //! topic NAME PARTITIONS | drop NAME
 //! join NAME [option=value …]     with epoch 0; options: topics=a,b regex= assignor= instance= timeout=
 //! beat NAME [option=value …]     says nothing but the options, and epoch= to lie
-//! ack NAME                       says that it has what it was told, and nothing else
+//! ack NAME                       reports that it owns exactly its assignment
 //! leave NAME | away NAME | restart NAME ID
 //! commit NAME|- [epoch=N] PARTITION … | fetch NAME [epoch=N]
 //! old-join NAME topics=a [owned=a0,…] | old-sync NAME | old-beat NAME | old-leave NAME      by the classic protocol
