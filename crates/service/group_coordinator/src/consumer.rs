@@ -28,10 +28,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use daybook_group_assignment::{Assignor, KnownTopic, Partitions};
 use daybook_types::{GroupId, PartitionId};
 use tracing::info;
 
+use crate::assignment::{Assignor, KnownTopic, Partitions};
 use crate::core::IdSource;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};

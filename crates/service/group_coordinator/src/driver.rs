@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use daybook_group_assignment::Topics;
 use daybook_types::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -19,6 +18,7 @@ use tracing::warn;
 use uuid::Uuid;
 
 use crate::answer::{GroupDescription, GroupKind, JoinRefused, Joined, Left, ListedGroup, Synced};
+use crate::assignment::Topics;
 use crate::consumer::{CommitPermit, ConsumerDescription, ConsumerHeartbeat, HeartbeatAnswer};
 use crate::core::{IdSource, WaiterId};
 use crate::error::GroupError;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use daybook_group_assignment::Topics;
 use daybook_types::GroupId;
 
 use crate::answer::{GroupKind, Left, ListedGroup, Synced};
+use crate::assignment::Topics;
 use crate::consumer::{
     CommitPermit, ConsumerGroup, ConsumerGroupState, ConsumerHeartbeat, HeartbeatAnswer, can_upgrade,
 };

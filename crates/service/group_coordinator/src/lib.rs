@@ -29,6 +29,7 @@
 //! - A consumer group whose last member of the new protocol goes, or becomes classic, always rebalances as a classic group.
 
 mod answer;
+pub mod assignment;
 pub mod consumer;
 pub mod core;
 mod driver;

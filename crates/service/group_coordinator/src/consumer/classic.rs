@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use daybook_group_assignment::{Subscription, Topics};
 use daybook_types::PartitionId;
 use tracing::info;
 
@@ -11,6 +10,7 @@ use super::embedded::{self, EmbeddedSubscription};
 use super::member::{ClassicSide, Member, MemberState};
 use super::{ConsumerGroup, Timer};
 use crate::answer::{JoinRefused, Joined, Left, Synced};
+use crate::assignment::{Subscription, Topics};
 use crate::core::{CONSUMER_PROTOCOL, IdSource, Protocols, Tally, duration_ms};
 use crate::error::GroupError;
 use crate::ident::{MemberId, MonotonicMs};

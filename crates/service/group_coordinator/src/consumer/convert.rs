@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use daybook_group_assignment::{Subscription, Topics};
 use daybook_types::PartitionId;
 use tracing::{info, warn};
 
 use super::member::{ClassicSide, Member};
 use super::{ConsumerGroup, Timer, embedded};
+use crate::assignment::{Subscription, Topics};
 use crate::core::{Group, HandOver, HandedMember};
 use crate::ident::MonotonicMs;
 use crate::settings::Settings;

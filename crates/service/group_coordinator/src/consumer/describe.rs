@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use daybook_group_assignment::{Assignor, Partitions};
-
 use super::{ConsumerGroup, ConsumerGroupState};
+use crate::assignment::{Assignor, Partitions};
 use crate::ident::{Generation, InstanceId, MemberId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]

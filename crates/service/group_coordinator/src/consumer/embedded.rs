@@ -9,8 +9,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::assignment::{Partitions, Topics};
 use bytes::{BufMut, Bytes, BytesMut};
-use daybook_group_assignment::{Partitions, Topics};
 use daybook_types::{PartitionId, PartitionIndex};
 
 const OWNED_FROM: i16 = 1;

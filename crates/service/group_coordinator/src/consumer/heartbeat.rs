@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use daybook_group_assignment::{Assignor, Partitions, Subscription, TopicRegex, Topics};
 use daybook_types::GroupId;
 use tracing::{debug, info};
 
 use super::member::{Held, Member};
 use super::{ConsumerGroup, ConsumerGroupState, Timer};
+use crate::assignment::{Assignor, Partitions, Subscription, TopicRegex, Topics};
 use crate::core::IdSource;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_group_assignment::{Assignor, Partitions, Subscription};
 use daybook_types::PartitionId;
 
+use crate::assignment::{Assignor, Partitions, Subscription};
 use crate::core::duration_ms;
 use crate::ident::{Generation, InstanceId, MemberId};
 use crate::request::Protocol;

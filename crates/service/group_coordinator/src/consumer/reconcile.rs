@@ -2,12 +2,12 @@
 
 use std::collections::btree_map::Entry;
 
-use daybook_group_assignment::Partitions;
 use daybook_types::PartitionId;
 use tracing::debug;
 
 use super::member::{Held, MemberState};
 use super::{ConsumerGroup, Timer};
+use crate::assignment::Partitions;
 use crate::ident::{MemberId, MonotonicMs};
 
 impl ConsumerGroup {

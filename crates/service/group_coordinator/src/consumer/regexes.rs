@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_group_assignment::{InvalidRegex, TopicRegex, Topics};
-
+use crate::assignment::{InvalidRegex, TopicRegex, Topics};
 use crate::ident::MonotonicMs;
 
 /// The shortest time between two looks at all topics: many topics made one after the other are seen together.

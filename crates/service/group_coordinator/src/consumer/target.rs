@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use daybook_group_assignment::{AssignedMember, KnownTopic, Subscription, Topics};
 use daybook_types::TopicId;
 use tracing::{debug, info};
 
 use super::ConsumerGroup;
+use crate::assignment::{AssignedMember, KnownTopic, Subscription, Topics};
 use crate::ident::{InstanceId, MonotonicMs};
 
 impl ConsumerGroup {

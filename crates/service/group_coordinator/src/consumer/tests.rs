@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_group_assignment::{FixedTopics, KnownTopic, Partitions, Topics};
 use daybook_types::{GroupId, PartitionId, TopicId};
 use proptest::prelude::*;
 
 use super::member::MemberState;
 use super::{ConsumerGroup, ConsumerGroupState, ConsumerHeartbeat, HeartbeatAnswer, Timer};
+use crate::assignment::{FixedTopics, KnownTopic, Partitions, Topics};
 use crate::core::IdSource;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};

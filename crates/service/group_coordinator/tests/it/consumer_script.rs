@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_group_assignment::{FixedTopics, KnownTopic, Partitions, Topics};
+use daybook_group_coordinator::assignment::{FixedTopics, KnownTopic, Partitions, Topics};
 use daybook_group_coordinator::core::IdSource;
 use daybook_group_coordinator::{
     CommitPermit, ConsumerGroup, ConsumerHeartbeat, Generation, InstanceId, JoinRequest, Leaver, MemberClaim, MemberId,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_group_assignment::{FixedTopics, KnownTopic};
+use daybook_group_coordinator::assignment::{FixedTopics, KnownTopic};
 use daybook_group_coordinator::{
     CommitPermit, ConsumerHeartbeat, Coordinator, Generation, GroupError, GroupState, InstanceId, JoinRequest, Joined,
     Leaver, MemberClaim, MemberId, Protocol, Settings, SyncRequest,

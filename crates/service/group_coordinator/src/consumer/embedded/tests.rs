@@ -1,8 +1,8 @@
-use daybook_group_assignment::{FixedTopics, KnownTopic};
 use daybook_types::TopicId;
 use proptest::prelude::*;
 
 use super::*;
+use crate::assignment::{FixedTopics, KnownTopic};
 
 fn topics() -> FixedTopics {
     let mut topics = FixedTopics::default();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use daybook_types::{PartitionId, PartitionIndex, TopicId};
 
 use super::AssignedMember;
-use crate::Partitions;
+use crate::assignment::Partitions;
 
 /// Rounds over all topics. Each but the last makes some move, so this ends sooner in all but contrived groups.
 const ROUNDS_MAX: usize = 16;

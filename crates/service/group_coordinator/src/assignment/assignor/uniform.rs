@@ -3,7 +3,7 @@
 use daybook_types::{PartitionId, PartitionIndex};
 
 use super::AssignedMember;
-use crate::Partitions;
+use crate::assignment::Partitions;
 
 pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
     let Some(first) = members.first() else { return Vec::new() };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use daybook_types::TopicId;
 
-use crate::Partitions;
+use crate::assignment::Partitions;
 
 mod mixed;
 mod range;

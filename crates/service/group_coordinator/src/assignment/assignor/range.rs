@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use daybook_types::{PartitionId, PartitionIndex, TopicId};
 
 use super::AssignedMember;
-use crate::Partitions;
+use crate::assignment::Partitions;
 
 pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
     let mut order: Vec<usize> = (0..members.len()).collect();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use daybook_types::{PartitionId, PartitionIndex, TopicId};
 use proptest::prelude::*;
 
-use crate::{AssignedMember, Assignor, FixedTopics, KnownTopic, Partitions, TopicRegex};
+use crate::assignment::{AssignedMember, Assignor, FixedTopics, KnownTopic, Partitions, TopicRegex};
 
 fn topic(number: u8) -> TopicId {
     TopicId::from_bytes([number; 16])

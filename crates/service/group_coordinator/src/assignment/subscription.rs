@@ -7,7 +7,7 @@ use std::sync::Arc;
 use regex::RegexBuilder;
 use thiserror::Error;
 
-use crate::Topics;
+use crate::assignment::Topics;
 
 /// Compiled, an expression takes at most so much memory. Clients send them.
 const COMPILED_BYTES_MAX: usize = 1024 * 1024;
