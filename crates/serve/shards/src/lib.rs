@@ -3,6 +3,7 @@
 //! [`Shards`] finds the shard of a topic, group or transaction. Its [`ShardHandle`] proposes commands, reads applied state and
 //! records, and reports whether this node leads. Reads return only committed and applied data, which never changes later.
 
+mod aborted_records;
 mod applied_state;
 mod cut;
 mod handle;
@@ -13,6 +14,7 @@ mod token;
 mod visible;
 mod watch;
 
+pub use aborted_records::Isolation;
 pub use applied_state::PartitionEnds;
 pub use cut::Cut;
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, SharePartitions};
@@ -23,7 +25,7 @@ pub use daybook_segment::FileSlice;
 pub use daybook_transaction::{Open, Phase, Transactional, Transactions};
 pub use handle::ShardHandle;
 pub use picked::RecordPicker;
-pub use records::{Fetched, Isolation, Piece, ReadError};
+pub use records::{Fetched, Piece, ReadError};
 pub use routing::Shards;
 pub use token::Token;
 pub use visible::{VisibleError, VisibleRecords};

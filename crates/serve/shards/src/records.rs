@@ -1,15 +1,14 @@
 //! Records by offset and by time.
 
-use std::ops::Range;
-
 use bytes::{Bytes, BytesMut};
-use daybook_partition::{AbortedTransaction, Tail, TailBatch};
+use daybook_partition::{Tail, TailBatch};
 use daybook_record::{BatchError, STAMP_BYTES};
 use daybook_segment::FileSlice;
 use daybook_types::{FaultKind, Offset, PartitionId, TimestampMs};
 use daybook_world::DiskError;
 use thiserror::Error;
 
+use crate::aborted_records::{Isolation, until};
 use crate::handle::ShardHandle;
 
 /// Smaller batches are copied: two parts of a vectored write cost more than so few bytes.
@@ -27,16 +26,6 @@ pub struct Fetched {
     pub stable_offset: Offset,
     /// The offset after the last batch here; the asked one if there is none.
     pub next_offset: Offset,
-}
-
-/// Which records a reader is given.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Isolation {
-    /// All.
-    #[default]
-    Uncommitted,
-    /// Those before the last stable offset; of them it leaves out what `Reader::aborted` lists.
-    Committed,
 }
 
 #[derive(Debug)]
@@ -88,11 +77,6 @@ impl ShardHandle {
         at_least_one: bool,
     ) -> Result<Fetched, ReadError> {
         self.read_isolated(id, from, bytes_max, at_least_one, Isolation::Uncommitted)
-    }
-
-    /// Transactions that were aborted and have records or a marker in `offsets`, by the order of their markers.
-    pub fn aborted(&self, id: PartitionId, offsets: Range<Offset>) -> Vec<AbortedTransaction> {
-        self.posted.log(id).map(|log| log.aborted(offsets)).unwrap_or_default()
     }
 
     /// [`Self::read`] for a reader of some isolation. Nothing is an answer: at the end, or where what follows isn't stable.
@@ -275,14 +259,6 @@ impl Fetched {
             self.pieces.push(Piece::Memory(arena.freeze()));
         }
         self.next_offset = last.next_offset;
-    }
-}
-
-/// Where the batches end that a reader may have.
-fn until(tail: &Tail, isolation: Isolation) -> Offset {
-    match isolation {
-        Isolation::Uncommitted => Offset(i64::MAX),
-        Isolation::Committed => tail.stable,
     }
 }
 

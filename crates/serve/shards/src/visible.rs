@@ -139,7 +139,7 @@ impl VisibleRecords {
         let is_transactional = header.is_transactional();
         let producer = header.producer_id;
         // A batch is of one transaction, so what holds for its first record holds for all.
-        if is_transactional && !self.is_committed(producer, header.base_offset) {
+        if is_transactional && !self.shard.is_committed(self.partition, &self.to, producer, header.base_offset) {
             return Ok(());
         }
         let is_new = |offset: Offset| offset >= self.from.end || is_transactional && self.has_ended(producer, offset);
@@ -153,15 +153,6 @@ impl VisibleRecords {
             }
         }
         Ok(())
-    }
-
-    fn is_committed(&self, producer: ProducerId, offset: Offset) -> bool {
-        let is_aborted = || {
-            self.shard
-                .log(self.partition)
-                .is_none_or(|log| log.look(|tail| tail.aborted.of_record(producer, offset).is_some()))
-        };
-        !self.to.is_open(producer, offset) && !is_aborted()
     }
 
     fn has_ended(&self, producer: ProducerId, offset: Offset) -> bool {

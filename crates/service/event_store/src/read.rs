@@ -352,7 +352,7 @@ impl EventStore {
         if direction == Direction::Backwards {
             places.reverse();
         }
-        let oldest = info.settings.max_age_seconds.map(|age| now().0.saturating_sub_unsigned(age.saturating_mul(1000)));
+        let oldest = info.settings.oldest_kept(now()).map(|time| time.0);
         let mut picker = RecordPicker::new(&self.shard);
         let mut events = Vec::with_capacity(places.len());
         let mut bytes = 0;

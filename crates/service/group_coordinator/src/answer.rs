@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_types::GroupId;
 
-use crate::core::GroupState;
+use crate::classic::GroupState;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId};
 

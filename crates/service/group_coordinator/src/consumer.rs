@@ -16,7 +16,7 @@
 //! ```
 //!
 //! A member that speaks the classic protocol can be among the others: its joins stand for the heartbeats that lead it on
-//! (`classic.rs`), and whole groups change their kind while members are in (`convert.rs`).
+//! (`classic_member.rs`), and whole groups change their kind while members are in (`convert.rs`).
 //!
 //! Invariants, at the end of every event:
 //! - A partition has at most one holder: a member that was given it and that has not said, or been judged by a timeout, that it
@@ -32,12 +32,12 @@ use daybook_types::{GroupId, PartitionId};
 use tracing::info;
 
 use crate::assignment::{Assignor, KnownTopic, Partitions};
-use crate::core::IdSource;
+use crate::classic::IdSource;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
 use crate::settings::Settings;
 
-mod classic;
+mod classic_member;
 mod commit;
 mod convert;
 mod describe;

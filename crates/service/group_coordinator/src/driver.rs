@@ -19,8 +19,8 @@ use uuid::Uuid;
 
 use crate::answer::{GroupDescription, GroupKind, JoinRefused, Joined, Left, ListedGroup, Synced};
 use crate::assignment::Topics;
+use crate::classic::{IdSource, WaiterId};
 use crate::consumer::{CommitPermit, ConsumerDescription, ConsumerHeartbeat, HeartbeatAnswer};
-use crate::core::{IdSource, WaiterId};
 use crate::error::GroupError;
 use crate::ident::{Generation, MemberId, MonotonicMs};
 use crate::kind::AnyGroup;

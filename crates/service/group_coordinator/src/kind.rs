@@ -6,10 +6,10 @@ use daybook_types::GroupId;
 
 use crate::answer::{GroupKind, Left, ListedGroup, Synced};
 use crate::assignment::Topics;
+use crate::classic::{CONSUMER_PROTOCOL, Effect, Group, GroupState, IdSource, WaiterId};
 use crate::consumer::{
     CommitPermit, ConsumerGroup, ConsumerGroupState, ConsumerHeartbeat, HeartbeatAnswer, can_upgrade,
 };
-use crate::core::{CONSUMER_PROTOCOL, Effect, Group, GroupState, IdSource, WaiterId};
 use crate::error::GroupError;
 use crate::ident::MonotonicMs;
 use crate::request::{JoinRequest, Leaver, MemberClaim, SyncRequest};

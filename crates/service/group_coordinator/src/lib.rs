@@ -1,6 +1,6 @@
 //! Kafka's consumer groups of both protocols: who is a member, which generation or epoch counts, who leads, who may commit.
 //!
-//! [`core`] is the classic protocol as a pure state machine, one [`Group`] a group: events and a time go in, effects and a next
+//! [`classic`] is the classic protocol as a pure state machine, one [`Group`] a group: events and a time go in, effects and a next
 //! deadline come out. [`consumer`] is the same for the new protocol (KIP-848), one [`ConsumerGroup`] a group. `kind.rs` joins
 //! the two and lets a group change from one to the other. [`Coordinator`] drives them: it holds all groups of a node, keeps the waiting requests and runs the one timer.
 //!
@@ -30,8 +30,8 @@
 
 mod answer;
 pub mod assignment;
+pub mod classic;
 pub mod consumer;
-pub mod core;
 mod driver;
 mod error;
 mod ident;
@@ -43,11 +43,11 @@ mod timers;
 pub use answer::{
     GroupDescription, GroupKind, JoinRefused, Joined, JoinedMember, Left, ListedGroup, MemberDescription, Synced,
 };
+pub use classic::{Group, GroupState};
 pub use consumer::{
     CommitPermit, ConsumerDescription, ConsumerGroup, ConsumerGroupState, ConsumerHeartbeat, ConsumerMemberDescription,
     HeartbeatAnswer,
 };
-pub use core::{Group, GroupState};
 pub use driver::{Coordinator, TopicsNow};
 pub use error::GroupError;
 pub use ident::{Generation, InstanceId, MemberId, MonotonicMs};

@@ -1,7 +1,5 @@
 //! What an operator can set, and how much may be held in memory.
 
-use crate::error::GroupError;
-
 /// Times are in milliseconds. Where Kafka has a name for a setting, it stands in the comment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -94,16 +92,6 @@ impl Default for Settings {
             group_bytes_max: 16 * 1024 * 1024,
             total_bytes_max: 64 * 1024 * 1024,
             consumer: ConsumerSettings::default(),
-        }
-    }
-}
-
-impl Settings {
-    pub(crate) fn check_session_timeout(&self, session_timeout_ms: i32) -> Result<(), GroupError> {
-        if (self.session_timeout_min_ms..=self.session_timeout_max_ms).contains(&session_timeout_ms) {
-            Ok(())
-        } else {
-            Err(GroupError::InvalidSessionTimeout)
         }
     }
 }

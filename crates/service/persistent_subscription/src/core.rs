@@ -26,6 +26,7 @@ mod ident;
 mod ledger;
 mod pins;
 mod policy;
+mod retry_or_park;
 mod roster;
 
 pub use effect::{AttachRefused, Effect, Figures, NotHeld, ParkCause, Phase, Verdict};
@@ -169,15 +170,6 @@ impl Group {
         Ok(self.settled(now))
     }
 
-    /// It is put aside durably.
-    pub fn parked(&mut self, item: ItemId, now: MonotonicMs) -> Vec<Effect> {
-        if self.ledger(item.lane).get(item.number).is_some_and(|found| found.place == Place::Parking) {
-            self.parking -= 1;
-            self.finish(item);
-        }
-        self.settled(now)
-    }
-
     /// The checkpoint last asked for is safe.
     pub fn kept(&mut self, lane: Lane, now: MonotonicMs) -> Vec<Effect> {
         self.ledger_mut(lane).end_keeping();
@@ -296,22 +288,6 @@ impl Group {
             self.pins.take(affinity);
         }
         self.effects.push(Effect::Withdraw { consumer, item });
-    }
-
-    fn give_back(&mut self, item: ItemId, may_park: bool) {
-        let deliveries = self.ledger(item.lane).get(item.number).map_or(0, |found| found.deliveries);
-        if may_park && deliveries > self.policy.retries_max {
-            self.park(item, ParkCause::DeliveredTooOften);
-        } else {
-            self.set_place(item, Place::Ready);
-            self.ready.insert(item);
-        }
-    }
-
-    fn park(&mut self, item: ItemId, cause: ParkCause) {
-        self.set_place(item, Place::Parking);
-        self.parking += 1;
-        self.effects.push(Effect::Park { item, cause });
     }
 
     fn finish(&mut self, item: ItemId) {

@@ -20,13 +20,13 @@ use crate::info::{Info, Profile};
 mod consumer;
 mod feed;
 mod measure;
-mod parking;
+mod parked_stream;
 mod resolve;
 mod task;
 
 pub use consumer::{Consumer, Delivery, Item, Nack};
 
-use parking::Parked;
+use parked_stream::Parked;
 use task::{REQUESTS_MAX, Request, Task};
 
 /// The most subscriptions of a store.

@@ -59,10 +59,7 @@ impl Stream {
 
     /// First version that may be read: that of the next event if there is none. Age is not looked at.
     pub fn first(&self) -> StreamVersion {
-        let kept = |count: u64| StreamVersion(self.next.0.saturating_sub(count));
-        let truncated = self.settings.truncate_before.unwrap_or_default();
-        let counted = self.settings.max_count.map(kept).unwrap_or_default();
-        self.born.max(truncated).max(counted).min(self.next)
+        self.born.max(self.settings.first_kept(self.next)).min(self.next)
     }
 
     pub(crate) fn encode(&self) -> Bytes {

@@ -6,22 +6,22 @@
 //! Invariants: offsets are given without gaps, in the order of apply; the tail begins where the files end; a batch in the
 //! tail never changes; the last stable offset is where the oldest open transaction begins, or the end, and never goes back.
 
-mod aborted;
-mod compaction;
+mod abort_index;
 mod cut;
 mod log;
 mod partition;
 mod producer;
 mod stored;
+mod tombstone_delete_retention;
 mod transaction;
 
-pub use aborted::{AbortedIndex, AbortedTransaction};
-pub use compaction::Compaction;
+pub use abort_index::{AbortedIndex, AbortedTransaction};
 pub use cut::PartitionCut;
 pub use log::{Appearance, Fate, PartitionLog, Tail, TailBatch};
 pub use partition::{Circumstances, Partition, PartitionChanges};
 pub use producer::{PRODUCERS_MAX, ProducerWindow};
 pub use stored::StoredPartition;
+pub use tombstone_delete_retention::Compaction;
 pub use transaction::{UnseenEnd, show};
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use daybook_types::{LeaderEpoch, Offset, PartitionId, ProducerId, TimestampMs};
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::Notify;
 
-use crate::aborted::{AbortedIndex, AbortedTransaction};
+use crate::abort_index::{AbortedIndex, AbortedTransaction};
 use crate::producer::ProducerWindow;
 
 /// Start, end and in-memory tail of a partition. One writer (apply), many readers.

@@ -10,11 +10,11 @@ use daybook_command::{
 use daybook_record::{BatchHeader, with_log_append_time};
 use daybook_types::{LeaderEpoch, Offset, PartitionId, ProducerId, TimestampMs};
 
-use crate::aborted::AbortedIndex;
-use crate::compaction::Compaction;
+use crate::abort_index::AbortedIndex;
 use crate::log::{PartitionLog, Tail, TailBatch};
 use crate::producer::{PRODUCERS_MAX, ProducerWindow, Verdict};
 use crate::stored::StoredPartition;
+use crate::tombstone_delete_retention::Compaction;
 
 /// A partition as apply sees it.
 #[derive(Debug)]

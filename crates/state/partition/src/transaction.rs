@@ -7,7 +7,7 @@ use daybook_command::{AppendRefusal, Appended, TransactionRefusal};
 use daybook_record::{BatchHeader, Marker, MarkerKind};
 use daybook_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
-use crate::aborted::AbortedTransaction;
+use crate::abort_index::AbortedTransaction;
 use crate::log::{PartitionLog, TailBatch};
 use crate::partition::{Circumstances, Partition, stable};
 

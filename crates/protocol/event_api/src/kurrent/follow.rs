@@ -8,9 +8,10 @@ use prost_types::Timestamp;
 use uuid::Uuid;
 
 use super::answers::{Answers, End};
+use super::category_and_type_streams::Virtual;
 use super::error_code;
 use super::filter::Wanted;
-use super::links::{self, Virtual};
+use super::links;
 use super::read::{How, Source};
 use crate::proto::event_store::client::streams::ReadResp;
 use crate::proto::event_store::client::streams::read_resp::{

@@ -5,9 +5,9 @@ use daybook_types::{Position, StreamVersion};
 use futures::stream::BoxStream;
 use tonic::Status;
 
+use super::category_and_type_streams::Virtual;
 use super::filter::Wanted;
 use super::ids::{self, IdForm};
-use super::links::Virtual;
 use super::options::Options;
 use super::{answers, error_code, follow, read_all, read_stream};
 use crate::proto::event_store::client::streams::read_req::options::{

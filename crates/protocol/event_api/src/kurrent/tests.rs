@@ -9,10 +9,11 @@ use tokio::sync::watch;
 use tonic::codegen::http;
 use uuid::Uuid;
 
+use super::category_and_type_streams::Virtual;
 use super::event::{self, Shown};
 use super::filter::{Subject, Wanted};
 use super::ids::{self, IdForm};
-use super::links::{self, Virtual};
+use super::links;
 use super::options::{Endpoint, Options};
 use super::read::{Amount, Asked, Source};
 use super::rich_error::{ErrorInfo, RichStatus};

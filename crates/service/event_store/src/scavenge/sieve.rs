@@ -80,10 +80,7 @@ impl<'a> StreamSieve<'a> {
         } else {
             self.first_place(name, first, stream.next)?
         };
-        let recorded = stream
-            .settings
-            .max_age_seconds
-            .map(|age| TimestampMs(self.now.0.saturating_sub_unsigned(age.saturating_mul(1000))));
+        let recorded = stream.settings.oldest_kept(self.now);
         Ok(Floor { from, recorded, last })
     }
 

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 use super::member::{ClassicSide, Member};
 use super::{ConsumerGroup, Timer, embedded};
 use crate::assignment::{Subscription, Topics};
-use crate::core::{Group, HandOver, HandedMember};
+use crate::classic::{Group, HandOver, HandedMember};
 use crate::ident::MonotonicMs;
 use crate::settings::Settings;
 

@@ -9,7 +9,7 @@ use tracing::{debug, info};
 use super::member::{Held, Member};
 use super::{ConsumerGroup, ConsumerGroupState, Timer};
 use crate::assignment::{Assignor, Partitions, Subscription, TopicRegex, Topics};
-use crate::core::IdSource;
+use crate::classic::IdSource;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
 

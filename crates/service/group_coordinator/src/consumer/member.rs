@@ -6,7 +6,7 @@ use std::sync::Arc;
 use daybook_types::PartitionId;
 
 use crate::assignment::{Assignor, Partitions, Subscription};
-use crate::core::duration_ms;
+use crate::classic::duration_ms;
 use crate::ident::{Generation, InstanceId, MemberId};
 use crate::request::Protocol;
 

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use super::member::MemberState;
 use super::{ConsumerGroup, ConsumerGroupState, ConsumerHeartbeat, HeartbeatAnswer, Timer};
 use crate::assignment::{FixedTopics, KnownTopic, Partitions, Topics};
-use crate::core::IdSource;
+use crate::classic::IdSource;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
 use crate::request::{JoinRequest, Leaver, MemberClaim, Protocol, SyncRequest};

@@ -13,8 +13,8 @@ use tracing::warn;
 
 use super::{Held, RandomIds, TopicsNow};
 use crate::answer::{GroupKind, JoinRefused, Joined, ListedGroup, Synced};
+use crate::classic::{Effect, Group, WaiterId};
 use crate::consumer::ConsumerGroup;
-use crate::core::{Effect, Group, WaiterId};
 use crate::error::GroupError;
 use crate::ident::MonotonicMs;
 use crate::kind::{AnyGroup, Scene};

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_group_coordinator::assignment::{FixedTopics, KnownTopic, Partitions, Topics};
-use daybook_group_coordinator::core::IdSource;
+use daybook_group_coordinator::classic::IdSource;
 use daybook_group_coordinator::{
     CommitPermit, ConsumerGroup, ConsumerHeartbeat, Generation, InstanceId, JoinRequest, Leaver, MemberClaim, MemberId,
     MonotonicMs, Protocol, Settings, SyncRequest,

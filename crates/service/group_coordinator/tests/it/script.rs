@@ -21,7 +21,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_group_coordinator::core::{Effect, IdSource, WaiterId};
+use daybook_group_coordinator::classic::{Effect, IdSource, WaiterId};
 use daybook_group_coordinator::{
     Generation, Group, GroupError, InstanceId, JoinRequest, Leaver, MemberClaim, MemberId, MonotonicMs, Protocol,
     Settings, SyncRequest,

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 use super::consumer::{Consumer, Item, Outbox};
 use super::feed::Feed;
 use super::measure::{Counter, Stopwatch};
-use super::parking::Parked;
+use super::parked_stream::Parked;
 use crate::body::Progress;
 use crate::core::{AttachRefused, ConsumerId, Effect, Group, ItemId, Lane, MonotonicMs, Phase, Verdict};
 use crate::definition::{Definition, SLOTS_MAX, SubscriptionName};

@@ -11,7 +11,7 @@ use super::member::{ClassicSide, Member, MemberState};
 use super::{ConsumerGroup, Timer};
 use crate::answer::{JoinRefused, Joined, Left, Synced};
 use crate::assignment::{Subscription, Topics};
-use crate::core::{CONSUMER_PROTOCOL, IdSource, Protocols, Tally, duration_ms};
+use crate::classic::{CONSUMER_PROTOCOL, IdSource, Protocols, Tally, duration_ms};
 use crate::error::GroupError;
 use crate::ident::{MemberId, MonotonicMs};
 use crate::request::{JoinRequest, Leaver, MemberClaim, SyncRequest};

@@ -30,12 +30,13 @@ use crate::ident::{Generation, MemberId, MonotonicMs};
 use crate::settings::Settings;
 
 mod hand_over;
+mod heartbeat_commit_leave;
 mod join;
 mod member;
 mod protocols;
 mod rebalance;
 mod roster;
-mod session;
+mod session_timeout;
 mod subscription;
 mod sync;
 mod timers;
@@ -131,7 +132,7 @@ impl Group {
                 Timer::Join => self.on_join_time_over(now),
                 Timer::Sync => self.on_sync_time_over(now),
                 Timer::Retire => self.on_retire_time(now),
-                Timer::Session(member) => self.on_silence(&member, now),
+                Timer::Session(member) => self.on_session_timeout(&member, now),
             }
         }
         self.take_effects()
@@ -226,13 +227,6 @@ impl Group {
 
     fn protocol_name_or_empty(&self) -> Arc<str> {
         self.protocol_name.clone().unwrap_or_else(|| "".into())
-    }
-
-    /// The member has shown that it lives.
-    fn touch(&mut self, id: &MemberId, now: MonotonicMs) {
-        if let Some(member) = self.roster.get(id) {
-            self.timers.set(Timer::Session(id.clone()), now.plus(member.session_timeout_ms));
-        }
     }
 
     fn accept_join(&mut self, waiter: WaiterId, joined: Joined) {

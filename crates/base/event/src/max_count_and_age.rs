@@ -1,6 +1,7 @@
-//! What a stream keeps: the events of type `$metadata` in its metadata stream, in KurrentDB's words.
+//! Which events a stream keeps: `$maxCount`, `$maxAge` and `$tb` (truncate before), as KurrentDB defines them. They are set by
+//! events of type `$metadata` in the metadata stream. Reads and scavenging both use the limits computed here.
 
-use daybook_types::StreamVersion;
+use daybook_types::{StreamVersion, TimestampMs};
 use serde::Deserialize;
 use thiserror::Error;
 
@@ -55,6 +56,18 @@ impl StreamSettings {
     /// Data of the event that deletes a stream.
     pub fn deleted_json() -> String {
         format!(r#"{{"$tb":{DELETED}}}"#)
+    }
+
+    /// The lowest version that `$maxCount` and `$tb` keep in a stream whose next event gets version `next`. It is `next` if
+    /// no event is kept.
+    pub fn first_kept(&self, next: StreamVersion) -> StreamVersion {
+        let by_count = self.max_count.map(|count| StreamVersion(next.0.saturating_sub(count)));
+        by_count.max(self.truncate_before).unwrap_or_default().min(next)
+    }
+
+    /// The earliest recording time that `$maxAge` keeps at `now`, or `None` if there is no age limit.
+    pub fn oldest_kept(&self, now: TimestampMs) -> Option<TimestampMs> {
+        self.max_age_seconds.map(|age| TimestampMs(now.0.saturating_sub_unsigned(age.saturating_mul(1000))))
     }
 
     pub fn is_deleted(&self) -> bool {

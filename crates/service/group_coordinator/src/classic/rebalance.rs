@@ -1,9 +1,8 @@
 //! Rebalances: how one begins, who is waited for, how it ends in a generation.
 
 use bytes::Bytes;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
-use super::member::Member;
 use super::timers::Timer;
 use super::{Gathering, Group, GroupState};
 use crate::error::GroupError;
@@ -139,18 +138,6 @@ impl Group {
             self.expel(&id);
         }
         self.prepare_rebalance("a member did not sync in time", now);
-    }
-
-    /// The session of a member or of one that was given an id has run out.
-    pub(super) fn on_silence(&mut self, id: &MemberId, now: MonotonicMs) {
-        if self.roster.remove_pending(id) {
-            debug!(group = %self.id, member = %id, "member id was never used");
-            self.maybe_complete_join(now);
-        } else if self.roster.get(id).is_some_and(Member::may_expire) {
-            info!(group = %self.id, member = %id, "member's session timed out and it is removed");
-            self.expel(id);
-            self.after_removal("a member's session timed out", now);
-        }
     }
 
     /// Takes a member out and tells its waiting requests.

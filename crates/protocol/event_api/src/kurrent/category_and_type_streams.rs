@@ -1,0 +1,56 @@
+//! The streams `$ce-<category>` and `$et-<type>`.
+//!
+//! KurrentDB's system projections store these streams as links. Here they are not stored: a read builds the links from the events
+//! of the category or type. The revision of a link is the position of its event, so revisions increase with gaps, and a client
+//! can resume after any of them.
+
+use bytes::Bytes;
+use daybook_event_store::{Filter, Query, QueryItem, Recorded, StreamName};
+
+use super::event::{self, OCTETS, Resolved, Shown};
+use super::ids;
+use super::links::LINK_TYPE;
+
+const CATEGORY_PREFIX: &str = "$ce-";
+const TYPE_PREFIX: &str = "$et-";
+
+/// A stream that exists in reads only.
+#[derive(Clone, Debug)]
+pub(crate) struct Virtual {
+    name: StreamName,
+    pub(crate) filter: Filter,
+}
+
+impl Virtual {
+    /// The stream of this name, if it is a virtual one.
+    pub(crate) fn of(name: &StreamName) -> Option<Self> {
+        let filter = if let Some(category) = name.as_str().strip_prefix(CATEGORY_PREFIX) {
+            Filter { category: Some(category.to_owned()), ..Filter::default() }
+        } else {
+            let event_type = name.as_str().strip_prefix(TYPE_PREFIX)?;
+            let item = QueryItem { types: vec![event_type.to_owned()], tags: Vec::new() };
+            Filter { query: Query { items: vec![item] }, ..Filter::default() }
+        };
+        Some(Self { name: name.clone(), filter })
+    }
+
+    /// An event of the category or type as this stream has it.
+    pub(crate) fn show(&self, recorded: Recorded, follow_links: bool) -> Resolved {
+        let position = recorded.position.0;
+        let (stream, revision) = event::place(&recorded);
+        let link = Shown {
+            id: ids::event_id(&format!("{}/{position}", self.name)),
+            stream: self.name.as_str().to_owned(),
+            revision: position,
+            position,
+            metadata: event::metadata(LINK_TYPE.to_owned(), OCTETS, recorded.recorded.0),
+            custom_metadata: Bytes::new(),
+            data: Bytes::from(format!("{revision}@{stream}")),
+        };
+        if follow_links {
+            Resolved { event: Some(Shown::of(recorded)), link: Some(link), position }
+        } else {
+            Resolved::plain(link)
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The session timeout of a classic group (`session.timeout.ms`): its allowed range, restarting it, and removing a member when
+//! it expires.
+
+use tracing::{debug, info};
+
+use super::member::Member;
+use super::{Group, Timer};
+use crate::error::GroupError;
+use crate::ident::{MemberId, MonotonicMs};
+use crate::settings::Settings;
+
+impl Settings {
+    pub(crate) fn check_session_timeout(&self, session_timeout_ms: i32) -> Result<(), GroupError> {
+        if (self.session_timeout_min_ms..=self.session_timeout_max_ms).contains(&session_timeout_ms) {
+            Ok(())
+        } else {
+            Err(GroupError::InvalidSessionTimeout)
+        }
+    }
+}
+
+impl Group {
+    /// The member has shown that it lives.
+    pub(super) fn touch(&mut self, id: &MemberId, now: MonotonicMs) {
+        if let Some(member) = self.roster.get(id) {
+            self.timers.set(Timer::Session(id.clone()), now.plus(member.session_timeout_ms));
+        }
+    }
+
+    /// The session of a member or of one that was given an id has run out.
+    pub(super) fn on_session_timeout(&mut self, id: &MemberId, now: MonotonicMs) {
+        if self.roster.remove_pending(id) {
+            debug!(group = %self.id, member = %id, "member id was never used");
+            self.maybe_complete_join(now);
+        } else if self.roster.get(id).is_some_and(Member::may_expire) {
+            info!(group = %self.id, member = %id, "member's session timed out and it is removed");
+            self.expel(id);
+            self.after_removal("a member's session timed out", now);
+        }
+    }
+}
