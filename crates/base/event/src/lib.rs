@@ -9,13 +9,13 @@
 pub const EVENT_BYTES_MAX: usize = 15 * 1024 * 1024;
 
 mod event;
-mod facts;
 pub mod header;
+mod index_fields;
 mod max_count_and_age;
 mod stream_name;
 
 pub use event::{Event, NewEvent, TYPE_OF_PLAIN_RECORDS, push, push_tombstone};
-pub use facts::{BatchFactsFault, Expectation, Facts, FactsFault, event_hash};
+pub use index_fields::{BatchFactsFault, Expectation, Facts, FactsFault, event_hash};
 pub use max_count_and_age::{DELETED, SettingsFault, StreamSettings};
 pub use stream_name::{IllegalStreamName, METADATA_PREFIX, STREAM_NAME_BYTES_MAX, StreamName};
 

@@ -11,11 +11,11 @@
 //! The store uses the real file system, not `daybook_world::Disk`, since its engine brings its own files.
 
 mod error;
-mod space;
+mod keyspace;
 mod store;
 mod tables;
 
 pub use error::KvError;
-pub use space::Space;
+pub use keyspace::Space;
 pub use store::{KEY_BYTES_MAX, Op, Options, Store, VALUE_BYTES_MAX};
 pub use tables::{TABLE_KEY_BYTES_MAX, Table, Tables, TablesBatch, TablesError, TablesOptions};

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use daybook_types::TimestampMs;
 
 use crate::header::{CRC_FROM, crc_of};
+use crate::record_reader::{self, Skim, Source};
 use crate::timestamp::record_timestamp;
-use crate::walk::{self, Skim, Source};
 use crate::{BatchError, BatchHeader, HEADER_BYTES, RecordFault, compression};
 
 /// Reads the header of `batch`, which must be exactly one batch, and checks its CRC. For bytes from our own files and from other
@@ -105,7 +105,7 @@ fn walk_all(mut source: impl Source, header: &BatchHeader) -> Result<CheckedReco
     let mut without_key = Vec::new();
     let mut timestamps: Option<(TimestampMs, TimestampMs)> = None;
     for index in 0..header.record_count {
-        let record = walk::record(&mut source, index)?;
+        let record = record_reader::record(&mut source, index)?;
         if record.offset_delta != index {
             return Err(BatchError::Record { index, fault: RecordFault::OffsetDelta { delta: record.offset_delta } });
         }
@@ -115,7 +115,7 @@ fn walk_all(mut source: impl Source, header: &BatchHeader) -> Result<CheckedReco
         let at = record_timestamp(header, record.timestamp_delta);
         timestamps = Some(timestamps.map_or((at, at), |(min, max)| (min.min(at), max.max(at))));
     }
-    walk::end(&mut source, header.record_count)?;
+    record_reader::end(&mut source, header.record_count)?;
     let (min_timestamp, max_timestamp) = timestamps.unwrap_or((TimestampMs::NONE, TimestampMs::NONE));
     Ok(CheckedRecords { records_bytes: source.consumed(), without_key, min_timestamp, max_timestamp })
 }

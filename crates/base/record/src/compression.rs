@@ -12,7 +12,7 @@ use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
-use crate::{BatchError, xerial};
+use crate::{BatchError, snappy};
 
 /// How the records of a batch are compressed; the numbers are Kafka's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -72,9 +72,9 @@ pub(crate) fn reader<'a>(
     Ok(match compression {
         Compression::None => Box::new(body),
         Compression::Gzip => Box::new(BufReader::new(MultiGzDecoder::new(body))),
-        Compression::Snappy => match xerial::Blocks::new(body, bytes_max) {
+        Compression::Snappy => match snappy::Blocks::new(body, bytes_max) {
             Some(blocks) => Box::new(BufReader::new(blocks)),
-            None => Box::new(Cursor::new(xerial::decode_raw(body, bytes_max)?)),
+            None => Box::new(Cursor::new(snappy::decode_raw(body, bytes_max)?)),
         },
         Compression::Lz4 => Box::new(BufReader::new(FrameDecoder::new(body))),
         Compression::Zstd => {
@@ -112,7 +112,7 @@ pub(crate) fn compress(compression: Compression, body: &[u8], out: Vec<u8>) -> i
             encoder.write_all(body)?;
             encoder.finish()
         }
-        Compression::Snappy => xerial::encode(body, out),
+        Compression::Snappy => snappy::encode(body, out),
         Compression::Lz4 => {
             // What the Java client writes: every block stands alone, no checksums but the header's.
             let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);

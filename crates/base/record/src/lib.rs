@@ -14,28 +14,28 @@ mod builder;
 mod check;
 mod compression;
 mod error;
+mod filter;
 mod header;
-mod marker;
 mod partitioner;
 mod record;
-mod sift;
+mod record_reader;
+mod snappy;
 mod timestamp;
+mod transaction_marker;
 mod varint;
-mod walk;
-mod xerial;
 
 pub use builder::BatchBuilder;
 pub use check::{Batches, CheckedRecords, CrcCheck, WITHOUT_KEY_MAX, batches, check, check_records, verify};
 pub use compression::Compression;
 pub use error::{BatchError, RecordFault};
+pub use filter::{Sifted, sift};
 pub use header::{
     Attributes, BatchHeader, HEADER_BYTES, NO_SEQUENCE, STAMP_BYTES, TimestampType, sequence_plus, stamp,
 };
-pub use marker::{Marker, MarkerKind};
 pub use partitioner::partition_of_key;
 pub use record::{Record, RecordHeader, Records, records};
-pub use sift::{Sifted, sift};
 pub use timestamp::{latest_record, offset_for_timestamp, with_log_append_time, with_max_timestamp};
+pub use transaction_marker::{Marker, MarkerKind};
 
 /// Largest size to which the records of one batch may decompress. Kafka has no such limit of its own; this one is far above what
 /// its default `max.message.bytes` of 1 MiB holds of real data, and keeps a zip bomb from taking the node's memory.

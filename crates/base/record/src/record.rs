@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use daybook_types::{Offset, TimestampMs};
 
+use crate::record_reader::{self, Memory, Source as _};
 use crate::timestamp::record_timestamp;
-use crate::walk::{self, Memory, Source as _};
 use crate::{BatchError, BatchHeader, HEADER_BYTES, RECORDS_BYTES_MAX, compression};
 
 /// Name and value of a record's header. Names should be UTF-8; nobody checks.
@@ -82,7 +82,7 @@ impl Records {
         let Place { at, index, ended } = &mut self.place;
         if !*ended {
             let is_before = |offset_delta| i64::from(offset_delta) < delta;
-            let skipped = walk::skip(&self.body, at, index, self.header.record_count, is_before);
+            let skipped = record_reader::skip(&self.body, at, index, self.header.record_count, is_before);
             *ended = skipped.is_err();
             skipped?;
         }
@@ -117,9 +117,9 @@ impl Place {
         let mut source = Memory::new(body, self.at, make);
         if self.index == header.record_count {
             self.ended = true;
-            return walk::end(&mut source, self.index).err().map(Err);
+            return record_reader::end(&mut source, self.index).err().map(Err);
         }
-        let parts = walk::record(&mut source, self.index);
+        let parts = record_reader::record(&mut source, self.index);
         self.at = source.consumed();
         self.index += 1;
         self.ended = parts.is_err();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use daybook_types::{Offset, TimestampMs};
 
 use crate::header::set_timestamps;
-use crate::walk::{self, Skim};
+use crate::record_reader::{self, Skim};
 use crate::{BatchError, BatchHeader, HEADER_BYTES, RECORDS_BYTES_MAX, TimestampType, compression};
 
 /// A copy of `batch` whose records have the time at which the log took them. `batch` is returned as it is if it isn't one.
@@ -69,7 +69,7 @@ fn skim(batch: &[u8], mut enough: impl FnMut(Offset, TimestampMs) -> bool) -> Re
     let stream = compression::reader(codec, body, RECORDS_BYTES_MAX)?;
     let mut source = Skim::new(stream, codec, RECORDS_BYTES_MAX);
     for index in 0..header.record_count {
-        let record = walk::record(&mut source, index)?;
+        let record = record_reader::record(&mut source, index)?;
         let offset = Offset(header.base_offset.0.saturating_add(record.offset_delta.into()));
         if enough(offset, record_timestamp(&header, record.timestamp_delta)) {
             break;

@@ -8,9 +8,9 @@ use daybook_record::{BatchHeader, HEADER_BYTES, STAMP_BYTES};
 use daybook_types::{Offset, TimestampMs};
 use daybook_world::{DiskError, DiskFile};
 
+use crate::file_names::{Kind, SegmentName};
 use crate::files::Segment;
 use crate::index::{ENTRY_BYTES, Entry};
-use crate::name::{Kind, SegmentName};
 use crate::{PartitionFiles, ReadError, SegmentEnds};
 
 /// Batches written by one call to the disk; each is two parts, and the kernel takes 1024.

@@ -10,11 +10,11 @@ use daybook_world::{Disk, DiskError, DiskFile};
 use parking_lot::{Mutex, RwLock};
 
 use crate::append::Pending;
-use crate::handles::{Handles, Key};
+use crate::file_names::{self, Kind, SegmentName};
 use crate::index::{Blocks, Heads};
-use crate::name::{self, Kind, SegmentName};
-use crate::ranges::Ranges;
+use crate::open_file_cache::{Handles, Key};
 use crate::rewrite::Rewrites;
+use crate::verified_ranges::Ranges;
 use crate::{FileEnds, SegmentEnds};
 
 /// What the partitions of a shard share.
@@ -198,7 +198,7 @@ impl PartitionFiles {
     }
 
     pub(crate) fn path(&self, segment: SegmentName, kind: Kind) -> PathBuf {
-        self.dir().join(name::file(segment, kind))
+        self.dir().join(file_names::file(segment, kind))
     }
 
     /// An existing file.

@@ -12,7 +12,7 @@ use daybook_world::{DiskError, DiskFile};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
-use crate::handles::Key;
+use crate::open_file_cache::Key;
 
 pub(crate) const ENTRY_BYTES: usize = 24;
 /// Entries read at once: 4 KiB.

@@ -15,23 +15,23 @@
 //! of its offsets are checked; what this process appended was checked before. The index is a hint: where it is missing or wrong, the segment is scanned from its start.
 
 mod append;
-mod ends;
+mod checkpointed_ends;
 mod error;
+mod file_names;
 mod files;
-mod handles;
 mod index;
-mod name;
-mod ranges;
+mod open_file_cache;
 mod read;
 mod rewrite;
 mod store;
+mod verified_ranges;
 mod verify;
 
 pub use append::{Roll, StampedBatch};
-pub use ends::{EndsError, FileEnds, SegmentEnds};
+pub use checkpointed_ends::{EndsError, FileEnds, SegmentEnds};
 pub use error::{Damage, ReadError, RestoreError};
 pub use files::PartitionFiles;
-pub use handles::FILES_OPEN_MAX;
+pub use open_file_cache::FILES_OPEN_MAX;
 pub use read::FileSlice;
 pub use rewrite::{BatchDecision, RewriteError, Rewritten, Sieve};
 pub use store::PartitionStore;

@@ -14,9 +14,9 @@ use daybook_record::{BatchError, BatchHeader, CrcCheck, HEADER_BYTES, verify};
 use daybook_types::{Offset, TimestampMs};
 use daybook_world::{DiskError, DiskFile};
 
+use crate::file_names::{Kind, SegmentName};
 use crate::files::{Seen, Segment};
 use crate::index::{Entry, Found, Index};
-use crate::name::{Kind, SegmentName};
 use crate::{Damage, PartitionFiles, ReadError, SegmentEnds};
 
 /// Read at once while going from header to header: about an index interval and a batch.

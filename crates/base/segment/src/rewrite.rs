@@ -8,7 +8,7 @@
 //!
 //! A segment that is being rewritten is closed: what is appended meanwhile begins another one.
 
-mod books;
+mod progress;
 mod writer;
 
 use std::ops::Range;
@@ -19,12 +19,12 @@ use daybook_types::Offset;
 use daybook_world::DiskError;
 use thiserror::Error;
 
-use self::books::Replacement;
-pub(crate) use self::books::Rewrites;
+use self::progress::Replacement;
+pub(crate) use self::progress::Rewrites;
 use self::writer::Writer;
 use crate::append::SEGMENT_BYTES_MAX;
+use crate::file_names::SegmentName;
 use crate::files::Segment;
-use crate::name::SegmentName;
 use crate::read::{Placed, View};
 use crate::{Damage, PartitionFiles, ReadError, SegmentEnds};
 

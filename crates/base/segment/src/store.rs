@@ -9,10 +9,10 @@ use daybook_types::PartitionId;
 use daybook_world::{Disk, DiskError};
 use parking_lot::{Mutex, RwLock};
 
+use crate::file_names::{self, Kind};
 use crate::files::Shared;
-use crate::handles::Handles;
 use crate::index::Blocks;
-use crate::name::{self, Kind};
+use crate::open_file_cache::Handles;
 use crate::{FileEnds, PartitionFiles, RestoreError, SegmentEnds};
 
 /// All partitions of one shard that have, or will have, files.
@@ -46,7 +46,7 @@ impl PartitionStore {
         let mut present = self.shared.disk.list(&dir)?;
         for segment in &ends.segments {
             for (kind, end) in [(Kind::Data, segment.data_bytes), (Kind::Index, segment.index_bytes)] {
-                let name = name::file(segment.name(), kind);
+                let name = file_names::file(segment.name(), kind);
                 let found = present.iter().position(|present| Path::new(present) == name);
                 if end == 0 {
                     continue; // left among `present`, and removed if it is there
@@ -134,7 +134,7 @@ impl PartitionStore {
         let known = self.partitions.read();
         let mut removed = 0;
         for name in self.shared.disk.list(&self.shared.root)? {
-            if name::partition(&name).is_some_and(|id| !known.contains_key(&id)) {
+            if file_names::partition(&name).is_some_and(|id| !known.contains_key(&id)) {
                 let dir = self.shared.root.join(name);
                 tracing::info!(directory = %dir.display(), "removing a partition that is not in the checkpoint");
                 self.shared.disk.remove_dir_all(&dir)?;
@@ -150,7 +150,7 @@ impl PartitionStore {
     /// Where the files of a segment are, for messages to people.
     pub fn paths(&self, id: PartitionId, segment: &SegmentEnds) -> [PathBuf; 2] {
         let dir = self.shared.root.join(id.to_string());
-        [Kind::Data, Kind::Index].map(|kind| dir.join(name::file(segment.name(), kind)))
+        [Kind::Data, Kind::Index].map(|kind| dir.join(file_names::file(segment.name(), kind)))
     }
 }
 

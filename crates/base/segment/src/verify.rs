@@ -3,8 +3,8 @@
 use daybook_record::{BatchError, verify};
 use daybook_types::TimestampMs;
 
+use crate::file_names::Kind;
 use crate::index::{ENTRY_BYTES, Entry};
-use crate::name::Kind;
 use crate::read::{Placed, View};
 use crate::{Damage, PartitionFiles, ReadError};
 

@@ -4,8 +4,8 @@
 
 mod clock;
 mod disk;
-mod real;
+mod os_disk;
 
 pub use clock::{Clock, RealClock};
 pub use disk::{Disk, DiskError, DiskFile, Verb};
-pub use real::RealDisk;
+pub use os_disk::RealDisk;

@@ -6,9 +6,9 @@ use daybook_types::Lsn;
 use daybook_world::Disk;
 
 use crate::error::{Damage, DamageReason, OpenError};
+use crate::find_log_end::FoundSegment;
 use crate::format::{FORMAT_VERSION, HeaderFault, SEGMENT_HEADER_BYTES, SegmentHeader, Seq};
-use crate::reader::Source;
-use crate::walk::FoundSegment;
+use crate::segment_reader::Source;
 
 const SEGMENT_SUFFIX: &str = ".wal";
 const SPARE_SUFFIX: &str = ".spare";

@@ -15,26 +15,26 @@
 
 mod directory;
 mod error;
+mod find_log_end;
 mod format;
 mod hard_state;
 mod index;
+mod inspect;
 mod options;
-mod read;
-mod reader;
+mod preallocate_and_recycle;
+mod read_entries;
 mod recovery;
-mod scan;
-mod spare;
+mod segment_reader;
 mod sync;
 mod wal;
-mod walk;
 mod writer;
 
 pub use error::{Damage, DamageReason, Failure, FailureCause, OpenError, ReadError};
 pub use format::PAYLOAD_BYTES_MAX;
 pub use hard_state::HARD_STATE_BYTES_MAX;
+pub use inspect::{Content, Scan, Scanned, scan};
 pub use options::{OS_SYNC_BYTES, Options, SyncPolicy, UNSYNCED_BYTES_MAX, WAITING_APPENDS_MAX};
-pub use read::Record;
+pub use read_entries::Record;
 pub use recovery::{Cut, Recovered, recover_bytes};
-pub use scan::{Content, Scan, Scanned, scan};
 pub use wal::Wal;
 pub use writer::RecordRef;

@@ -16,10 +16,10 @@ use daybook_world::{Disk, DiskError};
 
 use crate::directory::inspect;
 use crate::error::OpenError;
+use crate::find_log_end::{FoundSegment, Step, TornTail, Walk};
 use crate::format::{LogId, SEGMENT_HEADER_BYTES, Seq, What};
 use crate::index::{Index, SegmentFile};
-use crate::reader::Source;
-use crate::walk::{FoundSegment, Step, TornTail, Walk};
+use crate::segment_reader::Source;
 
 /// How finely recovery notes where records lie that it may have to write again.
 const STRIDE_BYTES: u64 = 64 * 1024;

@@ -18,9 +18,9 @@ use crate::format::{SEGMENT_HEADER_BYTES, Seq};
 use crate::hard_state;
 use crate::index::{Index, SegmentFile};
 use crate::options::{Options, SyncPolicy};
-use crate::read::{self, Record};
+use crate::preallocate_and_recycle::Spares;
+use crate::read_entries::{self, Record};
 use crate::recovery::{Recovered, Resumed, resume};
-use crate::spare::Spares;
 use crate::sync::{Syncer, Written};
 use crate::writer::{NewSegment, RecordRef, Shared, Writer, activate};
 
@@ -178,7 +178,7 @@ impl Wal {
     /// Entries from `from` to `to` (exclusive), as many as there are and as fit `bytes_max` log bytes, but at least
     /// one; none if `from` is beyond the end. Reads go on after a failure.
     pub fn read(&self, from: Lsn, to: Lsn, bytes_max: usize) -> Result<Vec<Record>, ReadError> {
-        read::read(&self.index, from, to, bytes_max)
+        read_entries::read(&self.index, from, to, bytes_max)
     }
 
     /// Drops the entry at `lsn` and all after it; durable on return. What is purged stays purged.
@@ -243,7 +243,7 @@ impl Wal {
 
     /// An entry's term with its LSN.
     fn log_id(&self, lsn: Lsn) -> Result<Option<(Term, Lsn)>, Failure> {
-        match read::term_of(&self.index, lsn) {
+        match read_entries::term_of(&self.index, lsn) {
             Ok(term) => Ok(term.map(|term| (term, lsn))),
             Err(ReadError::Damage(damage)) => Err(damage.into()),
             Err(ReadError::Disk(error)) => Err(error.into()),

@@ -20,7 +20,7 @@ use crate::format::{
     padding, record_bytes,
 };
 use crate::index::{Index, SegmentFile};
-use crate::spare::{Spare, Spares};
+use crate::preallocate_and_recycle::{Spare, Spares};
 use crate::sync::{Syncer, Written};
 
 /// An entry to append; `parts` one after the other are its payload.

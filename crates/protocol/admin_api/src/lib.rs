@@ -4,12 +4,12 @@
 //! text format. Whoever wires a node merges the routes of other doors with [`routes`] and hands the whole to [`HttpPort::run`], so that
 //! HTTP/1.1, HTTP/2 and gRPC meet on one port.
 
-mod nowhere;
-mod operator;
-mod port;
+mod health_and_metrics;
+mod listener;
+mod not_found;
 
-pub use operator::{OperatorOptions, ShardView, routes};
-pub use port::{HttpPort, PortOptions};
+pub use health_and_metrics::{OperatorOptions, ShardView, routes};
+pub use listener::{HttpPort, PortOptions};
 
 #[cfg(test)]
 mod tests;

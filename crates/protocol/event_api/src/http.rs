@@ -6,20 +6,20 @@
 //! Everything a peer can make large has a maximum in [`limits`].
 
 mod append;
-mod call;
 mod error;
 mod event_json;
-mod follow;
 mod limits;
 mod meter;
 mod parameters;
 mod problem;
 mod read_all;
 mod read_stream;
+mod request;
 mod scavenge;
 mod settings;
 mod sse;
 mod streams;
+mod subscribe;
 #[cfg(test)]
 mod tests;
 mod token;

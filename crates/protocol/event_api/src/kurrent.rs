@@ -4,33 +4,33 @@
 //! the streams `$ce-<category>` and `$et-<type>`, which exist in reads only: see [`category_and_type_streams`].
 //! Persistent subscriptions stand in a service of their own.
 
-mod answers;
 mod append;
 mod batch_append;
 mod category_and_type_streams;
 mod delete;
 mod error_code;
 mod event;
-mod expected;
+mod expected_revision;
 mod filter;
-mod follow;
 mod gossip;
 mod ids;
 mod links;
+mod multi_stream_append;
 mod operator;
 mod options;
 pub mod persistent;
-mod proposed;
+mod proposed_event;
 mod read;
 mod read_all;
 mod read_stream;
+mod response_stream;
 mod rich_error;
 mod server_features;
 mod streams;
 mod streams_v2;
+mod subscribe;
 #[cfg(test)]
 mod tests;
-mod transaction;
 mod v2_error;
 mod v2_record;
 

@@ -2,24 +2,24 @@
 //!
 //! The way of a request: [`listener`] accepts a connection, [`session`] reads its frames and answers them in order, [`frame`] says
 //! what a frame is, [`TABLE`] whether it is answered, [`layout`] whether its lengths are true, [`handlers`] what the answer is,
-//! [`transmit`] writes it. Wire codes are made in [`error_code`]; only [`wire`] names the library of message structs.
+//! [`write_response`] writes it. Wire codes are made in [`error_code`]; only [`wire`] names the library of message structs.
 //!
 //! Stated absences: no offset is assigned here, no record is decoded unless a topic's settings demand it, nothing is written but
 //! through the `Door` and nothing is read but through the `Reader`. Group membership is the coordinator's.
 
 mod answer;
 mod broker;
-mod busy;
 mod config_tables;
 mod error_code;
 mod fetch_session;
 pub mod frame;
 mod frame_reader;
+mod handler_time;
 mod handlers;
 mod isolation;
 mod layout;
 mod listener;
-mod log_limit;
+mod logging_rate_limit;
 mod meter;
 mod options;
 mod quota;
@@ -27,8 +27,8 @@ mod session;
 mod telemetry;
 mod topic_ref;
 mod transaction_timer;
-mod transmit;
 mod wire;
+mod write_response;
 
 pub use handlers::{Row, TABLE, decode_request, find_api};
 pub use listener::Server;

@@ -17,7 +17,7 @@ use tracing::{debug, error, warn};
 
 use crate::broker::{Broker, SharedBroker};
 use crate::fetch_session::FetchSessions;
-use crate::log_limit::LogLimit;
+use crate::logging_rate_limit::LogLimit;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::quota::Quotas;

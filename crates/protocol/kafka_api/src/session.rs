@@ -31,8 +31,8 @@ use crate::frame_reader::FrameReader;
 use crate::handlers::produce::{self, Produced, Waiting};
 use crate::handlers::{self, RequestError};
 use crate::quota::Measure;
-use crate::transmit::transmit;
 use crate::wire::ApiKey;
+use crate::write_response::transmit;
 
 pub(crate) use end::End;
 

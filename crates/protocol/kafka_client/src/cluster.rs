@@ -5,19 +5,19 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest, TopicName};
-use crate::wire::protocol::{Request, StrBytes};
+use crate::connection::messages::metadata_request::MetadataRequestTopic;
+use crate::connection::messages::{FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest, TopicName};
+use crate::connection::protocol::{Request, StrBytes};
 use bytes::Bytes;
 use daybook_types::{NodeId, Offset, PartitionIndex, TopicId};
 
+use crate::connection::{Wire, WireOptions};
 use crate::error::{ClientError, KafkaCode, WireError};
 use crate::fetch::{FetchLimits, FetchPosition, FetchedPartition};
 use crate::metadata::{ClusterView, TopicView, node};
 use crate::offsets::TopicPartition;
 use crate::produce::{Acks, PartitionBatch, ProducedPartition, ProducerIdentity};
 use crate::retry::Retry;
-use crate::wire::{Wire, WireOptions};
 
 /// How a cluster is reached and how patient we are with it.
 #[derive(Clone, Debug)]

@@ -1,8 +1,8 @@
 //! Configs of topics: read and changed.
 
-use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
-use crate::wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use crate::wire::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use crate::connection::messages::describe_configs_request::DescribeConfigsResource;
+use crate::connection::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use crate::connection::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
 use crate::cluster::Cluster;
 use crate::error::ClientError;
@@ -56,13 +56,14 @@ impl Cluster {
             return Err(ClientError::Incomplete { api: "DescribeConfigs", what: format!("topic {topic}") });
         };
         topic_result(topic, result.error_code, result.error_message)?;
-        let entry =
-            |config: crate::wire::messages::describe_configs_response::DescribeConfigsResourceResult| ConfigEntry {
+        let entry = |config: crate::connection::messages::describe_configs_response::DescribeConfigsResourceResult| {
+            ConfigEntry {
                 name: config.name.to_string(),
                 value: config.value.map(|value| value.to_string()),
                 origin: origin(config.config_source),
                 is_read_only: config.read_only,
-            };
+            }
+        };
         let mut entries: Vec<_> = result.configs.into_iter().map(entry).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)

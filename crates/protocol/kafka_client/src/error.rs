@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::wire::ResponseError;
+use crate::connection::ResponseError;
 use daybook_types::{FaultKind, PartitionIndex};
 use thiserror::Error;
 

@@ -1,13 +1,13 @@
 //! Fetch: what is asked for, and the answer's record bytes as they lie in the frame.
 
-use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::wire::messages::{FetchRequest, FetchResponse, TopicName};
+use crate::connection::messages::fetch_request::{FetchPartition, FetchTopic};
+use crate::connection::messages::{FetchRequest, FetchResponse, TopicName};
 use bytes::Bytes;
 use daybook_types::{Offset, PartitionIndex, TopicId};
 
+use crate::connection::{Answer, Wire};
 use crate::error::{KafkaCode, WireError};
 use crate::topics::text;
-use crate::wire::{Answer, Wire};
 
 /// Where to read.
 #[derive(Clone, Debug)]

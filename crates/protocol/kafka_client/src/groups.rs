@@ -1,6 +1,6 @@
 //! Consumer groups: listed, described, deleted. Membership is not this client's.
 
-use crate::wire::messages::{
+use crate::connection::messages::{
     ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest,
 };
 use bytes::{Buf, Bytes};

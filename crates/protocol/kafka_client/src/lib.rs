@@ -11,6 +11,7 @@
 
 mod cluster;
 mod configs;
+mod connection;
 mod error;
 mod fetch;
 mod groups;
@@ -22,10 +23,10 @@ mod retry;
 mod tests;
 mod topics;
 mod versions;
-mod wire;
 
 pub use cluster::{Cluster, ClusterOptions};
 pub use configs::{ConfigChange, ConfigEntry, ConfigOrigin};
+pub use connection::{Answer, Wire, WireOptions};
 pub use daybook_record::partition_of_key;
 pub use error::{ClientError, KafkaCode, WireError};
 pub use fetch::{FetchLimits, FetchPosition, FetchedPartition};
@@ -35,4 +36,3 @@ pub use offsets::{CommittedOffset, FoundOffset, OffsetQuery, TopicPartition};
 pub use produce::{Acks, PartitionBatch, ProducedPartition, ProducerIdentity};
 pub use topics::NewTopic;
 pub use versions::VersionTable;
-pub use wire::{Answer, Wire, WireOptions};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use crate::wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use crate::wire::messages::{GroupId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName};
+use crate::connection::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::connection::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use crate::connection::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use crate::connection::messages::{GroupId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName};
 use daybook_types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
 
 use crate::cluster::Cluster;

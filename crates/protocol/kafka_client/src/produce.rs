@@ -1,11 +1,11 @@
 //! Produce: the request's frame is written here around the batches, which go from where they are to the socket.
 
-use crate::wire::messages::{ProduceRequest, ProduceResponse};
+use crate::connection::messages::{ProduceRequest, ProduceResponse};
 use bytes::{BufMut, BytesMut};
 use daybook_types::{Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
 
+use crate::connection::{Answer, Wire};
 use crate::error::{KafkaCode, WireError};
-use crate::wire::{Answer, Wire};
 
 /// Which copies of a record an answer waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

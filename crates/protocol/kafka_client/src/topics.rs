@@ -1,10 +1,10 @@
 //! Topics made, widened and deleted.
 
-use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
-use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::wire::messages::delete_topics_request::DeleteTopicState;
-use crate::wire::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, TopicName};
-use crate::wire::protocol::StrBytes;
+use crate::connection::messages::create_partitions_request::CreatePartitionsTopic;
+use crate::connection::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use crate::connection::messages::delete_topics_request::DeleteTopicState;
+use crate::connection::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, TopicName};
+use crate::connection::protocol::StrBytes;
 use daybook_types::TopicId;
 
 use crate::cluster::Cluster;

@@ -1,7 +1,7 @@
 //! Which versions of which request a broker answers.
 
-use crate::wire::messages::ApiVersionsResponse;
-use crate::wire::protocol::{Request, VersionRange};
+use crate::connection::messages::ApiVersionsResponse;
+use crate::connection::protocol::{Request, VersionRange};
 
 /// A broker's own ranges, both ends included, by API key.
 #[derive(Clone, Debug, Default)]

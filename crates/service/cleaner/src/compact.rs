@@ -18,10 +18,10 @@ use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
 use crate::cleaner::Worker;
+use crate::compaction_filter::{Bounds, KeySieve, is_aborted};
+use crate::compaction_plan::{Compactable, Dirty, Plan, groups, plan};
 use crate::error::Broken;
 use crate::key_map::KeyMap;
-use crate::plan::{Compactable, Dirty, Plan, groups, plan};
-use crate::sieve::{Bounds, KeySieve, is_aborted};
 
 /// Read at once while keys are learned.
 const READ_BYTES: usize = 1024 * 1024;

@@ -9,16 +9,16 @@
 
 mod cleaner;
 mod compact;
+mod compaction_filter;
+mod compaction_plan;
 mod error;
 mod key_map;
-mod plan;
-mod retain;
+mod propose_trims;
 mod retention;
-mod sieve;
 
 pub use cleaner::{Cleaner, Options, StartError, Worker};
 pub use compact::Compacted;
+pub use compaction_plan::{Compactable, Dirty, Plan, groups, plan};
 pub use error::Broken;
 pub use key_map::{ENTRY_BYTES_MAX, KeyMap};
-pub use plan::{Compactable, Dirty, Plan, groups, plan};
 pub use retention::{Limits, start_kept};

@@ -7,10 +7,10 @@
 //! all is finished is here.
 
 mod clock;
-mod ledger;
+mod delivery_state;
 
 pub use clock::MonotonicMs;
-pub use ledger::{Ledger, Place, Run};
+pub use delivery_state::{Ledger, Place, Run};
 
 #[cfg(test)]
 mod tests;

@@ -2,10 +2,10 @@
 //!
 //! Segment after segment is written anew without them ([`daybook_segment::PartitionFiles::rewrite`]); what is done stays done, whatever
 //! happens then, and a run that is started again finds little to do there. Offsets, versions and positions never change. What stays is
-//! decided in [`sieve`] by the index of streams as it is applied here, so a run needs neither the log nor a command; it is
+//! decided in [`filter`] by the index of streams as it is applied here, so a run needs neither the log nor a command; it is
 //! this member's own affair (docs/decisions/0011-scavenge.md).
 
-mod sieve;
+mod filter;
 
 use std::sync::Arc;
 use std::thread;
@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use self::sieve::StreamSieve;
+use self::filter::StreamSieve;
 use crate::append::now;
 use crate::store::EventStore;
 

@@ -29,13 +29,13 @@ use crate::error::GroupError;
 use crate::ident::{Generation, MemberId, MonotonicMs};
 use crate::settings::Settings;
 
-mod hand_over;
 mod heartbeat_commit_leave;
 mod join;
 mod member;
+mod member_list;
+mod migration;
 mod protocols;
 mod rebalance;
-mod roster;
 mod session_timeout;
 mod subscription;
 mod sync;
@@ -43,10 +43,10 @@ mod timers;
 
 pub use crate::ident::WaiterId;
 
-pub(crate) use hand_over::{HandOver, HandedMember};
 pub(crate) use member::duration_ms;
+use member_list::Roster;
+pub(crate) use migration::{HandOver, HandedMember};
 pub(crate) use protocols::{Protocols, Tally};
-use roster::Roster;
 use timers::{Timer, Timers};
 
 /// The protocol type of classic groups of consumers.

@@ -16,7 +16,7 @@
 //! ```
 //!
 //! A member that speaks the classic protocol can be among the others: its joins stand for the heartbeats that lead it on
-//! (`classic_member.rs`), and whole groups change their kind while members are in (`convert.rs`).
+//! (`classic_member.rs`), and whole groups change their kind while members are in (`migration.rs`).
 //!
 //! Invariants, at the end of every event:
 //! - A partition has at most one holder: a member that was given it and that has not said, or been judged by a timeout, that it
@@ -37,16 +37,16 @@ use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
 use crate::settings::Settings;
 
+mod classic_encoding;
 mod classic_member;
 mod commit;
-mod convert;
 mod describe;
-mod embedded;
 mod heartbeat;
 mod member;
+mod migration;
 mod reconcile;
 mod regexes;
-mod target;
+mod target_assignment;
 
 pub use commit::CommitPermit;
 pub use describe::{ConsumerDescription, ConsumerMemberDescription};
@@ -55,7 +55,7 @@ pub use heartbeat::{ConsumerHeartbeat, HeartbeatAnswer};
 use member::Member;
 use regexes::Regexes;
 
-pub(crate) use convert::can_upgrade;
+pub(crate) use migration::can_upgrade;
 
 /// Kafka's states of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -27,9 +27,9 @@ use crate::kind::AnyGroup;
 use crate::request::{JoinRequest, Leaver, MemberClaim, SyncRequest};
 use crate::settings::Settings;
 
-mod shard;
+mod lock_stripe;
 
-use shard::{Shard, Waiter};
+use lock_stripe::{Shard, Waiter};
 
 /// Enough that two cores seldom meet at one lock, few enough that the timer looks at all of them in microseconds.
 const SHARDS: usize = 16;

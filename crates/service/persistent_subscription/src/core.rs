@@ -21,21 +21,21 @@
 
 use std::collections::BTreeSet;
 
+mod consumers;
 mod effect;
 mod ident;
-mod ledger;
-mod pins;
+mod lane_progress;
+mod pinned_strategy;
 mod policy;
 mod retry_or_park;
-mod roster;
 
 pub use effect::{AttachRefused, Effect, Figures, NotHeld, ParkCause, Phase, Verdict};
 pub use ident::{ConsumerId, ItemId, Lane, MonotonicMs};
 pub use policy::{Policy, Strategy};
 
-use ledger::{Ledger, Place};
-use pins::Pins;
-use roster::Roster;
+use consumers::Roster;
+use lane_progress::{Ledger, Place};
+use pinned_strategy::Pins;
 
 #[derive(Debug)]
 pub struct Group {

@@ -12,16 +12,16 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tracing::{error, warn};
 
-use crate::body::{self, Progress};
 use crate::definition::{Definition, Invalid, Source, StartFrom, SubscriptionName};
 use crate::error::{Ended, JoinError, ManageError};
 use crate::info::{Info, Profile};
+use crate::stored_format::{self, Progress};
 
 mod consumer;
 mod feed;
-mod measure;
 mod parked_stream;
-mod resolve;
+mod resolve_links;
+mod statistics;
 mod task;
 
 pub use consumer::{Consumer, Delivery, Item, Nack};
@@ -69,7 +69,7 @@ impl Subscriptions {
             return Err(ManageError::TooMany { max: SUBSCRIPTIONS_MAX });
         }
         let progress = Progress { checkpoint: self.start_of(&definition).await?, has_come_on: false };
-        let body = body::encode(progress, &definition);
+        let body = stored_format::encode(progress, &definition);
         let command = PutSubscription { name: name.to_string(), only_if: SubscriptionMustBe::New, body };
         match self.inner.store.shard().propose(command).await? {
             Ok(()) => self.run(definition, progress),
@@ -88,7 +88,7 @@ impl Subscriptions {
         if !progress.has_come_on {
             progress.checkpoint = start;
         }
-        let body = body::encode(progress, &definition);
+        let body = stored_format::encode(progress, &definition);
         let command = PutSubscription { name: name.to_string(), only_if: SubscriptionMustBe::Known, body };
         let put = self.inner.store.shard().propose(command).await;
         match put {
@@ -190,7 +190,7 @@ impl Subscriptions {
             if !progress.has_come_on {
                 continue;
             }
-            let body = body::encode(progress, &running.definition);
+            let body = stored_format::encode(progress, &running.definition);
             let command = PutSubscription { name: name.to_string(), only_if: SubscriptionMustBe::Known, body };
             match self.inner.store.shard().propose(command).await {
                 Ok(Ok(())) => {}
@@ -207,7 +207,7 @@ impl Subscriptions {
     /// Runs what the log has and isn't running.
     fn load(&self) {
         for (name, body) in self.inner.store.shard().subscriptions() {
-            let (progress, definition) = match body::decode(&body) {
+            let (progress, definition) = match stored_format::decode(&body) {
                 Ok(decoded) => decoded,
                 Err(error) => {
                     error!(subscription = name, %error, "cannot read a stored subscription; it is not running");
@@ -246,7 +246,7 @@ impl Subscriptions {
     fn kept(&self, name: &SubscriptionName) -> Result<Progress, ManageError> {
         let text = name.to_string();
         let kept = self.inner.store.shard().subscriptions().into_iter().find(|(other, _)| *other == text);
-        let decoded = kept.and_then(|(_, body)| body::decode(&body).ok());
+        let decoded = kept.and_then(|(_, body)| stored_format::decode(&body).ok());
         decoded.map(|(progress, _)| progress).ok_or_else(|| ManageError::Unknown(name.clone()))
     }
 

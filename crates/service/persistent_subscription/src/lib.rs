@@ -13,12 +13,12 @@
 //! - A subscription that starts at the end knows that end from the moment it was made; a restart before its first checkpoint
 //!   skips nothing.
 
-mod body;
 pub mod core;
 mod definition;
 mod driver;
 mod error;
 mod info;
+mod stored_format;
 
 pub use core::ItemId;
 pub use definition::{

@@ -1,10 +1,10 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use crate::body::{BodyFault, Progress, decode, encode};
 use crate::definition::{
     ConsumerStrategy, Definition, FilterText, Invalid, Settings, Source, StartFrom, is_parked_of_all,
 };
+use crate::stored_format::{BodyFault, Progress, decode, encode};
 
 fn definition(source: Source) -> Definition {
     Definition { source, group: "g".into(), settings: Settings::default() }

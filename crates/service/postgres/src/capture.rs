@@ -13,16 +13,16 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use crate::again::Again;
-use crate::assembly::Assembly;
+use crate::assemble_transactions::Assembly;
 use crate::connection::{Connection, Purpose};
-use crate::copier::Copier;
-use crate::copy::fence;
-use crate::envelope::Envelope;
-use crate::feed::{Feed, Keeper};
+use crate::copy_query::fence;
+use crate::copy_workers::Copier;
+use crate::debezium_envelope::Envelope;
 use crate::progress::{Progress, TableProgress};
-use crate::snapshot::Snapshot;
+use crate::recopy::Again;
+use crate::replication_stream::{Feed, Keeper};
 use crate::step::{Mark, Step};
+use crate::transaction_visibility::Snapshot;
 use crate::{CaptureError, catalog, publication, slot};
 
 /// The least time between two steps of changes. Each costs a write to a disk that the database may share, so they go together if they come
@@ -171,7 +171,7 @@ impl Capture {
     }
 
     /// The next message; `None`: something else is due.
-    async fn wait(&mut self, gathers: bool) -> Result<Option<crate::feed::Message>, CaptureError> {
+    async fn wait(&mut self, gathers: bool) -> Result<Option<crate::replication_stream::Message>, CaptureError> {
         let Some(feed) = &mut self.feed else { return Ok(None) };
         let due = if gathers { Some(self.gathers_until) } else { self.copier.due(&self.assembly) };
         let until = due.map_or(self.upkeep_due, |due| due.min(self.upkeep_due));

@@ -6,7 +6,7 @@ use daybook_source::TableName;
 
 use crate::CaptureError;
 use crate::connection::Connection;
-use crate::snapshot::Snapshot;
+use crate::transaction_visibility::Snapshot;
 
 /// Which columns of a row that is gone a change shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,34 +7,34 @@
 //! snapshot has seen is left out: so no row is missing, none is there twice, and no transaction stays open upstream
 //! (`docs/decisions/0017-copying-beside-the-changes.md`).
 
-mod again;
-mod array;
-mod assembly;
+mod array_to_json;
+mod assemble_transactions;
 mod capture;
 mod catalog;
 mod connection;
-mod copier;
-mod copy;
-mod copying;
-mod envelope;
+mod copy_query;
+mod copy_with_changes;
+mod copy_workers;
+mod debezium_envelope;
 mod error;
-mod feed;
 mod outbox;
 mod progress;
 mod publication;
+mod recopy;
+mod replication_stream;
 mod schema;
-mod shape;
+mod setup_and_cleanup;
 mod slot;
-mod snapshot;
 mod step;
 mod table;
-mod upstream;
+mod transaction_visibility;
+mod value_to_json;
 
 pub use capture::Capture;
 pub use error::CaptureError;
-pub use feed::Keeper;
+pub use replication_stream::Keeper;
+pub use setup_and_cleanup::{Examined, columns, drop_upstream, examine};
 pub use step::{Mark, OutboxEvent, Record, Step};
-pub use upstream::{Examined, columns, drop_upstream, examine};
 
 #[cfg(test)]
 mod tests;

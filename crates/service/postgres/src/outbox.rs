@@ -7,9 +7,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::CaptureError;
-use crate::shape::decoded_hex;
 use crate::step::OutboxEvent;
 use crate::table::{Table, Value};
+use crate::value_to_json::decoded_hex;
 
 const BYTEA: u32 = 17;
 const JSON: [u32; 2] = [114, 3802];

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::CaptureError;
-use crate::again::Again;
-use crate::copying::Copying;
-use crate::snapshot::Snapshot;
+use crate::copy_with_changes::Copying;
+use crate::recopy::Again;
+use crate::transaction_visibility::Snapshot;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::shape::Shape;
+use crate::value_to_json::Shape;
 
 pub(crate) struct Field {
     pub name: String,

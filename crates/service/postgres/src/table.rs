@@ -6,7 +6,7 @@ use daybook_source::{ColumnName, SourceDefinition, TableName};
 
 use crate::catalog::CatalogTable;
 use crate::schema::{self, Field};
-use crate::shape::{Shape, Types, string};
+use crate::value_to_json::{Shape, Types, string};
 
 /// Stands for what a masked text was.
 const MASK: &[u8] = b"****";

@@ -1,8 +1,8 @@
 use proptest::prelude::*;
 
-use crate::copying::{Copying, Seen, Verdict};
-use crate::shape::Shape;
-use crate::snapshot::Snapshot;
+use crate::copy_with_changes::{Copying, Seen, Verdict};
+use crate::transaction_visibility::Snapshot;
+use crate::value_to_json::Shape;
 
 fn json(shape: &Shape, text: &str) -> String {
     let mut out = Vec::new();

@@ -1,14 +1,14 @@
 //! The pure half: no clock, no disk, no Kafka message. Times are arguments.
 
-mod assign;
+mod assignor;
+mod in_flight_records;
 mod members;
 mod sessions;
-mod window;
 
-pub use assign::{Assignment, assign};
+pub use assignor::{Assignment, assign};
+pub use in_flight_records::{AckError, Acknowledgement, Acquired, Ask, Rules, Span, Verdict, Window};
 pub use members::{Group, GroupRules, Heartbeat, HeartbeatError, Heartbeaten, Member, Topics};
 pub use sessions::{ConnectionId, SessionAsk, SessionError, SessionKey, Sessions};
-pub use window::{AckError, Acknowledgement, Acquired, Ask, Rules, Span, Verdict, Window};
 
 #[cfg(test)]
 mod tests;

@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use tempfile::TempDir;
 
 use super::{Blocks, ENTRY_BYTES, Entry, Found, Heads, Index};
-use crate::handles::Key;
-use crate::name::{Kind, SegmentName};
+use crate::file_names::{Kind, SegmentName};
+use crate::open_file_cache::Key;
 
 fn entry(number: u64) -> Entry {
     Entry {

@@ -7,7 +7,7 @@ use daybook_record::BatchHeader;
 use daybook_world::{DiskError, DiskFile};
 
 use super::{Left, RewriteError, Sieve, Step, each_batch};
-use crate::name::{Kind, SegmentName};
+use crate::file_names::{Kind, SegmentName};
 use crate::read::View;
 use crate::{Damage, PartitionFiles, SegmentEnds};
 

@@ -3,15 +3,15 @@ use std::mem::size_of;
 use daybook_types::{PartitionId, PartitionIndex, TopicId};
 
 use crate::PartitionFiles;
+use crate::file_names;
 use crate::files::{Seen, Segment};
-use crate::name;
 
 #[test]
 fn names_of_partitions_are_read_back() {
     let id = PartitionId { topic: TopicId::from_bytes([0xab; 16]), index: PartitionIndex(12) };
-    assert_eq!(name::partition(&id.to_string()), Some(id));
+    assert_eq!(file_names::partition(&id.to_string()), Some(id));
     for other in ["", "notes", "abc-1", "ABABABABABABABABABABABABABABABAB-1", "abababababababababababababababab-+1"] {
-        assert_eq!(name::partition(other), None, "{other}");
+        assert_eq!(file_names::partition(other), None, "{other}");
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use daybook_segment::{Damage, PartitionFiles, ReadError};
 use daybook_types::{FaultKind, Offset, TimestampMs};
 
-use crate::bed::{Bed, add, contents, read_all, stored};
+use crate::fixture::{Bed, add, contents, read_all, stored};
 
 fn batches() -> Vec<Bytes> {
     (0..24).map(|number| stored(number * 2, 2, 40, number)).collect()

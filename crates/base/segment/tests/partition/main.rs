@@ -2,10 +2,10 @@
 
 #![allow(clippy::unwrap_used)] // the bed and the models are tests too
 
-mod bed;
 mod damage;
+mod fixture;
 mod model;
 mod power_cut;
 mod restore;
 mod rewrite;
-mod rewrite_cut;
+mod rewrite_power_cut;

@@ -7,7 +7,7 @@ use daybook_types::{Offset, TimestampMs};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::bed::{Bed, ROLL, contents, stamped, stored};
+use crate::fixture::{Bed, ROLL, contents, stamped, stored};
 
 #[derive(Clone, Debug)]
 pub struct Planned {
@@ -97,7 +97,7 @@ proptest! {
                     files.discard_unpublished().unwrap();
                     pending.clear();
                     let ends = files.ends();
-                    files = bed.store.restore(crate::bed::partition(0), &ends).unwrap();
+                    files = bed.store.restore(crate::fixture::partition(0), &ends).unwrap();
                     prop_assert_eq!(files.ends(), ends);
                 }
             }
@@ -176,8 +176,8 @@ fn check_timestamps(files: &PartitionFiles, published: &[Bytes], from: i64, end:
 fn unpublished_records_are_not_seen() {
     let bed = Bed::new();
     let files = bed.files();
-    crate::bed::add(&files, &[stored(0, 1, 10, 0)]);
-    crate::bed::append(&files, &[stored(1, 1, 10, 0)]);
+    crate::fixture::add(&files, &[stored(0, 1, 10, 0)]);
+    crate::fixture::append(&files, &[stored(1, 1, 10, 0)]);
     assert!(files.read(Offset(1), 1000).unwrap().is_none());
     assert_eq!(files.next_offset(), Some(Offset(1)));
     files.publish();
@@ -193,7 +193,7 @@ fn many_batches_in_one_call_are_all_written() {
     files.append(&given, Roll { segment_bytes: 1 << 30, ..ROLL }).unwrap();
     files.sync().unwrap();
     files.publish();
-    assert_eq!(crate::bed::read_all(&files, 100_000), batches);
+    assert_eq!(crate::fixture::read_all(&files, 100_000), batches);
     assert_eq!(files.segments().len(), 1);
 }
 
@@ -205,8 +205,8 @@ fn a_batch_larger_than_the_check_reads_at_once_is_served() {
     let given: Vec<_> = batches.iter().map(stamped).collect();
     files.append(&given, Roll { segment_bytes: 1 << 30, ..ROLL }).unwrap();
     files.publish();
-    assert_eq!(crate::bed::read_all(&files, 1), batches);
-    assert_eq!(crate::bed::read_all(&bed_again(&bed), 10_000_000), batches);
+    assert_eq!(crate::fixture::read_all(&files, 1), batches);
+    assert_eq!(crate::fixture::read_all(&bed_again(&bed), 10_000_000), batches);
 }
 
 fn bed_again(bed: &Bed) -> std::sync::Arc<PartitionFiles> {

@@ -11,7 +11,7 @@ use daybook_world::Disk;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::bed::{ROLL, open, partition, read_all, stamped, stored};
+use crate::fixture::{ROLL, open, partition, read_all, stamped, stored};
 
 /// What a checkpoint does to one partition.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use std::fs;
 use daybook_segment::{FileEnds, ReadError, RestoreError};
 use daybook_types::{FaultKind, Offset};
 
-use crate::bed::{Bed, add, append, open, partition, read_all, stored};
+use crate::fixture::{Bed, add, append, open, partition, read_all, stored};
 
 fn batches(range: std::ops::Range<i64>) -> Vec<bytes::Bytes> {
     range.map(|offset| stored(offset, 1, 150, offset)).collect()

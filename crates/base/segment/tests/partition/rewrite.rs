@@ -11,7 +11,7 @@ use daybook_types::{Offset, TimestampMs};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::bed::{Bed, ROLL, add, append, contents, open, partition, read_all, stamped, stored};
+use crate::fixture::{Bed, ROLL, add, append, contents, open, partition, read_all, stamped, stored};
 use crate::model::{base_offset, check, next_offset};
 
 /// Keeps what a function says.

@@ -67,11 +67,11 @@ proptest! {
         bytes.extend_from_slice(padding(header.payload_bytes));
         prop_assert_eq!(bytes.len() as u64, header.record_bytes());
         prop_assert_eq!(bytes.len() % 8, 0);
-        prop_assert_eq!(crate::reader::whole_record(&bytes, &seed), Some(header));
+        prop_assert_eq!(crate::segment_reader::whole_record(&bytes, &seed), Some(header));
 
         let at = place.index(bytes.len());
         bytes[at] ^= 1 << bit;
-        prop_assert_eq!(crate::reader::whole_record(&bytes, &seed), None);
+        prop_assert_eq!(crate::segment_reader::whole_record(&bytes, &seed), None);
     }
 
     #[test]
@@ -80,7 +80,7 @@ proptest! {
     ) {
         prop_assume!(one != other);
         let bytes = header.encode(&one.encode().1, &[]);
-        prop_assert_eq!(crate::reader::whole_record(&bytes, &other.encode().1), None);
+        prop_assert_eq!(crate::segment_reader::whole_record(&bytes, &other.encode().1), None);
     }
 }
 

@@ -10,11 +10,11 @@ use daybook_types::{Lsn, Position, StreamVersion};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::call::{self, JsonBody, Path};
 use super::event_json::{EventIn, new_events};
 use super::limits::{FILTER_WORDS_MAX, QUERY_ITEMS_MAX, WORD_BYTES_MAX};
 use super::parameters::Parameters;
 use super::problem::Problem;
+use super::request::{self, JsonBody, Path};
 use super::{Api, SharedApi, token};
 
 /// The header that says what the stream must be. Kafka clients have it too.
@@ -166,7 +166,7 @@ pub async fn to_several(State(api): State<SharedApi>, uri: Uri, body: JsonBody) 
 
 /// What a header or a parameter says that the stream must be.
 pub fn expected_outside(headers: &HeaderMap, parameters: &Parameters) -> Result<Option<Expected>, Problem> {
-    let header = call::text(headers, EXPECTED_HEADER)?.map(expected_of_text).transpose()?;
+    let header = request::text(headers, EXPECTED_HEADER)?.map(expected_of_text).transpose()?;
     let parameter = parameters.one(EXPECTED_PARAMETER)?.map(expected_of_text).transpose()?;
     match (header, parameter) {
         (Some(header), Some(parameter)) if header != parameter => {
@@ -245,12 +245,12 @@ fn answer(api: &Api, appended: &Appended, ids: Vec<Vec<String>>, without_stream:
         ..written(api, appended)
     };
     let status = if appended.repeated { StatusCode::OK } else { StatusCode::CREATED };
-    token::into_header(call::json(status, &body), token::of(api, appended.lsn))
+    token::into_header(request::json(status, &body), token::of(api, appended.lsn))
 }
 
 /// The answer of a write that is no append: where it stands, and its token.
 pub fn plain_answer(api: &Api, appended: &Appended) -> Response {
-    token::into_header(call::json(StatusCode::OK, &written(api, appended)), token::of(api, appended.lsn))
+    token::into_header(request::json(StatusCode::OK, &written(api, appended)), token::of(api, appended.lsn))
 }
 
 fn written<'a>(api: &Api, appended: &Appended) -> AppendedOut<'a> {

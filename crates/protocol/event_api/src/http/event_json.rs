@@ -11,9 +11,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use super::call::is_json;
 use super::limits::{EVENT_HEADERS_MAX, EVENT_TAGS_MAX, WORD_BYTES_MAX};
 use super::problem::Problem;
+use super::request::is_json;
 
 const JSON: &str = "application/json";
 const BYTES: &str = "application/octet-stream";

@@ -12,7 +12,6 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::append::{QueryIn, parsed};
-use super::call::{self, JsonBody};
 use super::event_json::{EventOut, weight};
 use super::limits::{
     FILTER_WORDS_MAX, PAGE_BYTES_MAX, PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX, PAGE_LOOKS_MAX, PAGE_STEP, REGEX_BYTES_MAX,
@@ -21,7 +20,8 @@ use super::limits::{
 use super::parameters::Parameters;
 use super::problem::Problem;
 use super::read_stream::{direction, direction_name};
-use super::{SharedApi, follow, token};
+use super::request::{self, JsonBody};
+use super::{SharedApi, subscribe, token};
 
 const PARAMETERS: &[&str] = &[
     "from",
@@ -70,9 +70,9 @@ async fn read(api: &SharedApi, headers: &HeaderMap, uri: &Uri, query: Option<Que
     let parameters = Parameters::read(uri, PARAMETERS)?;
     token::wait(api, &parameters, headers).await?;
     let filter = filter(&parameters, query)?;
-    if follow::is_wanted(&parameters, headers)? {
-        follow::refuse_paging(&parameters)?;
-        let from = match (follow::last_event_id(headers)?, from(&parameters)?) {
+    if subscribe::is_wanted(&parameters, headers)? {
+        subscribe::refuse_paging(&parameters)?;
+        let from = match (subscribe::last_event_id(headers)?, from(&parameters)?) {
             (Some(position), _) => FollowFrom::AfterPosition(Position(position)),
             (None, Some(AllFrom::End)) => FollowFrom::End,
             (None, Some(AllFrom::Position(Position(position)))) if position > 0 => {
@@ -80,7 +80,7 @@ async fn read(api: &SharedApi, headers: &HeaderMap, uri: &Uri, query: Option<Que
             }
             (None, _) => FollowFrom::Start,
         };
-        return follow::respond(api, Target::All(filter), from);
+        return subscribe::respond(api, Target::All(filter), from);
     }
     let direction = direction(&parameters)?;
     let from = match from(&parameters)? {
@@ -101,7 +101,7 @@ async fn read(api: &SharedApi, headers: &HeaderMap, uri: &Uri, query: Option<Que
         at_end: page.at_end,
         last_position: page.end.0.checked_sub(1),
     };
-    Ok(call::json(StatusCode::OK, &body))
+    Ok(request::json(StatusCode::OK, &body))
 }
 
 /// Up to `limit` events, fewer where they are large or rare.

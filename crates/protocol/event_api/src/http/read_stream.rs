@@ -10,13 +10,13 @@ use daybook_event_store::{
 use daybook_types::StreamVersion;
 use serde::Serialize;
 
-use super::call::{self, Path};
 use super::event_json::{EventOut, rfc3339, weight};
 use super::limits::{PAGE_BYTES_MAX, PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX, PAGE_STEP};
 use super::parameters::Parameters;
 use super::problem::Problem;
+use super::request::{self, Path};
 use super::streams::StateOut;
-use super::{SharedApi, error, follow, token};
+use super::{SharedApi, error, subscribe, token};
 
 #[derive(Debug, Serialize)]
 struct PageOut<'a> {
@@ -33,7 +33,7 @@ pub async fn page(State(api): State<SharedApi>, path: Path, headers: HeaderMap, 
     let known = ["from", "direction", "limit", "follow", token::PARAMETER];
     let parameters = Parameters::read(&uri, &known)?;
     token::wait(&api, &parameters, &headers).await?;
-    if follow::is_wanted(&parameters, &headers)? {
+    if subscribe::is_wanted(&parameters, &headers)? {
         return follow_stream(&api, path.stream, &parameters, &headers).await;
     }
     let direction = direction(&parameters)?;
@@ -52,7 +52,7 @@ pub async fn page(State(api): State<SharedApi>, path: Path, headers: HeaderMap, 
         at_end: next.is_none(),
         state: StateOut::of(&info),
     };
-    Ok(call::json(StatusCode::OK, &body))
+    Ok(request::json(StatusCode::OK, &body))
 }
 
 /// Up to `limit` events, fewer where they are large.
@@ -83,8 +83,8 @@ async fn follow_stream(
     parameters: &Parameters,
     headers: &HeaderMap,
 ) -> Result<Response, Problem> {
-    follow::refuse_paging(parameters)?;
-    let from = match (follow::last_event_id(headers)?, from(parameters)?) {
+    subscribe::refuse_paging(parameters)?;
+    let from = match (subscribe::last_event_id(headers)?, from(parameters)?) {
         (Some(version), _) => FollowFrom::AfterVersion(StreamVersion(version)),
         (None, Some(StreamFrom::End)) => FollowFrom::End,
         (None, Some(StreamFrom::Version(StreamVersion(version)))) if version > 0 => {
@@ -96,7 +96,7 @@ async fn follow_stream(
     if let StreamInfo { state: StreamState::Tombstoned, name, .. } = api.store.stream_info(&stream).await? {
         return Err(error::tombstoned(format!("stream {name} was permanently deleted")).with("stream", name.as_str()));
     }
-    follow::respond(api, Target::Stream(stream), from)
+    subscribe::respond(api, Target::Stream(stream), from)
 }
 
 fn from(parameters: &Parameters) -> Result<Option<StreamFrom>, Problem> {

@@ -7,9 +7,9 @@ use daybook_event_store::{ScavengeReport, ScavengeState};
 use serde::Serialize;
 
 use super::SharedApi;
-use super::call;
 use super::parameters::Parameters;
 use super::problem::Problem;
+use super::request;
 
 /// A run; `state` alone if there was none.
 #[derive(Debug, Serialize)]
@@ -64,17 +64,17 @@ impl<'a> ScavengeOut<'a> {
 pub async fn start(State(api): State<SharedApi>, uri: Uri) -> Result<Response, Problem> {
     Parameters::read(&uri, &[])?;
     let report = api.store.start_scavenge()?;
-    Ok(call::json(StatusCode::ACCEPTED, &ScavengeOut::of(Some(&report))))
+    Ok(request::json(StatusCode::ACCEPTED, &ScavengeOut::of(Some(&report))))
 }
 
 pub async fn show(State(api): State<SharedApi>, uri: Uri) -> Result<Response, Problem> {
     Parameters::read(&uri, &[])?;
-    Ok(call::json(StatusCode::OK, &ScavengeOut::of(api.store.scavenge_report().as_ref())))
+    Ok(request::json(StatusCode::OK, &ScavengeOut::of(api.store.scavenge_report().as_ref())))
 }
 
 /// Ends the run that is at work; answers the last one's report either way.
 pub async fn stop(State(api): State<SharedApi>, uri: Uri) -> Result<Response, Problem> {
     Parameters::read(&uri, &[])?;
     api.store.stop_scavenge().await;
-    Ok(call::json(StatusCode::OK, &ScavengeOut::of(api.store.scavenge_report().as_ref())))
+    Ok(request::json(StatusCode::OK, &ScavengeOut::of(api.store.scavenge_report().as_ref())))
 }

@@ -14,9 +14,9 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::append::{expected_outside, parsed};
-use super::call::{self, JsonBody, Path};
 use super::parameters::Parameters;
 use super::problem::Problem;
+use super::request::{self, JsonBody, Path};
 use super::streams::SettingsOut;
 use super::{SharedApi, token};
 
@@ -87,7 +87,7 @@ pub async fn show(State(api): State<SharedApi>, path: Path, headers: HeaderMap, 
         cache_control: members.remove(CACHE_CONTROL),
         custom: members,
     };
-    Ok(call::json(StatusCode::OK, &body))
+    Ok(request::json(StatusCode::OK, &body))
 }
 
 /// Replaces all of them: what the body doesn't have is not set any more.
@@ -112,7 +112,7 @@ pub async fn replace(
     let token = token::of(&api, appended.lsn);
     let version = appended.streams.first().map_or(0, |stream| stream.last_version.0);
     let body = ReplacedOut { stream: path.stream.as_str(), version, token: token.to_string() };
-    Ok(token::into_header(call::json(StatusCode::OK, &body), token))
+    Ok(token::into_header(request::json(StatusCode::OK, &body), token))
 }
 
 impl SettingsIn {

@@ -7,10 +7,10 @@ use daybook_event_store::{Delete, DeleteKind, Expected, StreamInfo, StreamName, 
 use serde::Serialize;
 
 use super::append::{expected_outside, plain_answer};
-use super::call::{self, Path};
 use super::limits::{LIST_MAX, PAGE_EVENTS_DEFAULT};
 use super::parameters::Parameters;
 use super::problem::Problem;
+use super::request::{self, Path};
 use super::{SharedApi, token};
 
 /// A stream as of a moment.
@@ -86,13 +86,13 @@ pub async fn list(State(api): State<SharedApi>, headers: HeaderMap, uri: Uri) ->
     let after = after.map_err(|fault| Problem::malformed(format!("after: {fault}")))?;
     let found = api.store.list_streams(parameters.one("category")?, after.as_ref(), limit).await?;
     let next = if found.len() < limit { None } else { found.last().map(|info| info.name.as_str()) };
-    Ok(call::json(StatusCode::OK, &ListOut { streams: found.iter().map(StateOut::of).collect(), next }))
+    Ok(request::json(StatusCode::OK, &ListOut { streams: found.iter().map(StateOut::of).collect(), next }))
 }
 
 pub async fn categories(State(api): State<SharedApi>, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[token::PARAMETER])?;
     token::wait(&api, &parameters, &headers).await?;
-    Ok(call::json(StatusCode::OK, &CategoriesOut { categories: api.store.categories() }))
+    Ok(request::json(StatusCode::OK, &CategoriesOut { categories: api.store.categories() }))
 }
 
 /// Any name has a state, so this finds every stream.
@@ -100,7 +100,7 @@ pub async fn info(State(api): State<SharedApi>, path: Path, headers: HeaderMap, 
     let parameters = Parameters::read(&uri, &[token::PARAMETER])?;
     token::wait(&api, &parameters, &headers).await?;
     let info = api.store.stream_info(&path.stream).await?;
-    Ok(call::json(StatusCode::OK, &StateOut::of(&info)))
+    Ok(request::json(StatusCode::OK, &StateOut::of(&info)))
 }
 
 pub async fn delete(

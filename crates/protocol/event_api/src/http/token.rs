@@ -7,9 +7,9 @@ use daybook_types::Lsn;
 use tokio::time::timeout;
 
 use super::Api;
-use super::call;
 use super::parameters::Parameters;
 use super::problem::Problem;
+use super::request;
 
 /// Name of the header, in requests and answers.
 pub const HEADER: &str = "daybook-token";
@@ -30,7 +30,7 @@ pub fn into_header(mut response: Response, token: Token) -> Response {
 pub async fn wait(api: &Api, parameters: &Parameters, headers: &HeaderMap) -> Result<(), Problem> {
     let text = match parameters.one(PARAMETER)? {
         Some(text) => text,
-        None => match call::text(headers, HEADER)? {
+        None => match request::text(headers, HEADER)? {
             Some(text) => text,
             None => return Ok(()),
         },

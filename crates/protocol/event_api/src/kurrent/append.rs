@@ -8,8 +8,8 @@ use daybook_types::{Position, StreamVersion};
 use tonic::{Status, Streaming};
 
 use super::options::Options;
-use super::proposed::Proposed;
-use super::{error_code, expected, ids};
+use super::proposed_event::Proposed;
+use super::{error_code, expected_revision, ids};
 use crate::proto::event_store::client::Empty;
 use crate::proto::event_store::client::streams::append_resp::success::{CurrentRevisionOption, PositionOption};
 use crate::proto::event_store::client::streams::append_resp::wrong_expected_version as wrong;
@@ -25,7 +25,7 @@ pub(super) async fn append(
         return Err(error_code::invalid("the first message of an append must be its options"));
     };
     let stream = ids::stream_name(head.stream_identifier.as_ref())?;
-    let expected = expected::of_append(head.expected_stream_revision)?;
+    let expected = expected_revision::of_append(head.expected_stream_revision)?;
     let mut proposed = Proposed::default();
     while let Some(request) = requests.message().await? {
         let Some(append_req::Content::ProposedMessage(event)) = request.content else {
@@ -107,7 +107,7 @@ async fn look_at(store: &EventStore, stream: StreamName, expected: Expected) -> 
     let Ok(info) = store.stream_info(&stream).await else { return Err(AppendError::Empty) };
     match info.state {
         StreamState::Tombstoned => Err(AppendError::Tombstoned { stream }),
-        actual if !expected::met(expected, actual) => {
+        actual if !expected_revision::met(expected, actual) => {
             Err(AppendError::Conflict(vec![Conflict { stream, expected, actual }]))
         }
         StreamState::At(version) | StreamState::SoftDeleted(version) => {
@@ -143,7 +143,7 @@ fn success(done: Done) -> Success {
 
 /// Says everything twice: clients of release 20.6.0 read fields of their own.
 fn wrong_expected_version(conflict: &Conflict) -> WrongExpectedVersion {
-    let current = u64::try_from(expected::actual_version(conflict.actual)).ok();
+    let current = u64::try_from(expected_revision::actual_version(conflict.actual)).ok();
     let (old_expected, new_expected) = match conflict.expected {
         Expected::Any => {
             (wrong::ExpectedRevisionOption2060::Any2060(Empty {}), wrong::ExpectedRevisionOption::ExpectedAny(Empty {}))

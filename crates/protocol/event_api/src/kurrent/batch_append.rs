@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Status, Streaming};
 use uuid::Uuid;
 
-use super::answers::{self, Answers, End};
 use super::append::{self, Done};
 use super::options::{BATCH_APPENDS_IN_FLIGHT_MAX, BATCH_APPENDS_OPEN_MAX, Options};
-use super::proposed::{Proposed, Refused};
-use super::{expected, ids};
+use super::proposed_event::{Proposed, Refused};
+use super::response_stream::{self, Answers, End};
+use super::{expected_revision, ids};
 use crate::proto::event_store::client;
 use crate::proto::event_store::client::streams::batch_append_req::options::DeadlineOption;
 use crate::proto::event_store::client::streams::batch_append_resp::success::{CurrentRevisionOption, PositionOption};
@@ -34,7 +34,7 @@ pub(super) fn answers(
     requests: Streaming<BatchAppendReq>,
 ) -> BoxStream<'static, Result<BatchAppendResp, Status>> {
     let shutdown = options.shutdown.clone();
-    answers::answer(shutdown, move |answers| {
+    response_stream::answer(shutdown, move |answers| {
         let batch = Batch {
             store,
             options,
@@ -146,7 +146,7 @@ impl Batch {
         }
         let bad_request = |fault: Status| status::bad_request(fault.message());
         let stream = ids::stream_name(options.stream_identifier.as_ref()).map_err(bad_request)?;
-        let expected = expected::of_batch(options.expected_stream_position).map_err(bad_request)?;
+        let expected = expected_revision::of_batch(options.expected_stream_position).map_err(bad_request)?;
         let time_left = time_left(options.deadline_option).min(self.options.append_timeout);
         if time_left.is_zero() {
             return Err(status::timeout());

@@ -3,7 +3,7 @@
 use daybook_event_store::{Delete, DeleteKind, EventStore, Expected, StreamName};
 use tonic::Status;
 
-use super::{error_code, expected, ids};
+use super::{error_code, expected_revision, ids};
 use crate::proto::event_store::client::Empty;
 use crate::proto::event_store::client::streams::{
     DeleteReq, DeleteResp, TombstoneReq, TombstoneResp, delete_resp, tombstone_resp,
@@ -12,7 +12,7 @@ use crate::proto::event_store::client::streams::{
 pub(super) async fn delete(store: &EventStore, request: DeleteReq) -> Result<DeleteResp, Status> {
     let options = request.options.ok_or_else(|| error_code::invalid("the options are missing"))?;
     let stream = ids::stream_name(options.stream_identifier.as_ref())?;
-    let expected = expected::of_delete(options.expected_stream_revision)?;
+    let expected = expected_revision::of_delete(options.expected_stream_revision)?;
     let position = match delete_stream(store, stream, expected, DeleteKind::Soft).await? {
         Some(position) => delete_resp::PositionOption::Position(delete_resp::Position {
             commit_position: position,
@@ -26,7 +26,7 @@ pub(super) async fn delete(store: &EventStore, request: DeleteReq) -> Result<Del
 pub(super) async fn tombstone(store: &EventStore, request: TombstoneReq) -> Result<TombstoneResp, Status> {
     let options = request.options.ok_or_else(|| error_code::invalid("the options are missing"))?;
     let stream = ids::stream_name(options.stream_identifier.as_ref())?;
-    let expected = expected::of_tombstone(options.expected_stream_revision)?;
+    let expected = expected_revision::of_tombstone(options.expected_stream_revision)?;
     let position = match delete_stream(store, stream, expected, DeleteKind::Tombstone).await? {
         Some(position) => tombstone_resp::PositionOption::Position(tombstone_resp::Position {
             commit_position: position,

@@ -108,8 +108,8 @@ pub(crate) fn of_append(operation: &str, error: &AppendError) -> Status {
             Some(conflict) => wrong_expected_version(
                 operation,
                 &conflict.stream,
-                super::expected::number(conflict.expected),
-                super::expected::actual_version(conflict.actual),
+                super::expected_revision::number(conflict.expected),
+                super::expected_revision::actual_version(conflict.actual),
             ),
             None => Status::failed_precondition(error.to_string()),
         },

@@ -9,7 +9,7 @@ use super::category_and_type_streams::Virtual;
 use super::filter::Wanted;
 use super::ids::{self, IdForm};
 use super::options::Options;
-use super::{answers, error_code, follow, read_all, read_stream};
+use super::{error_code, read_all, read_stream, response_stream, subscribe};
 use crate::proto::event_store::client::streams::read_req::options::{
     self as asked, AllOptions, CountOption, FilterOption, ReadDirection, StreamOption, StreamOptions, all_options,
     stream_options, uuid_option,
@@ -67,9 +67,9 @@ pub(super) fn read(
 ) -> Result<BoxStream<'static, Result<ReadResp, Status>>, Status> {
     let Asked { source, direction, amount, how } = Asked::of(request)?;
     let store = store.clone();
-    Ok(answers::answer(options.shutdown.clone(), move |answers| async move {
+    Ok(response_stream::answer(options.shutdown.clone(), move |answers| async move {
         match (amount, source) {
-            (Amount::Subscription, source) => follow::follow(&store, source, how, &answers).await,
+            (Amount::Subscription, source) => subscribe::follow(&store, source, how, &answers).await,
             (Amount::Events(count), Source::Stream { name, from }) => {
                 read_stream::read(&store, &name, from, direction, count, how, &answers).await
             }

@@ -3,7 +3,6 @@
 use daybook_event_store::{AllFrom, Direction, EventStore, StreamFrom, StreamName};
 use daybook_types::Position;
 
-use super::answers::{Answers, End};
 use super::category_and_type_streams::Virtual;
 use super::error_code;
 use super::filter::Wanted;
@@ -11,6 +10,7 @@ use super::links;
 use super::options::{READ_LOOK_EVENTS, READ_PAGE_EVENTS};
 use super::read::How;
 use super::read_stream::{not_found, page_events};
+use super::response_stream::{Answers, End};
 use crate::proto::event_store::client::streams::ReadResp;
 
 pub(super) async fn read(

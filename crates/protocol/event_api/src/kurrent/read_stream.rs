@@ -2,9 +2,9 @@
 
 use daybook_event_store::{Direction, EventStore, ReadError, StreamFrom, StreamName};
 
-use super::answers::{Answers, End};
 use super::options::READ_PAGE_EVENTS;
 use super::read::How;
+use super::response_stream::{Answers, End};
 use super::{error_code, ids, links};
 use crate::proto::event_store::client::streams::ReadResp;
 use crate::proto::event_store::client::streams::read_resp::{Content, StreamNotFound};

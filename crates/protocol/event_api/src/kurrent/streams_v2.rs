@@ -5,9 +5,9 @@ use std::collections::HashSet;
 use daybook_event_store::{Append, AppendError, Appended, EventStore, Expected, StreamAppend, StreamName};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
-use super::expected;
+use super::expected_revision;
+use super::multi_stream_append::Transaction;
 use super::options::{Options, SESSION_STREAMS_MAX};
-use super::transaction::Transaction;
 use super::v2_error;
 use super::v2_record::{self, Sizes};
 use crate::proto::kurrentdb::protocol::v2::streams::streams_service_server::StreamsService;
@@ -82,8 +82,8 @@ impl Service {
             if streams.len() >= SESSION_STREAMS_MAX {
                 return Err(v2_error::bad_request("stream", "the session has too many streams; send it in parts"));
             }
-            let expected = request.expected_revision.unwrap_or(expected::ANY);
-            let expected = expected::of_number(expected).filter(|expected| *expected != Expected::SoftDeleted);
+            let expected = request.expected_revision.unwrap_or(expected_revision::ANY);
+            let expected = expected_revision::of_number(expected).filter(|expected| *expected != Expected::SoftDeleted);
             let expected = expected.ok_or_else(|| {
                 v2_error::bad_request(
                     "expected_revision",
@@ -108,8 +108,8 @@ fn of_session(error: &AppendError) -> Status {
         AppendError::Conflict(conflicts) => match conflicts.first() {
             Some(conflict) => v2_error::revision_conflict(
                 conflict.stream.as_str(),
-                expected::number(conflict.expected),
-                expected::actual_version(conflict.actual),
+                expected_revision::number(conflict.expected),
+                expected_revision::actual_version(conflict.actual),
             ),
             None => v2_error::malfunction(error.to_string()),
         },

@@ -17,7 +17,7 @@ use super::links;
 use super::options::{Endpoint, Options};
 use super::read::{Amount, Asked, Source};
 use super::rich_error::{ErrorInfo, RichStatus};
-use super::{answers, batch_append, error_code, expected, gossip, read_all, v2_error, v2_record};
+use super::{batch_append, error_code, expected_revision, gossip, read_all, response_stream, v2_error, v2_record};
 use crate::proto::event_store::client::streams::read_req::options as asked;
 use crate::proto::event_store::client::streams::{ReadReq, append_req, read_req};
 use crate::proto::event_store::client::uuid::Value as IdValue;
@@ -80,20 +80,20 @@ fn a_stream_has_a_name_of_utf_8() {
 #[test]
 fn what_is_expected_is_read_and_said_in_numbers() {
     use append_req::options::ExpectedStreamRevision as Wanted;
-    let of = |wanted| expected::of_append(Some(wanted)).map_err(|status| status.code());
+    let of = |wanted| expected_revision::of_append(Some(wanted)).map_err(|status| status.code());
     assert_eq!(of(Wanted::Revision(7)), Ok(Expected::Exact(StreamVersion(7))));
     assert_eq!(of(Wanted::Revision(u64::MAX)), Ok(Expected::NoStream), "how some clients write it");
     assert_eq!(of(Wanted::Revision(u64::MAX - 1)), Err(tonic::Code::InvalidArgument));
     assert_eq!(of(Wanted::StreamExists(Empty {})), Ok(Expected::Exists));
-    assert!(expected::of_append(None).is_err());
+    assert!(expected_revision::of_append(None).is_err());
     for number in [-5, -4, -2, -1, 0, 8] {
-        assert_eq!(expected::of_number(number).map(expected::number), Some(number));
+        assert_eq!(expected_revision::of_number(number).map(expected_revision::number), Some(number));
     }
-    assert_eq!(expected::of_number(-3), None);
-    assert_eq!(expected::of_number(-6), None);
-    assert_eq!(expected::actual_version(StreamState::SoftDeleted(StreamVersion(4))), 4);
-    assert_eq!(expected::actual_state(StreamState::SoftDeleted(StreamVersion(4))), -5);
-    assert_eq!(expected::actual_state(StreamState::Tombstoned), -6);
+    assert_eq!(expected_revision::of_number(-3), None);
+    assert_eq!(expected_revision::of_number(-6), None);
+    assert_eq!(expected_revision::actual_version(StreamState::SoftDeleted(StreamVersion(4))), 4);
+    assert_eq!(expected_revision::actual_state(StreamState::SoftDeleted(StreamVersion(4))), -5);
+    assert_eq!(expected_revision::actual_state(StreamState::Tombstoned), -6);
 }
 
 #[test]
@@ -380,7 +380,7 @@ fn a_deadline_may_be_any_nonsense() {
 #[tokio::test]
 async fn answers_end_when_the_server_shuts_down() {
     let (shutdown, begun) = watch::channel(false);
-    let mut answers = answers::answer::<u32, _, _>(Some(begun), |answers| async move {
+    let mut answers = response_stream::answer::<u32, _, _>(Some(begun), |answers| async move {
         answers.send(1).await?;
         std::future::pending().await
     });
@@ -394,7 +394,7 @@ async fn answers_end_when_the_server_shuts_down() {
 #[tokio::test]
 async fn answers_stop_being_made_when_the_client_goes() {
     let (alive, mut gone) = tokio::sync::mpsc::channel::<()>(1);
-    let answers = answers::answer::<u32, _, _>(None, |_answers| async move {
+    let answers = response_stream::answer::<u32, _, _>(None, |_answers| async move {
         let _alive = alive;
         std::future::pending().await
     });

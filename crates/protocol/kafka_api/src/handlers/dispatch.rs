@@ -6,9 +6,9 @@ use thiserror::Error;
 use super::api_versions;
 use crate::answer::Answer;
 use crate::broker::{Caller, SharedBroker};
-use crate::busy::busy;
 use crate::error_code::ErrorCode;
 use crate::frame::{FrameError, Head, Opened, open};
+use crate::handler_time::busy;
 use crate::layout::Layout;
 use crate::wire::{self, ApiKey, BodyError, EncodeError, Request, messages};
 

@@ -3,7 +3,7 @@
 //! The answer holds what the reader holds: buffers and file ranges. Only the bytes between them are written here.
 
 mod encode;
-mod gather;
+mod read_partitions;
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::answer::Answer;
 use crate::broker::{Broker, Caller, SharedBroker};
-use crate::busy::{Handled, busy};
 use crate::fetch_session::{Ask, Fetching, Found, Wanted};
+use crate::handler_time::{Handled, busy};
 use crate::handlers::fetch::encode::{Told, encode, encode_error, encode_throttled};
-use crate::handlers::fetch::gather::{Gathered, Limits, Target, gather, targets};
+use crate::handlers::fetch::read_partitions::{Gathered, Limits, Target, gather, targets};
 use crate::isolation;
 use crate::quota::Measure;
 use crate::topic_ref::{PartitionRef, TopicRef};

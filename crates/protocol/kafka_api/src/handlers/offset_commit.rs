@@ -6,7 +6,7 @@ use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::asked_offsets::{AskedOffset, TopicOutcomes, check_kind, protocol_type, sort};
+use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, check_kind, protocol_type, sort};
 use crate::wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::wire::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use crate::wire::messages::{OffsetCommitRequest, OffsetCommitResponse};

@@ -6,7 +6,7 @@ use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::asked_offsets::{AskedOffset, TopicOutcomes, check_kind, protocol_type, sort};
+use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, check_kind, protocol_type, sort};
 use crate::handlers::transactional;
 use crate::wire::messages::txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
 use crate::wire::messages::txn_offset_commit_response::{

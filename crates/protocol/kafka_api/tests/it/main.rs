@@ -6,7 +6,7 @@ mod every_version;
 mod fetching;
 mod group_kinds;
 mod harness;
-mod manners;
+mod misbehaving_clients;
 mod producing;
 mod requests;
 mod sharing;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use daybook_types::GroupId;
 use proptest::prelude::*;
 
-use super::roster::Roster;
+use super::member_list::Roster;
 use super::timers::Timer;
 use super::{Effect, Group, GroupState, IdSource, WaiterId};
 use crate::error::GroupError;
@@ -261,7 +261,7 @@ fn check_roster(roster: &Roster) {
     assert_eq!(by_instance.len(), roster.instances().len());
     assert!(by_instance.iter().all(|(instance, id)| roster.of_instance(instance) == Some(*id)));
     let member_bytes: usize = roster.iter().map(|member| member.bytes()).sum();
-    let pending_bytes: usize = roster.pending().map(super::roster::pending_bytes).sum();
+    let pending_bytes: usize = roster.pending().map(super::member_list::pending_bytes).sum();
     assert_eq!(roster.bytes(), member_bytes + pending_bytes);
     assert!(ids.is_empty() || roster.elect_protocol().is_some(), "members that share no protocol");
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use daybook_types::PartitionId;
 use tracing::info;
 
-use super::embedded::{self, EmbeddedSubscription};
+use super::classic_encoding::{self, EmbeddedSubscription};
 use super::member::{ClassicSide, Member, MemberState};
 use super::{ConsumerGroup, Timer};
 use crate::answer::{JoinRefused, Joined, Left, Synced};
@@ -71,13 +71,13 @@ impl ConsumerGroup {
         let assigned: Vec<PartitionId> = member.assigned.keys().copied().collect();
         let side = member.classic.as_ref();
         let version =
-            side.and_then(ClassicSide::protocol).map_or(0, |protocol| embedded::version_of(&protocol.metadata));
+            side.and_then(ClassicSide::protocol).map_or(0, |protocol| classic_encoding::version_of(&protocol.metadata));
         self.timers.cancel(&Timer::Sync(id.clone()));
         self.touch_classic(&id, now);
         Ok(Synced {
             protocol_type: request.protocol_type.clone().unwrap_or_else(|| CONSUMER_PROTOCOL.into()),
             protocol_name: name,
-            assignment: embedded::write_assignment(version, &assigned, topics),
+            assignment: classic_encoding::write_assignment(version, &assigned, topics),
         })
     }
 
@@ -163,7 +163,7 @@ impl ConsumerGroup {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         let first = request.protocols.first().ok_or(GroupError::InconsistentGroupProtocol)?;
-        embedded::read_subscription(&first.metadata, topics).ok_or(GroupError::InconsistentGroupProtocol)
+        classic_encoding::read_subscription(&first.metadata, topics).ok_or(GroupError::InconsistentGroupProtocol)
     }
 
     fn find_classic(&mut self, request: &JoinRequest, ids: &mut dyn IdSource) -> Result<MemberId, GroupError> {

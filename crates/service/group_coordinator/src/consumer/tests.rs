@@ -258,7 +258,7 @@ impl World {
         state.joined_for = state.topics.clone();
         state.is_in = true;
         if let Ok(synced) = synced {
-            state.owned = super::embedded::read_assignment(&synced.assignment, &self.topics).unwrap();
+            state.owned = super::classic_encoding::read_assignment(&synced.assignment, &self.topics).unwrap();
         }
     }
 
@@ -271,7 +271,7 @@ impl World {
         }
         out.extend((-1_i32).to_be_bytes());
         let owned: Vec<PartitionId> = client.owned.iter().copied().collect();
-        let assignment = super::embedded::write_assignment(1, &owned, &self.topics);
+        let assignment = super::classic_encoding::write_assignment(1, &owned, &self.topics);
         out.extend(&assignment[2..assignment.len() - 4]);
         out.into()
     }

@@ -16,7 +16,7 @@ use tracing::warn;
 use uuid::Uuid;
 
 use super::consumer::Item;
-use super::resolve::{LINK_TYPE, follow, link_to};
+use super::resolve_links::{LINK_TYPE, follow, link_to};
 
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(10);

@@ -17,13 +17,13 @@ use tokio::time::{Instant, sleep_until};
 
 use super::consumer::{Consumer, Item, Outbox};
 use super::feed::Feed;
-use super::measure::{Counter, Stopwatch};
 use super::parked_stream::Parked;
-use crate::body::Progress;
+use super::statistics::{Counter, Stopwatch};
 use crate::core::{AttachRefused, ConsumerId, Effect, Group, ItemId, Lane, MonotonicMs, Phase, Verdict};
 use crate::definition::{Definition, SLOTS_MAX, SubscriptionName};
 use crate::error::{Ended, JoinError, ManageError};
 use crate::info::{Connection, Info, Profile};
+use crate::stored_format::Progress;
 
 mod work;
 

@@ -6,5 +6,5 @@ mod harness;
 mod history;
 mod parking;
 mod script;
-mod storm;
+mod stress;
 mod subscriptions;

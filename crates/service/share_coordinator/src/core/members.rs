@@ -10,7 +10,7 @@ use daybook_delivery::MonotonicMs;
 use daybook_types::{PartitionId, PartitionIndex, TopicId};
 use thiserror::Error;
 
-use super::assign::{Assignment, assign};
+use super::assignor::{Assignment, assign};
 use crate::ident::MemberId;
 
 /// Of a heartbeat that joins, and of one that leaves.

@@ -86,9 +86,9 @@ async fn what_a_type_of_problem_may_be_is_described() {
     let document: Value = serde_json::from_str(crate::http::OPENAPI).expect("JSON");
     let described = document["components"]["schemas"]["Problem"]["properties"]["type"]["enum"].to_string();
     let sources = [
-        include_str!("../call.rs"),
+        include_str!("../request.rs"),
         include_str!("../error.rs"),
-        include_str!("../follow.rs"),
+        include_str!("../subscribe.rs"),
         include_str!("../problem.rs"),
         include_str!("../read_stream.rs"),
         include_str!("../token.rs"),

@@ -5,7 +5,7 @@ use prost::Message;
 use prost_types::Any;
 use uuid::Uuid;
 
-use crate::kurrent::{expected, ids};
+use crate::kurrent::{expected_revision, ids};
 use crate::proto::event_store::client::wrong_expected_version::{
     CurrentStreamRevisionOption as Current, ExpectedStreamPositionOption as Wanted,
 };
@@ -68,7 +68,7 @@ fn stream_deleted(stream: &StreamName) -> Status {
 
 fn wrong_expected_version(conflict: &Conflict) -> Status {
     let detail = WrongExpectedVersion {
-        current_stream_revision_option: Some(match u64::try_from(expected::actual_version(conflict.actual)) {
+        current_stream_revision_option: Some(match u64::try_from(expected_revision::actual_version(conflict.actual)) {
             Ok(revision) => Current::CurrentStreamRevision(revision),
             Err(_) => Current::CurrentNoStream(()),
         }),

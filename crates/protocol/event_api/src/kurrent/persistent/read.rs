@@ -14,12 +14,12 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Status, Streaming};
 use uuid::Uuid;
 
-use super::super::answers::{Answers, End, Gone, answer};
 use super::super::category_and_type_streams::Virtual;
 use super::super::error_code;
 use super::super::event::{Resolved, Shown};
 use super::super::ids::{self, IdForm};
 use super::super::options::Options;
+use super::super::response_stream::{Answers, End, Gone, answer};
 use super::messages::read_req::{self, Content as Asked, nack::Action, options::StreamOption, options::uuid_option};
 use super::messages::read_resp::read_event::{Count, Position, RecordedEvent};
 use super::messages::read_resp::{Content, ReadEvent, SubscriptionConfirmation};

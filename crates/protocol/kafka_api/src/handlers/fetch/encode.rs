@@ -6,7 +6,7 @@ use crate::answer::{Answer, AnswerPiece};
 use crate::broker::{Broker, Endpoint};
 use crate::error_code::{self, ErrorCode};
 use crate::fetch_session::NO_SESSION;
-use crate::handlers::fetch::gather::Gathered;
+use crate::handlers::fetch::read_partitions::Gathered;
 use crate::topic_ref::{PartitionRef, TopicRef};
 use crate::wire::{LENGTH_BYTES, Writer};
 

@@ -10,12 +10,12 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::super::consumer::{Delivery, Item};
-use super::super::resolve::{affinity, follow, is_link};
+use super::super::resolve_links::{affinity, follow, is_link};
 use super::{SOURCE_PAUSE_MAX, SOURCE_PAUSE_MIN, Task};
-use crate::body::{self, Progress};
 use crate::core::{Effect, ItemId, Lane, ParkCause, Phase};
 use crate::definition::Definition;
 use crate::error::{Ended, ManageError};
+use crate::stored_format::{self, Progress};
 
 /// Parked events that are read at a time.
 const REPLAY_PAGE_MAX: usize = 100;
@@ -262,7 +262,7 @@ impl Task {
 async fn keep(store: &EventStore, name: &str, progress: Progress, definition: &Definition) -> bool {
     let mut pause = RETRY_MIN;
     loop {
-        let body = body::encode(progress, definition);
+        let body = stored_format::encode(progress, definition);
         let command = PutSubscription { name: name.to_owned(), only_if: SubscriptionMustBe::Known, body };
         match store.shard().propose(command).await {
             Ok(Ok(())) => return true,

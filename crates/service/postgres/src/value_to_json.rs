@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::CaptureError;
-use crate::array;
+use crate::array_to_json;
 use crate::connection::Connection;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,7 +147,7 @@ impl Shape {
             Self::Bytes => bytes(text, out),
             Self::Array { element, delimiter } => {
                 let start = out.len();
-                if !array::write(element, *delimiter, text, out) {
+                if !array_to_json::write(element, *delimiter, text, out) {
                     // Bounds that JSON's arrays don't have.
                     out.truncate(start);
                     string(text, out);

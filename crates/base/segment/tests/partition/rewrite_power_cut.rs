@@ -14,7 +14,7 @@ use daybook_world::Disk;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::bed::{ROLL, open, partition, read_all, stamped, stored};
+use crate::fixture::{ROLL, open, partition, read_all, stamped, stored};
 use crate::model::base_offset;
 use crate::rewrite::{By, left_of};
 

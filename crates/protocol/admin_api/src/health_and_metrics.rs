@@ -10,7 +10,7 @@ use axum::routing::get;
 use daybook_command::StatusWatch;
 use metrics_exporter_prometheus::PrometheusHandle;
 
-use crate::nowhere;
+use crate::not_found;
 
 #[derive(Clone)]
 pub struct OperatorOptions {
@@ -36,8 +36,8 @@ pub fn routes(options: OperatorOptions) -> Router {
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))
         .route("/metrics", get(render_metrics))
-        .fallback(nowhere::unknown_path)
-        .method_not_allowed_fallback(nowhere::unknown_method)
+        .fallback(not_found::unknown_path)
+        .method_not_allowed_fallback(not_found::unknown_method)
         .with_state(options)
 }
 

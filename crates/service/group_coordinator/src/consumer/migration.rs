@@ -7,7 +7,7 @@ use daybook_types::PartitionId;
 use tracing::{info, warn};
 
 use super::member::{ClassicSide, Member};
-use super::{ConsumerGroup, Timer, embedded};
+use super::{ConsumerGroup, Timer, classic_encoding};
 use crate::assignment::{Subscription, Topics};
 use crate::classic::{Group, HandOver, HandedMember};
 use crate::ident::MonotonicMs;
@@ -46,8 +46,8 @@ impl ConsumerGroup {
     }
 
     fn adopt(&mut self, handed: HandedMember, topics: &dyn Topics) -> Option<Member> {
-        let subscription = embedded::read_subscription(&handed.protocols.first()?.metadata, topics)?;
-        let assigned = embedded::read_assignment(&handed.assignment, topics)?;
+        let subscription = classic_encoding::read_subscription(&handed.protocols.first()?.metadata, topics)?;
+        let assigned = classic_encoding::read_assignment(&handed.assignment, topics)?;
         let mut member = Member::new(handed.id);
         for partition in assigned {
             // An assignor of a client may have given a partition twice.
@@ -83,7 +83,7 @@ impl ConsumerGroup {
         info!(group = %self.id, epoch = %self.epoch, members = self.members.len(), "consumer group becomes a classic group");
         let members = self.members.values().filter_map(|member| {
             let side = member.classic.clone()?;
-            let version = side.protocol().map_or(0, |protocol| embedded::version_of(&protocol.metadata));
+            let version = side.protocol().map_or(0, |protocol| classic_encoding::version_of(&protocol.metadata));
             let target: Vec<PartitionId> = member.target.iter().copied().collect();
             Some(HandedMember {
                 id: member.id.clone(),
@@ -93,7 +93,7 @@ impl ConsumerGroup {
                 session_timeout_ms: side.session_timeout_ms,
                 rebalance_timeout_ms: i32::try_from(member.rebalance_timeout_ms).unwrap_or(i32::MAX),
                 protocols: side.protocols,
-                assignment: embedded::write_assignment(version, &target, topics),
+                assignment: classic_encoding::write_assignment(version, &target, topics),
             })
         });
         // Members are in the generation of their epoch, and are to find it so when they are told to join again.

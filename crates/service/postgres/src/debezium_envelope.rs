@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::shape::string;
 use crate::step::Record;
 use crate::table::{Table, Value};
+use crate::value_to_json::string;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {

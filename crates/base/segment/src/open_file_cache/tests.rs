@@ -6,7 +6,7 @@ use daybook_world::{Disk, RealDisk};
 use tempfile::TempDir;
 
 use super::{FILES_OPEN_MAX, Handles, Key};
-use crate::name::{Kind, SegmentName};
+use crate::file_names::{Kind, SegmentName};
 
 fn key(number: i32) -> Key {
     let partition = PartitionId { topic: TopicId::from_bytes([1; 16]), index: PartitionIndex(number) };

@@ -8,11 +8,11 @@ use daybook_world::Disk;
 
 use crate::directory::{Listing, find_segments};
 use crate::error::OpenError;
+use crate::find_log_end::{Step, Walk};
 use crate::format::What;
 use crate::hard_state;
-use crate::read::Record;
+use crate::read_entries::Record;
 use crate::recovery::Cut;
-use crate::walk::{Step, Walk};
 
 /// One record and where it lies.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,15 +13,15 @@ use uuid::Uuid;
 use crate::CaptureError;
 use crate::catalog::{self, CatalogTable, Identity};
 use crate::connection::Connection;
-use crate::copy::{MustSee, fence, piece_of};
-use crate::copying::{Copying, Seen, Verdict};
-use crate::envelope::{Envelope, Operation, Place, TransactionPlace, tombstone};
-use crate::feed::Message;
+use crate::copy_query::{MustSee, fence, piece_of};
+use crate::copy_with_changes::{Copying, Seen, Verdict};
+use crate::debezium_envelope::{Envelope, Operation, Place, TransactionPlace, tombstone};
 use crate::outbox;
 use crate::progress::{Progress, TableProgress};
-use crate::shape::Types;
+use crate::replication_stream::Message;
 use crate::step::{Mark, OutboxEvent, Record, Step};
 use crate::table::{ColumnOf, Table, Value};
+use crate::value_to_json::Types;
 
 /// About how many bytes one step has: a log entry's fair share.
 pub(crate) const STEP_BYTES: usize = 1024 * 1024;

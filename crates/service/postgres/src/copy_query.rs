@@ -6,9 +6,9 @@ use pg_walstream::{PgResult, parse_lsn};
 use crate::CaptureError;
 use crate::catalog::CatalogTable;
 use crate::connection::{Connection, literal};
-use crate::copying::Seen;
+use crate::copy_with_changes::Seen;
 use crate::publication::sql_name;
-use crate::snapshot::Snapshot;
+use crate::transaction_visibility::Snapshot;
 
 /// Which transactions must have been seen, since the changes they made will not be told.
 #[derive(Clone, Debug, Default)]

@@ -7,7 +7,7 @@ use daybook_types::PartitionId;
 use daybook_world::{DiskError, DiskFile};
 use parking_lot::Mutex;
 
-use crate::name::{Kind, SegmentName};
+use crate::file_names::{Kind, SegmentName};
 
 /// Files of all partitions of a shard that are kept open. Those being sent to a socket are open besides.
 pub const FILES_OPEN_MAX: usize = 512;

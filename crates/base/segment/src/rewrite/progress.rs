@@ -3,8 +3,8 @@
 use daybook_types::Offset;
 
 use crate::SegmentEnds;
+use crate::file_names::SegmentName;
 use crate::files::Segment;
-use crate::name::SegmentName;
 
 /// What is being rewritten in a partition, and what was.
 #[derive(Debug, Default)]

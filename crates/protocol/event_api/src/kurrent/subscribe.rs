@@ -7,12 +7,12 @@ use daybook_types::{Position, StreamVersion};
 use prost_types::Timestamp;
 use uuid::Uuid;
 
-use super::answers::{Answers, End};
 use super::category_and_type_streams::Virtual;
 use super::error_code;
 use super::filter::Wanted;
 use super::links;
 use super::read::{How, Source};
+use super::response_stream::{Answers, End};
 use crate::proto::event_store::client::streams::ReadResp;
 use crate::proto::event_store::client::streams::read_resp::{
     self, CaughtUp, Checkpoint, Content, FellBehind, SubscriptionConfirmation,

@@ -3,7 +3,7 @@
 use daybook_types::{FaultKind, Offset, TimestampMs};
 use thiserror::Error;
 
-use crate::name::SegmentName;
+use crate::file_names::SegmentName;
 
 /// Versions of the encoding; which one it is stands first. The second has generations, and is written only where there are any, so
 /// that a store in which nothing was ever rewritten stays readable for programs that know the first alone.

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use daybook_event_store::{Append, AppendError, Appended, EventStore, Expected, StreamAppend, StreamName, StreamState};
 use tonic::Status;
 
-use super::expected;
+use super::expected_revision;
 use super::options::Options;
 use super::streams_v2::stream_name;
 use super::v2_error::{self, Violation};
@@ -45,7 +45,9 @@ impl Transaction {
         let mut sizes = Sizes::default();
         for record in request.records {
             let stream = stream_name(record.stream.as_deref().unwrap_or_default())?;
-            let place = *places.entry(stream.clone()).or_insert_with(|| transaction.add(stream.clone(), expected::ANY));
+            let place = *places
+                .entry(stream.clone())
+                .or_insert_with(|| transaction.add(stream.clone(), expected_revision::ANY));
             let event = v2_record::event(record, stream.as_str(), options, &mut sizes)?;
             transaction.streams[place].events.push(event);
             transaction.checks[place].is_written = true;
@@ -71,7 +73,7 @@ impl Transaction {
 
     /// Adds a stream; returns its place.
     fn add(&mut self, stream: StreamName, expected: i64) -> usize {
-        let store_expects = expected::of_number(expected).unwrap_or(Expected::Any);
+        let store_expects = expected_revision::of_number(expected).unwrap_or(Expected::Any);
         self.checks.push(Check { stream: stream.clone(), expected, is_written: false });
         self.streams.push(StreamAppend { stream, expected: store_expects, events: Vec::new() });
         self.streams.len() - 1
@@ -82,13 +84,15 @@ impl Transaction {
     async fn leave_out_the_tombstoned(&mut self, store: &EventStore) -> Result<(), Status> {
         let mut left_out = Vec::new();
         for (place, check) in self.checks.iter().enumerate() {
-            if check.expected != expected::TOMBSTONED && (check.is_written || check.expected != expected::NO_STREAM) {
+            if check.expected != expected_revision::TOMBSTONED
+                && (check.is_written || check.expected != expected_revision::NO_STREAM)
+            {
                 continue;
             }
             let is_tombstoned = state(store, &check.stream).await? == StreamState::Tombstoned;
             if is_tombstoned && !check.is_written {
                 left_out.push(place);
-            } else if check.expected == expected::TOMBSTONED {
+            } else if check.expected == expected_revision::TOMBSTONED {
                 return Err(violations_now(store, &self.checks).await?);
             }
         }
@@ -105,9 +109,11 @@ fn checked(check: ConsistencyCheck) -> Result<(StreamName, i64), Status> {
     };
     let stream = stream_name(&check.stream)?;
     match check.expected_state {
-        0.. | expected::NO_STREAM | expected::EXISTS | expected::DELETED | expected::TOMBSTONED => {
-            Ok((stream, check.expected_state))
-        }
+        0..
+        | expected_revision::NO_STREAM
+        | expected_revision::EXISTS
+        | expected_revision::DELETED
+        | expected_revision::TOMBSTONED => Ok((stream, check.expected_state)),
         _ => Err(v2_error::bad_request(
             "checks",
             "Expected state must be a revision, -1 (no stream), -4 (exists), -5 (deleted) or -6 (tombstoned).",
@@ -139,18 +145,18 @@ fn violations(checks: &[Check], actual: impl Fn(&StreamName) -> Option<StreamSta
             check: place,
             stream: check.stream.as_str().to_owned(),
             expected: check.expected,
-            actual: expected::actual_state(actual(&check.stream)?),
+            actual: expected_revision::actual_state(actual(&check.stream)?),
         })
     };
     checks.iter().enumerate().filter_map(violation).collect()
 }
 
 fn holds(check: &Check, actual: StreamState) -> bool {
-    match (actual, expected::of_number(check.expected)) {
+    match (actual, expected_revision::of_number(check.expected)) {
         (StreamState::Tombstoned, _) => {
-            !check.is_written && matches!(check.expected, expected::NO_STREAM | expected::TOMBSTONED)
+            !check.is_written && matches!(check.expected, expected_revision::NO_STREAM | expected_revision::TOMBSTONED)
         }
-        (actual, Some(expected)) => expected::met(expected, actual),
+        (actual, Some(expected)) => expected_revision::met(expected, actual),
         (_, None) => false,
     }
 }

@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use crate::error::{Damage, DamageReason, ReadError};
 use crate::format::{RECORD_HEADER_BYTES, RecordHeader, What};
 use crate::index::{Index, Run};
-use crate::reader::whole_record;
+use crate::segment_reader::whole_record;
 
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //!
 //! `{1,NULL,"a \"b\"",{2}}`: elements stand bare or in quotes, in which a backslash takes the next character as it is.
 
-use crate::shape::Shape;
+use crate::value_to_json::Shape;
 
 /// `false`: it isn't one that JSON can show, because its first element has a number of its own. What was written is of no use then.
 pub(crate) fn write(element: &Shape, delimiter: u8, text: &[u8], out: &mut Vec<u8>) -> bool {

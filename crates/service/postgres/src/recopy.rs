@@ -6,8 +6,8 @@
 use pg_walstream::LogicalReplicationMessage;
 use serde::{Deserialize, Serialize};
 
-use crate::copy::Rows;
-use crate::feed::Message;
+use crate::copy_query::Rows;
+use crate::replication_stream::Message;
 
 /// What is still to be told again of a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,11 +15,11 @@ use super::limits::{CHECKPOINT_INTERVAL, FOLLOW_CHUNK_BYTES};
 use super::meter::Following;
 use super::parameters::Parameters;
 use super::problem::Problem;
-use super::{SharedApi, call, event_json::EventOut, sse};
+use super::{SharedApi, event_json::EventOut, request, sse};
 
 /// Asked for by a parameter, or by what the client accepts.
 pub fn is_wanted(parameters: &Parameters, headers: &HeaderMap) -> Result<bool, Problem> {
-    parameters.flag("follow", call::wants_events(headers))
+    parameters.flag("follow", request::wants_events(headers))
 }
 
 /// Who follows has no pages.
@@ -32,7 +32,7 @@ pub fn refuse_paging(parameters: &Parameters) -> Result<(), Problem> {
 
 /// Where a client that was cut off goes on: after the version or position that it had last.
 pub fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
-    match call::text(headers, "last-event-id")? {
+    match request::text(headers, "last-event-id")? {
         None | Some("") => Ok(None),
         Some(text) => match text.parse() {
             Ok(id) => Ok(Some(id)),

@@ -18,7 +18,7 @@ use crate::error::{Damage, DamageReason, OpenError};
 use crate::format::{
     ALIGN, LogId, RECORD_HEADER_BYTES, RecordHeader, SEGMENT_HEADER_BYTES, Seed, SegmentHeader, Seq, What, u64_at,
 };
-use crate::reader::{Reader, Source};
+use crate::segment_reader::{Reader, Source};
 
 /// A segment with a good header.
 #[derive(Clone, Debug)]

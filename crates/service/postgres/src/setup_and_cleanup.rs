@@ -5,7 +5,7 @@ use daybook_source::{SourceColumn, SourceDefinition, TableName, TableSelection, 
 use crate::CaptureError;
 use crate::catalog::{self, CatalogTable};
 use crate::connection::{Connection, Purpose, literal};
-use crate::shape::Types;
+use crate::value_to_json::Types;
 use crate::{publication, slot};
 
 /// What a source will find.
