@@ -6,9 +6,11 @@ use daybook_types::{PartitionId, TopicId};
 /// Large byte strings stay separate parts, so a record batch goes from the socket's buffer to the WAL without a copy.
 #[derive(Debug, Default)]
 pub struct Writer {
-    parts: Vec<Bytes>,
+    /// Everything except the shared parts.
     open: BytesMut,
-    closed_bytes: usize,
+    /// Byte strings that are not copied, each with the offset in `open` before which it belongs.
+    shared: Vec<(usize, Bytes)>,
+    shared_bytes: usize,
 }
 
 impl Writer {
@@ -87,39 +89,42 @@ impl Writer {
 
     /// Bytes without a length, kept as a separate part and not copied.
     pub fn rest(&mut self, bytes: Bytes) {
-        let open = self.open.split().freeze();
-        self.closed_bytes += open.len() + bytes.len();
-        self.parts.push(open);
-        self.parts.push(bytes);
+        self.shared_bytes += bytes.len();
+        self.shared.push((self.open.len(), bytes));
     }
 
-    /// A length, then `body`. Panics unless `body` writes exactly `body_bytes` bytes.
-    pub fn sized(&mut self, body_bytes: usize, body: impl FnOnce(&mut Self)) {
-        self.count(body_bytes);
+    /// The length of `body` in bytes, then `body`. Panics at 4 GiB or more.
+    pub fn sized(&mut self, body: impl FnOnce(&mut Self)) {
+        let length_at = self.open.len();
+        self.u32(0);
         let before = self.len();
         body(self);
-        assert_eq!(self.len() - before, body_bytes, "the declared length must equal the written length");
+        let length = u32::try_from(self.len() - before).expect("a command is shorter than 4 GiB");
+        self.open[length_at..length_at + 4].copy_from_slice(&length.to_be_bytes());
     }
 
     /// The number of bytes written.
-    pub fn len(&self) -> usize {
-        self.closed_bytes + self.open.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
+    fn len(&self) -> usize {
+        self.shared_bytes + self.open.len()
     }
 
     /// The output as one buffer.
     pub fn into_bytes(self) -> Bytes {
-        if self.parts.is_empty() { self.open.freeze() } else { self.finish().concat().into() }
+        if self.shared.is_empty() { self.open.freeze() } else { self.finish().concat().into() }
     }
 
     /// The output as parts, to be written in order.
-    pub fn finish(mut self) -> Vec<Bytes> {
-        if !self.open.is_empty() {
-            self.parts.push(self.open.freeze());
+    pub fn finish(self) -> Vec<Bytes> {
+        let copied = self.open.freeze();
+        let mut parts = Vec::with_capacity(2 * self.shared.len() + 1);
+        let mut start = 0;
+        for (end, shared) in self.shared {
+            parts.extend([copied.slice(start..end), shared]);
+            start = end;
         }
-        self.parts
+        if start < copied.len() {
+            parts.push(copied.slice(start..));
+        }
+        parts
     }
 }

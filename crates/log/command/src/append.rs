@@ -1,11 +1,11 @@
 //! Append one record batch to one partition.
 
 use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{Offset, PartitionId, TimestampMs, TopicId};
 use thiserror::Error;
 
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 use crate::{ActualVersion, ExpectedVersion, TransactionRefusal};
 
 /// A record batch (v2) for the end of a partition. The batch was checked by the door: CRC, size, record count.

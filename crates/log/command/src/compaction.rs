@@ -1,10 +1,10 @@
 //! Keep only the latest record of each key, up to an offset.
 
+use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{Offset, PartitionId};
 use thiserror::Error;
 
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 
 /// From now on a reader below `to` finds each key's latest record there, and of the earlier ones perhaps none: they go from the files
 /// when each member gets to it.

@@ -1,7 +1,7 @@
 //! What a command consists of, and the macro that derives `Command` and `Outcome` from the table in `lib.rs`.
 
-use crate::encoding::{DecodeError, Reader, Writer};
 use crate::{Command, Outcome};
+use daybook_codec::{DecodeError, Reader, Writer};
 
 /// A command together with the type of its answer.
 pub trait Proposable: Into<Command> + Send + 'static {
@@ -63,7 +63,7 @@ macro_rules! commands {
                 }
             }
 
-            fn write(&self, out: &mut encoding::Writer) {
+            fn write(&self, out: &mut daybook_codec::Writer) {
                 match self {
                     $(Self::$command(command) => {
                         out.u8($tag);
@@ -75,7 +75,7 @@ macro_rules! commands {
             // A tag that is used twice does not compile.
             #[deny(unreachable_patterns)]
             fn read(tag: u8, body: bytes::Bytes) -> Result<Self, DecodeError> {
-                let from = &mut encoding::Reader::new(body);
+                let from = &mut daybook_codec::Reader::new(body);
                 let command = match tag {
                     $($tag => Self::$command(declare::Body::read(from)?),)*
                     _ => return Err(DecodeError::UnknownTag { tag }),

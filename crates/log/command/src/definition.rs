@@ -2,10 +2,10 @@
 
 use std::fmt;
 
+use daybook_codec::{DecodeError, Reader, Writer};
 use thiserror::Error;
 
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 
 /// What can be defined. The tags are disk format: never change or reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

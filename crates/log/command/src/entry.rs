@@ -1,10 +1,10 @@
 //! What stands at one LSN: the commands that arrived together, and the time they were proposed.
 
 use bytes::Bytes;
+use daybook_codec::{DecodeError, Writer};
 use daybook_types::TimestampMs;
 
 use crate::Command;
-use crate::encoding::{DecodeError, Reader, Writer};
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -31,14 +31,11 @@ impl Entry {
 
     /// Reads what `encode` wrote. Record batches are slices of `bytes`.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let from = &mut Reader::new(bytes);
-        let version = from.u8()?;
-        if version > FORMAT_VERSION {
-            return Err(DecodeError::NewerFormat { found: version, known: FORMAT_VERSION });
-        }
-        let time = TimestampMs(from.i64()?);
-        let commands = from.list(|from| Command::read(from.u8()?, from.slice()?))?;
-        if from.is_at_end() { Ok(Self { time, commands }) } else { Err(DecodeError::Malformed) }
+        daybook_codec::decode(bytes, FORMAT_VERSION, |from| {
+            let time = TimestampMs(from.i64()?);
+            let commands = from.list(|from| Command::read(from.u8()?, from.slice()?))?;
+            Ok(Self { time, commands })
+        })
     }
 }
 

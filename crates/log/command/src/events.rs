@@ -3,11 +3,11 @@
 use std::fmt;
 
 use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{Offset, PartitionId, Position, StreamVersion, TopicId};
 use thiserror::Error;
 
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 
 /// All of it or nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,6 @@ mod compaction;
 mod config;
 mod declare;
 mod definition;
-mod encoding;
 mod entry;
 mod events;
 mod offsets;
@@ -26,9 +25,9 @@ mod trim;
 pub use append::{AppendBatch, AppendRefusal, Appended};
 pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal};
 pub use config::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
+pub use daybook_codec::DecodeError;
 pub use declare::Proposable;
 pub use definition::{AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition};
-pub use encoding::DecodeError;
 pub use entry::Entry;
 pub use events::{
     ActualVersion, AppendCondition, AppendEvents, EventBatch, EventsAppended, EventsRefusal, ExpectedVersion,

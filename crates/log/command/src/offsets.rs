@@ -1,10 +1,10 @@
 //! Keep and drop the offsets of consumer groups.
 
+use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{GroupId, Offset, PartitionId, TimestampMs};
 use thiserror::Error;
 
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitOffsets {

@@ -1,9 +1,9 @@
 //! Give an idempotent producer its id.
 
+use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{ProducerEpoch, ProducerId};
 
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 
 /// A producer id never given before, epoch 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

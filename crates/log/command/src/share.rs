@@ -1,10 +1,10 @@
 //! What a share group (KIP-932) has kept of each partition, and the configs of groups.
 
+use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{GroupId, Offset, PartitionId};
 use thiserror::Error;
 
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 
 /// Keeps how far a share group has come in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

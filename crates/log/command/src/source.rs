@@ -1,11 +1,11 @@
 //! A source's next step: what it brought and how far it has come, in one command, so that neither is there without the other.
 
 use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{PartitionId, TopicId};
 use thiserror::Error;
 
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 use crate::{AppendBatch, AppendEvents, EndTransaction, EventsAppended, EventsRefusal, TransactionRefusal};
 
 /// All of it or nothing, but for single events that their streams refuse.

@@ -1,10 +1,10 @@
 //! Make, change and remove persistent (competing) subscriptions. What a subscription is, only its engine knows.
 
 use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader, Writer};
 use thiserror::Error;
 
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 
 /// Keeps `body` under `name`. A progress report is one of these too.
 #[derive(Clone, Debug, PartialEq, Eq)]

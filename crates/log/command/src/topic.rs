@@ -1,10 +1,10 @@
 //! Make, change and remove topics.
 
+use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{TopicId, TopicName};
 use thiserror::Error;
 
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateTopic {

@@ -3,12 +3,12 @@
 //! Every command names the producer as it knows itself; whether it still is that, apply decides.
 
 use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{GroupId, PartitionId, ProducerEpoch, ProducerId, TimestampMs, TransactionalId};
 use thiserror::Error;
 
 use crate::CommitOffsets;
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 
 /// A producer with a transactional id, as it calls itself.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! Let go of a partition's oldest records: what retention and DeleteRecords ask for.
 
+use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{Offset, PartitionId};
 use thiserror::Error;
 
 use crate::declare::Body;
-use crate::encoding::{DecodeError, Reader, Writer};
 
 /// Moves a partition's start. It only moves forward: a start that lies further already stays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
