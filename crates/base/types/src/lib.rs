@@ -6,6 +6,7 @@ mod fault;
 mod ident;
 mod interval;
 mod position;
+mod rules_version;
 mod time;
 mod uuid;
 
@@ -16,6 +17,7 @@ pub use ident::{
 };
 pub use interval::interval_in_words;
 pub use position::{LeaderEpoch, Lsn, Offset, Position, StreamVersion, Term};
+pub use rules_version::{RulesVersion, UnsupportedRules};
 pub use time::TimestampMs;
 pub use uuid::uuid_of_text;
 

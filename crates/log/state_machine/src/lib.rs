@@ -8,17 +8,27 @@ use std::fmt;
 use daybook_command::{Entry, Outcome};
 use daybook_kv::{KvError, Op, Store};
 use daybook_segment::{Roll, StampedBatch};
-use daybook_types::{Lsn, Offset, PartitionId, Term};
+use daybook_types::{Lsn, Offset, PartitionId, Term, UnsupportedRules};
+use thiserror::Error;
 
 /// State derived from the log. It is called on the shard's thread only, and is a pure function of the entries.
 pub trait StateMachine: Send + Sync + 'static {
     /// Applies a committed entry and returns one outcome per command, in the order of the commands.
     /// After an error the shard applies no more entries.
-    fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, KvError>;
+    fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, ApplyError>;
     /// Applies an entry without commands: the first entry of a new leader, or a membership change.
     fn apply_empty(&mut self, at: EntryId);
     /// Everything that changed since the last call, as of the last entry.
     fn take_checkpoint(&mut self) -> CheckpointContent;
+}
+
+/// Why this program cannot apply an entry. A refused command is not an error: the refusal is its outcome.
+#[derive(Debug, Error)]
+pub enum ApplyError {
+    #[error(transparent)]
+    Index(#[from] KvError),
+    #[error(transparent)]
+    Rules(#[from] UnsupportedRules),
 }
 
 /// Identifies an entry: the term of the leader that appended it, and its index in the log.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use daybook_codec::DecodeError;
 use daybook_kv::{KvError, Space, Store};
 use daybook_state_machine::CheckpointContent;
-use daybook_types::{FaultKind, PartitionId};
+use daybook_types::{FaultKind, PartitionId, UnsupportedRules};
 use thiserror::Error;
 
 use crate::kinds::KINDS;
@@ -17,6 +17,8 @@ use crate::steps::Steps;
 pub enum RestoreError {
     #[error(transparent)]
     Index(#[from] KvError),
+    #[error(transparent)]
+    Rules(#[from] UnsupportedRules),
     #[error("invalid key in space \"{space}\" of the index store")]
     Key { space: Space },
     #[error("could not read the value of {key} in space \"{space}\" of the index store: {source}")]

@@ -12,7 +12,7 @@ use daybook_event::Facts;
 use daybook_event_stream::{EventStreams, PostedBatch};
 use daybook_kv::KvError;
 use daybook_partition::Partition;
-use daybook_state_machine::{CheckpointContent, EntryId, StateMachine};
+use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
 use daybook_types::{Lsn, Offset, PartitionId, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 
 use crate::events::circumstances;
@@ -66,7 +66,7 @@ impl Changed {
 }
 
 impl StateMachine for ShardState {
-    fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, KvError> {
+    fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, ApplyError> {
         self.posted.set_term(at.term);
         let outcomes: Result<_, _> =
             entry.commands.iter().map(|command| self.apply_command(at, entry.time, command)).collect();
@@ -109,7 +109,7 @@ impl ShardState {
         Arc::clone(&self.posted)
     }
 
-    fn apply_command(&mut self, at: EntryId, time: TimestampMs, command: &Command) -> Result<Outcome, KvError> {
+    fn apply_command(&mut self, at: EntryId, time: TimestampMs, command: &Command) -> Result<Outcome, ApplyError> {
         Ok(match command {
             Command::AppendBatch(append) => Outcome::AppendBatch(self.append(at, time, append)?),
             Command::AppendEvents(append) => Outcome::AppendEvents(self.append_events(at, time, append)?),

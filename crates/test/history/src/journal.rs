@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use daybook_apply::{Digest, ShardState};
 use daybook_command::{Entry, Outcome};
-use daybook_kv::KvError;
-use daybook_state_machine::{CheckpointContent, EntryId, StateMachine};
+use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
 use daybook_types::{Lsn, Term};
 use parking_lot::Mutex;
 
@@ -67,7 +66,7 @@ impl Journal {
 }
 
 impl StateMachine for Journaled {
-    fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, KvError> {
+    fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, ApplyError> {
         self.journal.note(at, Some(entry));
         self.state.lock().apply(at, entry)
     }
