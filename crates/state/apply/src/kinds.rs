@@ -8,6 +8,7 @@ mod definitions;
 mod group_configs;
 mod partitions;
 mod pending_offsets;
+mod rules_version;
 mod share_groups;
 mod source_progress;
 mod streams;
@@ -28,7 +29,9 @@ use crate::state::ShardState;
 use crate::stored::{Key, put_or_remove, scan};
 
 /// Every kind, in the order of restore. Topics need the configs for their defaults, and partitions need their topics.
+/// The rules version is first, so that data from a newer program is reported as such.
 pub(crate) const KINDS: &[&dyn Kind] = &[
+    &rules_version::RulesVersionKind,
     &counters::CountersKind,
     &configs::ConfigsKind,
     &topics::TopicsKind,

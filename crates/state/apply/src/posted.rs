@@ -14,7 +14,7 @@ use daybook_definition::{Definitions, Progress, SourceProgress};
 use daybook_event_stream::StreamIndex;
 use daybook_partition::PartitionLog;
 use daybook_transaction::Transactions;
-use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, Term};
+use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, Term};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -36,6 +36,7 @@ pub struct Posted {
     pub(crate) streams: Arc<StreamIndex>,
     applied: watch::Sender<Lsn>,
     term: AtomicU64,
+    pub(crate) rules: RwLock<RulesVersion>,
 }
 
 impl Posted {
@@ -54,6 +55,7 @@ impl Posted {
             streams,
             applied: watch::Sender::new(Lsn(0)),
             term: AtomicU64::new(0),
+            rules: RwLock::new(RulesVersion::INITIAL),
         }
     }
 
@@ -143,6 +145,11 @@ impl Posted {
     /// The term of the last entry, as Kafka's leader epoch.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         leader_epoch(Term(self.term.load(Ordering::Acquire)))
+    }
+
+    /// The version of the apply rules that is in force.
+    pub fn rules(&self) -> RulesVersion {
+        *self.rules.read()
     }
 
     pub(crate) fn set_term(&self, term: Term) {

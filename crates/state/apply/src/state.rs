@@ -13,7 +13,9 @@ use daybook_event_stream::{EventStreams, PostedBatch};
 use daybook_kv::KvError;
 use daybook_partition::Partition;
 use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
-use daybook_types::{Lsn, Offset, PartitionId, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use daybook_types::{
+    Lsn, Offset, PartitionId, ProducerEpoch, ProducerId, RulesVersion, TimestampMs, TopicId, UnsupportedRules,
+};
 
 use crate::events::circumstances;
 use crate::posted::Posted;
@@ -27,6 +29,8 @@ pub struct ShardState {
     pub(crate) counters: Counters,
     pub(crate) applied: Lsn,
     pub(crate) changed: Changed,
+    /// The newest rules that this program implements. Tests raise it to act as a later release.
+    rules_max: RulesVersion,
 }
 
 /// What is counted over the whole shard.
@@ -101,12 +105,26 @@ impl ShardState {
             counters: Counters::default(),
             applied: Lsn(0),
             changed: Changed::default(),
+            rules_max: RulesVersion::LATEST,
         }
     }
 
     /// What readers share.
     pub fn posted(&self) -> Arc<Posted> {
         Arc::clone(&self.posted)
+    }
+
+    /// The version of the rules in force. A decision that differs between versions must branch on this.
+    pub(crate) fn rules(&self) -> RulesVersion {
+        self.posted.rules()
+    }
+
+    pub(crate) fn set_rules(&mut self, version: RulesVersion) -> Result<(), UnsupportedRules> {
+        if version > self.rules_max {
+            return Err(UnsupportedRules { found: version, supported: self.rules_max });
+        }
+        *self.posted.rules.write() = version;
+        Ok(())
     }
 
     fn apply_command(&mut self, at: EntryId, time: TimestampMs, command: &Command) -> Result<Outcome, ApplyError> {

@@ -1,0 +1,43 @@
+//! The version of the apply rules. The initial version is not stored.
+
+use std::hash::{DefaultHasher, Hash};
+use std::sync::Arc;
+
+use daybook_codec::Reader;
+use daybook_kv::Store;
+use daybook_state_machine::CheckpointContent;
+use daybook_types::RulesVersion;
+
+use super::Kind;
+use crate::RestoreError;
+use crate::state::ShardState;
+use crate::stored::{get_meta, put_meta};
+
+const KEY: &str = "rules";
+const FORMAT_VERSION: u8 = 1;
+
+pub(super) struct RulesVersionKind;
+
+impl Kind for RulesVersionKind {
+    fn name(&self) -> &'static str {
+        "rules version"
+    }
+
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        if let Some(version) = get_meta(kv, KEY, |value| daybook_codec::decode(value, FORMAT_VERSION, Reader::u32))? {
+            state.set_rules(RulesVersion(version))?;
+        }
+        Ok(())
+    }
+
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        let version = state.rules();
+        if version > RulesVersion::INITIAL {
+            content.ops.push(put_meta(KEY, daybook_codec::encode(FORMAT_VERSION, |out| out.u32(version.0))));
+        }
+    }
+
+    fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
+        state.rules().hash(out);
+    }
+}
