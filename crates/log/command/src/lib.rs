@@ -14,6 +14,7 @@ mod events;
 mod offsets;
 mod producer;
 mod proposal;
+mod rules;
 mod share;
 mod source;
 mod status;
@@ -36,6 +37,7 @@ pub use events::{
 pub use offsets::{CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, GroupRefusal, OffsetToCommit};
 pub use producer::{AllocateProducerId, ProducerIdAllocated};
 pub use proposal::{Applied, Inbox, Pending, Proposal, ProposalSender, ProposeError, Stage, Waiter};
+pub use rules::{RulesRefusal, UpgradeRules};
 pub use share::{
     AlterGroupConfigs, DeleteShareState, GroupConfigsRefusal, PutSharePartition, SharePartitionState, ShareRefusal,
     ShareRun,
@@ -85,4 +87,5 @@ declare::commands! {
     32 "drop_definition" DropDefinition -> Result<Vec<String>, DefinitionRefusal>;
     33 "alter_definition" AlterDefinition -> Result<(), DefinitionRefusal>;
     34 "advance_source" AdvanceSource -> Result<Advanced, AdvanceRefusal>;
+    35 "upgrade_rules" UpgradeRules -> Result<(), RulesRefusal>;
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use daybook_catalog::{Catalog, Topic};
 use daybook_command::{
     AppendBatch, AppendRefusal, Appended, Command, CompactedTo, CompactionBounds, CompactionRefusal, ConfigResource,
-    Entry, Outcome, ProducerIdAllocated, TopicRefusal, TrimPartition, TrimRefusal,
+    Entry, Outcome, ProducerIdAllocated, RulesRefusal, TopicRefusal, TrimPartition, TrimRefusal, UpgradeRules,
 };
 use daybook_event::Facts;
 use daybook_event_stream::{EventStreams, PostedBatch};
@@ -212,6 +212,7 @@ impl ShardState {
             Command::DropDefinition(drop) => Outcome::DropDefinition(self.drop_definition(drop)),
             Command::AlterDefinition(alter) => Outcome::AlterDefinition(self.alter_definition(at, alter)),
             Command::AdvanceSource(advance) => Outcome::AdvanceSource(self.advance_source(at, time, advance)?),
+            Command::UpgradeRules(upgrade) => Outcome::UpgradeRules(self.upgrade_rules(*upgrade)?),
         })
     }
 
@@ -297,6 +298,14 @@ impl ShardState {
         }
         self.changed.partitions.insert(id);
         partition.compact(compacted, time, topic.settings.delete_retention_ms)
+    }
+
+    fn upgrade_rules(&mut self, upgrade: UpgradeRules) -> Result<Result<(), RulesRefusal>, UnsupportedRules> {
+        let (current, requested) = (self.rules(), upgrade.version);
+        if requested < current {
+            return Ok(Err(RulesRefusal::Downgrade { current, requested }));
+        }
+        self.set_rules(requested).map(Ok)
     }
 
     fn change_catalog(

@@ -229,6 +229,7 @@ fn describe(command: &Command) -> String {
         Command::DropDefinition(drop) => {
             format!("{name} {} {}{}", drop.kind, drop.name, if drop.cascade { " and its dependents" } else { "" })
         }
+        Command::UpgradeRules(upgrade) => format!("{name} to version {}", upgrade.version),
         Command::AlterDefinition(alter) => format!("{name} {} {}", alter.kind, alter.name),
         Command::AdvanceSource(advance) => {
             let (batches, events) = (advance.batches.len(), advance.events.len());

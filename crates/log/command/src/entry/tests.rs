@@ -3,7 +3,8 @@
 
 use bytes::{Bytes, BytesMut};
 use daybook_types::{
-    GroupId, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TransactionalId,
+    GroupId, Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, RulesVersion, TimestampMs, TopicId,
+    TransactionalId,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -12,7 +13,7 @@ use proptest::prelude::*;
 use crate::{
     AddToTransaction, AdvanceSource, AlterConfigs, AppendBatch, AppendEvents, AppendToTransaction, Command,
     CommitOffsets, CommitOffsetsInTransaction, CompactedTo, ConfigResource, EndTransaction, Entry, InitProducer,
-    OffsetToCommit, ResourceKind, SweepTransaction, TransactionalProducer, TrimPartition,
+    OffsetToCommit, ResourceKind, SweepTransaction, TransactionalProducer, TrimPartition, UpgradeRules,
 };
 
 fn written(commands: Vec<Command>) -> Bytes {
@@ -243,4 +244,12 @@ fn what_no_version_writes_is_malformed() {
         changed[at] = byte;
         assert!(Entry::decode(changed.into()).is_err(), "byte {at} becomes {byte}");
     }
+}
+
+#[test]
+fn upgrade_rules_has_the_documented_encoding() {
+    let commands = vec![Command::UpgradeRules(UpgradeRules { version: RulesVersion(258) })];
+    let bytes = written(commands.clone());
+    assert!(bytes.ends_with(&[35, 0, 0, 0, 4, 0, 0, 1, 2]));
+    assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
 }
