@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use crate::data_dir::{DataDir, SHARD};
 use crate::error::OpenError;
 use crate::options::Options;
+use crate::upgrade::upgrade_rules;
 
 /// Events that one [`Daybook::read_all`] looks at, whether they pass the filter or not.
 const LOOK_MAX: usize = 20_000;
@@ -105,6 +106,10 @@ impl Daybook {
         let handle = ShardHandle::read_only(SHARD, state.posted(), Arc::clone(&storage.files));
         let shard = Shard::start(storage, state, Arc::new(RealClock), options.shard()).await?;
         let handle = handle.connected(shard.sender(), shard.status());
+        if let Err(error) = upgrade_rules(&handle).await {
+            shard.stop().await;
+            return Err(OpenError::UpgradeRules(error));
+        }
         let store = EventStore::new(handle, options.store());
         // Topics that become event topics when they hold records already get their index meanwhile.
         let indexer = tokio::spawn(keep_indexing(store.clone()));

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use daybook_apply::RestoreError;
+use daybook_command::ProposeError;
 use daybook_shard::{OpenStorageError, StartShardError};
 use daybook_world::DiskError;
 use thiserror::Error;
@@ -23,6 +24,8 @@ pub enum OpenError {
     Checkpoint { path: PathBuf, source: RestoreError },
     #[error(transparent)]
     Start(#[from] StartShardError),
+    #[error("cannot upgrade the apply rules: {0}")]
+    UpgradeRules(#[source] ProposeError),
     #[error("opening was interrupted: {cause}; try again")]
     BrokenOff { cause: String },
 }

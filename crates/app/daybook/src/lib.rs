@@ -38,6 +38,7 @@ mod data_dir;
 mod daybook;
 mod error;
 mod options;
+mod upgrade;
 
 pub use bytes::Bytes;
 pub use daybook_command::Stage;

@@ -12,7 +12,7 @@ use daybook_event_stream::StreamIndex;
 use daybook_partition::{PartitionLog, ProducerWindow};
 use daybook_segment::PartitionStore;
 use daybook_transaction::Transactions;
-use daybook_types::{GroupId, LeaderEpoch, Lsn, Offset, PartitionId, ProducerId};
+use daybook_types::{GroupId, LeaderEpoch, Lsn, Offset, PartitionId, ProducerId, RulesVersion};
 use tokio::sync::watch;
 
 use crate::handle::ShardHandle;
@@ -37,6 +37,11 @@ impl ShardHandle {
 
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.posted.leader_epoch()
+    }
+
+    /// The version of the apply rules that is in force.
+    pub fn rules(&self) -> RulesVersion {
+        self.posted.rules()
     }
 
     /// The last entry that reads see.

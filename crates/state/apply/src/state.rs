@@ -349,3 +349,6 @@ impl ShardState {
         self.posted.share_groups.write().forget_topic(topic.id);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,15 @@
+//! Raises the version of the apply rules at startup: after the log is replayed, before clients are served.
+
+use daybook_command::{ProposeError, UpgradeRules};
+use daybook_shards::ShardHandle;
+use daybook_types::RulesVersion;
+
+/// Writes nothing if the shard already has the latest version.
+pub(crate) async fn upgrade_rules(shard: &ShardHandle) -> Result<(), ProposeError> {
+    let (current, version) = (shard.rules(), RulesVersion::LATEST);
+    // A refusal means that the version has been raised further in the meantime.
+    if current < version && shard.propose(UpgradeRules { version }).await?.is_ok() {
+        tracing::info!(from = %current, to = %version, "upgraded the apply rules");
+    }
+    Ok(())
+}
