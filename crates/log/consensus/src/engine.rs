@@ -88,6 +88,11 @@ impl<M: ApplyTarget> Consensus<M> {
         let engine = |error: &dyn std::fmt::Display| StartError::Engine { cause: error.to_string() };
 
         let raft = Raft::new(id, config, NoPeers, log, machine).await.map_err(|error| engine(&error))?;
+        // If replay fails, calls report only that the engine has stopped. The cause is in its metrics.
+        let engine = |error: &dyn std::fmt::Display| match &raft.metrics().borrow_watched().running_state {
+            Err(cause) => engine(cause),
+            Ok(()) => engine(error),
+        };
         if !raft.is_initialized().await.map_err(|error| engine(&error))? {
             let members = BTreeMap::from([(id, BasicNode::default())]);
             raft.initialize(members).await.map_err(|error| engine(&error))?;
