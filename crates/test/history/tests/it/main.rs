@@ -6,6 +6,7 @@ mod compaction;
 mod retention;
 mod scavenge;
 mod transactional_compaction;
+mod upgrade;
 
 use std::ops::Range;
 

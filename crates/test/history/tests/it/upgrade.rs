@@ -1,0 +1,141 @@
+//! Opens data written by other versions of the program. `tests/fixtures/README.md` describes the old shard.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_apply::ShardState;
+use daybook_command::{Entry, UpgradeRules};
+use daybook_history::Journal;
+use daybook_kv::{Space, Store};
+use daybook_shard::{Shard, ShardOptions, StartShardError, Storage, StorageOptions, record_kind};
+use daybook_shards::ShardHandle;
+use daybook_state_machine::StateMachine;
+use daybook_types::{GroupId, Lsn, NodeId, Offset, RulesVersion, ShardId, UnsupportedRules};
+use daybook_wal::Wal;
+use daybook_world::{Disk, RealClock, RealDisk};
+use tempfile::TempDir;
+
+const SHARD: &str = "shard-0";
+
+#[test]
+fn every_old_command_encodes_to_the_same_bytes() {
+    let dir = unpack();
+    let root = dir.path().join("crashed");
+    let checkpoint = *open(&root).1.posted().applied().borrow();
+    let (wal, _) = Wal::open(disk(&root), &Storage::wal_dir(Path::new(SHARD)), wal_options()).unwrap();
+    let end: Lsn = wal.last().unwrap().1.next();
+    let mut names = BTreeSet::new();
+    for record in wal.read(checkpoint.next(), end, 1 << 20).unwrap() {
+        if record.kind == record_kind::COMMANDS {
+            let entry = Entry::decode(record.payload.clone()).unwrap();
+            assert_eq!(entry.encode().concat(), record.payload, "{entry:?}");
+            names.extend(entry.commands.iter().map(|command| command.name()));
+        }
+    }
+    assert_eq!(names.len(), 29, "{names:?}");
+}
+
+#[test]
+fn an_old_checkpoint_is_restored() {
+    let dir = unpack();
+    let (storage, state) = open(&dir.path().join("crashed"));
+    assert_eq!(Space::ALL.iter().filter(|space| !values(&storage.kv, **space).is_empty()).count(), 19);
+    let state = state.posted();
+    assert_eq!(state.rules(), RulesVersion::INITIAL);
+
+    let orders = Arc::clone(state.catalog().topic("orders-1").unwrap());
+    assert_eq!(orders.configs["cleanup.policy"], "compact,delete");
+    let [plain, transactional] = [0, 1].map(|index| orders.partition(index).unwrap());
+    let offsets = |id| state.log(id).unwrap().look(|tail| (tail.start.0, tail.stable.0, tail.end.0));
+    assert_eq!(offsets(plain), (1, 8, 8));
+    assert_eq!(offsets(transactional), (0, 3, 5), "two aborted records, their marker, two uncommitted records");
+
+    let group = GroupId::new("group-1");
+    assert_eq!(state.group_offsets(&group).unwrap().offsets[&plain].offset, Offset(2));
+    assert!(state.unstable_offsets(&group).contains(&plain));
+    assert_eq!(state.group_configs(&group)["share.auto.offset.reset"], "earliest");
+    assert_eq!(state.share_partition(&GroupId::new("kept-1"), plain).unwrap().runs[0].deliveries, 4);
+    assert_eq!(state.subscriptions(), ["doomed-1", "kept-1"].map(|name| (name.to_owned(), Bytes::from("body"))));
+    assert_eq!(state.definitions().borrow().get("view-1").unwrap().text, "second text");
+    assert_eq!(state.source_progress("kept-1").body, "progress");
+}
+
+#[tokio::test]
+async fn replaying_an_old_log_writes_the_checkpoint_that_the_old_program_wrote() {
+    let dir = unpack();
+    let (new_root, old_root) = (dir.path().join("crashed"), dir.path().join("recovered"));
+    let (storage, state) = open(&new_root);
+    let (kv, replayed) = (Arc::clone(&storage.kv), Journal::default().over(state));
+    start(storage, replayed.clone()).await.unwrap().stop().await;
+
+    let (old_storage, old_state) = open(&old_root);
+    for space in Space::ALL {
+        assert_eq!(values(&kv, space), values(&old_storage.kv, space), "space {space}");
+    }
+    assert_eq!(partition_files(&new_root), partition_files(&old_root));
+    assert_eq!(replayed.state.lock().digest(), old_state.digest());
+}
+
+#[tokio::test]
+async fn a_log_that_requires_newer_rules_does_not_start() {
+    let dir = TempDir::new().unwrap();
+    let version = RulesVersion(RulesVersion::LATEST.0 + 1);
+    let (storage, state) = open(dir.path());
+    let handle = ShardHandle::read_only(ShardId(0), state.posted(), Arc::clone(&storage.files));
+    let shard = start(storage, state).await.unwrap();
+    handle.connected(shard.sender(), shard.status()).propose(UpgradeRules { version }).await.unwrap_err();
+    shard.stop().await;
+
+    let (storage, state) = open(dir.path());
+    let message = start(storage, state).await.unwrap_err().to_string();
+    let expected = UnsupportedRules { found: version, supported: RulesVersion::LATEST };
+    assert!(message.contains(&expected.to_string()), "{message}");
+}
+
+fn unpack() -> TempDir {
+    let dir = TempDir::new().unwrap();
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/shard-507b7b2.tar.gz");
+    assert!(std::process::Command::new("tar").args(["-xmzf", archive]).current_dir(&dir).status().unwrap().success());
+    dir
+}
+
+fn disk(root: &Path) -> Arc<dyn Disk> {
+    Arc::new(RealDisk::open(root).unwrap())
+}
+
+fn wal_options() -> daybook_wal::Options {
+    daybook_wal::Options { segment_bytes: 64 * 1024, spare_segments_max: 0, ..Default::default() }
+}
+
+fn open(root: &Path) -> (Storage, ShardState) {
+    let options = StorageOptions { wal: wal_options(), kv: daybook_kv::Options::default() };
+    let storage = Storage::open(&disk(root), root, Path::new(SHARD), options).unwrap();
+    let state = ShardState::restore(&storage.kv).unwrap();
+    (storage, state)
+}
+
+async fn start(storage: Storage, state: impl StateMachine) -> Result<Shard, StartShardError> {
+    let options = ShardOptions {
+        node: NodeId(1),
+        shard: ShardId(0),
+        in_flight_bytes_max: 1 << 20,
+        checkpoint_wal_bytes: 1 << 30,
+        checkpoint_interval: Duration::from_secs(3600),
+    };
+    Shard::start(storage, state, Arc::new(RealClock), options).await
+}
+
+fn values(kv: &Store, space: Space) -> Vec<(Bytes, Bytes)> {
+    kv.scan(space, &[]).map(Result::unwrap).collect()
+}
+
+/// The content of each file, by its path below `root`.
+fn partition_files(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let list = |dir: PathBuf| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let files = list(root.join(SHARD).join("partitions")).flat_map(list);
+    files.map(|path| (path.strip_prefix(root).unwrap().to_owned(), fs::read(&path).unwrap())).collect()
+}
