@@ -4,17 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use daybook_apply::ShardState;
-use daybook_command::StatusWatch;
+use daybook_command::{ProposeError, StatusWatch};
 use daybook_event_store::{
-    AllFrom, Append, AppendError, Appended, Delete, Direction, EventStore, Filter, FollowFrom, Page, ReadError,
-    StreamFrom, StreamInfo, StreamName, StreamPage, Subscription, Target, keep_indexing,
+    AllFrom, Append, AppendError, Appended, Delete, Direction, EventStore, Filter, FollowFrom, IndexBuilder, Page,
+    ReadError, ScavengeService, StreamFrom, StreamInfo, StreamName, StreamPage, Subscription, Target,
 };
 use daybook_shard::{Shard, Storage};
-use daybook_shards::{ShardHandle, Shards};
+use daybook_shards::{Services, ShardHandle, Shards};
 use daybook_types::Position;
 use daybook_world::{Disk, RealClock, RealDisk};
 use tokio::runtime::Handle;
-use tokio::task::JoinHandle;
 
 use crate::data_dir::{DataDir, SHARD};
 use crate::error::OpenError;
@@ -39,7 +38,7 @@ pub struct Daybook {
 
 #[derive(Debug)]
 struct Running {
-    indexer: JoinHandle<()>,
+    services: Services,
     shard: Shard,
     // Last: the directory is given up when all that uses it is gone.
     data: DataDir,
@@ -111,9 +110,10 @@ impl Daybook {
             return Err(OpenError::UpgradeRules(error));
         }
         let store = EventStore::new(handle, options.store());
-        // Topics that become event topics when they hold records already get their index meanwhile.
-        let indexer = tokio::spawn(keep_indexing(store.clone()));
-        Ok(Self { store, running: Some(Running { indexer, shard, data }) })
+        let mut services = Services::new(store.shard().clone());
+        services.add(IndexBuilder);
+        services.add(ScavengeService(store.clone()));
+        Ok(Self { store, running: Some(Running { services, shard, data }) })
     }
 
     /// Appends all or nothing: to one stream or several, events of no stream, on a condition. The answer comes when it is durable and
@@ -344,6 +344,16 @@ impl Daybook {
         Shards::single(self.store.shard().clone())
     }
 
+    /// Gives up leadership: services stop, writes fail with `NotLeader`, and reads continue. Fails if the shard has failed.
+    pub async fn step_down(&self) -> Result<(), ProposeError> {
+        self.running().shard.step_down().await
+    }
+
+    /// Takes leadership again after [`Self::step_down`], in a new term. Fails if the shard has failed.
+    pub async fn campaign(&self) -> Result<(), ProposeError> {
+        self.running().shard.campaign().await
+    }
+
     fn running(&self) -> &Running {
         self.running.as_ref().expect("only close and drop take it, and both consume the handle")
     }
@@ -351,10 +361,8 @@ impl Daybook {
 
 impl Running {
     async fn stop(self) {
-        let Self { indexer, shard, data } = self;
-        indexer.abort();
-        // Cancelled is what it is to be; it holds a handle of the store until then.
-        let _ = indexer.await;
+        let Self { services, shard, data } = self;
+        services.stop().await;
         shard.stop().await;
         drop(data);
     }
@@ -364,11 +372,11 @@ impl Running {
 impl Drop for Daybook {
     fn drop(&mut self) {
         let Some(running) = self.running.take() else { return };
-        running.indexer.abort();
+        let Running { services, shard, data } = running;
+        drop(services);
         let store = self.store.clone();
         let end = move || {
             let Ok(runtime) = tokio::runtime::Builder::new_current_thread().build() else { return };
-            let Running { indexer: _, shard, data } = running;
             runtime.block_on(store.stop_scavenge());
             drop(store);
             runtime.block_on(shard.stop());

@@ -5,10 +5,15 @@ use daybook_event_api::http::{self, HttpOptions};
 use daybook_event_api::{kurrent, umadb};
 use daybook_event_store::EventStore;
 use daybook_persistent_subscription::Subscriptions;
+use daybook_shards::ServiceHandle;
 use tokio::sync::watch;
 
 /// Without a fallback, so that others can be merged with it.
-pub fn routes(store: &EventStore, subscriptions: Subscriptions, stopping: &watch::Receiver<bool>) -> Router {
+pub fn routes(
+    store: &EventStore,
+    subscriptions: ServiceHandle<Subscriptions>,
+    stopping: &watch::Receiver<bool>,
+) -> Router {
     let kurrent_options = kurrent::Options { shutdown: Some(stopping.clone()), ..kurrent::Options::default() };
     let kurrent = kurrent::routes(store.clone(), kurrent_options.clone())
         .add_service(kurrent::persistent::server(subscriptions, kurrent_options));

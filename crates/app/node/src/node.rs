@@ -9,11 +9,14 @@ use anyhow::Context;
 use daybook::{DataDir, Daybook, SyncPolicy};
 use daybook_admin_api::{HttpPort, OperatorOptions, PortOptions, ShardView};
 use daybook_capture::Sources;
-use daybook_cleaner::Cleaner;
-use daybook_group_coordinator::{Coordinator, MigrationPolicy};
-use daybook_persistent_subscription::Subscriptions;
+use daybook_cleaner::{Cleaner, TransactionTimeout};
+use daybook_group_coordinator::{GroupService, MigrationPolicy};
+use daybook_kafka_api::Coordinators;
+use daybook_persistent_subscription::{SubscriptionService, Subscriptions};
 use daybook_session::STACK_BYTES;
 use daybook_settings::{Address, GroupMigration, Settings, SourceSettings, WalSync};
+use daybook_shards::{ServiceHandle, Services};
+use daybook_share_coordinator::ShareService;
 use daybook_source::SourceDefinition;
 use daybook_world::RealClock;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -31,10 +34,9 @@ pub struct Node {
     pub kafka: SocketAddr,
     pub http: SocketAddr,
     pub sql: SocketAddr,
-    coordinator: Coordinator,
-    subscriptions: Subscriptions,
-    cleaner: Cleaner,
-    sources: Sources,
+    /// The persistent subscriptions, for a program that embeds the node.
+    pub subscriptions: ServiceHandle<Subscriptions>,
+    services: Services,
     sql_door: SqlDoor,
     engine: Daybook,
     doors: Vec<JoinHandle<()>>,
@@ -50,13 +52,16 @@ impl Node {
 
         let (stop, stopped) = watch::channel(false);
         let shards = engine.shards();
-        let topics = shards.clone();
-        let coordinator = Coordinator::start(coordinator_settings(settings), Arc::new(move || topics.catalog()));
+        let mut services = Services::new(shards.of_metadata().clone());
+        let coordinators = Coordinators {
+            groups: services.add(GroupService(coordinator_settings(settings))),
+            share: services.add(ShareService(share_settings(settings))),
+        };
         let kafka = daybook_kafka_api::Server::bind(
             resolve(&settings.kafka.listen)?,
             kafka_options(settings, engine.directory()),
             shards.clone(),
-            coordinator.clone(),
+            coordinators,
         )
         .await
         .with_context(|| format!("can't listen for Kafka clients on {}", settings.kafka.listen))?;
@@ -65,15 +70,18 @@ impl Node {
             .with_context(|| format!("can't listen for HTTP on {}", settings.http.listen))?;
         let shard_view = ShardView { status: engine.status(), wal_sync: wal_sync_name(settings.wal.sync) };
         let operator = OperatorOptions { shards: vec![shard_view], metrics: metrics.clone() };
-        let subscriptions = Subscriptions::start(store.clone());
-        let sources = Sources::start(store.clone()).context("can't start the sources")?;
+        let subscriptions = services.add(SubscriptionService(store.clone()));
+        let sources = Sources::new(store.clone()).context("can't start the sources")?;
         sources.declare(defined_sources(settings)?).await?;
         let sql_door = SqlDoor::open(settings, shards.of_metadata().clone(), sources.clone(), &stopped).await?;
         let routes = daybook_admin_api::routes(operator)
             .merge(event_door::routes(store, subscriptions.clone(), &stopped))
             .merge(sql_door.routes(settings, &stopped));
 
-        let cleaner = Cleaner::start(shards.of_metadata().clone(), Arc::new(RealClock), cleaner_options(settings))?;
+        services.add(sources);
+        services.add(Cleaner { clock: Arc::new(RealClock), options: cleaner_options(settings) });
+        let id_expiration_ms = settings.transaction.id_expiration_ms as i64;
+        services.add(TransactionTimeout { clock: Arc::new(RealClock), id_expiration_ms });
         let (kafka_addr, http_addr, sql_addr) = (kafka.local_addr(), http.local_addr(), sql_door.address());
         let until_stopped = |mut stopped: watch::Receiver<bool>| async move {
             // An error means that the node is gone, which stops its doors too.
@@ -88,10 +96,8 @@ impl Node {
             kafka: kafka_addr,
             http: http_addr,
             sql: sql_addr,
-            coordinator,
             subscriptions,
-            cleaner,
-            sources,
+            services,
             sql_door,
             engine,
             doors,
@@ -102,18 +108,14 @@ impl Node {
     /// Closes the doors, serves what was accepted, writes a last checkpoint.
     pub async fn stop(self) {
         self.stop.send_replace(true);
-        // Members that wait for their group would hold up the doors.
-        self.coordinator.close();
         for door in self.doors {
             if let Err(error) = door.await {
                 tracing::error!(%error, "a listener task failed");
             }
         }
         self.sql_door.close().await;
-        self.sources.close().await;
-        // How far each has come is kept while the log still takes it.
-        self.subscriptions.close().await;
-        self.cleaner.stop().await;
+        // Before the log closes, so that services can save their progress.
+        self.services.stop().await;
         self.engine.close().await;
     }
 }
@@ -296,3 +298,6 @@ fn share_settings(settings: &Settings) -> daybook_share_coordinator::Settings {
         ..daybook_share_coordinator::Settings::default()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use daybook_group_coordinator::Coordinator;
-use daybook_shards::Shards;
-use daybook_share_coordinator::ShareCoordinator;
-use daybook_types::TimestampMs;
+use daybook_group_coordinator::{Coordinator, GroupError};
+use daybook_shards::{ServiceHandle, Shards};
+use daybook_share_coordinator::config::GroupSettings;
+use daybook_share_coordinator::{ShareCoordinator, ShareError};
+use daybook_types::{GroupId, TimestampMs};
 use tokio::sync::watch;
 
 use crate::fetch_session::FetchSessions;
@@ -22,8 +23,7 @@ use crate::wire::{StrBytes, text};
 pub(crate) struct Broker {
     pub options: Options,
     pub shards: Shards,
-    pub coordinator: Coordinator,
-    pub share: ShareCoordinator,
+    pub coordinators: Coordinators,
     pub fetch_sessions: FetchSessions,
     pub meter: Meter,
     pub quotas: Quotas,
@@ -33,6 +33,13 @@ pub(crate) struct Broker {
     /// Turns true once when the server is told to stop.
     pub stopping: watch::Receiver<bool>,
     pub started: Instant,
+}
+
+/// The services that answer requests about groups.
+#[derive(Clone)]
+pub struct Coordinators {
+    pub groups: ServiceHandle<Coordinator>,
+    pub share: ServiceHandle<ShareCoordinator>,
 }
 
 #[derive(Clone, Debug)]
@@ -62,6 +69,26 @@ impl Caller {
 }
 
 impl Broker {
+    /// The coordinator of classic groups and consumer groups. Fails with a retriable error while this node does not lead.
+    pub fn coordinator(&self) -> Result<Coordinator, GroupError> {
+        self.coordinators.groups.get().map_err(|_| GroupError::CoordinatorNotAvailable)
+    }
+
+    /// The coordinator of share groups. Fails with a retriable error while this node does not lead.
+    pub fn share(&self) -> Result<ShareCoordinator, ShareError> {
+        Ok(self.coordinators.share.get()?)
+    }
+
+    pub fn is_share_group(&self, group: &GroupId) -> bool {
+        self.share().is_ok_and(|share| share.has_members(group))
+            || self.shards.of_group(group).share_group(group).is_some()
+    }
+
+    /// The effective settings of a share group.
+    pub fn share_settings(&self, group: &GroupId) -> GroupSettings {
+        GroupSettings::of(&self.shards.of_group(group).group_configs(group), &self.options.share)
+    }
+
     /// Notes how long a request of the client kept the server busy: how long it has to wait for the next.
     pub fn throttle_request(&self, caller: &Caller, busy: Duration) -> u32 {
         self.quotas.record_request(&self.shards.catalog(), &caller.client_id, busy, self.monotonic_ms())

@@ -26,10 +26,10 @@ mod quota;
 mod session;
 mod telemetry;
 mod topic_ref;
-mod transaction_timer;
 mod wire;
 mod write_response;
 
+pub use broker::Coordinators;
 pub use handlers::{Row, TABLE, decode_request, find_api};
 pub use listener::Server;
 pub use options::Options;

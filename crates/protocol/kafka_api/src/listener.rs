@@ -6,16 +6,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_group_coordinator::Coordinator;
 use daybook_listen::{Connection, Limits, Listener, Protocol, Task};
 use daybook_shards::Shards;
-use daybook_share_coordinator::ShareCoordinator;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, error, warn};
 
-use crate::broker::{Broker, SharedBroker};
+use crate::broker::{Broker, Coordinators, SharedBroker};
 use crate::fetch_session::FetchSessions;
 use crate::logging_rate_limit::LogLimit;
 use crate::meter::Meter;
@@ -23,7 +20,6 @@ use crate::options::Options;
 use crate::quota::Quotas;
 use crate::session::{End, Session};
 use crate::telemetry::Telemetry;
-use crate::transaction_timer::keep_time;
 
 /// Lines about bad peers: so many in a window of so long.
 const BAD_PEER_LINES_MAX: u32 = 10;
@@ -42,15 +38,13 @@ impl Server {
         addr: SocketAddr,
         options: Options,
         shards: Shards,
-        coordinator: Coordinator,
+        coordinators: Coordinators,
     ) -> io::Result<Self> {
         let limits = Limits { connections_max: options.connections_max, shutdown_grace: options.shutdown_grace };
         let listener = Listener::bind(addr, limits).await?;
         let (stop, stopping) = watch::channel(false);
         let options = options.within_wire_limits();
-        let share = ShareCoordinator::start(options.share.clone(), shards.of_metadata().clone());
         let broker = Broker {
-            share,
             advertised: Broker::endpoint(&options, listener.local_addr().port()),
             fetch_sessions: FetchSessions::new(options.fetch_sessions_max),
             meter: Meter::new(),
@@ -59,7 +53,7 @@ impl Server {
             started: Instant::now(),
             options,
             shards,
-            coordinator,
+            coordinators,
             stopping,
         };
         Ok(Self { listener, broker: Arc::new(broker), stop })
@@ -71,13 +65,12 @@ impl Server {
 
     /// Serves until `shutdown` resolves; then accepts no more, and gives requests in flight `shutdown_grace` to be answered.
     pub async fn run(self, shutdown: impl Future<Output = ()>) {
-        let mut timer = JoinSet::new();
-        timer.spawn(keep_time(Arc::clone(&self.broker)));
         let open = self.listener.accept_until(&Kafka::new(Arc::clone(&self.broker)), shutdown).await;
-        timer.abort_all();
         self.stop.send_replace(true);
         // Members that wait for their group to come together would wait beyond the grace.
-        self.broker.coordinator.close();
+        if let Ok(coordinator) = self.broker.coordinator() {
+            coordinator.close();
+        }
         open.drain().await;
     }
 }

@@ -90,8 +90,10 @@ impl Session {
         let end = self.serve().await.unwrap_or_else(|end| end);
         self.broker.meter.in_flight_bytes.decrement(self.in_flight_bytes as f64);
         // When the server stops, what members have in hand is not given back by them.
-        if !matches!(end, End::Stopping) {
-            self.broker.share.disconnected(ConnectionId(self.number));
+        if !matches!(end, End::Stopping)
+            && let Ok(share) = self.broker.share()
+        {
+            share.disconnected(ConnectionId(self.number));
         }
         end
     }

@@ -2,6 +2,7 @@
 //!
 //! [`Shards`] finds the shard of a topic, group or transaction. Its [`ShardHandle`] proposes commands, reads applied state and
 //! records, and reports whether this node leads. Reads return only committed and applied data, which never changes later.
+//! Work that only a leader may do is a [`Service`].
 
 mod aborted_records;
 mod applied_state;
@@ -10,6 +11,7 @@ mod handle;
 mod picked;
 mod records;
 mod routing;
+mod service;
 mod token;
 mod visible;
 mod watch;
@@ -27,6 +29,7 @@ pub use handle::ShardHandle;
 pub use picked::RecordPicker;
 pub use records::{Fetched, Piece, ReadError};
 pub use routing::Shards;
+pub use service::{Service, ServiceHandle, Services, StopSignal};
 pub use token::Token;
 pub use visible::{VisibleError, VisibleRecords};
 pub use watch::Watch;

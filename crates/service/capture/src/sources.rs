@@ -9,10 +9,9 @@ use async_trait::async_trait;
 use daybook_command::{AlterDefinition, CreateDefinition};
 use daybook_event_store::EventStore;
 use daybook_postgres::CaptureError;
-use daybook_shards::{Definition, DefinitionKind};
+use daybook_shards::{Definition, DefinitionKind, Service, ShardHandle, StopSignal};
 use daybook_source::{SourceColumn, SourceControl, SourceDefinition, SourceStatus, SqlError, TableName};
 use daybook_types::Lsn;
-use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -35,11 +34,9 @@ pub struct Sources {
 struct Inner {
     store: EventStore,
     running: watch::Sender<BTreeMap<String, Running>>,
-    stop: watch::Sender<bool>,
     handle: Handle,
-    /// `None` once it was told to end.
-    runtime: Mutex<Option<Runtime>>,
-    supervisor: Mutex<Option<JoinHandle<()>>>,
+    /// `None` only while it is dropped.
+    runtime: Option<Runtime>,
 }
 
 /// A source's task.
@@ -57,8 +54,8 @@ impl fmt::Debug for Sources {
 }
 
 impl Sources {
-    /// Takes up all that the log defines, and follows it. Sources have threads of their own.
-    pub fn start(store: EventStore) -> std::io::Result<Self> {
+    /// Starts the threads for sources. The sources themselves run as a [`Service`].
+    pub fn new(store: EventStore) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)
             .enable_all()
@@ -67,16 +64,10 @@ impl Sources {
         let inner = Inner {
             store,
             running: watch::Sender::default(),
-            stop: watch::Sender::new(false),
             handle: runtime.handle().clone(),
-            runtime: Mutex::new(Some(runtime)),
-            supervisor: Mutex::default(),
+            runtime: Some(runtime),
         };
-        let sources = Self { inner: Arc::new(inner) };
-        let supervised = Arc::clone(&sources.inner);
-        *sources.inner.supervisor.lock() =
-            Some(sources.inner.handle.spawn(async move { supervised.supervise().await }));
-        Ok(sources)
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Makes the log define these sources as they are given, if it doesn't.
@@ -95,35 +86,29 @@ impl Sources {
         }
         Ok(())
     }
+}
 
-    /// Ends all of them. What they had proposed is decided then.
-    pub async fn close(&self) {
-        self.inner.stop.send_replace(true);
-        let supervisor = self.inner.supervisor.lock().take();
-        if let Some(supervisor) = supervisor
-            && tokio::time::timeout(ENDS_WITHIN, supervisor).await.is_err()
-        {
-            error!("a source did not stop in time; it resumes from its stored progress at the next start");
-        }
-        if let Some(runtime) = self.inner.runtime.lock().take() {
-            runtime.shutdown_background();
-        }
+impl Service for Sources {
+    const NAME: &'static str = "sources";
+    type Api = ();
+
+    fn start(&self, shard: ShardHandle, stop: StopSignal) -> ((), impl Future<Output = ()> + Send + 'static) {
+        ((), Arc::clone(&self.inner).supervise(self.inner.store.through(shard), stop))
     }
 }
 
 /// A runtime can't be waited for where others run; what is left of it ends by itself.
 impl Drop for Inner {
     fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.lock().take() {
+        if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
     }
 }
 
 impl Inner {
-    async fn supervise(self: Arc<Self>) {
+    async fn supervise(self: Arc<Self>, store: EventStore, stop: StopSignal) {
         let mut definitions = self.store.shard().watch_definitions();
-        let mut stop = self.stop.subscribe();
         loop {
             let defined = Arc::clone(&definitions.borrow_and_update());
             let wanted: BTreeMap<&str, &Arc<Definition>> =
@@ -144,12 +129,12 @@ impl Inner {
             }
             for (name, definition) in wanted {
                 if !self.running.borrow().contains_key(name) {
-                    self.begin(definition);
+                    self.begin(&store, definition);
                 }
             }
             tokio::select! {
                 changed = definitions.changed() => if changed.is_err() { break },
-                _ = stop.wait_for(|stops| *stops) => break,
+                () = stop.wait() => break,
             }
         }
         let all: Vec<String> = self.running.borrow().keys().cloned().collect();
@@ -163,7 +148,7 @@ impl Inner {
         }
     }
 
-    fn begin(&self, definition: &Definition) {
+    fn begin(&self, store: &EventStore, definition: &Definition) {
         let source = match SourceDefinition::parse(&definition.text) {
             Ok(source) => Arc::new(source),
             Err(error) => {
@@ -174,7 +159,7 @@ impl Inner {
         let (stop, stopped) = watch::channel(false);
         let status = watch::Sender::default();
         let watched = status.subscribe();
-        let task = Task { store: self.store.clone(), source, status, stop: stopped };
+        let task = Task { store: store.clone(), source, status, stop: stopped };
         let task = self.handle.spawn(task.run());
         let running = Running { altered: definition.altered, status: watched, stop, task };
         self.running.send_modify(|all| {

@@ -43,7 +43,7 @@ impl Task {
             let Err(ended) = self.capture().await else { return };
             let (reason, remedy, stops) = match ended {
                 // The log takes nothing any more.
-                Ended::Propose(ProposeError::Closed) => return,
+                Ended::Propose(ProposeError::Closed | ProposeError::NotLeader) => return,
                 Ended::Capture(error) => (error.what, error.remedy, error.stops),
                 other => (other.to_string(), None, false),
             };

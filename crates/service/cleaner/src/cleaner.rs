@@ -1,16 +1,13 @@
 //! The thread that retains and compacts, and what it works with.
 
 use std::collections::HashMap;
-use std::io;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use daybook_rewrite::Stop;
-use daybook_shards::ShardHandle;
+use daybook_shards::{Service, ShardHandle, StopSignal};
 use daybook_types::PartitionId;
 use daybook_world::Clock;
-use thiserror::Error;
 use tokio::runtime::Handle;
 
 use crate::error::Broken;
@@ -39,15 +36,11 @@ impl Default for Options {
     }
 }
 
-#[derive(Debug, Error)]
-#[error("can't start a thread for retention and compaction: {0}; try again")]
-pub struct StartError(#[source] io::Error);
-
-/// Retention and compaction at work. Dropping it ends them soon; `stop` waits for it.
+/// The service for retention and compaction. It can stop at any point without losing data.
 #[derive(Debug)]
 pub struct Cleaner {
-    stop: Stop,
-    thread: Option<JoinHandle<()>>,
+    pub clock: Arc<dyn Clock>,
+    pub options: Options,
 }
 
 /// Does a piece of work at a time, on the caller's thread, which must not be a runtime's.
@@ -62,34 +55,31 @@ pub struct Worker {
     pub(crate) failed: HashMap<PartitionId, Instant>,
 }
 
-impl Cleaner {
-    /// Starts the thread.
-    ///
-    /// # Panics
-    /// Outside a runtime of tokio.
-    pub fn start(shard: ShardHandle, clock: Arc<dyn Clock>, options: Options) -> Result<Self, StartError> {
-        let worker = Worker::new(shard, clock, options);
-        let stop = worker.stop.clone();
-        let thread =
-            std::thread::Builder::new().name("cleaner".to_owned()).spawn(move || worker.run()).map_err(StartError)?;
-        Ok(Self { stop, thread: Some(thread) })
-    }
+impl Service for Cleaner {
+    const NAME: &'static str = "cleaner";
+    type Api = ();
 
-    /// Ends the work where it is, which loses nothing, and waits until the thread is gone.
-    pub async fn stop(mut self) {
-        self.stop.tell();
-        let Some(thread) = self.thread.take() else { return };
-        // A thread can't be awaited; joining it blocks.
-        let joined = tokio::task::spawn_blocking(move || thread.join()).await;
-        if !matches!(joined, Ok(Ok(()))) {
-            tracing::error!("the thread of retention and compaction panicked");
-        }
+    fn start(&self, shard: ShardHandle, stop: StopSignal) -> ((), impl Future<Output = ()> + Send + 'static) {
+        let worker = Worker::new(shard, Arc::clone(&self.clock), self.options.clone());
+        let work = async move {
+            let guard = StopOnDrop(worker.stop());
+            let thread = tokio::task::spawn_blocking(move || worker.run());
+            stop.wait().await;
+            drop(guard);
+            if let Err(error) = thread.await {
+                tracing::error!(%error, "the thread for retention and compaction panicked");
+            }
+        };
+        ((), work)
     }
 }
 
-impl Drop for Cleaner {
+/// Stops the worker's thread also if the service is cancelled.
+struct StopOnDrop(Stop);
+
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
-        self.stop.tell();
+        self.0.tell();
     }
 }
 

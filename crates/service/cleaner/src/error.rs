@@ -40,8 +40,10 @@ impl Broken {
         matches!(
             self,
             Self::Stopped(_)
-                | Self::Propose(ProposeError::Closed)
-                | Self::Takeover(TakeoverError::Stopped(_) | TakeoverError::Propose(ProposeError::Closed))
+                | Self::Propose(ProposeError::Closed | ProposeError::NotLeader)
+                | Self::Takeover(
+                    TakeoverError::Stopped(_) | TakeoverError::Propose(ProposeError::Closed | ProposeError::NotLeader)
+                )
         )
     }
 }

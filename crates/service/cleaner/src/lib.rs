@@ -15,10 +15,12 @@ mod error;
 mod key_map;
 mod propose_trims;
 mod retention;
+mod transaction_timeout;
 
-pub use cleaner::{Cleaner, Options, StartError, Worker};
+pub use cleaner::{Cleaner, Options, Worker};
 pub use compact::Compacted;
 pub use compaction_plan::{Compactable, Dirty, Plan, groups, plan};
 pub use error::Broken;
 pub use key_map::{ENTRY_BYTES_MAX, KeyMap};
 pub use retention::{Limits, start_kept};
+pub use transaction_timeout::TransactionTimeout;

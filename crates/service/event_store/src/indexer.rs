@@ -8,25 +8,36 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_command::IndexRecords;
 use daybook_record::batches;
-use daybook_shards::ShardHandle;
+use daybook_shards::{Service, ShardHandle, StopSignal};
 use daybook_types::{Offset, PartitionId};
-
-use crate::store::EventStore;
 
 /// Read, and so proposed, at a time.
 const STEP_BYTES: usize = 512 * 1024;
 /// After a step that failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The service that builds the stream index of topics that already hold records.
+#[derive(Debug)]
+pub struct IndexBuilder;
+
+impl Service for IndexBuilder {
+    const NAME: &'static str = "index_builder";
+    type Api = ();
+
+    fn start(&self, shard: ShardHandle, stop: StopSignal) -> ((), impl Future<Output = ()> + Send + 'static) {
+        ((), stop.cancel(keep_indexing(shard)))
+    }
+}
+
 /// Runs until dropped.
-pub async fn keep_indexing(store: EventStore) {
-    let mut building = store.shard.streams().building();
+async fn keep_indexing(shard: ShardHandle) {
+    let mut building = shard.streams().building();
     // An error means that the log is closed.
     while building.wait_for(|building| *building).await.is_ok() {
-        for (topic, found) in store.shard.streams().topics() {
+        for (topic, found) in shard.streams().topics() {
             for (index, from) in found.pending {
                 let partition = PartitionId { topic, index };
-                if let Err(cause) = advance(&store, partition, from).await {
+                if let Err(cause) = advance(&shard, partition, from).await {
                     tracing::warn!(%partition, offset = from.0, %cause, "can't build the index of streams; trying again");
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
@@ -36,20 +47,15 @@ pub async fn keep_indexing(store: EventStore) {
 }
 
 /// Indexes a partition up to its end as of the last step.
-async fn advance(store: &EventStore, partition: PartitionId, mut from: Offset) -> Result<(), String> {
+async fn advance(shard: &ShardHandle, partition: PartitionId, mut from: Offset) -> Result<(), String> {
     loop {
-        let shard = store.shard.clone();
-        let step = tokio::task::spawn_blocking(move || step(&shard, partition, from)).await;
+        let handle = shard.clone();
+        let step = tokio::task::spawn_blocking(move || step(&handle, partition, from)).await;
         let commands = step.map_err(|error| error.to_string())??;
         let Some(last) = commands.last() else { return Ok(()) };
         from = last.to;
-        store.shard.propose_all(commands).await.map_err(|error| error.to_string())?;
-        if store
-            .shard
-            .streams()
-            .topic(partition.topic)
-            .is_none_or(|topic| !topic.pending.contains_key(&partition.index))
-        {
+        shard.propose_all(commands).await.map_err(|error| error.to_string())?;
+        if shard.streams().topic(partition.topic).is_none_or(|topic| !topic.pending.contains_key(&partition.index)) {
             tracing::info!(%partition, "the index of streams is built");
             return Ok(());
         }

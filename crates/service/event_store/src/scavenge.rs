@@ -16,6 +16,7 @@ use daybook_command::ProposeError;
 use daybook_kv::KvError;
 use daybook_rewrite::{Pace, Stop, Stopped, Takeover, TakeoverError};
 use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
+use daybook_shards::{Service, ShardHandle, StopSignal};
 use daybook_types::{Offset, PartitionId, TimestampMs, TopicId};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -85,6 +86,8 @@ pub enum StartScavengeError {
     Running { id: String },
     #[error("can't start a thread for the scavenge: {cause}; try again")]
     Thread { cause: String },
+    #[error("this node does not lead the shard; start the scavenge on the leader")]
+    NotLeader,
 }
 
 /// The run of a store that is at work, or was last.
@@ -100,12 +103,30 @@ impl Default for Scavenger {
     }
 }
 
+/// The service that stops a running scavenge when the term ends. A request starts a scavenge.
+#[derive(Debug)]
+pub struct ScavengeService(pub EventStore);
+
+impl Service for ScavengeService {
+    const NAME: &'static str = "scavenge";
+    type Api = ();
+
+    fn start(&self, _: ShardHandle, stop: StopSignal) -> ((), impl Future<Output = ()> + Send + 'static) {
+        let store = self.0.clone();
+        ((), async move {
+            stop.wait().await;
+            store.stop_scavenge().await;
+        })
+    }
+}
+
 impl EventStore {
     /// Starts a run.
     ///
     /// # Panics
     /// Outside a runtime of tokio.
     pub fn start_scavenge(&self) -> Result<ScavengeReport, StartScavengeError> {
+        let term = self.shard.leads().ok_or(StartScavengeError::NotLeader)?.term;
         let new = ScavengeReport {
             id: Uuid::new_v4().to_string(),
             state: ScavengeState::Running,
@@ -135,7 +156,7 @@ impl EventStore {
         if let Some(id) = running {
             return Err(StartScavengeError::Running { id });
         }
-        let takeover = Takeover::new(self.shard.clone(), Handle::current(), self.scavenger.stop.clone());
+        let takeover = Takeover::new(self.shard.fenced(term), Handle::current(), self.scavenger.stop.clone());
         let run = Run { store: self.clone(), takeover };
         match thread::Builder::new().name("scavenge".to_owned()).spawn(move || run.run()) {
             Ok(_) => Ok(new),
@@ -201,7 +222,9 @@ impl Run {
             Ok(()) => ScavengeState::Finished,
             // The shard has ended, which tells a run to stop too.
             Err(Broken::Stopped(_) | Broken::Takeover(TakeoverError::Stopped(_))) => ScavengeState::Stopped,
-            Err(Broken::Takeover(TakeoverError::Propose(ProposeError::Closed))) => ScavengeState::Stopped,
+            Err(Broken::Takeover(TakeoverError::Propose(ProposeError::Closed | ProposeError::NotLeader))) => {
+                ScavengeState::Stopped
+            }
             Err(error) => ScavengeState::Failed { cause: error.to_string() },
         };
         metrics::gauge!("daybook_scavenge_running").set(0.0);

@@ -31,6 +31,11 @@ impl EventStore {
         Self { shard, options, scavenger: Arc::default() }
     }
 
+    /// The same store, writing through another handle of its shard. A service passes its fenced handle.
+    pub fn through(&self, shard: ShardHandle) -> Self {
+        Self { shard, ..self.clone() }
+    }
+
     pub fn shard(&self) -> &ShardHandle {
         &self.shard
     }

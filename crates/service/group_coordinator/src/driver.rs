@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use daybook_shards::{Service, ShardHandle, StopSignal};
 use daybook_types::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -68,6 +69,23 @@ pub(crate) struct RandomIds;
 impl IdSource for RandomIds {
     fn draw(&mut self) -> String {
         Uuid::new_v4().to_string()
+    }
+}
+
+/// The service that coordinates classic groups and consumer groups. Members join again in each term.
+#[derive(Debug, Default)]
+pub struct GroupService(pub Settings);
+
+impl Service for GroupService {
+    const NAME: &'static str = "group_coordinator";
+    type Api = Coordinator;
+
+    fn start(&self, shard: ShardHandle, stop: StopSignal) -> (Coordinator, impl Future<Output = ()> + Send + 'static) {
+        let coordinator = Coordinator::start(self.0.clone(), Arc::new(move || shard.catalog()));
+        (coordinator.clone(), async move {
+            stop.wait().await;
+            coordinator.close();
+        })
     }
 }
 

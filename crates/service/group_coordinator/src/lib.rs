@@ -48,7 +48,7 @@ pub use consumer::{
     CommitPermit, ConsumerDescription, ConsumerGroup, ConsumerGroupState, ConsumerHeartbeat, ConsumerMemberDescription,
     HeartbeatAnswer,
 };
-pub use driver::{Coordinator, TopicsNow};
+pub use driver::{Coordinator, GroupService, TopicsNow};
 pub use error::GroupError;
 pub use ident::{Generation, InstanceId, MemberId, MonotonicMs};
 pub use request::{JoinRequest, Leaver, MemberClaim, Protocol, SyncRequest};

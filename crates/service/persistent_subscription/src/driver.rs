@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use daybook_command::{DeleteSubscription, PutSubscription, SubscriptionMustBe, SubscriptionRefusal};
 use daybook_event_store::{AppendError, Delete, DeleteKind, EventStore, Expected, ReadError, StreamName};
+use daybook_shards::{Service, ShardHandle, StopSignal};
 use parking_lot::RwLock;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tracing::{error, warn};
@@ -49,6 +50,27 @@ struct Inner {
 struct Running {
     definition: Arc<Definition>,
     requests: mpsc::Sender<Request>,
+}
+
+/// The service that runs the persistent subscriptions. Each term continues from their checkpoints in the log.
+#[derive(Debug)]
+pub struct SubscriptionService(pub EventStore);
+
+impl Service for SubscriptionService {
+    const NAME: &'static str = "persistent_subscriptions";
+    type Api = Subscriptions;
+
+    fn start(
+        &self,
+        shard: ShardHandle,
+        stop: StopSignal,
+    ) -> (Subscriptions, impl Future<Output = ()> + Send + 'static) {
+        let subscriptions = Subscriptions::start(self.0.through(shard));
+        (subscriptions.clone(), async move {
+            stop.wait().await;
+            subscriptions.close().await;
+        })
+    }
 }
 
 impl Subscriptions {

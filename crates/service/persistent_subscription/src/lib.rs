@@ -25,7 +25,7 @@ pub use definition::{
     ALL, BUFFER_MAX, CATEGORY_PREFIX, CONSUMERS_MAX, ConsumerStrategy, Definition, FilterText, Invalid, SLOTS_MAX,
     Settings, Source, StartFrom, SubscriptionName,
 };
-pub use driver::{Consumer, Delivery, Item, Nack, Subscriptions};
+pub use driver::{Consumer, Delivery, Item, Nack, SubscriptionService, Subscriptions};
 pub use error::{Ended, JoinError, ManageError};
 pub use info::{Connection, Info, Profile, Rate};
 

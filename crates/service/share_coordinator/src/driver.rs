@@ -4,11 +4,11 @@
 //! (`partition`); an answer goes out after that. One timer task gives back what was held too long and puts out silent members.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_delivery::MonotonicMs;
-use daybook_shards::ShardHandle;
+use daybook_shards::{Service, ShardHandle, StopSignal};
 use daybook_types::{GroupId, PartitionId, TopicId, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -38,6 +38,7 @@ pub struct ShareCoordinator {
 }
 
 struct Inner {
+    stop: StopSignal,
     settings: Settings,
     shard: ShardHandle,
     groups: Mutex<HashMap<GroupId, Group>>,
@@ -46,7 +47,7 @@ struct Inner {
     /// Counts up whenever something of a group may be had that wasn't before. For groups that somebody fetches in.
     released: Mutex<HashMap<GroupId, watch::Sender<u64>>>,
     start: Instant,
-    timer: Arc<Timer>,
+    timer: Timer,
 }
 
 #[derive(Default)]
@@ -56,33 +57,35 @@ struct Timer {
     wakes_at: Mutex<Option<MonotonicMs>>,
 }
 
-impl ShareCoordinator {
-    /// Needs a tokio runtime for its timer task, which ends with the last clone.
-    pub fn start(settings: Settings, shard: ShardHandle) -> Self {
-        let timer = Arc::new(Timer::default());
+/// The service that coordinates share groups. Each term starts from the delivery state in the log.
+#[derive(Debug)]
+pub struct ShareService(pub Settings);
+
+impl Service for ShareService {
+    const NAME: &'static str = "share_coordinator";
+    type Api = ShareCoordinator;
+
+    fn start(
+        &self,
+        shard: ShardHandle,
+        stop: StopSignal,
+    ) -> (ShareCoordinator, impl Future<Output = ()> + Send + 'static) {
         let inner = Arc::new(Inner {
-            sessions: Mutex::new(Sessions::new(settings.sessions_max)),
-            settings,
+            sessions: Mutex::new(Sessions::new(self.0.sessions_max)),
+            settings: self.0.clone(),
             shard,
+            stop: stop.clone(),
             groups: Mutex::default(),
             partitions: Mutex::default(),
             released: Mutex::default(),
             start: Instant::now(),
-            timer: Arc::clone(&timer),
+            timer: Timer::default(),
         });
-        tokio::spawn(keep_time(Arc::downgrade(&inner), timer));
-        Self { inner }
+        (ShareCoordinator { inner: Arc::clone(&inner) }, stop.cancel(keep_time(inner)))
     }
+}
 
-    pub fn settings(&self) -> &Settings {
-        &self.inner.settings
-    }
-
-    /// What a group's configs come to.
-    pub fn group_settings(&self, group: &GroupId) -> GroupSettings {
-        self.inner.group_settings(group)
-    }
-
+impl ShareCoordinator {
     /// A member joins, stays or leaves. Who leaves keeps its share session: its last acknowledgements take another connection and
     /// may come after it has taken leave.
     pub fn heartbeat(&self, group: &GroupId, beat: Heartbeat) -> Result<Heartbeaten, ShareError> {
@@ -222,18 +225,10 @@ impl Inner {
     }
 }
 
-impl Drop for Inner {
-    fn drop(&mut self) {
-        self.timer.notify.notify_one();
-    }
-}
-
-async fn keep_time(inner: Weak<Inner>, timer: Arc<Timer>) {
+async fn keep_time(inner: Arc<Inner>) {
+    let (timer, start) = (&inner.timer, inner.start);
     loop {
-        let (next_deadline, start) = {
-            let Some(inner) = inner.upgrade() else { return };
-            (inner.tick(), inner.start)
-        };
+        let next_deadline = inner.tick();
         // A deadline too far for the clock is as good as none.
         let wakes_at = next_deadline.and_then(|deadline| start.checked_add(Duration::from_millis(deadline.0)));
         match wakes_at {

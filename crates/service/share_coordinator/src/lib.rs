@@ -20,7 +20,7 @@ mod settings;
 
 pub use driver::{
     AcknowledgeAsk, AlterOutcome, Described, FetchAsk, Fetched, GroupInfo, KeptOffset, MemberInfo, ShareCoordinator,
-    Taken,
+    ShareService, Taken,
 };
 pub use error::ShareError;
 pub use ident::MemberId;

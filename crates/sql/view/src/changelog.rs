@@ -4,13 +4,17 @@
 //! Exactly once: what a step changes goes out as one proposal, hence as one entry, whole or not at all; and it bears the position it
 //! brings the view to. A runner that opens an older checkpoint finds the topic's last position, goes there without writing, since
 //! what lies between was written, and writes from there on. See docs/decisions.
+//!
+//! Only the leader writes. Without leadership the view stays current in memory but writes no checkpoint, because a checkpoint
+//! must never be ahead of the topic. In the next term the view is opened from its checkpoint again.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use daybook_command::{AppendBatch, CreateTopic, TopicRefusal};
+use daybook_command::{AppendBatch, AppendRefusal, Appended, CreateTopic, ProposeError, TopicRefusal};
 use daybook_dataflow::ZBatch;
 use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, partition_of_key, records};
+use daybook_shards::{Service, ShardHandle, StopSignal};
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId, TopicName};
 use daybook_value::{JsonRows, JsonStyle};
 
@@ -32,6 +36,8 @@ const READ_BYTES: usize = 1024 * 1024;
 
 /// The topic, and how much of the changes is in it.
 pub(crate) struct Changelog {
+    /// Fenced to the term in which the topic was searched.
+    shard: ShardHandle,
     topic: TopicId,
     name: String,
     partitions: i32,
@@ -51,12 +57,27 @@ struct Emitted {
     position: Position,
 }
 
+/// The service that lets views write changelog topics. Each view writes from its own thread, through the fenced handle.
+pub(crate) struct ChangelogService;
+
+impl Service for ChangelogService {
+    const NAME: &'static str = "changelog_topics";
+    type Api = ShardHandle;
+
+    fn start(&self, shard: ShardHandle, _: StopSignal) -> (ShardHandle, impl Future<Output = ()> + Send + 'static) {
+        (shard, std::future::ready(()))
+    }
+}
+
 impl Changelog {
     /// Makes the topic if it is missing, and finds what is in it.
-    pub fn open(runner: &Runner, name: &str, partitions: i32, emitted: u64) -> Result<Self, RunError> {
-        let topic = make_topic(runner, name, partitions)?;
+    ///
+    /// Returns `None` if this node does not lead.
+    pub fn open(runner: &Runner, name: &str, partitions: i32, emitted: u64) -> Result<Option<Self>, RunError> {
+        let Ok(shard) = runner.changelog_writer.get() else { return Ok(None) };
+        let Some(topic) = make_topic(&shard, name, partitions)? else { return Ok(None) };
         let mut changelog =
-            Self { topic, name: name.to_owned(), partitions, version: runner.version, emitted, ahead: None };
+            Self { shard, topic, name: name.to_owned(), partitions, version: runner.version, emitted, ahead: None };
         let catalog = runner.shard.catalog();
         let known = catalog.topic_by_id(topic).ok_or_else(|| changelog.gone())?;
         changelog.partitions = known.partitions;
@@ -67,7 +88,7 @@ impl Changelog {
                 changelog.ahead = Some(found);
             }
         }
-        Ok(changelog)
+        Ok(Some(changelog))
     }
 
     pub fn emitted(&self) -> u64 {
@@ -171,7 +192,15 @@ impl Live<'_> {
             })?;
             commands.push(AppendBatch { partition, batch });
         }
-        append(self.runner, changelog, commands)
+        match futures::executor::block_on(changelog.shard.propose_all(commands)) {
+            Err(ProposeError::NotLeader | ProposeError::Unknown)
+                if self.runner.shard.status().borrow().failure.is_none() =>
+            {
+                (self.changelog, self.is_changelog_suspended) = (None, true);
+                Ok(())
+            }
+            applied => check_appended(changelog, applied),
+        }
     }
 
     /// What became of each key that `changes` touch.
@@ -213,8 +242,10 @@ struct LastRow {
     count: i64,
 }
 
-fn append(runner: &Runner, changelog: &Changelog, commands: Vec<AppendBatch>) -> Result<(), RunError> {
-    let applied = futures::executor::block_on(runner.shard.propose_all(commands));
+fn check_appended(
+    changelog: &Changelog,
+    applied: Result<Vec<Result<Appended, AppendRefusal>>, ProposeError>,
+) -> Result<(), RunError> {
     let applied = applied.map_err(|error| {
         RunError::Stalled(format!(
             "its changelog topic can't be written: {error}; the view resumes when the server is restarted"
@@ -223,7 +254,7 @@ fn append(runner: &Runner, changelog: &Changelog, commands: Vec<AppendBatch>) ->
     for outcome in applied {
         match outcome {
             Ok(_) => {}
-            Err(daybook_command::AppendRefusal::UnknownPartition { .. }) => {
+            Err(AppendRefusal::UnknownPartition { .. }) => {
                 return Err(changelog.gone());
             }
             Err(refusal) => {
@@ -239,7 +270,9 @@ fn append(runner: &Runner, changelog: &Changelog, commands: Vec<AppendBatch>) ->
 
 /// The topic. The command also stands behind everything that was ever proposed before it, so that what is found in the topic
 /// afterwards is all there will be.
-fn make_topic(runner: &Runner, name: &str, partitions: i32) -> Result<TopicId, RunError> {
+///
+/// Returns `None` if the term has ended.
+fn make_topic(shard: &ShardHandle, name: &str, partitions: i32) -> Result<Option<TopicId>, RunError> {
     let legal = TopicName::new(name).map_err(|error| {
         RunError::Stalled(format!(
             "\"{name}\" is not a valid changelog topic name: {error}; drop the view and create it with another topic"
@@ -248,16 +281,19 @@ fn make_topic(runner: &Runner, name: &str, partitions: i32) -> Result<TopicId, R
     let id = TopicId(uuid::Uuid::new_v4());
     let configs = vec![("cleanup.policy".to_owned(), "compact".to_owned())];
     let create = CreateTopic { id, name: legal, partitions, configs };
-    let applied = futures::executor::block_on(async { runner.shard.submit(create).await?.await });
+    let applied = futures::executor::block_on(async { shard.submit(create).await?.await });
+    if applied == Err(ProposeError::NotLeader) {
+        return Ok(None);
+    }
     let applied = applied.map_err(|error| {
         RunError::Stalled(format!(
             "its changelog topic can't be created: {error}; the view resumes when the server is restarted"
         ))
     })?;
-    futures::executor::block_on(runner.shard.wait_applied(applied.lsn));
+    futures::executor::block_on(shard.wait_applied(applied.lsn));
     match applied.answer {
-        Ok(()) => Ok(id),
-        Err(TopicRefusal::Exists { id, .. }) => Ok(id),
+        Ok(()) => Ok(Some(id)),
+        Err(TopicRefusal::Exists { id, .. }) => Ok(Some(id)),
         Err(refusal) => Err(RunError::Stalled(format!(
             "its changelog topic \"{name}\" can't be created: {refusal}; drop the view and create it with another \
              topic"

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use daybook_shards::ShardHandle;
+use daybook_shards::{ServiceHandle, ShardHandle};
 use daybook_types::{Lsn, TimestampMs};
 use thiserror::Error;
 use tokio::sync::watch;
@@ -37,6 +37,7 @@ pub(crate) struct Runner {
     /// Tells this definition from an earlier or later one of the same name.
     pub version: Lsn,
     pub shard: ShardHandle,
+    pub changelog_writer: ServiceHandle<ShardHandle>,
     pub dir: PathBuf,
     pub options: ViewOptions,
 }
@@ -56,6 +57,9 @@ pub(crate) enum RunError {
     /// A disk, say, does not do what it should: the same, until that is mended.
     #[error("{0}")]
     Hindered(String),
+    /// This node leads again. The view continues from its checkpoint to write the changes that its changelog topic lacks.
+    #[error("a new term has begun")]
+    NewTerm,
     /// It was told to.
     #[error("stopped")]
     Stopped,
@@ -116,6 +120,11 @@ impl Runner {
                          server, or drop the view and create it again"
                     )));
                 }
+                Err(RunError::NewTerm) => {
+                    if self.rest(ViewState::Opening, Duration::ZERO) {
+                        return Err(RunError::Stopped);
+                    }
+                }
                 ended => return ended,
             }
         }
@@ -130,6 +139,9 @@ impl Runner {
                 Stop::Not => {}
                 Stop::Close => return live.checkpoint(),
                 Stop::Abandon | Stop::Drop => return Err(RunError::Stopped),
+            }
+            if live.is_changelog_suspended && self.changelog_writer.get().is_ok() {
+                return Err(RunError::NewTerm);
             }
             applied.borrow_and_update();
             let began = Instant::now();

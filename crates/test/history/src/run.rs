@@ -7,17 +7,16 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use daybook_apply::ShardState;
-use daybook_event_store::EventStore;
+use daybook_event_store::IndexBuilder;
 use daybook_partition::Fate;
 use daybook_record::{BatchHeader, STAMP_BYTES, stamp};
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
-use daybook_shards::{Order, ShardHandle};
+use daybook_shards::{Order, Services, ShardHandle};
 use daybook_sim::FaultDisk;
 use daybook_types::{LeaderEpoch, NodeId, Offset, PartitionId, Position, ShardId, StreamVersion, TopicId};
 use daybook_wal::{Options as WalOptions, SyncPolicy};
 use daybook_world::{Disk, RealClock};
 use tempfile::TempDir;
-use tokio::task::JoinHandle;
 
 use crate::journal::{Journal, Journaled};
 use crate::workload::Acknowledged;
@@ -35,7 +34,7 @@ pub struct Running {
     pub log: Shard,
     pub shard: ShardHandle,
     pub posted: Journaled,
-    indexer: JoinHandle<()>,
+    services: Services,
 }
 
 impl Default for Machine {
@@ -69,9 +68,9 @@ impl Machine {
         };
         let log = Shard::start(storage, posted.clone(), Arc::new(RealClock), options).await.expect("the shard starts");
         let shard = shard.connected(log.sender(), log.status());
-        let store = EventStore::new(shard.clone(), daybook_event_store::Options::default());
-        let indexer = tokio::spawn(daybook_event_store::keep_indexing(store));
-        Running { log, shard, posted, indexer }
+        let mut services = Services::new(shard.clone());
+        services.add(IndexBuilder);
+        Running { log, shard, posted, services }
     }
 
     /// Cuts the power under a running shard and leaves what the next start finds.
@@ -91,10 +90,8 @@ impl Running {
 
     /// An orderly stop.
     pub async fn stop(self) {
-        let Self { log, shard, posted, indexer } = self;
-        indexer.abort();
-        // It may be at work on a reader; that ends with it.
-        let _ = indexer.await;
+        let Self { log, shard, posted, services } = self;
+        services.stop().await;
         log.stop().await;
         drop((shard, posted));
     }

@@ -73,3 +73,6 @@ impl TestShard {
         self.dir
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -78,6 +78,7 @@ impl From<StartScavengeError> for Problem {
             StartScavengeError::Running { id } => {
                 Self::new(StatusCode::CONFLICT, "scavenge-running", "a scavenge is running", detail).with("id", id)
             }
+            StartScavengeError::NotLeader => ProposeError::NotLeader.into(),
             StartScavengeError::Thread { .. } => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the scavenge cannot be started now", detail)
             }

@@ -33,7 +33,9 @@ impl OperationsService for Operations {
         match self.0.start_scavenge() {
             Ok(report) => Ok(scavenge(report.id, ScavengeResult::Started)),
             Err(StartScavengeError::Running { id }) => Ok(scavenge(id, ScavengeResult::InProgress)),
-            Err(error @ StartScavengeError::Thread { .. }) => Err(Status::unavailable(error.to_string())),
+            Err(error @ (StartScavengeError::Thread { .. } | StartScavengeError::NotLeader)) => {
+                Err(Status::unavailable(error.to_string()))
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! The service `event_store.client.persistent_subscriptions.PersistentSubscriptions`, over `daybook_persistent_subscription`.
 
 use daybook_persistent_subscription::{Source, SubscriptionName, Subscriptions};
+use daybook_shards::ServiceHandle;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
@@ -24,13 +25,19 @@ mod settings;
 mod tests;
 
 /// The service, to be mounted beside the others.
-pub fn server(subscriptions: Subscriptions, options: Options) -> PersistentSubscriptionsServer<Service> {
+pub fn server(subscriptions: ServiceHandle<Subscriptions>, options: Options) -> PersistentSubscriptionsServer<Service> {
     PersistentSubscriptionsServer::new(Service { subscriptions, options })
 }
 
 pub struct Service {
-    subscriptions: Subscriptions,
+    subscriptions: ServiceHandle<Subscriptions>,
     options: Options,
+}
+
+impl Service {
+    fn subscriptions(&self) -> Result<Subscriptions, Status> {
+        self.subscriptions.get().map_err(|error| Status::unavailable(error.to_string()))
+    }
 }
 
 #[async_trait]
@@ -40,37 +47,37 @@ impl PersistentSubscriptions for Service {
     async fn create(&self, request: Request<CreateReq>) -> Result<Response<CreateResp>, Status> {
         let definition = settings::to_create(request.into_inner())?;
         let name = definition.name();
-        self.subscriptions.create(definition).await.map_err(|error| refusal::of_manage(&error, &name))?;
+        self.subscriptions()?.create(definition).await.map_err(|error| refusal::of_manage(&error, &name))?;
         Ok(Response::new(CreateResp {}))
     }
 
     async fn update(&self, request: Request<UpdateReq>) -> Result<Response<UpdateResp>, Status> {
         let definition = settings::to_update(request.into_inner())?;
         let name = definition.name();
-        self.subscriptions.update(definition).await.map_err(|error| refusal::of_manage(&error, &name))?;
+        self.subscriptions()?.update(definition).await.map_err(|error| refusal::of_manage(&error, &name))?;
         Ok(Response::new(UpdateResp {}))
     }
 
     async fn delete(&self, request: Request<DeleteReq>) -> Result<Response<DeleteResp>, Status> {
         let name = name::to_delete(request.into_inner())?;
-        self.subscriptions.delete(&name).await.map_err(|error| refusal::of_manage(&error, &name))?;
+        self.subscriptions()?.delete(&name).await.map_err(|error| refusal::of_manage(&error, &name))?;
         Ok(Response::new(DeleteResp {}))
     }
 
     async fn read(&self, request: Request<Streaming<ReadReq>>) -> Result<Response<Self::ReadStream>, Status> {
-        read::read(&self.subscriptions, &self.options, request).await.map(Response::new)
+        read::read(&self.subscriptions()?, &self.options, request).await.map(Response::new)
     }
 
     async fn get_info(&self, request: Request<GetInfoReq>) -> Result<Response<GetInfoResp>, Status> {
         let name = name::to_get_info(request.into_inner())?;
-        let info = self.subscriptions.info(&name).await.map_err(|error| refusal::of_manage(&error, &name))?;
+        let info = self.subscriptions()?.info(&name).await.map_err(|error| refusal::of_manage(&error, &name))?;
         Ok(Response::new(GetInfoResp { subscription_info: Some(info::message(info)) }))
     }
 
     async fn list(&self, request: Request<ListReq>) -> Result<Response<ListResp>, Status> {
         let source = name::to_list(request.into_inner())?;
         let name = SubscriptionName::new(source.as_deref().unwrap_or_default(), "");
-        let infos = self.subscriptions.list(source.as_deref()).await;
+        let infos = self.subscriptions()?.list(source.as_deref()).await;
         let infos = infos.map_err(|error| refusal::of_manage(&error, &name))?;
         if infos.is_empty() && source.is_some() {
             return Err(refusal::unknown(&name));
@@ -80,7 +87,7 @@ impl PersistentSubscriptions for Service {
 
     async fn replay_parked(&self, request: Request<ReplayParkedReq>) -> Result<Response<ReplayParkedResp>, Status> {
         let (name, limit) = name::to_replay(request.into_inner())?;
-        let replayed = self.subscriptions.replay_parked(&name, limit).await;
+        let replayed = self.subscriptions()?.replay_parked(&name, limit).await;
         replayed.map_err(|error| refusal::of_manage(&error, &name))?;
         Ok(Response::new(ReplayParkedResp {}))
     }
@@ -90,14 +97,14 @@ impl PersistentSubscriptions for Service {
         request: Request<TruncateParkedReq>,
     ) -> Result<Response<TruncateParkedResp>, Status> {
         let (name, limit) = name::to_truncate(request.into_inner())?;
-        let truncated = self.subscriptions.truncate_parked(&name, limit).await;
+        let truncated = self.subscriptions()?.truncate_parked(&name, limit).await;
         truncated.map_err(|error| refusal::of_manage(&error, &name))?;
         Ok(Response::new(TruncateParkedResp {}))
     }
 
     async fn restart_subsystem(&self, _request: Request<Empty>) -> Result<Response<Empty>, Status> {
         let name = SubscriptionName::new("", "");
-        self.subscriptions.restart().await.map_err(|error| refusal::of_manage(&error, &name))?;
+        self.subscriptions()?.restart().await.map_err(|error| refusal::of_manage(&error, &name))?;
         Ok(Response::new(Empty {}))
     }
 }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use daybook_event_store::EventStore;
+use daybook_persistent_subscription::{SubscriptionService, Subscriptions};
+use daybook_shards::{ServiceHandle, Services};
 use daybook_test_shard::TestShard;
 
 /// No test waits longer for anything; it is no measure of anything.
@@ -10,6 +12,8 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub store: EventStore,
+    pub subscriptions: ServiceHandle<Subscriptions>,
+    _services: Services,
     _log: TestShard,
 }
 
@@ -17,6 +21,8 @@ impl Node {
     pub async fn start() -> Self {
         let log = TestShard::start().await;
         let store = EventStore::new(log.handle(), daybook_event_store::Options::default());
-        Self { store, _log: log }
+        let mut services = Services::new(log.handle());
+        let subscriptions = services.add(SubscriptionService(store.clone()));
+        Self { store, subscriptions, _services: services, _log: log }
     }
 }

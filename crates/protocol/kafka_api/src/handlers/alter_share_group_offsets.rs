@@ -29,7 +29,7 @@ pub(super) async fn handle(
     }
     let mut starts: Vec<_> = starts.into_iter().collect();
     starts.sort_unstable();
-    let altered = match broker.share.alter_offsets(&group_id(&request.group_id), starts).await {
+    let altered = match async { broker.share()?.alter_offsets(&group_id(&request.group_id), starts).await }.await {
         Ok(altered) => altered,
         Err(error) => return refused(&error),
     };

@@ -26,7 +26,7 @@ pub(super) async fn handle(
     // Told once each: the answer can't be made larger than the groups are by asking for the same ones again.
     let mut seen = HashSet::new();
     let groups = request.group_ids.iter().filter(|asked| seen.insert(*asked)).map(|asked| {
-        let group = match broker.coordinator.describe_consumer(&group_id(asked)) {
+        let group = match broker.coordinator().and_then(|coordinator| coordinator.describe_consumer(&group_id(asked))) {
             Ok(Some(group)) if request.include_authorized_operations => {
                 described(&catalog, &group).with_authorized_operations(authorized_operations::GROUP)
             }

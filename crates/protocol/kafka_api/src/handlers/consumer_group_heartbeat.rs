@@ -22,10 +22,10 @@ pub(super) async fn handle(
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     let asked = asked(broker, caller, &request);
-    if broker.share.is_known(&asked.group) {
+    if broker.is_share_group(&asked.group) {
         return refused(GroupError::NotConsumerGroup);
     }
-    match broker.coordinator.consumer_heartbeat(&asked) {
+    match broker.coordinator().and_then(|coordinator| coordinator.consumer_heartbeat(&asked)) {
         Ok(answer) => accepted(&answer),
         Err(error) => refused(error),
     }

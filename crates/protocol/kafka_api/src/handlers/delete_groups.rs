@@ -18,11 +18,14 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DeleteGro
 }
 
 async fn delete(broker: &Broker, group: GroupId) -> Result<(), ErrorCode> {
-    if broker.share.is_known(&group) {
-        return broker.share.delete(&group, None).await.map_err(|error| error_code::of_share(&error));
+    if broker.is_share_group(&group) {
+        return async { broker.share()?.delete(&group, None).await }
+            .await
+            .map_err(|error| error_code::of_share(&error));
     }
-    broker.coordinator.may_delete(&group).map_err(error_code::of_group)?;
-    let was_remembered = broker.coordinator.listed(&group).map_err(error_code::of_group)?.is_some();
+    let coordinator = broker.coordinator().map_err(error_code::of_group)?;
+    coordinator.may_delete(&group).map_err(error_code::of_group)?;
+    let was_remembered = coordinator.listed(&group).map_err(error_code::of_group)?.is_some();
     let command = DeleteGroup { group: group.clone() };
     let outcome = broker
         .shards
@@ -31,7 +34,7 @@ async fn delete(broker: &Broker, group: GroupId) -> Result<(), ErrorCode> {
         .await
         .map_err(|error| error_code::of_propose_to_coordinator(&error))?;
     // Somebody may have joined meanwhile; then the group stands, and starts without offsets.
-    broker.coordinator.remove(&group).map_err(error_code::of_group)?;
+    coordinator.remove(&group).map_err(error_code::of_group)?;
     match outcome {
         Ok(()) => Ok(()),
         Err(_) if was_remembered => Ok(()),

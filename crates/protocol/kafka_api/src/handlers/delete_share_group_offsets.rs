@@ -15,13 +15,13 @@ pub(super) async fn handle(
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
     let group = group_id(&request.group_id);
-    if !broker.share.is_known(&group) {
+    if !broker.is_share_group(&group) {
         return refused(&ShareError::UnknownGroup { group });
     }
     let catalog = broker.shards.catalog();
     let topics: Vec<_> = request.topics.iter().map(|asked| catalog.topic(&asked.topic_name.0)).collect();
     let partitions = topics.iter().flatten().flat_map(|topic| topic.partition_ids()).collect();
-    if let Err(error) = broker.share.delete(&group, Some(partitions)).await {
+    if let Err(error) = async { broker.share()?.delete(&group, Some(partitions)).await }.await {
         return refused(&error);
     }
     let told = request.topics.iter().zip(&topics).map(|(asked, topic)| {

@@ -22,12 +22,12 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeGr
     let mut seen = HashSet::new();
     let groups = request.groups.iter().filter(|asked| seen.insert(*asked)).map(|asked| {
         let id = group_id(asked);
-        if let Ok(Some(listed)) = broker.coordinator.listed(&id)
+        if let Ok(Some(listed)) = broker.coordinator().and_then(|coordinator| coordinator.listed(&id))
             && listed.kind != GroupKind::Classic
         {
             return of_another_kind(caller.version).with_group_id(asked.clone());
         }
-        let known = broker.coordinator.describe(&id);
+        let known = broker.coordinator().and_then(|coordinator| coordinator.describe(&id));
         let offsets_type = || broker.shards.of_group(&id).group_offsets(&id).map(|offsets| offsets.protocol_type);
         let group = describe(caller.version, known, offsets_type).with_group_id(asked.clone());
         let shows_operations = request.include_authorized_operations && group.error_code == 0;

@@ -68,7 +68,7 @@ pub(super) async fn answer(
 }
 
 fn topics(broker: &Broker, asked: &DescribeShareGroupOffsetsRequestGroup) -> Result<Vec<Topic>, ShareError> {
-    let kept = broker.share.offsets(&group_id(&asked.group_id))?;
+    let kept = broker.share().and_then(|share| share.offsets(&group_id(&asked.group_id)))?;
     let catalog = broker.shards.catalog();
     let Some(names) = &asked.topics else {
         let of_topic = |of_topic: &[KeptOffset]| {

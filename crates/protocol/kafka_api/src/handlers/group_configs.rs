@@ -29,7 +29,7 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Told>, Refusal
     let told = |definition: &'static Definition| Told {
         definition,
         own: own.remove(definition.name),
-        default: definition.default(broker.share.settings()),
+        default: definition.default(&broker.options.share),
         kind: match definition.kind {
             Kind::Flag => ConfigKind::Boolean,
             Kind::Int => ConfigKind::Int,
@@ -42,7 +42,7 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Told>, Refusal
 /// Whether a group may have all of these.
 pub(super) fn check(broker: &Broker, configs: &BTreeMap<String, String>) -> Result<(), Refusal> {
     configs.iter().try_for_each(|(name, value)| {
-        config::check(name, value, broker.share.settings())
+        config::check(name, value, &broker.options.share)
             .map_err(|refusal| Refusal::new(ErrorCode::InvalidConfig, refusal.to_string()))
     })
 }

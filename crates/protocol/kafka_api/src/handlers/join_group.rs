@@ -18,11 +18,15 @@ const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: JoinGroupRequest) -> JoinGroupResponse {
     let asked = asked(caller, &request);
-    if broker.share.is_known(&asked.group) {
+    if broker.is_share_group(&asked.group) {
         let error = GroupError::InconsistentGroupProtocol;
         return refusal(caller.version, &JoinRefused { error, member: MemberId::new("") });
     }
-    match broker.coordinator.join(asked).await {
+    let coordinator = match broker.coordinator() {
+        Ok(coordinator) => coordinator,
+        Err(error) => return refusal(caller.version, &JoinRefused { error, member: asked.member }),
+    };
+    match coordinator.join(asked).await {
         Ok(joined) => accepted(&joined),
         Err(refused) => refusal(caller.version, &refused),
     }

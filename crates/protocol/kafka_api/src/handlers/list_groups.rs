@@ -16,10 +16,18 @@ use crate::wire::{StrBytes, text};
 const SHARE_TYPE: &str = "share";
 
 pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
-    let mut response =
-        answer(&request, broker.coordinator.list(), broker.shards.all().flat_map(|shard| shard.groups()).collect());
+    let mut response = answer(
+        &request,
+        broker.coordinator().and_then(|coordinator| coordinator.list()),
+        broker.shards.all().flat_map(|shard| shard.groups()).collect(),
+    );
     if response.error_code == 0 && passes(&request.types_filter, SHARE_TYPE) {
-        response.groups.extend(broker.share.list().iter().filter_map(|group| listed_share_group(&request, group)));
+        match broker.share() {
+            Ok(share) => {
+                response.groups.extend(share.list().iter().filter_map(|group| listed_share_group(&request, group)))
+            }
+            Err(error) => response.error_code = error_code::code(Some(error_code::of_share(&error))),
+        }
     }
     response
 }

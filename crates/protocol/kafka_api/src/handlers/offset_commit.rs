@@ -22,7 +22,9 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetComm
         generation: Generation(request.generation_id_or_member_epoch),
     };
     let permit = check_kind(broker, &group).and_then(|()| {
-        let permit = broker.coordinator.check_commit(&group, &claim, caller.version >= EPOCHS_FROM);
+        let permit = broker
+            .coordinator()
+            .and_then(|coordinator| coordinator.check_commit(&group, &claim, caller.version >= EPOCHS_FROM));
         permit.map_err(error_code::of_group)
     });
     let topics = request.topics.into_iter().map(|OffsetCommitRequestTopic { name, partitions, .. }| {

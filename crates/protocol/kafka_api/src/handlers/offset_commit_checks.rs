@@ -74,12 +74,12 @@ impl Outcomes {
 
 /// Share groups commit no offsets; what they have come to is kept otherwise.
 pub(super) fn check_kind(broker: &Broker, group: &GroupId) -> Result<(), ErrorCode> {
-    if broker.share.is_known(group) { Err(ErrorCode::GroupIdNotFound) } else { Ok(()) }
+    if broker.is_share_group(group) { Err(ErrorCode::GroupIdNotFound) } else { Ok(()) }
 }
 
 /// The protocol type that is kept with the group's offsets, for who lists groups when it has no members.
 pub(super) fn protocol_type(broker: &Broker, group: &GroupId) -> String {
-    match broker.coordinator.listed(group) {
+    match broker.coordinator().and_then(|coordinator| coordinator.listed(group)) {
         Ok(Some(listed)) => listed.protocol_type.to_string(),
         _ => String::new(),
     }

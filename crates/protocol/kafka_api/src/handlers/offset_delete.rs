@@ -30,8 +30,9 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: OffsetDel
 /// Tells what can't be deleted from what can.
 fn sort(broker: &Broker, group: &GroupId, request: OffsetDeleteRequest) -> Result<Outcomes, ErrorCode> {
     let names: Vec<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
-    let subscribed = broker.coordinator.subscribed(group, &names).map_err(error_code::of_group)?;
-    let is_known = broker.coordinator.listed(group).map_err(error_code::of_group)?.is_some();
+    let coordinator = broker.coordinator().map_err(error_code::of_group)?;
+    let subscribed = coordinator.subscribed(group, &names).map_err(error_code::of_group)?;
+    let is_known = coordinator.listed(group).map_err(error_code::of_group)?.is_some();
     if !is_known && broker.shards.of_group(group).group_offsets(group).is_none() {
         return Err(ErrorCode::GroupIdNotFound);
     }

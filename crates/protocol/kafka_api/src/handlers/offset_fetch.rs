@@ -59,7 +59,10 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetFetc
 fn error_of(broker: &Broker, asked: &OffsetFetchRequestGroup) -> Option<ErrorCode> {
     let member = asked.member_id.as_ref().filter(|_| asked.member_epoch >= 0)?;
     let group = GroupId::new(&asked.group_id.0);
-    match broker.coordinator.check_fetch(&group, &member_id(member), Generation(asked.member_epoch)) {
+    match broker
+        .coordinator()
+        .and_then(|coordinator| coordinator.check_fetch(&group, &member_id(member), Generation(asked.member_epoch)))
+    {
         Err(error) => Some(error_code::of_group(error)),
         Ok(Some(())) => None,
         Ok(None) => {

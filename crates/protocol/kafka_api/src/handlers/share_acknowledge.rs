@@ -35,7 +35,7 @@ pub(super) async fn answer(
     response.throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
     let mut answer = wire::encode(correlation_id, LIBRARY_VERSION, &response)?;
     if caller.version > LIBRARY_VERSION {
-        let settings = broker.share.group_settings(&daybook_types::GroupId::new(&group.0));
+        let settings = broker.share_settings(&daybook_types::GroupId::new(&group.0));
         let lock_ms = i32::try_from(settings.rules.lock_ms).unwrap_or(i32::MAX);
         answer = wire::share_v2::acknowledged_as_v2(&answer, lock_ms);
     }
@@ -47,10 +47,14 @@ async fn handle(broker: &Broker, request: ShareAcknowledgeRequest, renews: bool)
         Ok(who) => who,
         Err(error) => return ShareAcknowledgeResponse::default().with_error_code(error_code::code(Some(error))),
     };
-    if let Err(error) = broker.share.begin_acknowledge(&group, &member, request.share_session_epoch) {
+    let share = match broker.share() {
+        Ok(share) => share,
+        Err(error) => return refused(&error),
+    };
+    if let Err(error) = share.begin_acknowledge(&group, &member, request.share_session_epoch) {
         return refused(&error);
     }
-    let renews = renews && broker.share.group_settings(&group).renew;
+    let renews = renews && broker.share_settings(&group).renew;
     let mut outcomes: HashMap<PartitionId, Option<ErrorCode>> = HashMap::new();
     let mut asks: Vec<AcknowledgeAsk> = Vec::new();
     for topic in &request.topics {
@@ -73,11 +77,11 @@ async fn handle(broker: &Broker, request: ShareAcknowledgeRequest, renews: bool)
             }
         }
     }
-    for (at, outcome) in broker.share.acknowledge(&group, &member, asks).await {
+    for (at, outcome) in share.acknowledge(&group, &member, asks).await {
         outcomes.insert(at, outcome.err().map(|error| code_of(broker, at, &error)));
     }
     if request.share_session_epoch == EPOCH_FINAL {
-        broker.share.end_session(&group, &member);
+        share.end_session(&group, &member);
     }
     let topic = |topic: &crate::wire::messages::share_acknowledge_request::AcknowledgeTopic| {
         let one = |asked: &crate::wire::messages::share_acknowledge_request::AcknowledgePartition| {

@@ -5,7 +5,7 @@ mod encode;
 use std::time::Duration;
 
 use daybook_share_coordinator::core::{ConnectionId, SessionAsk, SessionKey};
-use daybook_share_coordinator::{AcknowledgeAsk, FetchAsk, Fetched, MemberId, ShareError};
+use daybook_share_coordinator::{AcknowledgeAsk, FetchAsk, Fetched, MemberId, ShareCoordinator, ShareError};
 use daybook_types::{GroupId, PartitionId};
 use indexmap::IndexMap;
 
@@ -65,11 +65,12 @@ async fn handle(
     }
     let refused = |error: &ShareError| (error_code::of_share(error), Some(error.to_string()));
     let key = SessionKey { group: group.clone(), member: member.clone() };
-    let partitions = broker.share.begin_fetch(&key, session_ask(caller, request)).map_err(|error| refused(&error))?;
-    let settings = broker.share.group_settings(&group);
-    let mut told = acknowledge(broker, &group, &member, request, extras.renews && settings.renew).await;
+    let share = broker.share().map_err(|error| refused(&error))?;
+    let partitions = share.begin_fetch(&key, session_ask(caller, request)).map_err(|error| refused(&error))?;
+    let settings = broker.share_settings(&group);
+    let mut told = acknowledge(broker, &share, &group, &member, request, extras.renews && settings.renew).await;
     if request.share_session_epoch == EPOCH_FINAL {
-        broker.share.end_session(&group, &member);
+        share.end_session(&group, &member);
     } else if !fetches_nothing {
         let window_max = broker.quotas.window_max(&broker.shards.catalog(), Measure::Fetch, &caller.client_id);
         let bytes_max = broker.options.fetch_bytes_max.min(window_max.unwrap_or(usize::MAX));
@@ -84,7 +85,7 @@ async fn handle(
             records_max: u64::try_from(request.max_records).unwrap_or(0),
             exact: extras.exact,
         };
-        for fetched in broker.share.fetch(&fetch, broker.stopping.clone()).await {
+        for fetched in share.fetch(&fetch, broker.stopping.clone()).await {
             let entry = told.entry(fetched.partition).or_default();
             tell(broker, entry, fetched);
         }
@@ -124,6 +125,7 @@ fn session_ask(caller: &Caller, request: &ShareFetchRequest) -> SessionAsk {
 
 async fn acknowledge(
     broker: &SharedBroker,
+    share: &ShareCoordinator,
     group: &GroupId,
     member: &MemberId,
     request: &ShareFetchRequest,
@@ -148,7 +150,7 @@ async fn acknowledge(
             }
         }
     }
-    for (at, outcome) in broker.share.acknowledge(group, member, asks).await {
+    for (at, outcome) in share.acknowledge(group, member, asks).await {
         told.entry(at).or_default().acknowledge_error = outcome.err().map(|error| code_of(broker, at, &error));
     }
     told

@@ -25,9 +25,12 @@ pub(super) async fn handle(
     // Told once each: the answer can't be made larger than the groups are by asking for the same ones again.
     let mut seen = HashSet::new();
     let groups = request.group_ids.iter().filter(|asked| seen.insert(*asked)).map(|asked| {
-        let group = match broker.share.describe(&group_id(asked)) {
-            Some(group) => described(&catalog, &group),
-            None => DescribedGroup::default()
+        let group = match broker.share().map(|share| share.describe(&group_id(asked))) {
+            Ok(Some(group)) => described(&catalog, &group),
+            Err(error) => {
+                DescribedGroup::default().with_error_code(error_code::code(Some(error_code::of_share(&error))))
+            }
+            Ok(None) => DescribedGroup::default()
                 .with_error_code(error_code::code(Some(ErrorCode::GroupIdNotFound)))
                 .with_error_message(Some(text(format!("Group {} not found.", asked.0)))),
         };

@@ -27,7 +27,7 @@ pub(super) async fn handle(
     let member = request.member_id.clone();
     match beat(broker, caller, &group, request) {
         Ok(beaten) => {
-            let interval = broker.share.group_settings(&group).heartbeat_interval_ms;
+            let interval = broker.share_settings(&group).heartbeat_interval_ms;
             ShareGroupHeartbeatResponse::default()
                 .with_member_id(Some(member))
                 .with_member_epoch(beaten.epoch)
@@ -72,14 +72,15 @@ fn beat(
         subscribed,
     };
     broker
-        .share
-        .heartbeat(group, beat)
+        .share()
+        .and_then(|share| share.heartbeat(group, beat))
         .map_err(|error: ShareError| Refusal::new(error_code::of_share(&error), error.to_string()))
 }
 
 /// Whether a group of this name has members or offsets of another protocol.
 fn is_of_other_kind(broker: &Broker, group: &GroupId) -> bool {
-    broker.coordinator.may_delete(group).is_err() || broker.shards.of_group(group).group_offsets(group).is_some()
+    broker.coordinator().is_ok_and(|groups| groups.may_delete(group).is_err())
+        || broker.shards.of_group(group).group_offsets(group).is_some()
 }
 
 fn assignment(assignment: &Assignment) -> share_group_heartbeat_response::Assignment {

@@ -17,7 +17,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: SyncGroupR
     if caller.version >= PROTOCOL_NAMED_VERSION && !names_protocol {
         return refusal(GroupError::InconsistentGroupProtocol);
     }
-    match broker.coordinator.sync(asked(&request)).await {
+    match async { broker.coordinator()?.sync(asked(&request)).await }.await {
         Ok(synced) => accepted(&synced),
         Err(error) => refusal(error),
     }

@@ -62,7 +62,10 @@ async fn commit(
     command: CommitOffsetsInTransaction,
 ) -> Result<(), ErrorCode> {
     let group = &command.commit.group;
-    broker.coordinator.check_transactional_commit(group, claim).map_err(error_code::of_group)?;
+    broker
+        .coordinator()
+        .and_then(|coordinator| coordinator.check_transactional_commit(group, claim))
+        .map_err(error_code::of_group)?;
     let result = transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), command).await;
     result.map_err(|error| match error {
         // What the group's log tells of a fenced producer, in Kafka.

@@ -5,11 +5,15 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use daybook_group_coordinator::Coordinator;
-use daybook_kafka_api::{Options, Server};
+use daybook_cleaner::TransactionTimeout;
+use daybook_group_coordinator::GroupService;
+use daybook_kafka_api::{Coordinators, Options, Server};
 use daybook_record::{BatchBuilder, Compression};
+use daybook_shards::Services;
+use daybook_share_coordinator::ShareService;
 use daybook_test_shard::TestShard;
 use daybook_types::TimestampMs;
+use daybook_world::RealClock;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
@@ -33,6 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub struct Node {
     pub port: u16,
     log: TestShard,
+    services: Services,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<()>,
 }
@@ -49,17 +54,23 @@ impl Node {
 
     async fn start_in(dir: TempDir, options: Options) -> Self {
         let log = TestShard::start_in(dir).await;
-        let topics = log.handle();
-        let coordinator =
-            Coordinator::start(daybook_group_coordinator::Settings::default(), Arc::new(move || topics.catalog()));
+        let mut services = Services::new(log.handle());
+        services.add(TransactionTimeout {
+            clock: Arc::new(RealClock),
+            id_expiration_ms: options.transactional_id_expiration_ms,
+        });
+        let coordinators = Coordinators {
+            groups: services.add(GroupService::default()),
+            share: services.add(ShareService(options.share.clone())),
+        };
         let addr = ([127, 0, 0, 1], 0).into();
-        let server = Server::bind(addr, options, log.shards(), coordinator).await.expect("a port is free");
+        let server = Server::bind(addr, options, log.shards(), coordinators).await.expect("a port is free");
         let port = server.local_addr().port();
         let (stop, stopped) = oneshot::channel();
         let serving = tokio::spawn(server.run(async move {
             let _ = stopped.await;
         }));
-        Self { port, log, stop, serving }
+        Self { port, log, services, stop, serving }
     }
 
     pub async fn connect(&self) -> Client {
@@ -71,6 +82,7 @@ impl Node {
     pub async fn stop(self) -> TempDir {
         drop(self.stop);
         timeout(PATIENCE, self.serving).await.expect("it stops").expect("it doesn't panic");
+        self.services.stop().await;
         self.log.stop().await
     }
 

@@ -105,7 +105,7 @@ impl Parked {
             let part = StreamAppend { stream: stream.clone(), expected: Expected::Any, events: vec![event.clone()] };
             match self.store.append(Append { streams: vec![part], ..Append::default() }).await {
                 Ok(_) => return true,
-                Err(Propose(ProposeError::Closed)) => return false,
+                Err(Propose(ProposeError::Closed | ProposeError::NotLeader)) => return false,
                 Err(error) => self.complain(&error),
             }
             tokio::time::sleep(pause).await;

@@ -99,6 +99,7 @@ impl ShareCoordinator {
                 _ = timeout_at(deadline, watch.changed()) => {}
                 _ = released.changed() => {}
                 _ = stopping.wait_for(|stopping| *stopping) => return failed,
+                () = inner.stop.wait() => return failed,
             }
         }
     }

@@ -12,7 +12,7 @@ use daybook_history::{Machine, Running};
 use daybook_record::{BatchBuilder, Compression, Record, batches, records, verify};
 use daybook_shards::Piece;
 use daybook_types::{Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicName};
-use daybook_world::RealClock;
+use daybook_world::{Disk, RealClock};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 

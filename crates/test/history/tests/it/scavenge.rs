@@ -14,6 +14,7 @@ use daybook_event_store::{
 use daybook_history::{Machine, Running};
 use daybook_record::{BatchBuilder, Compression, Record, batches, records, verify};
 use daybook_types::{Offset, PartitionId, PartitionIndex, StreamVersion, TimestampMs, TopicId, TopicName};
+use daybook_world::Disk;
 
 const CHECKPOINT_WAL_BYTES: u64 = 64 * 1024;
 const EVENT_BYTES: usize = 300;

@@ -7,7 +7,6 @@ use daybook_event_api::proto::event_store::client::persistent_subscriptions::per
 use daybook_event_api::proto::event_store::client::persistent_subscriptions::persistent_subscriptions_server::PersistentSubscriptionsServer;
 use daybook_event_api::proto::event_store::client::{Empty, Uuid, uuid};
 use daybook_event_store::{Append, Expected, NewEvent, StreamAppend, StreamName};
-use daybook_persistent_subscription::Subscriptions;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use messages::read_req::nack::Action;
 use messages::{
@@ -24,7 +23,7 @@ use crate::harness::{Node, PATIENCE};
 type Client = PersistentSubscriptionsClient<PersistentSubscriptionsServer<Service>>;
 
 fn client(node: &Node) -> Client {
-    let subscriptions = Subscriptions::start(node.store.clone());
+    let subscriptions = node.subscriptions.clone();
     PersistentSubscriptionsClient::new(server(subscriptions, Options::default()))
 }
 

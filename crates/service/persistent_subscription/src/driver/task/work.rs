@@ -271,7 +271,7 @@ async fn keep(store: &EventStore, name: &str, progress: Progress, definition: &D
                 warn!(subscription = name, %refusal, "a checkpoint was not stored");
                 return true;
             }
-            Err(ProposeError::Closed) => return false,
+            Err(ProposeError::Closed | ProposeError::NotLeader) => return false,
             Err(error) => warn!(subscription = name, %error, "cannot store a checkpoint; trying again"),
         }
         tokio::time::sleep(pause).await;

@@ -1,14 +1,15 @@
 //! Proposes, on this node's clock, what happens to transactions without their producers: those whose time is over are aborted,
 //! transactional ids that nobody uses are forgotten. Apply decides whether it is so.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_command::SweepTransaction;
-use daybook_types::TransactionalId;
+use daybook_shards::{Service, ShardHandle, StopSignal};
+use daybook_types::{TimestampMs, TransactionalId};
+use daybook_world::Clock;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
-
-use crate::broker::{Broker, SharedBroker, now};
 
 /// How late an abort may come. A look costs the same however many transactions are open.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -19,27 +20,46 @@ const FORGET_INTERVAL: Duration = Duration::from_secs(60);
 /// Looked at together, so that writes don't wait long.
 const IDS_LOOKED_MAX: usize = 1000;
 
+/// The service that aborts transactions after their timeout and removes unused transactional ids.
+#[derive(Clone, Debug)]
+pub struct TransactionTimeout {
+    pub clock: Arc<dyn Clock>,
+    /// How long a transactional id may be unused. Kafka's `transactional.id.expiration.ms`.
+    pub id_expiration_ms: i64,
+}
+
+impl Service for TransactionTimeout {
+    const NAME: &'static str = "transaction_timeout";
+    type Api = ();
+
+    fn start(&self, shard: ShardHandle, stop: StopSignal) -> ((), impl Future<Output = ()> + Send + 'static) {
+        ((), stop.cancel(run(shard, self.clone())))
+    }
+}
+
 /// Runs until dropped.
-pub(crate) async fn keep_time(broker: SharedBroker) {
+async fn run(shard: ShardHandle, timeout: TransactionTimeout) {
     let mut forget_at = Instant::now() + FORGET_INTERVAL;
     loop {
         sleep(LOOK_INTERVAL).await;
-        let due = broker.shards.of_whole_request().look_at_transactions(|all| all.timed_out(now(), SWEEPS_MAX));
-        sweep(&broker, due).await;
+        let due = shard.look_at_transactions(|all| all.timed_out(TimestampMs(timeout.clock.now_ms()), SWEEPS_MAX));
+        sweep(&shard, due).await;
         if Instant::now() >= forget_at {
-            forget_unused(&broker).await;
+            forget_unused(&shard, &timeout).await;
             forget_at = Instant::now() + FORGET_INTERVAL;
         }
     }
 }
 
-async fn forget_unused(broker: &Broker) {
+async fn forget_unused(shard: &ShardHandle, timeout: &TransactionTimeout) {
     let mut after: Option<TransactionalId> = None;
     loop {
-        let unused_ms = broker.options.transactional_id_expiration_ms;
-        let look = |all: &daybook_shards::Transactions| all.unused(now(), unused_ms, after.as_ref(), IDS_LOOKED_MAX);
-        let (unused, looked_to) = broker.shards.of_whole_request().look_at_transactions(look);
-        sweep(broker, unused).await;
+        let unused_ms = timeout.id_expiration_ms;
+        let look = |all: &daybook_shards::Transactions| {
+            all.unused(TimestampMs(timeout.clock.now_ms()), unused_ms, after.as_ref(), IDS_LOOKED_MAX)
+        };
+        let (unused, looked_to) = shard.look_at_transactions(look);
+        sweep(shard, unused).await;
         if looked_to.is_none() {
             return;
         }
@@ -48,7 +68,7 @@ async fn forget_unused(broker: &Broker) {
 }
 
 /// A producer that ended its transaction a moment before is no fault; nor is a shard that takes no writes, which says so itself.
-async fn sweep(broker: &Broker, sweeps: Vec<SweepTransaction>) {
+async fn sweep(shard: &ShardHandle, sweeps: Vec<SweepTransaction>) {
     if sweeps.is_empty() {
         return;
     }
@@ -59,7 +79,7 @@ async fn sweep(broker: &Broker, sweeps: Vec<SweepTransaction>) {
             metrics::counter!("daybook_transactions_timed_out_total").increment(1);
         }
     }
-    if let Err(error) = broker.shards.of_whole_request().propose_all(sweeps).await {
+    if let Err(error) = shard.propose_all(sweeps).await {
         debug!(%error, "cannot expire transactions now; trying again");
     }
 }
