@@ -13,7 +13,7 @@ pub struct Code {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Path {
     pub text: String,
-    /// From 1.
+    /// Starts at 1.
     pub line: usize,
 }
 

@@ -44,7 +44,7 @@ pub struct Dependency {
     /// The key in the manifest. Source code uses it with `_` for `-`.
     pub name: String,
     pub section: Section,
-    /// From 1.
+    /// Starts at 1.
     pub line: usize,
 }
 

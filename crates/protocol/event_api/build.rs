@@ -1,4 +1,4 @@
-//! Makes the protocols' messages and services of every `.proto` below `proto/`.
+//! Generates the messages and services of every `.proto` file below `proto/`.
 
 use std::error::Error;
 use std::fs;
@@ -10,11 +10,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={ROOT}");
     let mut files = Vec::new();
     collect(Path::new(ROOT), &mut files)?;
-    // The order of a directory is the file system's; what is generated should not depend on it.
+    // Sort, so that the generated code does not depend on the file system's directory order.
     files.sort();
     let descriptors = protox::compile(files, [ROOT])?;
     tonic_prost_build::configure()
-        // Connecting is the caller's: only tests have clients, and they bring their own transport.
+        // Only tests use the clients, and they provide their own transport.
         .build_transport(false)
         .bytes(".")
         .include_file("protocols.rs")

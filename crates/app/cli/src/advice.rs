@@ -1,11 +1,11 @@
-//! How an error is told: its causes, and the next step.
+//! Formats an error for the user: its causes and the next step.
 
 use daybook_kafka_client::{ClientError, KafkaCode, WireError};
 
 use crate::commands::sql::Unreachable;
 use crate::commands::stream::client::HttpError;
 
-/// The error and its causes in one line; a cause that the error above it tells already isn't told again.
+/// Formats the error and its causes as one line, without repeating a cause that the outer error includes.
 pub fn causes(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {
@@ -19,7 +19,7 @@ pub fn causes(error: &anyhow::Error) -> String {
     text
 }
 
-/// What a person can do about it, where that is known.
+/// Returns a hint on how to fix the error, if there is one.
 pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
     for cause in error.chain() {
         if let Some(error) = cause.downcast_ref::<HttpError>() {

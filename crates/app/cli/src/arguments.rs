@@ -1,4 +1,4 @@
-//! What can be typed.
+//! Command-line arguments.
 
 use clap::{Parser, Subcommand};
 
@@ -16,20 +16,20 @@ use crate::commands::sql::SqlArguments;
 use crate::commands::stream::StreamArguments;
 use crate::commands::topic::TopicArguments;
 
-/// Where commands find a server unless told otherwise.
+/// Environment variable with the server's Kafka address.
 pub const BOOTSTRAP_VARIABLE: &str = "DAYBOOK_BOOTSTRAP";
-/// Where commands find its event store unless told otherwise.
+/// Environment variable with the server's HTTP address.
 pub const HTTP_VARIABLE: &str = "DAYBOOK_HTTP";
-/// Where `daybook sql` finds its SQL door unless told otherwise.
+/// Environment variable with the server's SQL address.
 pub const SQL_VARIABLE: &str = "DAYBOOK_SQL";
 /// Path of the configuration file.
 pub const CONFIG_VARIABLE: &str = "DAYBOOK_CONFIG";
 
-/// One durable log that Kafka clients write and read.
+/// Kafka topics, an event store and live SQL views over one durable log.
 #[derive(Debug, Parser)]
 #[command(name = "daybook", version, propagate_version = true, max_term_width = 110)]
 pub struct Arguments {
-    /// Kafka address of the server, HOST:PORT; several with commas between.
+    /// Kafka address of the server, HOST:PORT; separate several with commas.
     #[arg(long, global = true, value_name = "ADDR", env = BOOTSTRAP_VARIABLE, default_value = "127.0.0.1:9092")]
     pub bootstrap: String,
 
@@ -43,7 +43,7 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Serve a log.
+    /// Run the server.
     Serve(ServeArguments),
     /// Show the effective configuration and where each value came from.
     Config(ConfigArguments),
@@ -55,15 +55,15 @@ pub enum Command {
     Consume(ConsumeArguments),
     /// List, describe, reset and delete consumer groups.
     Group(GroupArguments),
-    /// Append to streams of events, read, follow, list and delete them.
+    /// Append to, read, follow, list and delete event streams.
     Stream(StreamArguments),
     /// List categories of streams.
     Category(CategoryArguments),
-    /// Ask in SQL: a shell, or statements of a text or file.
+    /// Run SQL interactively, from the command line or from a file.
     Sql(SqlArguments),
-    /// Look at the data directory of a node that isn't running.
+    /// Inspect the data directory of a stopped node.
     Log(LogArguments),
-    /// Measure a Kafka server, this one or another, always with the same client code.
+    /// Benchmark Daybook or another Kafka server with the same client code.
     Bench(BenchArguments),
     /// Print a completion script for a shell.
     Completions(CompletionsArguments),

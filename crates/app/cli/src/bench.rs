@@ -1,9 +1,8 @@
-//! `daybook bench`: measures a Kafka server, this one or another, always with the same client code.
+//! `daybook bench`: benchmarks Daybook or another Kafka server with the same client code.
 //!
-//! What is measured is the server: batches are built before the clock runs, a connection is driven by one task, and
-//! the client's own CPU time stands in every report, so that a figure limited by the client shows it. Latencies count
-//! from the moment a record was meant to be sent, so that a stall of the server isn't left out by a client that
-//! waited for it.
+//! The goal is to measure the server: batches are built before timing starts, and one task drives each connection.
+//! Every report includes the client's CPU time, which shows when the client is the limit. Latency is measured from a
+//! record's scheduled send time, so it includes server stalls that delay the client.
 
 mod all;
 mod arguments;

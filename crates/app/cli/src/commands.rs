@@ -1,4 +1,4 @@
-//! The commands, one a file. `bench` has a folder of its own.
+//! The commands, one per file. `bench` has its own folder.
 
 pub mod category;
 pub mod completions;

@@ -1,7 +1,7 @@
-//! The binary `daybook`: reads what a person typed, runs it, and says what went wrong.
+//! The `daybook` binary: parses the arguments, runs the command and reports errors.
 //!
-//! One file a command under `commands/`, which takes its own arguments; `bench/` is the one command large enough to
-//! have a folder. Exit codes: 0, done; 1, it failed, with cause and next step on standard error; 2, wrong usage.
+//! Each command has one file under `commands/` with its arguments; `bench/` has its own folder. Exit codes: 0 for
+//! success, 1 for failure (with the cause and a hint on standard error), 2 for wrong usage.
 
 mod advice;
 mod arguments;
@@ -20,7 +20,8 @@ use clap::Parser;
 
 use crate::arguments::{Arguments, Command};
 
-/// Millions of small keys come and go between two checkpoints. glibc's allocator spends a fifth more time on them, and keeps the memory.
+/// Millions of small keys are allocated and freed between checkpoints. glibc's allocator spends 20% more time on them
+/// and does not release the memory.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -28,7 +29,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     match run(arguments) {
         Ok(()) => ExitCode::SUCCESS,
-        // Whoever read our output has seen enough, as `head` does.
+        // The reading process closed the pipe, as `head` does.
         Err(error) if is_closed_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             match commands::sql::explained(&error) {

@@ -12,13 +12,13 @@ pub fn print_json(document: &impl Serialize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints a line for people.
+/// Prints a human-readable line.
 pub fn print_line(line: &str) -> anyhow::Result<()> {
     writeln!(io::stdout().lock(), "{line}")?;
     Ok(())
 }
 
-/// Columns of text, as wide as what is in them.
+/// Text columns sized to fit their contents.
 #[derive(Debug)]
 pub struct Table {
     columns: Vec<Column>,
@@ -28,7 +28,7 @@ pub struct Table {
 #[derive(Clone, Copy, Debug)]
 pub enum Column {
     Text(&'static str),
-    /// Stands right-aligned.
+    /// Right-aligned.
     Number(&'static str),
 }
 

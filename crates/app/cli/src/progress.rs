@@ -1,5 +1,4 @@
-//! Progress on standard error, for people only: nothing is drawn unless it is a terminal and the work takes longer
-//! than a second.
+//! A progress bar on standard error. It is drawn only on a terminal, and only if the work takes longer than a second.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
@@ -26,7 +25,7 @@ pub struct Progress {
 const QUIET: Duration = Duration::from_secs(1);
 
 impl Progress {
-    /// `total` is `None` where nobody knows how much there is.
+    /// `total` is `None` if unknown.
     pub fn new(unit: Unit, total: Option<u64>) -> Self {
         let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::hidden());
         Self { bar, starts_at: Instant::now() + QUIET, is_drawn: !std::io::stderr().is_terminal(), total, unit }

@@ -1,4 +1,4 @@
-//! What every command that talks to a server shares.
+//! Code shared by all commands that connect to a server.
 
 use std::future::Future;
 
@@ -17,18 +17,18 @@ impl Session {
         Ok(Cluster::connect(&self.bootstrap, ClusterOptions::default()).await?)
     }
 
-    /// For long work, which outlasts a server's restart as Kafka's own producer does (`delivery.timeout.ms`).
+    /// Connects for long-running work: retries across a server restart, like Kafka's producer (`delivery.timeout.ms`).
     pub async fn connect_patiently(&self) -> anyhow::Result<Cluster> {
         let options = ClusterOptions { retry_timeout_ms: 30_000, ..ClusterOptions::default() };
         Ok(Cluster::connect(&self.bootstrap, options).await?)
     }
 }
 
-/// Runs a command on this thread: they wait for servers, so a second thread would do nothing for them.
+/// Runs a command on this thread. Commands mostly wait for the server, so more threads would not help.
 pub fn block_on<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("starting the runtime")?;
     let result = runtime.block_on(command);
-    // A thread that waits for standard input can't be told to stop, and is not worth waiting for.
+    // A thread blocked on standard input cannot be stopped, so do not wait for it.
     runtime.shutdown_background();
     result
 }

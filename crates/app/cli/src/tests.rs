@@ -1,4 +1,4 @@
-//! What can be typed, and what it means.
+//! Tests of command-line parsing.
 
 mod input;
 mod output;

@@ -1,4 +1,4 @@
-//! Values as people type them.
+//! Parsers for command-line values.
 
 use std::str::FromStr;
 
@@ -79,13 +79,13 @@ impl FromStr for TopicSelection {
     }
 }
 
-/// A number of bytes, as the settings take it.
+/// Parses a byte size, with the same syntax as in settings.
 pub fn byte_size(text: &str) -> anyhow::Result<u64> {
     use daybook_settings::{ByteSize, SettingValue};
     ByteSize::read(text).map(|size| size.0).ok_or_else(|| anyhow!("{} is expected", ByteSize::accepted()))
 }
 
-/// Text in which `\n`, `\t`, `\r`, `\0`, `\\` and `\xHH` stand for what they usually do.
+/// Decodes the escapes `\n`, `\t`, `\r`, `\0`, `\\` and `\xHH`.
 pub fn unescaped(text: &str) -> anyhow::Result<Bytes> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

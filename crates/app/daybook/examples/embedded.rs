@@ -1,4 +1,5 @@
-//! Orders inside one program: each is a stream, its invariant holds whoever writes at the same time, and a read model follows.
+//! Embedded order processing: each order is a stream, its invariant holds under concurrent writes, and a read model
+//! follows the events.
 //!
 //! `cargo run -p daybook --example embedded [DIRECTORY]`
 
@@ -12,31 +13,31 @@ use daybook::{
 };
 use serde_json::{Value, json};
 
-/// The most that one order may hold.
+/// Maximum pieces per order.
 const PIECES_MAX: u64 = 10;
-/// A decision is made anew so often when others were quicker.
+/// Maximum attempts when appends conflict with other writers.
 const ATTEMPTS_MAX: usize = 20;
 const PAGE: usize = 100;
 
-/// An order as its events tell it.
+/// The state of an order, derived from its events.
 #[derive(Debug, Default)]
 struct Order {
     pieces: u64,
     is_shipped: bool,
-    /// Of the last event that was read.
+    /// Version of the last event read.
     version: Option<StreamVersion>,
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    // Without a directory of one's own, one that goes with the program.
+    // Use a temporary directory if none is given.
     let temporary = tempfile::tempdir()?;
     let directory = std::env::args_os().nth(1).map_or_else(|| temporary.path().to_owned(), PathBuf::from);
     let daybook = Daybook::open(&directory).await?;
 
     let follower = tokio::spawn(pieces_shipped(daybook.store().clone(), daybook.end()));
 
-    // Ten at once want three pieces each; only three of them fit.
+    // Ten concurrent tasks add three pieces each; only three tasks can succeed.
     let order = StreamName::new(&format!("order-{}", daybook.end()))?;
     let attempts = (0..10).map(|_| {
         let (store, order) = (daybook.store().clone(), order.clone());
@@ -57,7 +58,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds pieces unless the order would hold too many; whether it did.
+/// Adds pieces unless the order would have too many. Returns whether they were added.
 async fn add(store: &daybook::EventStore, order: &StreamName, pieces: u64) -> anyhow::Result<bool> {
     for _ in 0..ATTEMPTS_MAX {
         let seen = read(store, order).await?;
@@ -67,7 +68,7 @@ async fn add(store: &daybook::EventStore, order: &StreamName, pieces: u64) -> an
         let expected = seen.version.map_or(Expected::NoStream, Expected::Exact);
         match store.append(one(order, expected, "added", &json!({ "pieces": pieces }))).await {
             Ok(_) => return Ok(true),
-            // Another was quicker, so the decision was made on what is past.
+            // Another writer appended first, so the decision was based on stale state.
             Err(AppendError::Conflict(_)) => continue,
             Err(error) => return Err(error.into()),
         }

@@ -1,4 +1,5 @@
-//! The data directory: one process at a time, one node for ever, a format version that must be known.
+//! The data directory. One process uses it at a time, it belongs permanently to one node, and its format version must
+//! be supported.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -21,7 +22,7 @@ const LOCK_FILE: &str = "lock";
 /// How long a process may take to end.
 const ENDING: Duration = Duration::from_secs(4);
 
-/// A data directory that is ours while this lives.
+/// A data directory, locked until this value is dropped.
 #[derive(Debug)]
 pub struct DataDir {
     pub path: PathBuf,
@@ -56,8 +57,8 @@ pub enum DataDirError {
 }
 
 impl DataDir {
-    /// Takes the directory for this process; makes it if it is missing. `node_id` is written at the first start and must
-    /// be the same ever after.
+    /// Locks the directory for this process, creating it if necessary. `node_id` is written at the first start and must
+    /// never change.
     pub fn open(path: &Path, node_id: u32) -> Result<Self, DataDirError> {
         let fail = |verb, path: &Path| {
             let path = path.to_owned();
@@ -103,7 +104,7 @@ impl DataDir {
         Ok(Self { path: path.to_owned(), node_id, cluster_id: cluster_id.to_owned(), lock })
     }
 
-    /// Takes a data directory that must be there already, for a look while it is not served.
+    /// Locks an existing data directory for offline inspection.
     pub fn open_existing(path: &Path) -> Result<Self, DataDirError> {
         let node_file = path.join(NODE_FILE);
         let text = fs::read_to_string(&node_file).map_err(|source| DataDirError::Io {
@@ -128,7 +129,7 @@ impl DataDir {
         let io = |source| DataDirError::Io { verb: "open", path: lock_file.clone(), source };
         let mut lock =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&lock_file).map_err(io)?;
-        // A process that was killed just now keeps it until its memory is given back.
+        // A process that was just killed holds the lock until its memory is released.
         let until = Instant::now() + ENDING;
         let mut taken = lock.try_lock();
         while matches!(taken, Err(TryLockError::WouldBlock)) && Instant::now() < until {
@@ -137,7 +138,7 @@ impl DataDir {
         }
         match taken {
             Ok(()) => {
-                // Only for whoever finds the directory taken: the lock itself is the kernel's.
+                // The pid is only for error messages; the kernel holds the actual lock.
                 let _ = lock.set_len(0).and_then(|()| write!(lock, "{}", std::process::id()));
                 Ok(lock)
             }
@@ -152,7 +153,7 @@ impl DataDir {
     fn holds_strange_files(path: &Path) -> io::Result<bool> {
         for entry in fs::read_dir(path)? {
             let name = entry?.file_name();
-            // `lost+found` is what a fresh file system has; the others are of a first start that was cut short.
+            // A fresh file system has `lost+found`; the other files remain from an interrupted first start.
             let is_known = name
                 .to_str()
                 .is_some_and(|name| matches!(name, LOCK_FILE | "lost+found") || name.starts_with(NODE_FILE));
@@ -165,7 +166,7 @@ impl DataDir {
 }
 
 impl Drop for DataDir {
-    /// The number will be another process's one day, and people kill what it names.
+    /// Clears the pid: it will be reused, and an operator might kill the wrong process.
     fn drop(&mut self) {
         let _ = self.lock.set_len(0);
     }
@@ -180,7 +181,7 @@ fn write_durably(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// The directory is there after a power cut only if the one above it is synced. That one may not be ours to open.
+/// Syncs the parent, so that the directory survives a power failure. We may lack permission to open the parent.
 fn sync_name(dir: &Path) -> io::Result<()> {
     let above = fs::canonicalize(dir)?.parent().map(Path::to_owned);
     match above.map(File::open) {

@@ -1,4 +1,4 @@
-//! The engine from its start to its end. It wires and delegates, and decides nothing.
+//! The lifecycle of the engine. This module only connects components and delegates to them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use crate::error::OpenError;
 use crate::options::Options;
 use crate::upgrade::upgrade_rules;
 
-/// Events that one [`Daybook::read_all`] looks at, whether they pass the filter or not.
+/// Maximum events that one [`Daybook::read_all`] scans, whether or not they match the filter.
 const LOOK_MAX: usize = 20_000;
-/// Events looked at between two checkpoints of a filtered subscription.
+/// Events scanned between two checkpoints of a filtered subscription.
 const CHECKPOINT_INTERVAL: usize = 1000;
 
-/// An open directory and the engine at work on it.
+/// An open data directory and its running engine.
 ///
-/// Everything may be called from many tasks at once; [`Daybook::store`] gives handles to share. End it with [`Daybook::close`]. Dropped
-/// instead, it ends in the background; nothing acknowledged is lost either way.
+/// All methods may be called concurrently; [`Daybook::store`] provides shareable handles. Stop the engine with
+/// [`Daybook::close`]. If dropped instead, it stops in the background. No acknowledged write is lost in either case.
 #[derive(Debug)]
 pub struct Daybook {
     store: EventStore,
-    /// `None` once it is ending.
+    /// `None` once shutdown has begun.
     running: Option<Running>,
 }
 
@@ -40,13 +40,13 @@ pub struct Daybook {
 struct Running {
     services: Services,
     shard: Shard,
-    // Last: the directory is given up when all that uses it is gone.
+    // Must be last: the directory is unlocked after all its users are dropped.
     data: DataDir,
 }
 
 impl Daybook {
-    /// Opens the directory, which is made if it is missing, with the default options. When this returns, everything that was
-    /// acknowledged before is there.
+    /// Opens the directory with the default options, creating it if necessary. On return, all previously acknowledged
+    /// writes are readable.
     ///
     /// ```
     /// # use daybook::{DataDirError, OpenError};
@@ -68,7 +68,7 @@ impl Daybook {
         Self::open_with(directory, Options::default()).await
     }
 
-    /// [`Self::open`] with options of one's own.
+    /// [`Self::open`] with custom options.
     ///
     /// ```
     /// use std::time::Duration;
@@ -116,8 +116,8 @@ impl Daybook {
         Ok(Self { store, running: Some(Running { services, shard, data }) })
     }
 
-    /// Appends all or nothing: to one stream or several, events of no stream, on a condition. The answer comes when it is durable and
-    /// visible to every reader.
+    /// Appends atomically to one or more streams, or events without a stream, optionally with a condition. Returns when
+    /// the events are durable and visible to every reader.
     ///
     /// ```
     /// use daybook::{Append, AppendError, Expected, NewEvent, StreamAppend, StreamState, StreamVersion};
@@ -175,7 +175,7 @@ impl Daybook {
         self.store.append(append).await
     }
 
-    /// Deletes a stream, so that it may be written again or for ever.
+    /// Deletes a stream, either permanently or so that it can be written again.
     ///
     /// ```
     /// use daybook::{Delete, DeleteKind, Expected, StreamState, StreamVersion};
@@ -199,7 +199,7 @@ impl Daybook {
         self.store.delete(delete).await
     }
 
-    /// Reads up to `max` events of a stream; the page says where the next begins.
+    /// Reads up to `max` events of a stream. The page includes the start of the next page.
     ///
     /// ```
     /// use daybook::{Direction, StreamFrom};
@@ -229,13 +229,13 @@ impl Daybook {
         self.store.read_stream(stream, from, direction, max).await
     }
 
-    /// What is known of a stream without reading it.
+    /// Returns information about a stream without reading its events.
     pub async fn stream_info(&self, stream: &StreamName) -> Result<StreamInfo, ReadError> {
         self.store.stream_info(stream).await
     }
 
-    /// Reads up to `max` events of all streams, in the order of their positions. A page may be empty and not the last: so many events
-    /// did not pass the filter.
+    /// Reads up to `max` events of all streams in position order. A page can be empty without being the last, if none
+    /// of the scanned events matched the filter.
     ///
     /// ```
     /// use daybook::{AllFrom, Direction, Filter};
@@ -277,8 +277,8 @@ impl Daybook {
         self.store.read_all(from, direction, filter, max, LOOK_MAX).await
     }
 
-    /// Follows a stream, a category or everything: history first, then what comes, without gap or repetition. A slow reader is only
-    /// behind.
+    /// Follows a stream, a category or all events: existing events first, then new ones, without gaps or duplicates. A
+    /// slow reader lags but loses nothing.
     ///
     /// ```
     /// use daybook::{FollowFrom, Followed, Target};
@@ -314,25 +314,26 @@ impl Daybook {
         self.store.end()
     }
 
-    /// A handle that can be cloned and moved into tasks; it has what stands here and more. After [`Self::close`] it takes no more appends.
-    /// The directory can be opened again once all handles and subscriptions are dropped.
+    /// A cloneable handle with these methods and more. It refuses appends after [`Self::close`]. The directory can be
+    /// reopened once all handles and subscriptions are dropped.
     pub fn store(&self) -> &EventStore {
         &self.store
     }
 
-    /// Whether appends are taken, and what the last checkpoint holds.
+    /// Whether appends are accepted, and the position of the last checkpoint.
     pub fn status(&self) -> StatusWatch {
         self.running().shard.status()
     }
 
-    /// The directory, and what it was given at its first start.
+    /// The data directory and the identity assigned at its first start.
     pub fn directory(&self) -> &DataDir {
         &self.running().data
     }
 
-    /// Serves what was accepted, writes a last checkpoint, so that the next start has nothing to replay, and gives the directory up.
+    /// Completes accepted writes, writes a final checkpoint so that the next start replays nothing, and unlocks the
+    /// directory.
     pub async fn close(mut self) {
-        // It has to end before another process may be given the directory.
+        // The scavenge must stop before another process can lock the directory.
         self.store.stop_scavenge().await;
         if let Some(running) = self.running.take() {
             running.stop().await;
@@ -368,7 +369,7 @@ impl Running {
     }
 }
 
-/// Ends the engine in the background: the directory is given up only when its thread is gone.
+/// Stops the engine in the background. The directory is unlocked after the engine's thread exits.
 impl Drop for Daybook {
     fn drop(&mut self) {
         let Some(running) = self.running.take() else { return };

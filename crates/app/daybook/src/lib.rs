@@ -1,14 +1,14 @@
 //! Daybook inside your program: the event store as a library, without a server, a port or a second process.
 //!
-//! [`Daybook::open`] takes a directory for this process, recovers what is in it and starts the engine. What is appended is durable
-//! before the answer comes, ordered by one position for everything, and guarded by the version its stream must have.
-//! It is the engine that the server `daybook serve` runs: the same directory can be opened by either, one at a time.
+//! [`Daybook::open`] locks a directory, recovers its data and starts the engine. Appended events are durable before the
+//! call returns, have one global order, and can require an expected stream version. `daybook serve` runs the same
+//! engine, so the library and the server can open the same directory, one at a time.
 //!
 //! # Runtime
 //!
-//! Everything here needs a [tokio](https://tokio.rs) runtime with its timer enabled (`#[tokio::main]` and `#[tokio::test]` have one), of either
-//! flavour; [`Daybook::open`] refuses to work without one. Reads that need the disk run on the runtime's blocking threads. The log has a
-//! thread of its own and goes on if the runtime is busy.
+//! This crate needs a single- or multi-threaded [tokio](https://tokio.rs) runtime with its timer enabled, as
+//! `#[tokio::main]` and `#[tokio::test]` provide; [`Daybook::open`] fails without one. Disk reads run on the runtime's
+//! blocking threads. The log has its own thread and keeps running when the runtime is busy.
 //!
 //! # Begin
 //!
@@ -32,7 +32,7 @@
 //! # }
 //! ```
 //!
-//! A longer one, with an invariant and a subscription, is `examples/embedded.rs`.
+//! See `examples/embedded.rs` for a longer example with an invariant and a subscription.
 
 mod data_dir;
 mod daybook;

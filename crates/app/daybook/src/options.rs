@@ -1,4 +1,4 @@
-//! How the engine is to work.
+//! Engine options.
 
 use std::time::Duration;
 
@@ -17,19 +17,19 @@ use daybook_wal::SyncPolicy;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Number of this node, written into the directory at the first start; the same ever after.
+    /// Id of this node. It is written to the directory at the first start and must never change.
     pub node_id: u32,
     /// When an append counts as durable.
     pub sync: SyncPolicy,
     /// Size to which a file of the log is preallocated.
     pub wal_segment_bytes: u64,
-    /// Bytes of appends between their acceptance and their answer; beyond them an append waits.
+    /// Maximum bytes of accepted but unanswered appends; further appends wait.
     pub in_flight_bytes_max: usize,
-    /// Bytes of log after which a checkpoint is taken; what a start replays at most, about.
+    /// Bytes of log between checkpoints; roughly the maximum that is replayed at startup.
     pub checkpoint_wal_bytes: u64,
     /// Age at which a checkpoint is taken if anything was written.
     pub checkpoint_interval: Duration,
-    /// Partitions of a category's topic when its first stream is written: what Kafka's consumers of that topic can share.
+    /// Number of partitions with which a category's topic is created; Kafka consumers can divide them among themselves.
     pub default_partitions: u32,
 }
 

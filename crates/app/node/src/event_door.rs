@@ -1,4 +1,4 @@
-//! The event door: the protocols of the event store that the one HTTP port serves, a line each.
+//! The event store protocols served on the HTTP port, one per line.
 
 use axum::Router;
 use daybook_event_api::http::{self, HttpOptions};
@@ -8,7 +8,7 @@ use daybook_persistent_subscription::Subscriptions;
 use daybook_shards::ServiceHandle;
 use tokio::sync::watch;
 
-/// Without a fallback, so that others can be merged with it.
+/// The router has no fallback, so it can be merged with others.
 pub fn routes(
     store: &EventStore,
     subscriptions: ServiceHandle<Subscriptions>,

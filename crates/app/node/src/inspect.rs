@@ -1,4 +1,4 @@
-//! Looking at a data directory that nobody serves: is everything in it whole, and what does its log say.
+//! Offline inspection of a data directory: integrity checks and log dumps.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use daybook_types::{Lsn, Position, StreamVersion, Term};
 use daybook_wal::{Content, Record, scan};
 use daybook_world::{Disk, RealDisk};
 
-/// What was read without finding damage.
+/// Summary of the data that was verified without finding damage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
     pub wal_records: u64,
     pub wal_bytes: u64,
-    /// Bytes behind the last whole record that the next start will cut.
+    /// Bytes after the last complete record; the next start truncates them.
     pub wal_torn_bytes: u64,
     pub first_lsn: Option<Lsn>,
     pub last_lsn: Option<Lsn>,
-    /// What the last checkpoint holds.
+    /// LSN of the last checkpoint.
     pub checkpoint: Lsn,
     pub topics: u64,
     pub partitions: u64,
@@ -54,7 +54,7 @@ pub enum Said {
     Members,
 }
 
-/// Reads everything in the data directory at `path`; fails with the first damage. `progress` is told of bytes.
+/// Reads the whole data directory at `path` and fails at the first damage. `progress` receives byte counts.
 pub fn verify(path: &Path, mut progress: impl FnMut(u64)) -> anyhow::Result<Verified> {
     let data = DataDir::open_existing(path)?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&data.path)?);
@@ -76,7 +76,7 @@ pub fn verify(path: &Path, mut progress: impl FnMut(u64)) -> anyhow::Result<Veri
     Ok(verified)
 }
 
-/// Hands every entry that the log still has, from `from` up to `to`, to `each`.
+/// Calls `each` for every retained log entry from `from` up to `to`.
 pub fn dump(
     path: &Path,
     from: Lsn,
@@ -142,7 +142,7 @@ fn verify_posted(
                 continue;
             };
             let found = partition.verify(&mut *progress)?;
-            // Where everything was deleted there is no file.
+            // If all records were deleted, there is no file.
             let file_end = partition.next_offset().unwrap_or(start);
             ensure!(
                 file_end == end,
@@ -168,8 +168,8 @@ fn verify_posted(
     verify_streams(&posted, verified)
 }
 
-/// The index of streams against itself and against the ends of partitions: positions without gaps, every place within its partition,
-/// every stream with as many places as versions.
+/// Checks the stream index: positions have no gaps, every location is within its partition, and every stream has one
+/// location per version.
 fn verify_streams(posted: &Posted, verified: &mut Verified) -> anyhow::Result<()> {
     const BLOCK: usize = 1000;
     let index = posted.streams();

@@ -1,4 +1,4 @@
-//! One node: starts the engine and its doors, and stops them in order. Wiring only.
+//! One node: starts the engine and its listeners, and stops them in order. Wiring only.
 
 mod event_door;
 pub mod inspect;

@@ -26,10 +26,10 @@ use tokio::task::JoinHandle;
 use crate::event_door;
 use crate::sql_door::SqlDoor;
 
-/// How often histograms are folded together; without it they grow until someone asks for `/metrics`.
+/// How often histogram samples are aggregated. Otherwise they accumulate until `/metrics` is requested.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 
-/// A node at work.
+/// A running node.
 pub struct Node {
     pub kafka: SocketAddr,
     pub http: SocketAddr,
@@ -84,7 +84,7 @@ impl Node {
         services.add(TransactionTimeout { clock: Arc::new(RealClock), id_expiration_ms });
         let (kafka_addr, http_addr, sql_addr) = (kafka.local_addr(), http.local_addr(), sql_door.address());
         let until_stopped = |mut stopped: watch::Receiver<bool>| async move {
-            // An error means that the node is gone, which stops its doors too.
+            // An error means that the node was dropped, which also stops its listeners.
             let _ = stopped.wait_for(|stopped| *stopped).await;
         };
         let doors = vec![
@@ -105,7 +105,7 @@ impl Node {
         })
     }
 
-    /// Closes the doors, serves what was accepted, writes a last checkpoint.
+    /// Closes the listeners, completes accepted requests and writes a final checkpoint.
     pub async fn stop(self) {
         self.stop.send_replace(true);
         for door in self.doors {
@@ -134,7 +134,7 @@ pub fn serve(settings: &Settings) -> anyhow::Result<()> {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let node = tokio::select! {
             node = Node::start(settings) => node?,
-            // What recovery had not finished, the next start begins again.
+            // An interrupted recovery is repeated at the next start.
             _ = terminate.recv() => return Ok(()),
             _ = interrupt.recv() => return Ok(()),
         };
@@ -150,7 +150,7 @@ pub fn serve(settings: &Settings) -> anyhow::Result<()> {
     })
 }
 
-/// The one line on standard output: scripts wait for it.
+/// Prints the ready line, the only line on standard output. Scripts wait for it.
 fn announce(node: &Node, settings: &Settings) -> anyhow::Result<()> {
     let status = node.engine.status().borrow().clone();
     tracing::info!(
@@ -195,7 +195,7 @@ pub(crate) fn resolve(address: &Address) -> anyhow::Result<SocketAddr> {
         .with_context(|| format!("{address} is not an address of this machine; use HOST:PORT"))
 }
 
-/// The sources that the configuration file names.
+/// The sources defined in the configuration file.
 fn defined_sources(settings: &Settings) -> anyhow::Result<Vec<SourceDefinition>> {
     let define = |source: &SourceSettings| {
         let options = source.options.iter().map(|option| (option.name.as_str(), option.value.clone()));

@@ -1,4 +1,4 @@
-//! The SQL door: views, the engine of queries and its listener, on threads of their own, so that nothing of it holds up another door.
+//! Runs views, the query engine and the SQL listener on separate threads, so that they do not delay other protocols.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -22,14 +22,14 @@ use crate::node::resolve;
 
 /// Where the state of views is kept, in the directory of their shard.
 const VIEWS_DIR: &str = "views";
-/// More than there are cores: a query that computes for long without a pause keeps a thread or two, and others must be served meanwhile.
+/// More threads than cores: a long computation occupies one or two threads, and other queries must still be served.
 const THREADS: usize = 16;
-/// Clients of a door whose threads all compute or sleep wait no longer.
+/// Maximum delay for clients when all threads are computing or sleeping.
 const WAKE_INTERVAL: Duration = Duration::from_millis(50);
-/// How long clients have for their answers after the door was told to stop.
+/// How long clients have to receive their responses after shutdown begins.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The door, open.
+/// The running listener.
 pub struct SqlDoor {
     address: SocketAddr,
     sql: Sql,
@@ -38,7 +38,7 @@ pub struct SqlDoor {
     _threads: Threads,
 }
 
-/// A runtime that can be dropped where others run: nobody waits there for what is left of it.
+/// A runtime that can be dropped inside another runtime, because it does not wait for its remaining tasks.
 struct Threads {
     runtime: Option<Runtime>,
     _is_open: Arc<()>,
@@ -59,8 +59,8 @@ impl Threads {
     }
 }
 
-/// The runtime's threads wait for the network one at a time, on behalf of all. If that one begins a long computation, the others sleep
-/// on; who is woken for nothing takes its place.
+/// Only one runtime thread polls the network at a time. If it starts a long computation, the others stay asleep. Waking
+/// one periodically makes it take over the polling.
 fn keep_awake(runtime: Handle, is_open: Weak<()>) -> std::io::Result<()> {
     let wake = move || {
         while is_open.strong_count() > 0 {
@@ -80,7 +80,7 @@ impl Drop for Threads {
 }
 
 impl SqlDoor {
-    /// When this returns, the listener accepts. It stops when `stopped` says so.
+    /// On return, the listener accepts connections. It stops when `stopped` is signalled.
     pub async fn open(
         settings: &Settings,
         shard: ShardHandle,
@@ -104,7 +104,7 @@ impl SqlDoor {
         let address = server.local_addr();
         let mut stopped = stopped.clone();
         let server = runtime.spawn(server.run(async move {
-            // An error means that the node is gone, which stops its doors too.
+            // An error means that the node was dropped, which also stops its listeners.
             let _ = stopped.wait_for(|stopped| *stopped).await;
         }));
         Ok(Self { address, sql, views, server, _threads: threads })
@@ -114,12 +114,12 @@ impl SqlDoor {
         self.address
     }
 
-    /// What of it the HTTP port serves.
+    /// The SQL routes of the HTTP port.
     pub fn routes(&self, settings: &Settings, stopping: &watch::Receiver<bool>) -> Router {
         subscribe::routes(self.sql.clone(), door_options(settings), stopping.clone())
     }
 
-    /// Waits until every client was told, and keeps what the views have come to. The node has said that it stops.
+    /// Waits until every client is notified, then saves the state of the views. Call after signalling shutdown.
     pub async fn close(mut self) {
         match timeout(GRACE, &mut self.server).await {
             Ok(Ok(())) => {}

@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration. Every message says what to change.
+//! Configuration errors. Every message says what to change.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Reads the TOML file into keys and texts; which keys exist is not known here.
+//! Parses the TOML file into keys and text values, without checking which keys exist.
 
 use std::path::Path;
 
@@ -7,12 +7,12 @@ use toml::de::{DeTable, DeValue};
 
 use crate::SettingsError;
 
-/// A value as the file has it.
+/// A value as written in the file.
 pub(crate) struct FileEntry {
     pub key: String,
     pub value: String,
     pub form: Form,
-    /// From 1.
+    /// Starts at 1.
     pub line: usize,
 }
 
@@ -54,7 +54,7 @@ fn walk(text: &str, prefix: &str, table: &DeTable<'_>, entries: &mut Vec<FileEnt
     }
 }
 
-/// A string's content; anything else as it is written, which the key's type then accepts or not.
+/// The content of a string, or the source text of any other value. The key's type validates it later.
 fn value_text(text: &str, value: &Spanned<DeValue<'_>>) -> String {
     match value.get_ref() {
         DeValue::String(content) => content.to_string(),

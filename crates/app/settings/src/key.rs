@@ -1,9 +1,9 @@
-//! What is known about a key, and about one value of it.
+//! Descriptions of keys and their values.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// Every variable of the environment that starts so is ours.
+/// Prefix of all Daybook environment variables.
 pub const ENVIRONMENT_PREFIX: &str = "DAYBOOK_";
 
 /// A row of the table of keys.
@@ -15,11 +15,11 @@ pub struct KeyInfo {
     pub default: &'static str,
     /// What values are accepted.
     pub accepted: fn() -> String,
-    /// One sentence a line, without leading blanks.
+    /// The description, which may span several lines.
     pub meaning: &'static str,
-    /// Whether a file may have it without quotes.
+    /// Whether the value may be unquoted in the file.
     pub(crate) is_bare: bool,
-    /// Reads the text; `Err` when it isn't acceptable. Answers the text in its normal form.
+    /// Returns the text in normal form, or `None` if it is invalid.
     pub(crate) normalise: fn(&str) -> Option<String>,
 }
 

@@ -1,7 +1,7 @@
 //! The table of keys.
 //!
-//! A row is: the meaning as a comment, the key, its type, its default as text, and, for numbers, the range accepted
-//! (both ends included). To add a key, add a row.
+//! A row has a description (as a comment), the key, its type, its default as text and, for numbers, an inclusive range.
+//! To add a key, add a row.
 
 use std::path::PathBuf;
 
@@ -23,7 +23,7 @@ macro_rules! settings {
         pub struct Settings {
             $( $(#[doc = $root_doc])+ pub $root: $root_type, )+
             $( $(#[doc = $section_doc])+ pub $section: $section_type, )+
-            /// Other systems whose changes are taken in, as the file names them.
+            /// The change capture sources defined in the file.
             pub sources: Vec<SourceSettings>,
             /// One for each key, in the order of the table.
             pub(crate) entries: Vec<Entry>,
@@ -82,7 +82,7 @@ macro_rules! range {
 
 settings! {
     root {
-        /// Directory that holds everything this node stores; made when it doesn't exist.
+        /// Directory for all data of this node; created if it does not exist.
         data: PathBuf = "./data";
     }
 
@@ -92,69 +92,71 @@ settings! {
         id: u32 = "1" in 0 ..= 2147483647;
     }
 
-    /// The Kafka door.
+    /// The Kafka listener.
     kafka: KafkaSettings {
         /// Address on which Kafka clients are served; port 0 picks a free one.
         listen: Address = "127.0.0.1:9092";
-        /// Address that clients are told to connect to. Empty: the address listened on.
+        /// Address that clients should connect to. If empty, the listen address is used.
         advertised: Option<Address> = "";
-        /// Whether a topic is made when a client asks for it by name and allows that.
+        /// Whether a missing topic is created when a client requests it and allows automatic creation.
         auto_create_topics: bool = "true";
-        /// Partitions of a topic whose creator left the number to the server.
+        /// Number of partitions of a new topic if the client does not specify one.
         default_partitions: u32 = "1" in 1 ..= 10000;
-        /// Connections served at once; a further one is closed at once.
+        /// Maximum concurrent connections; additional ones are closed immediately.
         connections_max: u32 = "10000" in 1 ..= 1000000;
-        /// Largest request; a larger one closes its connection.
+        /// Maximum request size; a larger request closes its connection.
         request_bytes_max: ByteSize = "100MiB" in 1024 ..= 536870912;
-        /// Bytes of requests of one connection that wait for an answer; beyond them its socket isn't read.
+        /// Maximum bytes of unanswered requests per connection; at this limit the socket is not read.
         in_flight_bytes_max: ByteSize = "16MiB" in 1024 ..= 1073741824;
         /// Milliseconds without a request after which a connection is closed.
         idle_timeout_ms: u64 = "600000" in 1000 ..= 2147483647;
     }
 
-    /// The HTTP door: the event store, health, readiness and metrics.
+    /// The HTTP listener: the event store, health, readiness and metrics.
     http: HttpSettings {
         /// Address on which HTTP is served; port 0 picks a free one.
         listen: Address = "127.0.0.1:2113";
     }
 
-    /// The SQL door: PostgreSQL's wire protocol.
+    /// The SQL listener: PostgreSQL's wire protocol.
     sql: SqlSettings {
         /// Address on which SQL clients are served; port 0 picks a free one.
         listen: Address = "127.0.0.1:5433";
-        /// Connections served at once; a further one is told so and closed.
+        /// Maximum concurrent connections. Further connections receive an error and are closed.
         connections_max: u32 = "1000" in 1 ..= 100000;
-        /// Largest message; a larger one closes its connection.
+        /// Maximum message size; a larger message closes its connection.
         message_bytes_max: ByteSize = "16MiB" in 1024 ..= 1073741824;
         /// Milliseconds without a statement after which a connection is closed.
         idle_timeout_ms: u64 = "86400000" in 1000 ..= 2147483647;
         /// Memory that all queries together may use for sorting, grouping and joining.
         memory_bytes_max: ByteSize = "1GiB" in 16777216 ..= 1099511627776;
-        /// Memory that the operators of one materialized view take before what is also on disk is dropped from it; its result may take as much again.
+        /// Memory for the operators of one materialized view, above which state that is also on disk is evicted. The
+        /// view's result may use the same amount in addition.
         view_memory_bytes_max: ByteSize = "256MiB" in 1048576 ..= 1099511627776;
-        /// Milliseconds after which the state of a materialized view is made durable if it changed; what a start does again, about.
+        /// Milliseconds between checkpoints of a changed materialized view; roughly the work repeated at startup.
         view_checkpoint_interval_ms: u64 = "10000" in 10 ..= 86400000;
-        /// Streams of server-sent events (SUBSCRIBE over HTTP) at once.
+        /// Maximum concurrent streams of server-sent events (SUBSCRIBE over HTTP).
         subscribers_max: u32 = "1000" in 1 ..= 100000;
     }
 
-    /// A shard: one totally ordered log and what is posted from it.
+    /// A shard: one totally ordered log and the state derived from it.
     shard: ShardSettings {
-        /// Bytes of commands of one shard that wait to be applied; beyond them its doors stop reading.
+        /// Maximum bytes of commands per shard that wait to be applied; at this limit the listeners stop reading.
         in_flight_bytes_max: ByteSize = "64MiB" in 1048576 ..= 8589934592;
     }
 
     /// The write-ahead log of a shard.
     wal: WalSettings {
-        /// When a write is acknowledged: "always", once fsynced; "os", once the operating system has it, so that a power cut may lose the last moments.
+        /// When a write is acknowledged: "always", after fsync; "os", once the operating system has it, so a power
+        /// failure may lose the latest writes.
         sync: WalSync = "always";
         /// Size to which a file of the log is preallocated.
         segment_bytes: ByteSize = "64MiB" in 1048576 ..= 1073741824;
     }
 
-    /// Checkpoints: what is posted made durable, so that the log before it can go.
+    /// Checkpoints make the derived state durable, so that older log entries can be removed.
     checkpoint: CheckpointSettings {
-        /// Bytes of log after which a checkpoint is taken; what a start replays at most, about.
+        /// Bytes of log between checkpoints; roughly the maximum that is replayed at startup.
         wal_bytes: ByteSize = "64MiB" in 1048576 ..= 68719476736;
         /// Milliseconds after which a checkpoint is taken if anything was written.
         interval_ms: u64 = "60000" in 100 ..= 86400000;
@@ -162,13 +164,13 @@ settings! {
 
     /// Retention and compaction of topics.
     cleaner: CleanerSettings {
-        /// Milliseconds between two looks at which records are too old or too many, and before the first.
+        /// Milliseconds between retention checks, and before the first check.
         retention_interval_ms: u64 = "300000" in 100 ..= 86400000;
-        /// Milliseconds between two looks at which partitions are worth compacting, if none was.
+        /// Milliseconds until the next compaction check if no partition needed compaction.
         compaction_interval_ms: u64 = "15000" in 10 ..= 86400000;
-        /// Bytes a second that compaction reads and writes at most.
+        /// Maximum bytes per second that compaction reads and writes.
         bytes_per_second_max: ByteSize = "64MiB" in 65536 ..= 1099511627776;
-        /// Memory for the keys of one compaction; more keys take several.
+        /// Memory for the keys of one compaction pass; more keys need several passes.
         key_map_bytes_max: ByteSize = "128MiB" in 1048576 ..= 68719476736;
     }
 
@@ -180,27 +182,30 @@ settings! {
         session_timeout_min_ms: u32 = "6000" in 1 ..= 2147483647;
         /// Longest session timeout a member may ask for.
         session_timeout_max_ms: u32 = "1800000" in 1 ..= 2147483647;
-        /// Milliseconds of silence after which a member of a consumer group (KIP-848) is taken for gone; Kafka's group.consumer.session.timeout.ms.
+        /// Milliseconds without a heartbeat after which a member of a consumer group (KIP-848) is removed; Kafka's
+        /// group.consumer.session.timeout.ms.
         consumer_session_timeout_ms: u32 = "45000" in 1000 ..= 2147483647;
-        /// Milliseconds between heartbeats of members of consumer groups in quiet times; Kafka's group.consumer.heartbeat.interval.ms.
+        /// Milliseconds between heartbeats in a stable consumer group; Kafka's group.consumer.heartbeat.interval.ms.
         consumer_heartbeat_interval_ms: u32 = "5000" in 100 ..= 2147483647;
-        /// The same while a group is on its way to a new assignment: partitions change hands by heartbeats.
+        /// Milliseconds between heartbeats during a rebalance; partitions are reassigned through heartbeats.
         consumer_rebalance_heartbeat_interval_ms: u32 = "500" in 50 ..= 2147483647;
-        /// Least milliseconds between two assignments of one consumer group, so that a burst of members makes one; Kafka's group.consumer.assignment.interval.ms.
+        /// Minimum milliseconds between assignments of a consumer group, so that many joins cause one assignment;
+        /// Kafka's group.consumer.assignment.interval.ms.
         consumer_assignment_interval_ms: u32 = "1000" in 0 ..= 15000;
-        /// Most members of a consumer group; Kafka's group.consumer.max.size.
+        /// Maximum members of a consumer group; Kafka's group.consumer.max.size.
         consumer_size_max: u32 = "2147483647" in 1 ..= 2147483647;
         /// Whether groups with members may change from the classic protocol to the new one ("upgrade"), back ("downgrade"), both ("bidirectional") or neither ("disabled"); Kafka's group.consumer.migration.policy.
         consumer_migration_policy: GroupMigration = "bidirectional";
-        /// Milliseconds that a member of a share group may hold a record before another one gets it, where the group says nothing; Kafka's group.share.record.lock.duration.ms.
+        /// Default milliseconds that a member of a share group may hold a record before it is delivered again; Kafka's
+        /// group.share.record.lock.duration.ms.
         share_record_lock_duration_ms: u64 = "30000" in 1000 ..= 3600000;
-        /// The least that a share group may set for it; Kafka's group.share.min.record.lock.duration.ms.
+        /// Minimum lock duration that a share group may set; Kafka's group.share.min.record.lock.duration.ms.
         share_record_lock_duration_min_ms: u64 = "15000" in 1000 ..= 30000;
-        /// The most that a share group may set for it; Kafka's group.share.max.record.lock.duration.ms.
+        /// Maximum lock duration that a share group may set; Kafka's group.share.max.record.lock.duration.ms.
         share_record_lock_duration_max_ms: u64 = "60000" in 30000 ..= 3600000;
-        /// How often a share group is given a record before it is given up, where the group says nothing; Kafka's group.share.delivery.count.limit.
+        /// Default maximum delivery attempts per record in a share group; Kafka's group.share.delivery.count.limit.
         share_delivery_count_limit: u32 = "5" in 2 ..= 10;
-        /// Most members of a share group; Kafka's group.share.max.size.
+        /// Maximum members of a share group; Kafka's group.share.max.size.
         share_size_max: u32 = "200" in 1 ..= 1000;
     }
 
@@ -208,18 +213,18 @@ settings! {
     transaction: TransactionSettings {
         /// Longest time in milliseconds that a producer may ask to keep a transaction open.
         timeout_max_ms: u32 = "900000" in 1 ..= 2147483647;
-        /// Milliseconds after which a transactional id that wasn't used is forgotten.
+        /// Milliseconds after which an unused transactional id expires.
         id_expiration_ms: u64 = "604800000" in 1 ..= 9223372036854775807;
     }
 
-    /// The log of what this process does, on standard error.
+    /// Diagnostic logging to standard error.
     log: LogSettings {
-        /// What is logged: a level, or a list of target=level.
+        /// Log filter: a level, or a list of target=level.
         level: LogFilter = "info";
     }
 }
 
-/// `[source.NAME]` of the file: options that `CREATE SOURCE` knows.
+/// A `[source.NAME]` section of the file, with the same options as `CREATE SOURCE`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceSettings {
     pub name: String,
@@ -230,7 +235,7 @@ pub struct SourceSettings {
 pub struct SourceOption {
     pub name: String,
     pub value: String,
-    /// Where it stands.
+    /// Its location.
     pub source: Source,
 }
 

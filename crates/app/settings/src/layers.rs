@@ -1,4 +1,4 @@
-//! Lays the sources of values over each other.
+//! Merges the sources of configuration values by priority.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -10,14 +10,14 @@ use crate::key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
 use crate::keys::{KEYS, Settings, SourceOption, SourceSettings};
 use crate::kubernetes::is_service_link;
 
-/// What a process was given. `Default` is nothing: all defaults.
+/// The configuration inputs of a process. `Default` has none, so all keys keep their defaults.
 #[derive(Clone, Debug, Default)]
 pub struct Layers {
     /// Path and content of the file.
     file: Option<(PathBuf, String)>,
     environment: Vec<(String, String)>,
     flags: Vec<Flag>,
-    /// Variables with our prefix that others read.
+    /// Variables with our prefix that are not settings.
     foreign_variables: Vec<&'static str>,
 }
 
@@ -25,7 +25,7 @@ pub struct Layers {
 struct Flag {
     key: String,
     value: String,
-    /// As the person typed it: `--kafka`.
+    /// As the user typed it: `--kafka`.
     flag: String,
 }
 
@@ -60,12 +60,12 @@ impl Layers {
                 self.environment.push((name, value));
             }
         }
-        // So that which of two errors is told doesn't depend on the order of the environment.
+        // Sort, so that the reported error does not depend on the order of the environment.
         self.environment.sort();
         Ok(())
     }
 
-    /// `flag` is what the person typed, e.g. `--kafka`. A later one wins over an earlier one.
+    /// `flag` is the flag as typed, for example `--kafka`. A later flag overrides an earlier one.
     pub fn set_flag(&mut self, key: &str, value: &str, flag: &str) {
         self.flags.push(Flag { key: key.to_owned(), value: value.to_owned(), flag: flag.to_owned() });
     }
@@ -145,14 +145,15 @@ fn nearest_key(key: &str) -> &'static str {
     closest.map(|info| info.name).unwrap_or_default()
 }
 
-/// The whole name counts, and the last part again: `kafka.port` and `listen` should both find `kafka.listen`'s family.
+/// Compares the whole name and also its last part, so that `kafka.port` and `listen` both find keys like
+/// `kafka.listen`.
 fn closeness(asked: &str, known: &str) -> f64 {
     let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_owned();
     let whole = strsim::jaro_winkler(asked, known);
     whole.max(0.95 * strsim::normalized_damerau_levenshtein(&last(asked), &last(known)))
 }
 
-/// Rules that name two keys.
+/// Checks rules that involve several keys.
 fn check_together(settings: &Settings) -> Result<(), SettingsError> {
     let conflict = |key: &str, problem: String| {
         let entry = settings.entry(key).expect("the key is in the table");

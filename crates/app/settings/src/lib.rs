@@ -1,11 +1,11 @@
-//! Everything a person can configure, and where each value came from.
+//! All configuration settings, and the origin of each value.
 //!
 //! One declarative table (`keys.rs`) names every key with its type, default and meaning; the typed [`Settings`], the
 //! names in the environment, `daybook config`, `--help` and the documentation all come from it.
 //!
-//! Layers, the later wins: defaults, the TOML file, the environment (`DAYBOOK_…`), flags. A key nobody knows is an
-//! error that names the nearest known one, because a setting that is silently ignored is worse than none.
-//! This crate reads neither the process's environment nor its arguments: [`Layers`] is handed to it.
+//! From lowest to highest priority: defaults, the TOML file, the environment (`DAYBOOK_…`), flags. An unknown key is an
+//! error that suggests the nearest known key, so no setting is silently ignored. This crate does not read the process's
+//! environment or arguments; the caller passes them in [`Layers`].
 
 mod error;
 mod file;

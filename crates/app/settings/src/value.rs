@@ -3,9 +3,9 @@
 use std::fmt;
 use std::path::PathBuf;
 
-/// A type of value. Every layer hands its values over as text, so that all of them accept exactly the same.
+/// A value type. Every layer supplies values as text, so all layers accept the same syntax.
 pub trait SettingValue: Sized {
-    /// Whether a file may have it without quotes, as a TOML integer or boolean.
+    /// Whether the value may be unquoted in the file, as a TOML integer or boolean.
     const IS_BARE: bool = false;
 
     /// `None` when the text isn't acceptable.
@@ -18,13 +18,13 @@ pub trait SettingValue: Sized {
     fn magnitude(&self) -> Option<u64> {
         None
     }
-    /// Prints an end of such a range.
+    /// Formats a bound of that range.
     fn print_magnitude(number: u64) -> String {
         number.to_string()
     }
 }
 
-/// `HOST:PORT`; an IPv6 host stands in brackets.
+/// `HOST:PORT`; an IPv6 host is enclosed in brackets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     pub host: String,
@@ -135,7 +135,7 @@ impl SettingValue for ByteSize {
 pub enum WalSync {
     /// Once it is fsynced.
     Always,
-    /// Once the operating system has it: a power cut may lose the last moments, a crash of the process may not.
+    /// Once the operating system has it. A power failure may lose the latest writes; a process crash does not.
     Os,
 }
 
@@ -198,7 +198,7 @@ impl SettingValue for GroupMigration {
     }
 }
 
-/// What is logged: a level, or several `target=level` with commas between.
+/// A log filter: a level, or a comma-separated list of `target=level`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFilter(String);
 
@@ -299,7 +299,7 @@ impl SettingValue for u64 {
     }
 }
 
-/// Decimal digits, with `_` between them as TOML has it; no sign.
+/// Parses unsigned decimal digits, with optional `_` separators as in TOML.
 fn digits(text: &str) -> Option<u64> {
     if text.starts_with('_') || text.ends_with('_') || text.starts_with('+') {
         return None;

@@ -1,4 +1,4 @@
-//! Events whole: as they are written, as they are read.
+//! Complete events, for writing and reading.
 
 use bytes::Bytes;
 use daybook_record::{BatchBuilder, Record, RecordHeader};
@@ -6,7 +6,7 @@ use daybook_types::{Offset, TimestampMs};
 
 use crate::header;
 
-/// Type of a record whose producer named none.
+/// Event type of a record whose producer did not set one.
 pub const TYPE_OF_PLAIN_RECORDS: &str = "record";
 const SPEC_VERSION: &[u8] = b"1.0";
 const DEFAULT_SOURCE: &[u8] = b"daybook";
@@ -14,7 +14,7 @@ const DEFAULT_SOURCE: &[u8] = b"daybook";
 /// An event to be written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewEvent {
-    /// Any text, usually a UUID. A repeated append is known by it.
+    /// Any text, usually a UUID. Used to recognize a repeated append.
     pub id: String,
     pub event_type: String,
     /// Media type of `data`, e.g. `application/json`; empty for unknown.
@@ -23,16 +23,16 @@ pub struct NewEvent {
     /// Opaque to the log.
     pub metadata: Option<Bytes>,
     pub tags: Vec<String>,
-    /// When it was true, RFC 3339, if that is not when it is recorded.
+    /// When the event occurred (RFC 3339), if different from when it is recorded.
     pub time: Option<String>,
-    /// Further headers, none of a name that has a meaning of its own.
+    /// Additional headers; their names must not be reserved.
     pub headers: Vec<(String, Option<Bytes>)>,
 }
 
-/// An event as the log has it.
+/// An event as stored in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Name of the stream; `None` for an event of no stream. Need not be UTF-8: a Kafka producer chose it.
+    /// Name of the stream; `None` for an event without a stream. A Kafka producer can set it, so it may not be UTF-8.
     pub stream: Option<Bytes>,
     pub offset: Offset,
     /// When it was recorded: the record's timestamp.
@@ -47,16 +47,16 @@ pub struct Event {
     pub tags: Vec<String>,
     pub time: Option<String>,
     pub source: Option<String>,
-    /// All headers that have no meaning here, in their order.
+    /// All non-reserved headers, in order.
     pub headers: Vec<(String, Option<Bytes>)>,
 }
 
-/// Appends `event` to a batch, recorded at `now`. `stream`: none for an event of no stream.
+/// Appends `event` to a batch, recorded at `now`. `stream` is `None` for an event without a stream.
 pub fn push(batch: &mut BatchBuilder, now: TimestampMs, stream: Option<&str>, event: &NewEvent) {
     push_valued(batch, now, stream, event, Some(&event.data));
 }
 
-/// The last event of a stream that may never be written again: to Kafka's readers a tombstone of its key.
+/// Appends the final event of a permanently deleted stream. Kafka consumers see it as a tombstone for the key.
 pub fn push_tombstone(batch: &mut BatchBuilder, now: TimestampMs, stream: &str, id: String) {
     let event = NewEvent { id, event_type: header::TOMBSTONE_TYPE.to_owned(), ..NewEvent::default() };
     push_valued(batch, now, Some(stream), &event, None);

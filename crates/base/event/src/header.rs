@@ -2,17 +2,17 @@
 
 /// CloudEvents' version, always `1.0`.
 pub const SPEC_VERSION: &str = "ce_specversion";
-/// The event's id, unique in its stream: what makes a retry a retry.
+/// The event's id, unique in its stream. Used to recognize retries.
 pub const ID: &str = "ce_id";
-/// Who reports the event.
+/// The origin of the event.
 pub const SOURCE: &str = "ce_source";
 /// The event's type.
 pub const TYPE: &str = "ce_type";
-/// When it was true, RFC 3339; the record's timestamp says when it was recorded.
+/// When the event occurred, RFC 3339. The record's timestamp is when it was recorded.
 pub const TIME: &str = "ce_time";
 /// Media type of the data.
 pub const CONTENT_TYPE: &str = "content-type";
-/// Metadata as one text or binary, the form in which KurrentDB's clients have it.
+/// Metadata as a single text or binary value, as KurrentDB clients use it.
 pub const METADATA: &str = "daybook-metadata";
 /// A tag, for conditions and queries; an event may have several.
 pub const TAG: &str = "daybook-tag";
@@ -24,7 +24,7 @@ pub const TOMBSTONE_TYPE: &str = "$streamDeleted";
 /// Type of the events of a metadata stream.
 pub const METADATA_TYPE: &str = "$metadata";
 
-/// Whether a header's name has a meaning here, so that it can't be used for another.
+/// Whether Daybook reserves this header name.
 pub fn is_reserved(name: &str) -> bool {
     [SPEC_VERSION, ID, SOURCE, TYPE, TIME, CONTENT_TYPE, METADATA, TAG, EXPECTED_VERSION].contains(&name)
 }

@@ -1,4 +1,4 @@
-//! What the index of streams needs of a record.
+//! The parts of a record that the stream index needs.
 
 use bytes::Bytes;
 use daybook_record::{BatchError, Record, records};
@@ -11,15 +11,15 @@ use crate::{METADATA_PREFIX, StreamSettings, header};
 /// A record as the index sees it. Names, types and tags are slices of the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
-    /// Name of the stream; `None` for an event of no stream.
+    /// Name of the stream; `None` for an event without a stream.
     pub stream: Option<Bytes>,
     /// [`event_hash`] of the event's id; 0 without one.
     pub id: u64,
     pub event_type: Option<Bytes>,
     pub tags: Vec<Bytes>,
-    /// What a Kafka client expects of the stream.
+    /// The stream state that a Kafka client expects.
     pub expected: Option<Expectation>,
-    /// What the stream that this event describes keeps from now on; a metadata stream's event that can't be read says nothing.
+    /// New retention settings for the stream that this metadata event describes; `None` if they cannot be parsed.
     pub settings: Option<StreamSettings>,
     /// The record's value is null.
     pub is_null: bool,
@@ -41,24 +41,24 @@ pub enum FactsFault {
     ExpectationWithoutStream,
 }
 
-/// Why the facts of a batch can't be told.
+/// Why the facts of a batch cannot be extracted.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum BatchFactsFault {
     #[error(transparent)]
     Batch(#[from] BatchError),
     #[error("record {record}: {fault}")]
     Record {
-        /// Its number in the batch.
+        /// Index of the record in the batch.
         record: i32,
         #[source]
         fault: FactsFault,
     },
 }
 
-/// Room is made at once for so many records at most.
+/// Maximum number of records to preallocate for.
 const COUNT_BELIEVED_MAX: usize = 1024;
 
-/// What stands in the index for an event's id. Never 0.
+/// The hash that represents an event id in the index. Never 0.
 pub fn event_hash(id: &[u8]) -> u64 {
     xxh3_64(id).max(1)
 }
@@ -72,7 +72,7 @@ impl Facts {
     pub fn of_batch(batch: &Bytes) -> Result<Vec<(i64, Self)>, BatchFactsFault> {
         let mut records = records(batch)?;
         let (base, body) = (records.header().base_offset, records.body().clone());
-        // The count comes from the bytes and may lie.
+        // The count is untrusted input.
         let count = usize::try_from(records.header().record_count).unwrap_or_default();
         let mut facts = Vec::with_capacity(count.min(COUNT_BELIEVED_MAX));
         while let Some(record) = records.next_borrowed() {
@@ -84,7 +84,7 @@ impl Facts {
         Ok(facts)
     }
 
-    /// `keep`: what the facts hold on to of the record.
+    /// `keep` converts a part of the record into the owned bytes that the facts store.
     fn of_parts<P: AsRef<[u8]>>(record: &Record<P>, keep: impl Fn(&P) -> Bytes) -> Result<Self, FactsFault> {
         let mut facts = Self {
             stream: record.key.as_ref().map(&keep),
@@ -117,12 +117,12 @@ impl Facts {
         Ok(facts)
     }
 
-    /// The stream whose metadata stream this event stands in.
+    /// The stream that this event describes, if the event is in a metadata stream.
     pub fn described(&self) -> Option<&[u8]> {
         self.stream.as_deref()?.strip_prefix(METADATA_PREFIX.as_bytes()).filter(|name| !name.is_empty())
     }
 
-    /// Whether the record ends its stream for ever.
+    /// Whether the record permanently deletes its stream.
     pub fn is_tombstone(&self) -> bool {
         self.is_null && self.event_type.as_deref() == Some(header::TOMBSTONE_TYPE.as_bytes())
     }

@@ -1,11 +1,11 @@
 //! An event as a record: CloudEvents' Kafka binding in binary mode, and what Daybook adds to it.
 //!
-//! An event's key is the name of its stream, its value is its data, everything else stands in headers. Whoever writes events
-//! uses [`push`]; whoever reads them, [`Event::of`]; the index of streams needs only [`Facts`].
+//! The record's key is the stream name, its value is the event data, and everything else is in headers. Writers use
+//! [`push`], readers use [`Event::of`], and the stream index needs only [`Facts`].
 //!
-//! Headers without meaning here are kept and handed out as they came, so a record of any Kafka producer is an event too.
+//! Other headers are stored and returned unchanged, so any Kafka record is also an event.
 
-/// An event's id, type, data and metadata together, in bytes: with what else belongs to it, it fits one append.
+/// Maximum total bytes of an event's id, type, data and metadata, chosen so that the whole event fits in one append.
 pub const EVENT_BYTES_MAX: usize = 15 * 1024 * 1024;
 
 mod event;

@@ -5,12 +5,12 @@ use daybook_types::{StreamVersion, TimestampMs};
 use serde::Deserialize;
 use thiserror::Error;
 
-/// What a stream keeps. `$acl` and `$cacheControl` are accepted and have no effect.
+/// Retention settings of a stream. `$acl` and `$cacheControl` are accepted and have no effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamSettings {
     /// Events below this version are gone; [`DELETED`] means that the stream is deleted.
     pub truncate_before: Option<StreamVersion>,
-    /// Only so many of its last events are kept. At least 1.
+    /// Only this many of the latest events are kept. At least 1.
     pub max_count: Option<u64>,
     /// Only events recorded within this time are kept. At least 1.
     pub max_age_seconds: Option<u64>,

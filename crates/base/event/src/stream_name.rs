@@ -1,4 +1,4 @@
-//! Names of streams, and where they lead.
+//! Stream names, and their mapping to topics and partitions.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -7,12 +7,12 @@ use std::sync::Arc;
 use daybook_types::TopicName;
 use thiserror::Error;
 
-/// A stream's metadata is itself a stream, of this prefix and the stream's name.
+/// A stream's metadata is itself a stream, named with this prefix followed by the stream's name.
 pub const METADATA_PREFIX: &str = "$$";
-/// A name is a key of the index.
+/// Limited because the name is an index key.
 pub const STREAM_NAME_BYTES_MAX: usize = 1024;
 
-/// Topic of streams whose category is no legal topic name.
+/// Topic for streams whose category is not a valid topic name.
 const OTHER_STREAMS_TOPIC: &str = "_streams";
 
 /// A legal name of a stream: 1 to 1,024 bytes of UTF-8.
@@ -46,19 +46,20 @@ impl StreamName {
         base.split_once('-').map_or(base, |(category, _)| category)
     }
 
-    /// Whether it is listed under `category`: its own, or `_streams` if that one is no legal topic name.
+    /// Whether the stream is listed under `category`: its own, or `_streams` if its own is not a valid topic name.
     pub fn is_in(&self, category: &str) -> bool {
         self.category() == category || (category == OTHER_STREAMS_TOPIC && self.topic().as_str() == category)
     }
 
-    /// The topic its events live in.
+    /// The topic that stores the stream's events.
     pub fn topic(&self) -> TopicName {
         let other = || TopicName::new(OTHER_STREAMS_TOPIC).expect("the name of a constant is legal");
-        // Topics of a leading underscore are the system's.
+        // Topics with a leading underscore are reserved for the system.
         TopicName::new(self.category()).ok().filter(|topic| !topic.as_str().starts_with('_')).unwrap_or_else(other)
     }
 
-    /// The key that says in which partition it lives: a metadata stream lives beside its stream, so that their order is one.
+    /// The key that selects the partition. A metadata stream shares its stream's partition, so their events have one
+    /// order.
     pub fn partition_key(&self) -> &[u8] {
         self.base().as_bytes()
     }

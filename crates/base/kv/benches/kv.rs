@@ -1,4 +1,4 @@
-//! What the index store costs at start-up and at a checkpoint.
+//! Benchmarks of the index store at startup and at a checkpoint.
 
 use std::hint::black_box;
 

@@ -1,4 +1,4 @@
-//! What can go wrong in the index store.
+//! Errors of the index store.
 
 use std::error::Error as _;
 use std::io;
@@ -17,14 +17,14 @@ pub enum KvError {
     Version { dir: PathBuf },
     #[error("can't open the index store in {}: {source}", dir.display())]
     Open { dir: PathBuf, source: fjall::Error },
-    /// The engine panicked over what it found.
+    /// The engine panicked while reading its files.
     #[error("the index store in {} is damaged; the storage engine gave no details", dir.display())]
     Unreadable { dir: PathBuf },
     #[error("can't read the index store, space {space}: {source}")]
     Read { space: Space, source: fjall::Error },
     #[error("the index store has a malformed entry in space {space}: {cause}")]
     Malformed { space: Space, cause: String },
-    /// What was committed before is untouched; whether this batch is there is known only after the store is opened again.
+    /// Earlier commits are intact. Whether this batch was stored is known only after reopening the store.
     #[error("can't commit to the index store: {source}")]
     Commit { source: fjall::Error },
     #[error("a key of space {space} has {bytes} bytes; it must have 1 to {KEY_BYTES_MAX}")]
@@ -42,12 +42,12 @@ impl KvError {
                 Some(_) => FaultKind::RetryLater,
                 None => FaultKind::Corrupt,
             },
-            // After a failed write or fsync the engine takes no more.
+            // After a failed write or fsync the engine refuses further writes.
             Self::Commit { .. } => FaultKind::Closed,
         }
     }
 
-    /// Whether there was no space left for it.
+    /// Whether the cause is a full disk.
     pub fn is_full(&self) -> bool {
         let source = match self {
             Self::Open { source, .. } | Self::Read { source, .. } | Self::Commit { source } => source,
@@ -58,7 +58,7 @@ impl KvError {
     }
 }
 
-/// The I/O error at the bottom of an engine's error, if there is one.
+/// The I/O error that caused an engine error, if any.
 fn io_cause(error: &fjall::Error) -> Option<&io::Error> {
     let mut cause = error.source();
     while let Some(error) = cause {

@@ -1,8 +1,9 @@
-//! The spaces of keys.
+//! Key spaces.
 
 use std::fmt;
 
-/// A key belongs to one of these; keys of different spaces are strangers. The tags are disk format: never change or reuse one.
+/// Every key belongs to one space, and spaces are independent. The tags are part of the disk format: never change or
+/// reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Space {
     /// The LSN of the checkpoint, format versions and other single values.
@@ -12,11 +13,11 @@ pub enum Space {
     Producers,
     Groups,
     Subscriptions,
-    /// What share groups have kept of partitions.
+    /// Per-partition state of share groups.
     ShareGroups,
     /// Configs of groups.
     GroupConfigs,
-    /// Event topics: their numbers and how far their index is.
+    /// Event topics: their numbers and indexing progress.
     EventTopics,
     /// Streams by topic and name.
     Streams,
@@ -26,7 +27,7 @@ pub enum Space {
     Positions,
     /// Positions of the events that have a type, a tag, or an id.
     Terms,
-    /// Configs of what isn't a topic, by kind and name.
+    /// Configs of resources other than topics, by kind and name.
     Configs,
     /// Transactional ids, each with its producer and its open transaction.
     Transactions,
@@ -34,9 +35,9 @@ pub enum Space {
     PendingOffsets,
     /// Aborted transactions, by partition and the offset of their marker.
     Aborted,
-    /// What is defined in SQL, by name.
+    /// SQL definitions, by name.
     Definitions,
-    /// How far sources have come, by name.
+    /// Progress of sources, by name.
     Sources,
 }
 

@@ -1,12 +1,12 @@
 //! The index store: small keys and values in a few spaces, changed by atomic, durable batches.
 //!
-//! Posted state lives here between checkpoints' commits: what one [`Store::commit`] names is there after a power cut whole or
-//! not at all, over all spaces. The engine is fjall, an LSM tree with a journal of its own; nobody outside this crate names it.
+//! Checkpoints store the derived state here. Each [`Store::commit`] is atomic across all spaces, even on power failure.
+//! The engine is fjall, an LSM tree with its own journal; no other crate refers to it.
 //!
-//! What is known of its engine: a batch cut short by a power cut is dropped whole on opening. A batch whose *middle* didn't reach
-//! the disk while its end did is dropped too as long as its values are shorter than a page (4 KiB); with longer ones the engine
-//! may refuse to open, naming a checksum. Damage in the last section of one of its archives can make it ask for more memory than
-//! there is. Neither is silent.
+//! Known engine behaviour: a batch truncated by a power failure is discarded on opening. A batch whose end reached the
+//! disk but whose *middle* did not is also discarded, provided its values are shorter than a page (4 KiB). With longer
+//! values the engine may refuse to open with a checksum error. Damage in the last section of one of its archives can
+//! make it request more memory than exists. Neither failure is silent.
 //!
 //! The store uses the real file system, not `daybook_world::Disk`, since its engine brings its own files.
 

@@ -1,4 +1,4 @@
-//! The store over its engine.
+//! The index store, implemented on fjall.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,17 +10,17 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable as 
 
 use crate::{KvError, Space};
 
-/// The engine counts key bytes in 16 bits, and one is the space's tag.
+/// The engine stores key lengths in 16 bits, and one byte is the space's tag.
 pub const KEY_BYTES_MAX: usize = u16::MAX as usize - 1;
-/// Far above any index value and below what the engine counts in 32 bits.
+/// Far above any index value, and below the engine's 32-bit limit.
 pub const VALUE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Name of the keyspace: disk format.
 const KEYSPACE: &str = "posted";
 const EVENTS_KEYSPACE: &str = "events";
-/// One thread flushes and compacts: checkpoints write little and seldom, and the machine's cores are for the log.
+/// One thread flushes and compacts: checkpoints are small and infrequent, and the log needs the cores.
 const WORKERS: usize = 1;
-/// The engine's smallest bound. A journal file is preallocated sparsely, so it costs the disk what was written.
+/// The engine's minimum. Journal files are sparse, so they use only as much disk as was written.
 const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Every space has a handful of tables at most; the rest of the process needs its descriptors for sockets and segments.
 const FILES_OPEN_MAX: usize = 64;
@@ -28,11 +28,11 @@ const FILES_OPEN_MAX: usize = 64;
 /// How much memory a store takes.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Blocks read from disk that are kept.
+    /// Size of the block cache.
     pub cache_bytes: u64,
     /// Writes gathered in memory before they go to a table. Fixed when the store is made.
     pub memtable_bytes_max: u64,
-    /// The same for the index of streams.
+    /// The same for the stream index.
     pub events_memtable_bytes_max: u64,
 }
 
@@ -61,21 +61,21 @@ impl Op {
     }
 }
 
-/// An open index store. One process has it at a time.
+/// An open index store. Only one process can open it at a time.
 pub struct Store {
     database: Database,
-    /// All small spaces together, told apart by their tag. A keyspace each would cost twenty fsyncs each when the store is made, five
-    /// memory tables and a set of files each; they are worth it once a space is large.
+    /// All small spaces, distinguished by tag. Separate keyspaces would each cost twenty fsyncs at creation and their
+    /// own memtables and files, which is worthwhile only for a large space.
     keys: Keyspace,
-    /// The index of streams, which is large: its tables must not be merged with those of the small spaces at every turn.
+    /// The stream index. It is large, so its tables must not be merged repeatedly with those of the small spaces.
     events: Keyspace,
     dir: PathBuf,
 }
 
 impl Store {
-    /// Opens the store in `dir`, or makes it. That `dir` itself survives a power cut is the caller's duty.
+    /// Opens or creates the store in `dir`. The caller must make `dir` itself durable.
     pub fn open(dir: &Path, options: Options) -> Result<Self, KvError> {
-        // The engine asserts what it expects of its own files. Damage there must reach a person as an error of this store.
+        // The engine panics on some damage to its files. Report that as an error of this store.
         let opened = catch_unwind(AssertUnwindSafe(|| open(dir, options)));
         let (database, keys, events) = match opened {
             Err(_) => return Err(KvError::Unreadable { dir: dir.to_owned() }),
@@ -100,7 +100,7 @@ impl Store {
         space: Space,
         prefix: &[u8],
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), KvError>> + Send + use<> {
-        // Through a snapshot: the engine's own iterators see what is committed while they run.
+        // Use a snapshot, because the engine's iterators see concurrent commits.
         self.database.snapshot().prefix(self.keys(space), tagged(space, prefix)).map(move |entry| {
             match entry.into_inner() {
                 Ok((key, value)) => Ok((Bytes::from(key).slice(1..), value.into())),
@@ -120,17 +120,17 @@ impl Store {
             Ok((key, value)) => Ok((Bytes::from(key).slice(1..), value.into())),
             Err(source) => Err(KvError::Read { space, source }),
         };
-        // The engine takes no range that ends before it begins.
+        // The engine does not accept a range that ends before it begins.
         let found = (from < to).then(|| {
             self.database.snapshot().range(self.keys(space), tagged(space, from)..tagged(space, to)).map(pair)
         });
         found.into_iter().flatten()
     }
 
-    /// Makes all of `batch`, over all its spaces, or none of it; of several operations on a key the last one counts. Durable on
-    /// return. After an error the store takes no more; open it again.
+    /// Applies `batch` atomically across all spaces; the last operation on a key wins. Durable on return. After an
+    /// error the store refuses writes until it is reopened.
     pub fn commit(&self, mut batch: Vec<Op>) -> Result<(), KvError> {
-        // The engine looks for the place of each key anew; neighbours find most of the way in the processor's cache.
+        // The engine searches for each key separately, so sorted keys make better use of the CPU cache.
         batch.sort_by(|a, b| a.place().cmp(&b.place()));
         let mut writes = self.database.batch().durability(Some(PersistMode::SyncData));
         for op in &batch {
@@ -171,8 +171,8 @@ fn open(dir: &Path, options: Options) -> fjall::Result<(Database, Keyspace, Keys
     Ok((database, keys, events))
 }
 
-/// Filters and indexes of tables are kept in small parts on all levels. Whole, those of millions of keys are longer than the cache takes,
-/// and every look-up would read them anew.
+/// Table filters and indexes are partitioned on all levels. Unpartitioned, they would exceed the cache with millions of
+/// keys, and every lookup would read them again.
 pub(crate) fn keyspace_options(memtable_bytes_max: u64) -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .max_memtable_size(memtable_bytes_max)
@@ -180,7 +180,7 @@ pub(crate) fn keyspace_options(memtable_bytes_max: u64) -> KeyspaceCreateOptions
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
 }
 
-/// A key as the engine has it: the tag of its space, then the key.
+/// The key as stored in the engine: the tag of its space, then the key.
 fn tagged(space: Space, key: &[u8]) -> Vec<u8> {
     let mut tagged = Vec::with_capacity(1 + key.len());
     tagged.push(space.tag());

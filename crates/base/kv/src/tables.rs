@@ -1,8 +1,9 @@
-//! Named tables of small keys and values in one directory, changed by atomic batches: the state of something that can be made anew.
+//! Named tables of small keys and values in one directory, changed by atomic batches. Used for state that can be
+//! rebuilt.
 //!
-//! Unlike [`crate::Store`], whose spaces are known to this crate, names here are the caller's. All tables share one keyspace of the
-//! engine, told apart by a number in front of each key; so a table costs nothing until there is something in it. Names and their
-//! numbers stand in the same keyspace, under number 0.
+//! Unlike the fixed spaces of [`crate::Store`], tables are named by the caller. All tables share one keyspace and
+//! prefix their keys with a table number, so an empty table costs nothing. The mapping from names to numbers is stored
+//! under number 0.
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,15 +17,15 @@ use thiserror::Error;
 
 use crate::store::keyspace_options;
 
-/// Longest key of a table: the engine counts key bytes in 16 bits, and two are the table's number.
+/// Maximum key length: the engine stores key lengths in 16 bits, and two bytes are the table number.
 pub const TABLE_KEY_BYTES_MAX: usize = u16::MAX as usize - 2;
 
 /// Name of the keyspace: disk format.
 const KEYSPACE: &str = "tables";
-/// Number under which the names stand.
+/// Table number under which the names are stored.
 const NAMES: u16 = 0;
 const WORKERS: usize = 1;
-/// The engine's smallest bound.
+/// The engine's minimum.
 const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const FILES_OPEN_MAX: usize = 64;
 
@@ -34,7 +35,7 @@ pub enum TablesError {
     Locked { dir: PathBuf },
     #[error("can't open the tables in {}: {source}", dir.display())]
     Open { dir: PathBuf, source: fjall::Error },
-    /// The engine panicked over what it found.
+    /// The engine panicked while reading its files.
     #[error("the tables in {} are damaged; the storage engine gave no details", dir.display())]
     Unreadable { dir: PathBuf },
     #[error("there can't be more than {} tables in {}", u16::MAX, dir.display())]
@@ -60,7 +61,7 @@ impl TablesError {
 /// How much memory the tables of one directory take.
 #[derive(Clone, Copy, Debug)]
 pub struct TablesOptions {
-    /// Blocks read from disk that are kept.
+    /// Size of the block cache.
     pub cache_bytes: u64,
     /// Writes gathered in memory before they go to a file.
     pub memtable_bytes_max: u64,
@@ -72,7 +73,7 @@ impl Default for TablesOptions {
     }
 }
 
-/// The tables of one directory. One process has them at a time. Cheap to clone.
+/// The tables of one directory. Only one process can open them at a time. Cheap to clone.
 #[derive(Clone)]
 pub struct Tables {
     shared: Arc<Shared>,
@@ -86,9 +87,9 @@ struct Shared {
 }
 
 impl Tables {
-    /// Opens the tables in `dir`, or makes them.
+    /// Opens or creates the tables in `dir`.
     pub fn open(dir: &Path, options: TablesOptions) -> Result<Self, TablesError> {
-        // The engine asserts what it expects of its own files; damage must reach a person as an error.
+        // The engine panics on some damage to its files. Report that as an error.
         let opened = catch_unwind(AssertUnwindSafe(|| open(dir, options)));
         let (database, keyspace) = match opened {
             Err(_) => return Err(TablesError::Unreadable { dir: dir.to_owned() }),
@@ -107,7 +108,7 @@ impl Tables {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// The table of that name; made if there is none.
+    /// Returns the named table, creating it if necessary.
     pub fn table(&self, name: &str) -> Result<Table, TablesError> {
         let mut numbers = self.shared.numbers.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let number = match numbers.get(name) {
@@ -127,12 +128,12 @@ impl Tables {
         Ok(Table { shared: Arc::clone(&self.shared), number })
     }
 
-    /// Makes all of `batch` or none of it; of several changes of a key the last one counts. `durable`: it is on disk on return;
-    /// otherwise it is after some later durable batch, and until then a power cut may lose it, whole.
+    /// Applies `batch` atomically; the last change of a key wins. If `durable`, the batch is on disk on return.
+    /// Otherwise a power failure may lose the whole batch until a later durable commit.
     pub fn commit(&self, batch: TablesBatch, durable: bool) -> Result<(), TablesError> {
         let mode = if durable { PersistMode::SyncData } else { PersistMode::Buffer };
         let mut ops = batch.ops;
-        // Neighbours find most of their way in the processor's cache. Stable, so that the last change of a key stays last.
+        // Sorted keys make better use of the CPU cache. The sort is stable, so the last change of a key stays last.
         ops.sort_by(|a, b| a.0.cmp(&b.0));
         let mut writes = self.shared.database.batch().durability(Some(mode));
         for (key, value) in ops {
@@ -181,7 +182,7 @@ impl Table {
         from: &[u8],
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + use<> {
-        // The engine takes no range that ends before it begins.
+        // The engine does not accept a range that ends before it begins.
         let found = (from < to).then(|| {
             let range = self.place(from)..self.place(to);
             self.shared.database.snapshot().range(&self.shared.keyspace, range).map(pair)
@@ -189,7 +190,7 @@ impl Table {
         found.into_iter().flatten()
     }
 
-    /// The key as the engine has it: the table's number, then the key.
+    /// The key as stored in the engine: the table number, then the key.
     fn place(&self, key: &[u8]) -> Vec<u8> {
         let mut place = Vec::with_capacity(2 + key.len());
         place.extend_from_slice(&self.number.to_be_bytes());

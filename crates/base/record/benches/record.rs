@@ -1,4 +1,4 @@
-//! What checking and building batches costs.
+//! Benchmarks of checking and building batches.
 
 use std::hint::black_box;
 

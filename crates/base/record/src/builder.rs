@@ -9,7 +9,7 @@ use crate::{
     varint,
 };
 
-/// Gathers records and builds one batch of them. Its base offset is 0 and its leader epoch -1, as a producer sends it, unless set.
+/// Collects records into one batch. By default the base offset is 0 and the leader epoch -1, as a producer sends them.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     /// Room for the header, then the records.
@@ -43,7 +43,7 @@ impl BatchBuilder {
         }
     }
 
-    /// Makes room for `bytes` of records beforehand.
+    /// Preallocates `bytes` for records.
     #[must_use]
     pub fn capacity(mut self, bytes: usize) -> Self {
         self.bytes.reserve(bytes);
@@ -118,12 +118,12 @@ impl BatchBuilder {
             put_nullable(out, Some(name));
             put_nullable(out, value.as_deref());
         }
-        // More records than fit the count are more bytes than fit the length, which `build` refuses.
+        // If the count overflows, so does the length, and `build` fails.
         self.record_count = self.record_count.saturating_add(1);
         self
     }
 
-    /// [`Self::push`], but for the offset: records of a batch have consecutive ones.
+    /// Like [`Self::push`]. The record's offset is ignored, because offsets in a batch are consecutive.
     pub fn push_record(&mut self, record: &Record) -> &mut Self {
         self.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers)
     }
@@ -136,12 +136,12 @@ impl BatchBuilder {
         self.record_count == 0
     }
 
-    /// Size of the batch were it not compressed.
+    /// Uncompressed size of the batch.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The batch, CRC and all.
+    /// Builds the batch, including its CRC.
     pub fn build(self) -> Result<Bytes, BatchError> {
         if self.record_count == 0 {
             return Err(BatchError::Empty);

@@ -1,4 +1,4 @@
-//! Is this a batch, whole and undamaged, and may a client write it?
+//! Checks that a batch is complete and undamaged, and that a client may write it.
 
 use bytes::Bytes;
 use daybook_types::TimestampMs;
@@ -8,8 +8,8 @@ use crate::record_reader::{self, Skim, Source};
 use crate::timestamp::record_timestamp;
 use crate::{BatchError, BatchHeader, HEADER_BYTES, RecordFault, compression};
 
-/// Reads the header of `batch`, which must be exactly one batch, and checks its CRC. For bytes from our own files and from other
-/// brokers: batches that compaction has been through and control batches pass.
+/// Reads the header of `batch`, which must be exactly one batch, and checks its CRC. Intended for our own files and
+/// other brokers, so compacted batches and control batches are accepted.
 pub fn verify(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::read(batch)?;
     if batch.len() < header.batch_bytes {
@@ -25,11 +25,11 @@ pub fn verify(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     Ok(header)
 }
 
-/// [`verify`] for a batch that comes in parts, so that a large one, or a length that is damaged, takes no memory.
+/// Incremental [`verify`], so that a large batch or a damaged length needs no allocation.
 pub struct CrcCheck {
     stored: u32,
     computed: crc_fast::Digest,
-    /// Bytes still to come before those that the CRC covers.
+    /// Bytes to skip before the part that the CRC covers.
     uncovered: usize,
 }
 
@@ -53,9 +53,9 @@ impl CrcCheck {
     }
 }
 
-/// [`verify`], and what a client may write (as Kafka's `LogValidator`): as many records as offsets and at least one, no control
-/// batch, a sequence where there is a producer id. Doesn't look at records. Timestamps before the epoch are refused but for
-/// Kafka's -1; a largest one below the first is let pass, since real clients write it.
+/// [`verify`], plus the rules for client batches (as in Kafka's `LogValidator`): one record per offset and at least one
+/// record, no control batch, and a sequence if there is a producer id. Does not read the records. Negative timestamps
+/// other than Kafka's -1 are refused. A largest timestamp below the first is accepted, because real clients send it.
 pub fn check(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     let header = verify(batch)?;
     let BatchHeader { record_count: count, last_offset_delta, base_sequence, .. } = header;
@@ -74,18 +74,18 @@ pub fn check(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     }
 }
 
-/// Records without a key that [`CheckedRecords`] names; of a batch with more it is no use to know all.
+/// Maximum number of keyless records that [`CheckedRecords`] lists.
 pub const WITHOUT_KEY_MAX: usize = 1024;
 
-/// What [`check_records`] found.
+/// The result of [`check_records`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckedRecords {
     /// Decompressed size of all records.
     pub records_bytes: usize,
-    /// Numbers in their batch of the first [`WITHOUT_KEY_MAX`] records that have no key: a compacted topic can't take them.
+    /// Indexes of the first [`WITHOUT_KEY_MAX`] records without a key, which a compacted topic refuses.
     pub without_key: Vec<i32>,
     pub min_timestamp: TimestampMs,
-    /// Where this isn't the header's, [`crate::with_max_timestamp`] corrects the batch, as Kafka's broker does.
+    /// If this differs from the header, [`crate::with_max_timestamp`] corrects the batch, as Kafka's broker does.
     pub max_timestamp: TimestampMs,
 }
 

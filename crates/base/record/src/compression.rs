@@ -1,7 +1,8 @@
 //! The five codecs, as Kafka's clients use them.
 //!
-//! gzip: members may follow each other. snappy: raw, or in the framing of the Java library, see [`crate::xerial`]. lz4: the frame
-//! format. zstd: frames. Decoding is by streams, so that looking at a batch costs a window and not its decompressed size.
+//! gzip: one or more members. snappy: raw, or in the framing of the Java library, see [`crate::xerial`]. lz4: the frame
+//! format. zstd: frames. Decoding is streamed, so scanning a batch needs memory for one window, not for the
+//! decompressed batch.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
@@ -62,7 +63,7 @@ impl FromStr for Compression {
     }
 }
 
-/// A stream of the decompressed `body`. It doesn't end by itself at a limit: whoever reads counts.
+/// A stream of the decompressed `body`. The caller must enforce the size limit.
 pub(crate) fn reader<'a>(
     compression: Compression,
     body: &'a [u8],
@@ -114,7 +115,7 @@ pub(crate) fn compress(compression: Compression, body: &[u8], out: Vec<u8>) -> i
         }
         Compression::Snappy => snappy::encode(body, out),
         Compression::Lz4 => {
-            // What the Java client writes: every block stands alone, no checksums but the header's.
+            // As in the Java client: independent blocks, and only a header checksum.
             let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
             let mut encoder = FrameEncoder::with_frame_info(info, out);
             encoder.write_all(body)?;

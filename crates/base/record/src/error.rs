@@ -1,11 +1,11 @@
-//! What can be wrong with a batch.
+//! Batch errors.
 
 use daybook_types::{FaultKind, TimestampMs};
 use thiserror::Error;
 
 use crate::Compression;
 
-/// Why bytes are no batch, or one that can't be taken.
+/// Why bytes are not a valid or acceptable batch.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum BatchError {
     #[error("the batch needs {need} bytes, but only {have} are present")]

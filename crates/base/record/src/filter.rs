@@ -1,7 +1,7 @@
-//! A batch without some of its records: what compaction and its like leave of it.
+//! Removes records from a batch, for compaction and scavenging.
 //!
-//! Records are copied as bytes: neither their offsets nor their timestamps are told by the neighbours they lose. What says where the
-//! batch stands (base offset, last offset delta, base timestamp, producer, sequence, leader epoch) stays, as Kafka's log cleaner does it.
+//! Records are copied as bytes, since their offsets and timestamps do not depend on neighbouring records. Base offset,
+//! last offset delta, base timestamp, producer, sequence and leader epoch are preserved, as in Kafka's log cleaner.
 
 use std::ops::Range;
 
@@ -11,20 +11,20 @@ use daybook_types::TimestampMs;
 use crate::header::{LENGTH_FROM, set_crc};
 use crate::{BatchError, BatchHeader, HEADER_BYTES, Record, TimestampType, compression, records};
 
-/// A batch whose records were judged.
+/// A batch whose records were filtered.
 #[derive(Debug)]
 pub struct Sifted {
     header: BatchHeader,
     /// All records, decompressed.
     body: Bytes,
-    /// Where those that stay are in `body`; neighbours are one range.
+    /// Ranges of the kept records in `body`; adjacent records form one range.
     kept: Vec<Range<usize>>,
     kept_records: i32,
-    /// Of those that stay.
+    /// Among the kept records.
     max_timestamp: TimestampMs,
 }
 
-/// Asks `keep` of every record of `batch`, in order.
+/// Calls `keep` for every record of `batch`, in order.
 pub fn sift<E: From<BatchError>>(batch: &Bytes, mut keep: impl FnMut(&Record) -> Result<bool, E>) -> Result<Sifted, E> {
     let mut records = records(batch)?;
     let (header, body) = (*records.header(), records.body().clone());
@@ -57,7 +57,7 @@ impl Sifted {
         self.header.record_count - self.kept_records
     }
 
-    /// About how many bytes are left of the batch; none without records. A guess where it is compressed.
+    /// Size of the filtered batch, or 0 if no record is kept. An estimate if the batch is compressed.
     pub fn bytes_about(&self) -> usize {
         if self.kept_records == 0 {
             return 0;
@@ -67,7 +67,7 @@ impl Sifted {
         HEADER_BYTES + share as usize
     }
 
-    /// The batch with the records that stay, compressed as it was.
+    /// Builds a batch of the kept records, with the original compression.
     pub fn build(&self) -> Result<Bytes, BatchError> {
         if self.kept_records == 0 {
             return Err(BatchError::Empty);

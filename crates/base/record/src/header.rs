@@ -22,11 +22,11 @@ const CRC_AT: usize = 17;
 const MAX_TIMESTAMP_AT: usize = 35;
 const MAGIC: i8 = 2;
 
-/// The header of a batch. Field for field as Kafka defines it, but for `batch_bytes`, which counts the whole batch.
+/// The header of a batch. The fields are Kafka's, except that `batch_bytes` counts the whole batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     pub base_offset: Offset,
-    /// The whole batch, this header and all before the length field included.
+    /// Size of the whole batch, including this header from its first byte.
     pub batch_bytes: usize,
     pub leader_epoch: LeaderEpoch,
     pub crc: u32,
@@ -38,15 +38,15 @@ pub struct BatchHeader {
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
     pub base_sequence: i32,
-    /// Smaller than `last_offset_delta + 1` in a batch that compaction has been through.
+    /// May be smaller than `last_offset_delta + 1` in a compacted batch.
     pub record_count: i32,
 }
 
-/// The attribute bits of a batch. Always names a compression we know.
+/// The attribute bits of a batch. The compression code is always a supported one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Attributes(i16);
 
-/// Who set the records' timestamps.
+/// Whether the producer or the log set the timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TimestampType {
     CreateTime,
@@ -120,7 +120,8 @@ impl BatchHeader {
     /// Reads the header at the start of `bytes`, which may end before the batch does. Checks what later code relies on to stay
     /// within the batch (length, magic, known compression, no negative counts), not the CRC.
     pub fn read(bytes: &[u8]) -> Result<Self, BatchError> {
-        // Length and magic stand at the same place in every message format, so they are judged before the rest must be there.
+        // Length and magic have the same position in every message format, so check them before requiring the full
+        // header.
         let short = |need| BatchError::Truncated { have: bytes.len(), need };
         let length = i32::from_be_bytes(field(bytes, 8).ok_or(short(HEADER_BYTES))?);
         let magic = i8::from_be_bytes(field(bytes, MAGIC_AT).ok_or(short(HEADER_BYTES))?);
@@ -153,7 +154,7 @@ impl BatchHeader {
         Ok(header)
     }
 
-    /// The header as bytes, its CRC field as it stands here.
+    /// Encodes the header without recomputing the CRC.
     pub fn to_bytes(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..STAMP_BYTES].copy_from_slice(&stamp(self.base_offset, self.leader_epoch, self.batch_bytes));

@@ -2,8 +2,8 @@
 
 use daybook_types::PartitionIndex;
 
-/// The partition that the Java client's default partitioner gives a key, so that records of one key meet whoever
-/// writes them. `count` is at least 1.
+/// The partition that the Java client's default partitioner chooses for a key, so that all producers agree. `count` is
+/// at least 1.
 pub fn partition_of_key(key: &[u8], count: i32) -> PartitionIndex {
     PartitionIndex((murmur2(key) & 0x7fff_ffff) % count.max(1))
 }

@@ -7,10 +7,10 @@ use crate::record_reader::{self, Memory, Source as _};
 use crate::timestamp::record_timestamp;
 use crate::{BatchError, BatchHeader, HEADER_BYTES, RECORDS_BYTES_MAX, compression};
 
-/// Name and value of a record's header. Names should be UTF-8; nobody checks.
+/// Name and value of a record header. Names should be UTF-8, but this is not checked.
 pub type RecordHeader<P = Bytes> = (P, Option<P>);
 
-/// A record with its place in the partition. Its parts hold on to their batch, or are borrowed from it.
+/// A record with its offset. Its parts share or borrow the batch's buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record<P = Bytes> {
     pub offset: Offset,
@@ -21,7 +21,7 @@ pub struct Record<P = Bytes> {
     pub headers: Vec<RecordHeader<P>>,
 }
 
-/// The records of `batch`: slices of it if it isn't compressed, else of its records decompressed at once, of which there may be
+/// Iterates over the records of `batch` as slices. A compressed batch is first decompressed completely, up to
 /// [`RECORDS_BYTES_MAX`] bytes. Ends after the first error.
 pub fn records(batch: &Bytes) -> Result<Records, BatchError> {
     let header = BatchHeader::read(batch)?;
@@ -34,7 +34,7 @@ pub fn records(batch: &Bytes) -> Result<Records, BatchError> {
     Ok(Records { header, body, place: Place { at: 0, index: 0, ended: false } })
 }
 
-/// The records of a batch. A clone goes on from the same place, over the same bytes.
+/// The records of a batch. A clone continues from the same position and shares the bytes.
 #[derive(Clone, Debug)]
 pub struct Records {
     header: BatchHeader,
@@ -55,7 +55,7 @@ impl Records {
         &self.header
     }
 
-    /// What all records are parts of.
+    /// The buffer that contains all records.
     pub fn body(&self) -> &Bytes {
         &self.body
     }
@@ -65,18 +65,18 @@ impl Records {
         self.place.at
     }
 
-    /// The next record, borrowed: for whoever looks at many and keeps little.
+    /// The next record, borrowed. For callers that scan many records and keep few.
     pub fn next_borrowed(&mut self) -> Option<Result<Record<&[u8]>, BatchError>> {
         self.place.next(&self.header, &self.body, |part| part)
     }
 
-    /// The same records counted from another base offset, for a batch that does not bear its own yet.
+    /// Sets the base offset, for a batch whose header does not contain it yet.
     pub fn based_at(mut self, base_offset: Offset) -> Self {
         self.header.base_offset = base_offset;
         self
     }
 
-    /// Passes over the records before `offset` by their lengths. What is in them is not read, and not checked.
+    /// Skips the records before `offset` by their lengths, without reading or checking their contents.
     pub fn skip_to(&mut self, offset: Offset) -> Result<(), BatchError> {
         let delta = offset.0.saturating_sub(self.header.base_offset.0);
         let Place { at, index, ended } = &mut self.place;
@@ -98,13 +98,13 @@ impl Iterator for Records {
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        // The count comes from the bytes and may lie, so it isn't promised to whoever reserves memory by it.
+        // The count is untrusted, so callers must not allocate based on it.
         (0, None)
     }
 }
 
 impl Place {
-    /// The next record, of parts that `make` makes.
+    /// The next record, with each part converted by `make`.
     fn next<'a, P>(
         &mut self,
         header: &BatchHeader,

@@ -1,7 +1,7 @@
 //! Reads one record after the other, from memory or from a decompressing stream.
 //!
-//! One parser serves both: a [`Source`] says what a piece of a record is. In memory it is a part of the batch, without a copy;
-//! from a stream it is nothing, since checks and look-ups need no contents.
+//! One parser serves both, and a [`Source`] defines the type of a record's parts. In memory a part is a slice of the
+//! batch. From a stream it is empty, since checks and lookups do not need the contents.
 
 use std::io::BufRead;
 
@@ -19,7 +19,7 @@ pub(crate) trait Source {
     fn consumed(&self) -> usize;
 }
 
-/// A record without its place: deltas count from the batch's base.
+/// A record whose offset and timestamp are still deltas from the batch's base.
 pub(crate) struct RecordParts<P> {
     pub timestamp_delta: i64,
     pub offset_delta: i32,
@@ -28,7 +28,7 @@ pub(crate) struct RecordParts<P> {
     pub headers: Vec<(P, Option<P>)>,
 }
 
-/// Records in memory, whose pieces are what `make` makes of their bytes.
+/// Records in memory, with each part converted by `make`.
 pub(crate) struct Memory<'a, F> {
     body: &'a [u8],
     at: usize,
@@ -36,7 +36,7 @@ pub(crate) struct Memory<'a, F> {
 }
 
 impl<'a, P, F: Fn(&'a [u8]) -> P> Memory<'a, F> {
-    /// `at`: where in `body` to go on.
+    /// `at` is the position in `body` at which to continue.
     pub(crate) fn new(body: &'a [u8], at: usize, make: F) -> Self {
         Self { body, at, make }
     }
@@ -62,8 +62,8 @@ impl<'a, P, F: Fn(&'a [u8]) -> P> Source for Memory<'a, F> {
     }
 }
 
-/// Passes over records from number `index` on, up to `count`, as long as `passes` says so of their offset deltas. They begin at `at`,
-/// which stands behind those passed over afterwards.
+/// Skips records from `index` up to `count` while `passes` accepts their offset deltas. Starts at `at` and advances it
+/// past the skipped records.
 pub(crate) fn skip(
     body: &[u8],
     at: &mut usize,
@@ -141,7 +141,7 @@ impl<R: BufRead> Source for Skim<R> {
     }
 }
 
-/// Room for so many headers is made at once.
+/// Number of headers to preallocate for.
 const HEADERS_EXPECTED: i32 = 16;
 
 /// Reads the record with number `index` in its batch.
@@ -156,7 +156,7 @@ pub(crate) fn record<S: Source>(source: &mut S, index: i32) -> Result<RecordPart
     let key = nullable(source, index, end)?;
     let value = nullable(source, index, end)?;
     let count = varint(source, index)?;
-    // A header takes at least two bytes, so a count beyond that is refused before anything is made for it.
+    // A header takes at least two bytes, so refuse an impossible count before allocating.
     let possible = end.saturating_sub(source.consumed()) / 2;
     if !usize::try_from(count).is_ok_and(|count| count <= possible) {
         return Err(fail(RecordFault::HeaderCount { count }));

@@ -1,7 +1,7 @@
 //! Snappy as Kafka's clients write it: one raw block, or the framing of the Java library xerial/snappy-java.
 //!
-//! The framing: the magic `\x82SNAPPY\0`, two big-endian versions (i32), then blocks of a big-endian length (i32) and a raw
-//! snappy block. The header may stand again before any later block, where streams were joined.
+//! The framing: the magic `\x82SNAPPY\0`, two big-endian versions (i32), then blocks of a big-endian length (i32) and a
+//! raw snappy block. In concatenated streams, the header may be repeated before any block.
 
 use std::io::{self, Read};
 
@@ -14,7 +14,7 @@ const FRAME_HEADER_BYTES: usize = 16;
 const VERSION: i32 = 1;
 /// Uncompressed bytes in a block, the Java library's default.
 const BLOCK_BYTES: usize = 32 * 1024;
-/// Three bytes of snappy copy at most 64, so nothing honest decompresses to more than this many times its size.
+/// Three bytes of snappy copy at most 64, so valid input never expands by more than this factor.
 const RATIO_MAX: usize = 22;
 
 /// The decompressed blocks of a framed stream.
@@ -66,7 +66,7 @@ impl Read for Blocks<'_> {
 /// Decompresses one raw block.
 pub(crate) fn decode_raw(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     let undecodable = BatchError::Undecodable { compression: Compression::Snappy };
-    // The block states its size; the claim is checked before it is believed.
+    // Check the declared size before allocating.
     let bytes = decompress_len(block).map_err(|_| undecodable)?;
     if bytes > block.len().saturating_mul(RATIO_MAX) {
         return Err(undecodable);

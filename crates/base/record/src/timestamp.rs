@@ -10,13 +10,13 @@ use crate::header::set_timestamps;
 use crate::record_reader::{self, Skim};
 use crate::{BatchError, BatchHeader, HEADER_BYTES, RECORDS_BYTES_MAX, TimestampType, compression};
 
-/// A copy of `batch` whose records have the time at which the log took them. `batch` is returned as it is if it isn't one.
+/// A copy of `batch` with the log append time set to `now`. An invalid batch is returned unchanged.
 pub fn with_log_append_time(batch: &Bytes, now: TimestampMs) -> Bytes {
     with_timestamps(batch, TimestampType::LogAppendTime, now)
 }
 
-/// A copy of `batch` that states `max_timestamp` as its largest (CreateTime); for producers that stated another than
-/// [`crate::check_records`] found. `batch` is returned as it is if it isn't one.
+/// A copy of `batch` with its largest timestamp (CreateTime) set to `max_timestamp`. Used when the producer's value
+/// differs from the one [`crate::check_records`] found. An invalid batch is returned unchanged.
 pub fn with_max_timestamp(batch: &Bytes, max_timestamp: TimestampMs) -> Bytes {
     with_timestamps(batch, TimestampType::CreateTime, max_timestamp)
 }
@@ -60,7 +60,7 @@ pub fn latest_record(batch: &[u8]) -> Result<Option<(Offset, TimestampMs)>, Batc
     Ok(found)
 }
 
-/// Shows offset and timestamp of record after record until `enough`.
+/// Calls `enough` with the offset and timestamp of each record until it returns true.
 fn skim(batch: &[u8], mut enough: impl FnMut(Offset, TimestampMs) -> bool) -> Result<(), BatchError> {
     let header = BatchHeader::read(batch)?;
     let body = batch.get(HEADER_BYTES..header.batch_bytes);

@@ -1,4 +1,5 @@
-//! The control batch that ends a transaction in a partition (KIP-98): one record whose key says how, whose value who wrote it.
+//! The control batch that ends a transaction in a partition (KIP-98): one record with the outcome as its key and the
+//! coordinator epoch as its value.
 
 use bytes::Bytes;
 use daybook_types::{ProducerEpoch, ProducerId, TimestampMs};
@@ -18,13 +19,13 @@ pub enum MarkerKind {
     Commit,
 }
 
-/// What a marker says.
+/// The contents of a transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
     pub kind: MarkerKind,
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
-    /// The term of whoever ended the transaction.
+    /// The term of the leader that ended the transaction.
     pub coordinator_epoch: i32,
 }
 
@@ -50,7 +51,7 @@ impl Marker {
         batch.build().expect("one record of a few bytes is a batch")
     }
 
-    /// What `batch` says; `None` if it is no marker, or one of a kind that isn't known here.
+    /// Parses `batch`; `None` if it is not a marker or its kind is unknown.
     pub fn read(batch: &Bytes) -> Result<Option<Self>, BatchError> {
         let header = BatchHeader::read(batch)?;
         if !header.is_control() || !header.is_transactional() {

@@ -1,4 +1,4 @@
-//! What a checkpoint's part and reads cost.
+//! Benchmarks of checkpoint writes and of reads.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ fn filled(bed: &Bed, megabytes: i64) -> (Arc<PartitionFiles>, FileEnds) {
     (files, ends)
 }
 
-/// Without the fsync, which is the disk's.
+/// Excludes the fsync, which depends on the disk.
 #[divan::bench(sample_count = 50)]
 fn append_16_mib(bencher: Bencher<'_, '_>) {
     let bed = Bed::new();
@@ -82,7 +82,7 @@ fn append_16_mib(bencher: Bencher<'_, '_>) {
         });
 }
 
-/// A checkpoint over many partitions with a little each: two fsyncs for each is what it costs.
+/// A checkpoint of many partitions with little data each. The cost is two fsyncs per partition.
 #[divan::bench(args = [1, 16, 128], sample_count = 10)]
 fn append_and_sync_partitions(bencher: Bencher<'_, '_>, partitions: i32) {
     let bed = Bed::new();
@@ -109,7 +109,7 @@ fn look_up_an_offset(bencher: Bencher<'_, '_>) {
     });
 }
 
-/// What the first fetch of a range costs over sendfile alone.
+/// The cost that checking adds to sendfile at the first fetch of a range.
 #[divan::bench]
 fn check_64_mib_of_unread_data(bencher: Bencher<'_, '_>) {
     let bed = Bed::new();

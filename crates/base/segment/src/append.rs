@@ -15,16 +15,16 @@ use crate::{PartitionFiles, ReadError, SegmentEnds};
 
 /// Batches written by one call to the disk; each is two parts, and the kernel takes 1024.
 const BATCHES_PER_WRITE_MAX: usize = 512;
-/// And so many bytes, or a single larger batch.
+/// Maximum bytes per write, except for a single larger batch.
 const BYTES_PER_WRITE_MAX: u64 = 1024 * 1024;
-/// What is written is synced each so many bytes: the log's own syncs would else wait behind all of a checkpoint.
+/// Sync after this many bytes, so that syncs of the log do not wait behind a whole checkpoint.
 const BYTES_PER_SYNC: u64 = 16 * 1024 * 1024;
-/// Segments that one checkpoint begins in a partition because of `segment_ms`: each is a file more to be fsynced.
+/// Maximum segments that one checkpoint starts in a partition because of `segment_ms`. Each is another file to fsync.
 const AGED_SEGMENTS_MAX: usize = 64;
 /// An index entry has 32 bits for a position.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 
-/// A batch with its place in the partition.
+/// A batch with its assigned offsets.
 #[derive(Clone, Debug)]
 pub struct StampedBatch {
     /// Its first bytes as they are stored, see [`daybook_record::stamp`].
@@ -35,18 +35,19 @@ pub struct StampedBatch {
     pub bytes: Bytes,
 }
 
-/// When files end and index entries are made.
+/// When to start a new segment and when to add an index entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Roll {
-    /// A new segment begins rather than pass this; a larger batch gets a segment of its own. Kafka's `segment.bytes`.
+    /// Maximum segment size; a larger batch gets its own segment. Kafka's `segment.bytes`.
     pub segment_bytes: u64,
-    /// A new segment begins with a batch whose largest timestamp is so much later than that of the segment's first. Kafka's `segment.ms`.
+    /// A batch starts a new segment if its largest timestamp is this much later than that of the segment's first batch.
+    /// Kafka's `segment.ms`.
     pub segment_ms: i64,
-    /// An entry each so many bytes. Kafka's `index.interval.bytes`.
+    /// Bytes between index entries. Kafka's `index.interval.bytes`.
     pub index_interval_bytes: u64,
 }
 
-/// What was appended since the last publication.
+/// Data appended since the last publication.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     /// The last visible segment as it is now, if it was appended to, and those after it.
@@ -59,13 +60,13 @@ pub(crate) struct Pending {
     aged_segments: usize,
     /// Files with bytes that aren't durable.
     unsynced: Vec<(SegmentName, Kind)>,
-    /// Bytes of records among them, about.
+    /// Approximate bytes of unsynced records.
     unsynced_bytes: u64,
     /// Whether the directory has names that aren't durable.
     names_unsynced: bool,
 }
 
-/// What one segment gains by an append.
+/// The data that an append adds to one segment.
 struct Gain<'a> {
     batches: Vec<&'a StampedBatch>,
     entries: Vec<u8>,
@@ -73,8 +74,8 @@ struct Gain<'a> {
 }
 
 impl PartitionFiles {
-    /// Appends `batches`, which follow each other and what is there. Readers don't see them before [`Self::publish`]. After an error
-    /// [`Self::discard_unpublished`] takes back all that wasn't published.
+    /// Appends `batches`, which must be in order and follow the existing data. Readers do not see them before
+    /// [`Self::publish`]. After an error, [`Self::discard_unpublished`] rolls back all unpublished data.
     pub fn append(&self, batches: &[StampedBatch], roll: Roll) -> Result<(), DiskError> {
         if batches.is_empty() {
             return Ok(());
@@ -101,7 +102,7 @@ impl PartitionFiles {
         Ok(())
     }
 
-    /// Makes durable all that was appended: contents and names.
+    /// Makes the appended data and the file names durable.
     pub fn sync(&self) -> Result<(), DiskError> {
         let mut pending = self.pending.lock();
         let Some(pending) = pending.as_mut() else { return Ok(()) };
@@ -117,8 +118,8 @@ impl PartitionFiles {
         Ok(())
     }
 
-    /// Takes back what was appended and not published; for a checkpoint that failed. All of it can be appended again, and is then
-    /// written again: a failed fsync may have left pages that only look clean.
+    /// Rolls back unpublished appends after a failed checkpoint. Appending the data again rewrites it, because a failed
+    /// fsync may leave unwritten pages marked as clean.
     pub fn discard_unpublished(&self) -> Result<(), DiskError> {
         self.release_rewritten();
         let Some(pending) = self.pending.lock().take() else { return Ok(()) };
@@ -145,7 +146,7 @@ impl PartitionFiles {
     fn begin(&self) -> Result<Pending, DiskError> {
         let Some(ends) = self.visible.read().last().map(|segment| segment.ends) else { return Ok(Pending::default()) };
         if self.is_closed(ends.name()) {
-            // What is appended begins another segment.
+            // The next append starts a new segment.
             return Ok(Pending::default());
         }
         let indexed_at = match ends.index_bytes {
@@ -184,7 +185,7 @@ impl PartitionFiles {
         if self.visible.read().is_empty() && pending.segments.is_empty() {
             self.shared.disk.create_dir_all(&self.dir())?;
         }
-        // Noted before anything exists, so that a failure in between leaves nothing that isn't taken back.
+        // Record the segment before creating its files, so that a failure can be rolled back completely.
         let ends = SegmentEnds::empty(SegmentName { base, generation: 0 });
         pending.segments.push(ends);
         pending.indexed_at = 0;
@@ -237,7 +238,7 @@ impl Pending {
     }
 }
 
-/// Takes from `left` the batches that the last segment has room for: its first at least.
+/// Takes from `left` the batches that fit in the last segment; an empty segment takes at least one.
 fn take<'a>(left: &mut &'a [StampedBatch], pending: &mut Pending, roll: Roll) -> Gain<'a> {
     let mut ends = *pending.segments.last().expect("append has created a segment");
     let begin = ends.data_bytes;
@@ -278,8 +279,8 @@ impl SegmentEnds {
         }
     }
 
-    /// Ends after one more batch, which stands at the end as it was. Returns its entry if it gets one: it does an interval after
-    /// the one at `indexed_at`. The caller sees to it that the segment doesn't grow past [`SEGMENT_BYTES_MAX`].
+    /// Advances the ends by one batch. Returns an index entry if the batch begins at least one interval after
+    /// `indexed_at`. The caller must keep the segment within [`SEGMENT_BYTES_MAX`].
     pub(crate) fn add(&mut self, header: &BatchHeader, indexed_at: u64, index_interval_bytes: u64) -> Option<Entry> {
         let is_due = self.data_bytes > 0 && self.data_bytes - indexed_at >= index_interval_bytes;
         let at = self.data_bytes as u32;

@@ -1,15 +1,15 @@
-//! How far each file of a partition goes, as a checkpoint notes it.
+//! The length of each file of a partition, as recorded by a checkpoint.
 
 use daybook_types::{FaultKind, Offset, TimestampMs};
 use thiserror::Error;
 
 use crate::file_names::SegmentName;
 
-/// Versions of the encoding; which one it is stands first. The second has generations, and is written only where there are any, so
-/// that a store in which nothing was ever rewritten stays readable for programs that know the first alone.
+/// Encoding versions, stored in the first byte. Version 2 adds generations and is written only if a segment was
+/// rewritten, so other stores stay readable by programs that support only version 1.
 const PLAIN_VERSION: u8 = 1;
 const GENERATIONS_VERSION: u8 = 2;
-/// With how far the files are compacted, after the number of segments; only where they are.
+/// Adds the compaction offset after the segment count. Written only for compacted files.
 const COMPACTED_VERSION: u8 = 3;
 const HEAD_BYTES: usize = 1 + 4 + 8;
 const SEGMENT_BYTES: usize = 5 * 8;
@@ -19,26 +19,26 @@ const GENERATION_BYTES: usize = 4;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileEnds {
     pub segments: Vec<SegmentEnds>,
-    /// Below it, the files hold only the latest record of each key: compaction has been there.
+    /// Below this offset the files are compacted: they hold only the latest record of each key.
     pub compacted_to: Offset,
 }
 
-/// One segment: its name and how far its two files count. What is in them beyond that was never there.
+/// A segment's name and the valid lengths of its two files. Bytes beyond those lengths are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentEnds {
     pub base_offset: Offset,
-    /// How often what it holds was rewritten; part of its name.
+    /// How many times the segment was rewritten; part of its name.
     pub generation: u32,
     /// The offset after its last batch.
     pub next_offset: Offset,
     pub data_bytes: u64,
     /// 0 where there is no index file.
     pub index_bytes: u64,
-    /// Of all its batches, as their headers say.
+    /// The largest timestamp in the segment's batch headers.
     pub max_timestamp: TimestampMs,
 }
 
-/// Why bytes are no encoded [`FileEnds`].
+/// Why bytes cannot be decoded as [`FileEnds`].
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum EndsError {
     #[error("the stored file ends have format version {version}, this program supports up to {COMPACTED_VERSION}")]
@@ -120,8 +120,8 @@ impl FileEnds {
         Ok(Self { segments, compacted_to })
     }
 
-    /// Without the segments that are wholly below `start`: what a checkpoint notes before [`crate::PartitionFiles::trim`] removes
-    /// them.
+    /// Omits the segments entirely below `start`. A checkpoint records this before [`crate::PartitionFiles::trim`]
+    /// removes them.
     #[must_use]
     pub fn trimmed(mut self, start: Offset) -> Self {
         self.segments.retain(|segment| segment.next_offset > start);
@@ -134,7 +134,7 @@ impl FileEnds {
     }
 }
 
-/// A row of either version; `None` only of one that is too short.
+/// Decodes a row of either version; `None` if it is too short.
 fn segment(row: &[u8]) -> Option<SegmentEnds> {
     let (fields, generation) = row.split_at_checked(SEGMENT_BYTES)?;
     let fields: &[[u8; 8]; 5] = fields.as_chunks().0.try_into().ok()?;

@@ -1,4 +1,4 @@
-//! What can go wrong with record files.
+//! Errors of record files.
 
 use std::path::PathBuf;
 
@@ -12,14 +12,14 @@ use thiserror::Error;
 pub enum ReadError {
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The bytes in `file` from `at` aren't what was written. `offset` is the first that can't be read for it.
+    /// `file` is damaged from byte `at`. `offset` is the first offset that cannot be read.
     #[error("{} is damaged at byte {at}, offset {offset}: {damage}", file.display())]
     Damaged { file: PathBuf, at: u64, offset: Offset, damage: Damage },
     #[error("the partition was removed")]
     Removed,
 }
 
-/// In which way bytes are not what was written.
+/// The kind of damage.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum Damage {
     #[error("{0}")]
@@ -54,7 +54,7 @@ impl ReadError {
     }
 }
 
-/// Why a partition's files can't be brought to the ends of a checkpoint.
+/// Why a partition's files cannot be restored to the state of a checkpoint.
 #[derive(Debug, Error)]
 pub enum RestoreError {
     #[error(transparent)]

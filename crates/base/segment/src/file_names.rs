@@ -15,7 +15,7 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct SegmentName {
     pub base: Offset,
-    /// How often what it holds was rewritten.
+    /// How many times the segment was rewritten.
     pub generation: u32,
 }
 
@@ -32,12 +32,12 @@ pub(crate) fn file(segment: SegmentName, kind: Kind) -> PathBuf {
     }
 }
 
-/// The partition whose directory is called `name`, if one's can be.
+/// Parses the name of a partition's directory.
 pub(crate) fn partition(name: &str) -> Option<PartitionId> {
     let (topic, index) = name.split_once('-')?;
     let index = PartitionIndex(index.parse().ok()?);
     let topic = (topic.len() == 32).then(|| u128::from_str_radix(topic, 16).ok())??;
     let id = PartitionId { topic: TopicId::from_bytes(topic.to_be_bytes()), index };
-    // Another spelling of the same id isn't a name of ours.
+    // Accept only the canonical spelling of the id.
     (id.to_string() == name).then_some(id)
 }

@@ -1,4 +1,4 @@
-//! The files of one partition: what of them readers see, and who may change that.
+//! The files of one partition, and which parts of them are visible to readers.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use crate::rewrite::Rewrites;
 use crate::verified_ranges::Ranges;
 use crate::{FileEnds, SegmentEnds};
 
-/// What the partitions of a shard share.
+/// State shared by the partitions of a shard.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub disk: Arc<dyn Disk>,
@@ -25,7 +25,7 @@ pub(crate) struct Shared {
     pub root: PathBuf,
     pub handles: Handles,
     pub index_blocks: Blocks,
-    /// Partitions with rewritten segments that no checkpoint has taken in.
+    /// Partitions with rewritten segments that no checkpoint has adopted yet.
     pub rewritten: Mutex<HashSet<PartitionId>>,
 }
 
@@ -36,9 +36,9 @@ pub struct PartitionFiles {
     pub(crate) shared: Arc<Shared>,
     /// Ascending.
     pub(crate) visible: RwLock<Vec<Segment>>,
-    /// Appended and not yet visible. Held by the thread that appends for as long as it does.
+    /// Appended but not yet visible. The appending thread holds the lock during the append.
     pub(crate) pending: Mutex<Option<Box<Pending>>>,
-    /// Locked after `pending` and before `visible`, if together with them.
+    /// Lock order: `pending`, then this, then `visible`.
     pub(crate) rewrites: Mutex<Rewrites>,
     pub(crate) removed: AtomicBool,
 }
@@ -50,13 +50,13 @@ pub(crate) struct Segment {
     pub seen: Arc<Seen>,
 }
 
-/// What reading a segment has taught.
+/// Information cached from earlier reads of a segment.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
-    /// Its data was checked there.
+    /// Byte ranges that have been verified.
     pub checked: Mutex<Ranges>,
     pub index_heads: Heads,
-    /// Its index is damaged; reads do without.
+    /// The index is damaged, so reads do not use it.
     pub index_is_bad: AtomicBool,
 }
 
@@ -72,8 +72,8 @@ impl Segment {
         segment
     }
 
-    /// This process has written more. Its bytes were checked when they came, and the kernel still has them: reading them back
-    /// now would show nothing new.
+    /// Extends the segment with data written by this process. The data was checked on arrival and is still in the page
+    /// cache, so reading it back would detect nothing.
     fn grow(&mut self, ends: SegmentEnds) {
         self.seen.checked.lock().insert(self.ends.data_bytes..ends.data_bytes);
         self.ends = ends;
@@ -112,12 +112,12 @@ impl PartitionFiles {
         self.visible.read().iter().map(|segment| segment.ends.data_bytes).sum()
     }
 
-    /// The segments that readers see, ascending: what retention decides by.
+    /// The visible segments in ascending order. Retention is based on this list.
     pub fn segments(&self) -> Vec<SegmentEnds> {
         self.visible.read().iter().map(|segment| segment.ends).collect()
     }
 
-    /// All that was appended, visible or not, and what was taken in of rewrites: what the checkpoint notes.
+    /// The ends for a checkpoint to record: all appended data, visible or not, and the adopted rewrites.
     pub fn ends(&self) -> FileEnds {
         let pending = self.pending.lock();
         let rewrites = self.rewrites.lock();
@@ -133,8 +133,8 @@ impl PartitionFiles {
         FileEnds { segments, compacted_to }
     }
 
-    /// Shows readers all that was appended, and what was taken in of rewrites in the place of what was rewritten. Called after the
-    /// checkpoint that notes it is committed. Readers that hold a slice of what goes keep it.
+    /// Makes appended data and adopted rewrites visible. Call after the checkpoint that records them is committed.
+    /// Existing slices of replaced segments remain readable.
     pub fn publish(&self) {
         let mut pending = self.pending.lock();
         let mut rewrites = self.rewrites.lock();
@@ -149,14 +149,14 @@ impl PartitionFiles {
         drop((visible, rewrites, pending));
         for ends in &replaced {
             if let Err(error) = self.remove_segment(ends) {
-                // No checkpoint names it: the next start removes it.
+                // No checkpoint refers to the file, so the next start removes it.
                 tracing::warn!(partition = %self.id, %error, "can't yet remove the old files of a rewritten segment");
             }
         }
     }
 
-    /// Removes the segments that lie wholly below `start`. Called after the checkpoint that no longer names them
-    /// ([`FileEnds::trimmed`]) is committed. Readers that hold a slice of one keep it.
+    /// Removes the segments entirely below `start`. Call after committing the checkpoint that omits them
+    /// ([`FileEnds::trimmed`]). Existing slices remain readable.
     pub fn trim(&self, start: Offset) -> Result<(), DiskError> {
         let pending = self.pending.lock();
         let mut rewrites = self.rewrites.lock();

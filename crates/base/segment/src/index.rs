@@ -1,8 +1,8 @@
-//! The sparse index of a segment: one file that answers for offsets, timestamps and positions.
+//! The sparse index of a segment: one file for lookups by offset, timestamp and byte position.
 //!
-//! An entry names a batch by its base offset and says where it begins and how late the batches *before* it are. All three grow
-//! from entry to entry, so each can be searched for. The segment's first batch needs no entry. Each entry carries a CRC32C: a
-//! timestamp can't be checked against the batch, and a wrong one would make a search pass what it looks for.
+//! An entry holds a batch's base offset, its byte position, and the largest timestamp of the batches *before* it. All
+//! three are monotonic, so each can be searched. The first batch needs no entry. Each entry has a CRC32C, because the
+//! timestamp cannot be checked against the batch and a wrong one would make a search miss its target.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const BLOCKS_MAX: usize = 2048;
 pub(crate) struct Entry {
     /// Base offset of the batch.
     pub offset: Offset,
-    /// Where it begins in the data file. A segment is at most 2 GiB, but for a single larger batch.
+    /// Position of the batch in the data file. A segment is at most 2 GiB, unless it is a single larger batch.
     pub at: u32,
     /// The largest timestamp of the batches before it.
     pub max_timestamp_before: TimestampMs,
@@ -55,18 +55,18 @@ impl Entry {
     }
 }
 
-/// What a search found.
+/// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
     Entry(Entry),
-    /// Even the first entry lies beyond.
+    /// The target is before the first entry.
     Before,
     /// The index can't be used.
     Unreadable,
 }
 
-/// First entries of blocks that searches have looked at. They stay, so that a search reads one block and not a dozen places: at most
-/// one entry in 170, some ten thousandths of the data.
+/// Cached first entries of the blocks that searches have visited, so that a search reads only one block. This is at
+/// most one entry in 170, a tiny fraction of the data.
 #[derive(Debug, Default)]
 pub(crate) struct Heads(Mutex<HashMap<u64, Entry>>);
 
@@ -86,7 +86,7 @@ impl Heads {
     }
 }
 
-/// The blocks that searches looked into last: who reads records here and there asks for the same ones again and again.
+/// Cache of recently searched blocks; random reads request the same blocks repeatedly.
 #[derive(Debug)]
 pub(crate) struct Blocks(Cache<(Key, u64), Block>);
 
@@ -103,17 +103,17 @@ impl Default for Blocks {
 pub(crate) struct Index<'a> {
     pub key: Key,
     pub file: &'a dyn DiskFile,
-    /// As much of the file counts.
+    /// Valid length of the file.
     pub bytes: u64,
-    /// This file's, which may have grown since.
+    /// Cached first entries of this file, which may have grown since.
     pub heads: &'a Heads,
     pub blocks: &'a Blocks,
 }
 
 impl Index<'_> {
-    /// The last entry for which `below` holds; it must hold for all before one for which it holds.
+    /// The last entry for which `below` holds. `below` must hold for a prefix of the entries.
     pub(crate) fn last_where(&self, below: impl Fn(&Entry) -> bool) -> Result<Found, DiskError> {
-        // The first block after which `below` holds for no head. It may hold for none at all: then the first block will tell.
+        // Find the last block whose first entry satisfies `below`, or else the first block.
         let (mut low, mut high) = (1, (self.bytes / ENTRY_BYTES as u64).div_ceil(BLOCK_ENTRIES));
         while low < high {
             let middle = low + (high - low) / 2;
@@ -124,7 +124,7 @@ impl Index<'_> {
             }
         }
         let Some(block) = self.block(low - 1)? else { return Ok(Found::Unreadable) };
-        // What another read has found there since isn't this one's yet.
+        // Ignore newer entries that another read has cached.
         let entries = &block[..self.entries_of(low - 1)];
         // Only the entries looked at are checked: a checksum costs more than the comparison.
         let (mut low, mut high) = (0, entries.len());
@@ -156,7 +156,7 @@ impl Index<'_> {
             return Ok(None);
         }
         let block: Block = block.into();
-        // One that isn't full may grow.
+        // Cache only full blocks, because a partial block may grow.
         if block.len() as u64 == BLOCK_ENTRIES {
             self.blocks.0.insert(key, block.clone());
         }

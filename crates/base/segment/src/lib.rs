@@ -1,18 +1,20 @@
-//! The record files of partitions: batches exactly as on the wire, in segments named by their first offset, each with a sparse
-//! index beside it. `docs/formats/segment.md` draws the bytes.
+//! The record files of partitions: batches in wire format, in segments named by their first offset, each with a sparse
+//! index. `docs/formats/segment.md` specifies the format.
 //!
-//! One thread, the checkpoint's, appends; any number of threads read. The order is: [`PartitionFiles::append`], then
-//! [`PartitionFiles::sync`], then the checkpoint commits [`PartitionFiles::ends`] elsewhere, then [`PartitionFiles::publish`] shows
-//! the new records to readers. After a crash [`PartitionStore::restore`] cuts the files to the ends that were committed last, so
-//! what a file holds beyond them was never there.
+//! Only the checkpoint thread appends; any number of threads read. The order is [`PartitionFiles::append`],
+//! [`PartitionFiles::sync`], the checkpoint's commit of [`PartitionFiles::ends`], and finally
+//! [`PartitionFiles::publish`], which makes the records visible. After a crash, [`PartitionStore::restore`] truncates
+//! the files to the last committed ends.
 //!
-//! Records that nobody needs any more go by [`PartitionFiles::rewrite`], on a thread of its own: it writes a segment anew without them,
-//! under another name. The next checkpoint takes it in ([`PartitionStore::adopt_rewritten`]), `ends` name it in the place of the old
-//! one, `publish` shows it. Whatever moment a crash chooses, the ends that were committed name one of the two, whole, and
-//! `restore` removes the other. Offsets never change, so there are gaps: between segments, between batches and within them.
+//! [`PartitionFiles::rewrite`] removes obsolete records on a separate thread, by copying a segment without them under a
+//! new name. The next checkpoint adopts the copy ([`PartitionStore::adopt_rewritten`]), `ends` lists it instead of the
+//! old segment, and `publish` makes it visible. After a crash at any point, the committed ends refer to one complete
+//! version and `restore` removes the other. Offsets never change, so there are gaps between segments, between batches
+//! and within batches.
 //!
-//! Nothing damaged is served: before a range of a file that another process wrote is first handed out, its checksums and the order
-//! of its offsets are checked; what this process appended was checked before. The index is a hint: where it is missing or wrong, the segment is scanned from its start.
+//! Damaged data is never served. Checksums and offset order are verified the first time a range written by another
+//! process is read; data appended by this process was checked on arrival. The index is only a hint: if it is missing or
+//! wrong, the segment is scanned from the start.
 
 mod append;
 mod checkpointed_ends;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::file_names::{Kind, SegmentName};
 
-/// Files of all partitions of a shard that are kept open. Those being sent to a socket are open besides.
+/// Maximum cached open files per shard. Files being sent to a socket are open in addition.
 pub const FILES_OPEN_MAX: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -19,7 +19,7 @@ pub(crate) struct Key {
     pub kind: Kind,
 }
 
-/// The files used last.
+/// The most recently used files.
 #[derive(Debug, Default)]
 pub(crate) struct Handles {
     open: Mutex<Open>,
@@ -39,7 +39,7 @@ struct Used {
 }
 
 impl Handles {
-    /// The file of `key`, opened by `open` if it isn't.
+    /// Returns the file for `key`, calling `open` if it is not cached.
     pub(crate) fn get(
         &self,
         key: Key,
@@ -48,7 +48,7 @@ impl Handles {
         if let Some(file) = self.open.lock().touch(key) {
             return Ok(file);
         }
-        // Not under the lock: opening may wait for the disk. If two threads do, the later one's stays.
+        // Open outside the lock, because it may wait for the disk. If two threads race, the later handle is kept.
         let file = open()?;
         self.put(key, file.clone());
         Ok(file)
@@ -56,7 +56,7 @@ impl Handles {
 
     pub(crate) fn put(&self, key: Key, file: Arc<dyn DiskFile>) {
         let closed = self.open.lock().put(key, file);
-        // Closed after the lock.
+        // Close the file after releasing the lock.
         drop(closed);
     }
 
@@ -81,7 +81,7 @@ impl Open {
         Some(used.file.clone())
     }
 
-    /// Returns the file that had to go.
+    /// Returns the evicted file.
     fn put(&mut self, key: Key, file: Arc<dyn DiskFile>) -> Option<Used> {
         self.clock += 1;
         let replaced = self.files.insert(key, Used { file, last: self.clock });

@@ -1,8 +1,7 @@
 //! Reading, by any number of threads.
 //!
-//! A look-up asks the index for a place near by and goes from batch to batch from there, by their headers. Base offsets aren't
-//! covered by a batch's checksum, so their order is checked on the way: where batches follow each other without a gap, a wrong
-//! one can't fit between its neighbours.
+//! A lookup finds a nearby position in the index and then scans batch headers. The checksum does not cover base
+//! offsets, so their order is checked during the scan. Where batches have no gaps, this detects any wrong base offset.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -19,9 +18,9 @@ use crate::files::{Seen, Segment};
 use crate::index::{Entry, Found, Index};
 use crate::{Damage, PartitionFiles, ReadError, SegmentEnds};
 
-/// Read at once while going from header to header: about an index interval and a batch.
+/// Read size when scanning headers: about one index interval plus a batch.
 const WINDOW_BYTES: usize = 8 * 1024;
-/// Read at once while checking.
+/// Read size when verifying.
 const CHUNK_BYTES: usize = 128 * 1024;
 
 /// Whole, checked batches in a file: ready to be sent.
@@ -32,7 +31,7 @@ pub struct FileSlice {
     pub bytes: usize,
     /// Base offset of the first batch.
     pub first_offset: Offset,
-    /// Where reading goes on.
+    /// Where reading continues.
     pub next_offset: Offset,
 }
 
@@ -41,15 +40,15 @@ impl FileSlice {
     pub fn to_bytes(&self) -> Result<Bytes, DiskError> {
         let mut bytes = vec![0; self.bytes];
         let read = self.file.read_at(&mut bytes, self.at)?;
-        // The file was checked up to there; if somebody cut it since, the receiver sees a short answer.
+        // The range was verified earlier. If the file was truncated since, the receiver gets a short response.
         bytes.truncate(read);
         Ok(bytes.into())
     }
 }
 
 impl PartitionFiles {
-    /// The batch that contains `from`, or the next one if there is none, and those after it in the same segment up to `bytes_max`;
-    /// always one at least. `None` at the end.
+    /// Returns the batch that contains `from` (or the next batch) and the following batches of its segment, up to
+    /// `bytes_max` but at least one. `None` at the end.
     pub fn read(&self, from: Offset, bytes_max: usize) -> Result<Option<FileSlice>, ReadError> {
         self.read_below(from, Offset(i64::MAX), bytes_max)
     }
@@ -68,7 +67,8 @@ impl PartitionFiles {
         view.map(|view| view.read_one(from)).transpose()
     }
 
-    /// The first record at or after `from` whose timestamp is `at` or later. Goes by the largest timestamps that batch headers state.
+    /// The first record at or after `from` whose timestamp is `at` or later. Relies on the largest timestamps in batch
+    /// headers.
     pub fn offset_for_timestamp(
         &self,
         at: TimestampMs,
@@ -86,9 +86,10 @@ impl PartitionFiles {
         }
     }
 
-    /// The first of the records at or after `from` with the largest timestamp. Goes by the largest timestamps that batch headers state.
+    /// The first record with the largest timestamp at or after `from`. Relies on the largest timestamps in batch
+    /// headers.
     pub fn max_timestamp(&self, from: Offset) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
-        // A segment that begins before `from` may owe its largest timestamp to what lies before it.
+        // If a segment begins before `from`, its largest timestamp may belong to a record before `from`.
         let begins_before = |segment: &&Segment| segment.ends.base_offset < from && segment.ends.next_offset > from;
         let cut = |segments: &[Segment]| segments.iter().position(|s| begins_before(&s)).unwrap_or(segments.len());
         let in_cut = self.view(cut)?.map(|view| view.latest_record_from(from)).transpose()?.flatten();
@@ -123,7 +124,7 @@ impl PartitionFiles {
         }
     }
 
-    /// A segment as it was seen; `None` if it was trimmed or rewritten since.
+    /// Opens a segment listed earlier; `None` if it was trimmed or rewritten since.
     pub(crate) fn open_segment(&self, segment: &Segment) -> Result<Option<View<'_>>, ReadError> {
         let Segment { ends, seen } = segment.clone();
         match self.file(ends.name(), Kind::Data) {
@@ -216,7 +217,7 @@ impl View<'_> {
         Ok(usize::MAX)
     }
 
-    /// Where the last whole batch ends that fits into `bytes_max` from the beginning of `first`, and the offset that follows.
+    /// Returns the end of the last complete batch within `bytes_max` of the start of `first`, and the next offset.
     fn end_of_slice(&self, first: Placed, bytes_max: usize) -> Result<(u64, Offset), ReadError> {
         let limit = first.at.saturating_add(bytes_max as u64).max(first.end());
         if limit >= self.ends.data_bytes {
@@ -242,7 +243,7 @@ impl View<'_> {
     }
 
     fn offset_for_timestamp(&self, at: TimestampMs, from: Offset) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
-        // Timestamps need not ascend, but the largest so far does: what is left out is all earlier than `at`.
+        // Timestamps need not ascend, but their running maximum does, so all skipped records are earlier than `at`.
         let mut scan = self.scan_from(|entry| entry.max_timestamp_before < at || entry.offset <= from)?;
         while let Some(placed) = scan.next()? {
             if placed.header.max_timestamp < at || placed.header.next_offset() <= from {
@@ -291,7 +292,7 @@ impl View<'_> {
     }
 
     pub(crate) fn batch(&self, placed: Placed) -> Result<Bytes, ReadError> {
-        // Checked first: only then is the length believed.
+        // Verify the batch before trusting its length.
         self.check(placed.at..placed.end(), placed.header.next_offset())?;
         let mut bytes = vec![0; placed.header.batch_bytes];
         self.fill(&mut bytes, placed.at, placed.header.base_offset)?;
@@ -313,7 +314,7 @@ impl View<'_> {
         if scan.peek().is_ok() {
             return Ok(scan);
         }
-        // Entry or batch is wrong; from the start it will show which.
+        // Either the entry or the batch is wrong. A scan from the start shows which.
         self.note_bad_index();
         Ok(start)
     }
@@ -347,8 +348,8 @@ impl View<'_> {
         Scan { view: self, at, expected, exact: true, window: Vec::new(), window_at: 0 }
     }
 
-    /// Checks what of `range` this process hasn't; `range` begins and ends where batches do, and the batch after it begins at
-    /// `next_offset` or later.
+    /// Verifies the parts of `range` not yet verified by this process. `range` is aligned to batches, and the following
+    /// batch begins at `next_offset` or later.
     fn check(&self, range: Range<u64>, next_offset: Offset) -> Result<(), ReadError> {
         let missing = self.seen.checked.lock().missing(range.clone());
         for part in missing {
@@ -373,7 +374,7 @@ impl View<'_> {
                 let placed = self.placed(&chunk[read..filled], at, part.end);
                 let placed = match placed {
                     Ok(placed) => placed,
-                    // The header may only be cut by the chunk; it is looked at again at the start of the next one.
+                    // The header may span the chunk boundary; it is read again with the next chunk.
                     Err(_) if read > 0 && filled - read < HEADER_BYTES => break,
                     Err(damage) => return Err(self.damaged(at, expected.unwrap_or(self.ends.base_offset), damage)),
                 };
@@ -412,7 +413,7 @@ impl View<'_> {
         }
     }
 
-    /// The batch whose bytes, as many as are there, begin with `bytes`; it must end at `end` or before.
+    /// Parses the batch that begins with `bytes`, which may be incomplete. The batch must end at or before `end`.
     fn placed(&self, bytes: &[u8], at: u64, end: u64) -> Result<Placed, Damage> {
         let header = BatchHeader::read(bytes).map_err(Damage::Batch)?;
         if header.batch_bytes as u64 > end - at {
@@ -442,7 +443,7 @@ impl View<'_> {
     }
 }
 
-/// Goes from batch to batch by their headers. Checks that they follow each other within the segment, not their checksums.
+/// Iterates over batch headers. Checks their order and that they are within the segment, but not their checksums.
 pub(crate) struct Scan<'a> {
     view: &'a View<'a>,
     pub at: u64,
@@ -494,7 +495,7 @@ impl Scan<'_> {
         self.window.get(from..)?.get(..placed.header.batch_bytes)
     }
 
-    /// The bytes at `self.at`, as many as a header has, or as the segment still has.
+    /// One header's worth of bytes at `self.at`, or the rest of the segment if that is shorter.
     fn header_bytes(&mut self) -> Result<&[u8], ReadError> {
         let left = (self.view.ends.data_bytes - self.at) as usize;
         let wanted = left.min(HEADER_BYTES);

@@ -1,12 +1,12 @@
-//! Writing a segment anew without records that nobody needs any more: what scavenging and compaction are made of. What may go is
-//! decided by whoever asks; nothing here knows why.
+//! Rewrites a segment without obsolete records, for scavenging and compaction. The caller decides which records to
+//! remove.
 //!
-//! A rewritten segment is a new pair of files, of the next generation. It begins at its first batch and ends after its last, so
-//! that it is read, checked and indexed as any other; what went is a gap between segments, between batches or within one. A segment of
-//! which nothing is left is no more. The partition's last segment keeps its last batch whole, so that the partition ends where it ended.
-//! Neighbours may become one: segments that shrink again and again would else grow many.
+//! A rewritten segment is a new pair of files with the next generation number. It spans its first to its last batch, so
+//! it is read, checked and indexed like any other. Removed records leave gaps between segments, between batches or
+//! within a batch. A segment with no records left is deleted. The partition's last batch is kept complete, so the end
+//! offset does not change. Adjacent segments can be merged, so that small segments do not accumulate.
 //!
-//! A segment that is being rewritten is closed: what is appended meanwhile begins another one.
+//! A segment is closed while it is rewritten; concurrent appends start a new segment.
 
 mod progress;
 mod writer;
@@ -28,46 +28,48 @@ use crate::files::Segment;
 use crate::read::{Placed, View};
 use crate::{Damage, PartitionFiles, ReadError, SegmentEnds};
 
-/// A segment that would not shrink by so much is left as it is: writing it costs more than it brings.
+/// A segment that would shrink by less than this is not worth rewriting.
 const SAVED_PERCENT_MIN: u64 = 5;
-/// What a rewrite leaves free on the disk at least: the log needs it to go on.
+/// Disk space that a rewrite must leave free, so that the log can continue.
 const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// Decides what a rewrite keeps, and how fast it goes.
 pub trait Sieve {
     type Error;
 
-    /// Whether a record stays. Asked up to twice of the same one, of the partition's records in their order each time; may at any
-    /// time begin to say no, and then says no again.
+    /// Whether to keep a record. Called in up to two passes, each in offset order. The answer for a record may change
+    /// from true to false, but never back.
     fn keep(&mut self, record: &Record) -> Result<bool, Self::Error>;
 
-    /// What becomes of a batch, before its records are looked at; likewise. Control batches stay if nobody says otherwise.
+    /// Decides on a whole batch before its records are examined, under the same rules. By default, control batches are
+    /// kept.
     fn batch(&mut self, batch: &BatchHeader) -> Result<BatchDecision, Self::Error> {
         Ok(if batch.is_control() { BatchDecision::Stays } else { BatchDecision::Judged })
     }
 
-    /// Whether all must go that doesn't stay, be it ever so little; else a segment is left alone that would hardly shrink.
+    /// Whether to rewrite even if the segment would shrink only slightly.
     fn is_thorough(&self) -> bool {
         false
     }
 
-    /// So many bytes were read or written since the last call. May wait; an error ends the rewrite and leaves everything as it was.
+    /// Reports the bytes read or written since the last call. May block. An error aborts the rewrite without any
+    /// change.
     fn worked(&mut self, bytes: u64) -> Result<(), Self::Error>;
 }
 
-/// What becomes of a batch.
+/// What to do with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchDecision {
     Stays,
     Goes,
-    /// Record by record.
+    /// Filter each record separately.
     Judged,
 }
 
-/// What became of a segment, or of several that are one now.
+/// The result of rewriting a segment, or of merging several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rewritten {
-    /// Whether it was written anew; if not, too little would have gone.
+    /// Whether the segment was replaced; false if too little would have been removed.
     pub is_replaced: bool,
     pub bytes_before: u64,
     /// Bytes of records, as `bytes_before`; 0 where nothing is left.
@@ -90,9 +92,9 @@ pub enum RewriteError<E> {
 }
 
 impl PartitionFiles {
-    /// Writes the segment that begins at `base` anew without the records that `sieve` doesn't keep, if that saves enough. `None` if there
-    /// is no such segment. Readers and restarts don't see it before a checkpoint has taken it in. Reads the segment once
-    /// to find out what would go, and once more if it is worth it.
+    /// Rewrites the segment that begins at `base` without the records that the filter rejects, if that saves enough
+    /// space. `None` if the segment does not exist. The result takes effect once a checkpoint has adopted it. Reads the
+    /// segment once to estimate the savings, and again to rewrite it.
     pub fn rewrite<S: Sieve>(
         &self,
         base: Offset,
@@ -102,8 +104,8 @@ impl PartitionFiles {
         self.rewrite_run(base..base.next(), index_interval_bytes, sieve)
     }
 
-    /// As [`Self::rewrite`], of all segments that begin in `bases`, which become one. Two or more are written in any case. The
-    /// caller sees to it that together they are no larger than a segment may be.
+    /// Like [`Self::rewrite`], but merges all segments that begin in `bases`. Two or more segments are always
+    /// rewritten. The caller must ensure that their total size fits in one segment.
     pub fn rewrite_run<S: Sieve>(
         &self,
         bases: Range<Offset>,
@@ -137,12 +139,12 @@ impl PartitionFiles {
         result
     }
 
-    /// Whether something rewritten is not yet seen by readers and restarts: a checkpoint has to come.
+    /// Whether a rewrite needs a checkpoint before it takes effect.
     pub fn has_unpublished_rewrites(&self) -> bool {
         !self.is_removed() && self.rewrites.lock().is_waiting()
     }
 
-    /// Everything below `to` was rewritten with only the latest record of each key. Counts once a checkpoint has taken that in.
+    /// Records that everything below `to` is compacted. Takes effect with the next checkpoint.
     pub fn note_compacted(&self, to: Offset) {
         let mut rewrites = self.rewrites.lock();
         if to > rewrites.compacted_to {
@@ -152,12 +154,12 @@ impl PartitionFiles {
         }
     }
 
-    /// How far the files are compacted, as far as readers and restarts see.
+    /// The offset up to which the published files are compacted.
     pub fn compacted_to(&self) -> Offset {
         self.rewrites.lock().compacted_to
     }
 
-    /// The segments that begin in `bases`, and whether the last of all is among them.
+    /// The segments that begin in `bases`, and whether they include the partition's last segment.
     fn run(&self, bases: &Range<Offset>) -> (Vec<Segment>, bool) {
         let visible = self.visible.read();
         let run: Vec<Segment> =
@@ -172,8 +174,8 @@ impl PartitionFiles {
         if free < need.saturating_add(FREE_BYTES_MIN) { Err(RewriteError::NoRoom { need, free }) } else { Ok(()) }
     }
 
-    /// From now on nothing is appended to the segments. Returns them as they are now, and whether the last of all is among them; `None` if
-    /// they are no more.
+    /// Closes the segments for appends. Returns their current state and whether they include the last segment; `None`
+    /// if they no longer exist.
     fn close_run<E>(
         &self,
         bases: &Range<Offset>,
@@ -199,7 +201,7 @@ impl PartitionFiles {
         Ok(Some((found, has_last)))
     }
 
-    /// Whether nothing may be appended to a segment that readers see.
+    /// Whether a visible segment is closed for appends.
     pub(crate) fn is_closed(&self, segment: SegmentName) -> bool {
         let rewrites = self.rewrites.lock();
         rewrites.running.contains(&segment) || rewrites.closing == Some(segment) || rewrites.is_done(segment)
@@ -229,7 +231,7 @@ impl PartitionFiles {
         let new = writer.ends;
         let bytes_after = new.map_or(0, |ends| ends.data_bytes);
         let bytes_before = old_ends.iter().map(|ends| ends.data_bytes).sum();
-        // It was the survey's guess that it is worth it; where batches are compressed that may be wrong.
+        // The estimated savings may be wrong for compressed batches, so check the actual size.
         let is_worth = old.len() > 1
             || if sieve.is_thorough() { records_removed > 0 || new.is_none() } else { pays(bytes_after, bytes_before) };
         if !is_worth {
@@ -243,7 +245,7 @@ impl PartitionFiles {
         Ok(Some(Rewritten { is_replaced: true, bytes_before, bytes_after, records_removed }))
     }
 
-    /// Returns how many records went; `None` if a segment was trimmed meanwhile.
+    /// Returns the number of removed records; `None` if a segment was trimmed meanwhile.
     fn write_all<S: Sieve>(
         &self,
         writer: &mut Writer<'_>,
@@ -279,7 +281,7 @@ impl PartitionFiles {
         rewrites.is_waiting()
     }
 
-    /// The checkpoint that took them in failed: the next one does.
+    /// Leaves adopted rewrites for the next checkpoint after a checkpoint has failed.
     pub(crate) fn release_rewritten(&self) {
         let mut rewrites = self.rewrites.lock();
         rewrites.mark(false);
@@ -299,11 +301,11 @@ fn pays(after: u64, before: u64) -> bool {
 enum Left {
     All(BatchHeader, Bytes),
     Some(daybook_record::Sifted),
-    /// So many records went.
+    /// This many records were removed.
     Nothing(u64),
 }
 
-/// What a rewrite would leave.
+/// The estimated result of a rewrite.
 #[derive(Default)]
 struct Survey {
     bytes: u64,
@@ -327,14 +329,14 @@ impl Survey {
     }
 }
 
-/// How going through a segment goes on.
+/// How the scan of a segment continues.
 enum Step {
-    /// So many bytes were written.
+    /// This many bytes were written.
     Wrote(u64),
     End,
 }
 
-/// Hands what is left of batch after batch to `each`, which returns how many bytes it wrote.
+/// Passes each filtered batch to `each`, which returns the number of bytes it wrote.
 fn each_batch<S: Sieve>(
     view: &View<'_>,
     keeps_last: bool,
@@ -344,7 +346,7 @@ fn each_batch<S: Sieve>(
     let mut scan = view.scan(0, view.ends.base_offset);
     while let Some(placed) = scan.next()? {
         let bytes = view.batch(placed)?;
-        // Once more: these are the bytes that are written, and damage must not get a checksum that fits it.
+        // Verify the exact bytes to be written, so that damaged data does not get a valid checksum.
         let header = verify(&bytes).map_err(|fault| damaged(view, placed, fault))?;
         let is_last = placed.end() == view.ends.data_bytes;
         let fate = if keeps_last && is_last {
@@ -375,7 +377,7 @@ fn each_batch<S: Sieve>(
     Ok(())
 }
 
-/// Why the records of a batch were not all judged.
+/// Why filtering a batch stopped early.
 enum Stop<E> {
     Batch(BatchError),
     Sieve(E),

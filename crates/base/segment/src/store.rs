@@ -38,8 +38,9 @@ impl PartitionStore {
         Ok(Self { shared, partitions: RwLock::default() })
     }
 
-    /// Brings the files of `id` to the `ends` that the last checkpoint notes: cuts what is longer, removes what isn't named. Fails on
-    /// what is missing. The index too must be as long as noted, though reads would do without it.
+    /// Restores the files of `id` to the `ends` of the last checkpoint: truncates longer files and removes unlisted
+    /// ones. Fails if data is missing. The index must also have its recorded length, although reads could work without
+    /// it.
     pub fn restore(&self, id: PartitionId, ends: &FileEnds) -> Result<Arc<PartitionFiles>, RestoreError> {
         let files = PartitionFiles::new(id, self.shared.clone(), ends);
         let dir = files.dir();
@@ -71,7 +72,7 @@ impl PartitionStore {
         Ok(files)
     }
 
-    /// The cut itself need not be durable: it is made again after the next crash.
+    /// The truncation need not be durable, because it is repeated after a crash.
     fn cut(&self, path: PathBuf, end: u64) -> Result<(), RestoreError> {
         let file = self.shared.disk.open(&path)?;
         let bytes = file.len()?;
@@ -98,9 +99,9 @@ impl PartitionStore {
         self.partitions.read().get(&id).cloned()
     }
 
-    /// Takes what was rewritten until now into the checkpoint that begins: its [`PartitionFiles::ends`] name it, its
-    /// [`PartitionFiles::publish`] shows it. Called when the checkpoint's content is taken, so that what decided a rewrite is in
-    /// that checkpoint or an earlier one. Returns the partitions, by id.
+    /// Adopts all completed rewrites into the checkpoint that is starting, so that [`PartitionFiles::ends`] lists them
+    /// and [`PartitionFiles::publish`] makes them visible. Call when capturing the checkpoint's content, so that the
+    /// state that justified a rewrite is in this checkpoint or an earlier one. Returns the partitions, ordered by id.
     pub fn adopt_rewritten(&self) -> Vec<Arc<PartitionFiles>> {
         let mut ids: Vec<_> = self.shared.rewritten.lock().drain().collect();
         ids.sort();
@@ -117,7 +118,7 @@ impl PartitionStore {
     pub fn remove(&self, id: PartitionId) -> Result<(), DiskError> {
         let Some(files) = self.partitions.write().remove(&id) else { return Ok(()) };
         files.removed.store(true, Ordering::Release);
-        // Waits for an append that is under way, and takes from a later one what it would go on from.
+        // Wait for a running append, and clear the state that a later append would continue from.
         files.pending.lock().take();
         self.shared.handles.forget(|key| key.partition == id);
         let dir = files.dir();
@@ -128,8 +129,8 @@ impl PartitionStore {
         Ok(())
     }
 
-    /// Removes the directories of partitions that aren't known; for after all are restored. Returns how many. What doesn't look like
-    /// a partition's directory is left alone.
+    /// Removes the directories of unknown partitions and returns their number. Call after all partitions are restored.
+    /// Names that are not partition directories are ignored.
     pub fn sweep(&self) -> Result<usize, DiskError> {
         let known = self.partitions.read();
         let mut removed = 0;
@@ -147,7 +148,7 @@ impl PartitionStore {
         Ok(removed)
     }
 
-    /// Where the files of a segment are, for messages to people.
+    /// The paths of a segment's files, for messages.
     pub fn paths(&self, id: PartitionId, segment: &SegmentEnds) -> [PathBuf; 2] {
         let dir = self.shared.root.join(id.to_string());
         [Kind::Data, Kind::Index].map(|kind| dir.join(file_names::file(segment.name(), kind)))

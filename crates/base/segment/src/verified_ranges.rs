@@ -3,7 +3,7 @@
 use std::iter;
 use std::ops::Range;
 
-/// So many separate ranges are remembered; readers that hop about make no more of them, they check again.
+/// Maximum number of separate ranges. Beyond it, random reads verify some data again.
 const RANGES_MAX: usize = 64;
 
 /// A set of bytes as ascending ranges that don't touch.

@@ -1,4 +1,4 @@
-//! Walks all that readers see, for `daybook log verify`.
+//! Verifies all visible data, for `daybook log verify`.
 
 use daybook_record::{BatchError, verify};
 use daybook_types::TimestampMs;
@@ -8,13 +8,13 @@ use crate::index::{ENTRY_BYTES, Entry};
 use crate::read::{Placed, View};
 use crate::{Damage, PartitionFiles, ReadError};
 
-/// What was read without finding damage.
+/// Summary of the data that was verified without finding damage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
     pub segments: u64,
     pub batches: u64,
     pub records: u64,
-    /// Of records.
+    /// Size of the records.
     pub bytes: u64,
     pub index_entries: u64,
 }
@@ -58,7 +58,7 @@ fn verify_batch(view: &View<'_>, placed: Placed) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// The entries of an index, held against the batches as these go by.
+/// Compares index entries with the batches during a scan.
 struct IndexWalk {
     /// The whole file: at most 24 bytes for each interval of a segment.
     bytes: Vec<u8>,
@@ -90,7 +90,7 @@ impl IndexWalk {
             return Ok(());
         }
         if u64::from(entry.at) < placed.at {
-            // The walk has been past it, so it points into a batch, or back.
+            // The scan has passed this entry, so it points into a batch or backwards.
             return Err(damaged(view, at, if self.next == 0 { Damage::EntryTarget } else { Damage::EntryOrder }));
         }
         if entry.offset != placed.header.base_offset || entry.max_timestamp_before != latest {
@@ -100,7 +100,7 @@ impl IndexWalk {
         Ok(())
     }
 
-    /// All entries must have met their batch. Returns how many.
+    /// Checks that every entry matched a batch, and returns the number of entries.
     fn finish(self, view: &View<'_>) -> Result<u64, ReadError> {
         let count = self.bytes.len() / ENTRY_BYTES;
         if self.next < count {

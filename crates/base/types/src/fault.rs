@@ -2,20 +2,20 @@
 
 use std::fmt;
 
-/// Every error enum of the project answers `kind()` with one of these: they say what the caller does next, not what broke.
+/// Every error enum in the project returns one of these from `kind()`. It tells the caller what to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FaultKind {
     /// The request is wrong; repeating it won't help.
     Reject,
     /// Ask another node.
     Redirect,
-    /// Nothing was done, or it can't be known; repeat the request later.
+    /// The request had no effect, or its outcome is unknown; retry later.
     RetryLater,
     /// A newer owner exists; stop.
     Fenced,
-    /// Stored bytes are damaged; a person must look.
+    /// Stored data is damaged; an operator must investigate.
     Corrupt,
-    /// The thing asked is shutting down.
+    /// The component is shutting down.
     Closed,
 }
 

@@ -45,7 +45,7 @@ pub struct ProducerEpoch(pub i16);
 impl ProducerEpoch {
     pub const NONE: Self = Self(-1);
 
-    /// The epoch after this one; the last one stays.
+    /// The next epoch, saturating at the maximum.
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
@@ -71,7 +71,7 @@ impl GroupId {
     }
 }
 
-/// Name under which a producer's transactions are known, whatever process it is (Kafka's `transactional.id`).
+/// Identifies a transactional producer across processes (Kafka's `transactional.id`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TransactionalId(pub Arc<str>);
 
@@ -154,7 +154,7 @@ impl fmt::Display for GroupId {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Arc<str>);
 
-/// Why a text is no topic name.
+/// Why a text is not a valid topic name.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum IllegalName {
     #[error("a topic name can't be empty")]
@@ -188,7 +188,7 @@ impl TopicName {
     }
 }
 
-/// So that a map by name answers for a text: a text that is no legal name is in no map.
+/// Allows map lookups by `&str`; an invalid name is never found.
 impl Borrow<str> for TopicName {
     fn borrow(&self) -> &str {
         &self.0

@@ -1,6 +1,7 @@
-//! Intervals as people write them.
+//! Text forms of intervals.
 
-/// `1 day 04:05:06` as `1 day 04 hours 05 minutes 06 seconds`: PostgreSQL writes a clock, which readers of words alone don't know.
+/// Converts `1 day 04:05:06` to `1 day 04 hours 05 minutes 06 seconds`, for parsers that do not support PostgreSQL's
+/// time notation.
 pub fn interval_in_words(text: &str) -> String {
     let part = |word: &str| {
         let (sign, clock) = match word.strip_prefix('-') {

@@ -1,6 +1,7 @@
-//! The words of Daybook: positions, identifiers and limits. No behaviour beyond what a word means.
+//! Basic types of Daybook: positions, identifiers and limits.
 //!
-//! Positions are types, so that an offset can't be taken for an LSN; ranges are half-open; units stand last in names.
+//! Each position has its own type, so that an offset cannot be confused with an LSN. Ranges are half-open. Units come
+//! last in names.
 
 mod fault;
 mod ident;

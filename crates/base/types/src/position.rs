@@ -1,4 +1,4 @@
-//! Places in an ordered sequence.
+//! Positions in an ordered sequence.
 
 use std::fmt;
 
@@ -9,13 +9,13 @@ macro_rules! position {
         pub struct $name(pub $int);
 
         impl $name {
-            /// The place `count` further on.
+            /// This position advanced by `count`.
             #[must_use]
             pub const fn plus(self, count: $int) -> Self {
                 Self(self.0 + count)
             }
 
-            /// The place after this one.
+            /// The next position.
             #[must_use]
             pub const fn next(self) -> Self {
                 self.plus(1)

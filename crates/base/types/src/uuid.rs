@@ -1,4 +1,4 @@
-//! UUIDs as people write them.
+//! Text forms of UUIDs.
 
 use uuid::Uuid;
 

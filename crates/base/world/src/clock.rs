@@ -9,13 +9,13 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
     fn now_ms(&self) -> i64;
 }
 
-/// The machine's own clock.
+/// The system clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealClock;
 
 impl Clock for RealClock {
     fn now_ms(&self) -> i64 {
-        // A clock before 1970 is a broken clock; it is no reason to stop.
+        // A clock before 1970 is wrong, but not a reason to stop.
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
     }
 }

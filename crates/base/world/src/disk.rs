@@ -1,4 +1,4 @@
-//! What the log asks of a disk.
+//! The disk operations that the log needs.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -14,7 +14,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     fn create_dir_all(&self, path: &Path) -> Result<(), DiskError>;
     /// Names in `path`, sorted; empty if the directory doesn't exist.
     fn list(&self, path: &Path) -> Result<Vec<String>, DiskError>;
-    /// Makes an empty file, or empties the one that is there.
+    /// Creates an empty file, or truncates an existing one.
     fn create(&self, path: &Path) -> Result<Arc<dyn DiskFile>, DiskError>;
     /// Opens for reading and writing.
     fn open(&self, path: &Path) -> Result<Arc<dyn DiskFile>, DiskError>;
@@ -41,13 +41,13 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     fn is_empty(&self) -> Result<bool, DiskError> {
         Ok(self.len()? == 0)
     }
-    /// Cuts, or extends by zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, bytes: u64) -> Result<(), DiskError>;
-    /// The kernel's handle, where there is one: what sendfile needs.
+    /// The file descriptor, if there is one, for sendfile.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
 }
 
-/// What was being done.
+/// The attempted operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     CreateDir,

@@ -1,4 +1,5 @@
-//! The outside, as traits: so far the disk and the clock. Only this crate touches it; tests bring a disk that loses what was not fsynced.
+//! Traits for the disk and the clock. Only this crate accesses the real ones; tests supply a disk that loses data that
+//! was not fsynced.
 //!
 //! Every path is relative to the disk's root, the data directory. Errors carry verb and path.
 

@@ -1,4 +1,4 @@
-//! The machine's own disk.
+//! The real file system.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};

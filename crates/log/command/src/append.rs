@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::declare::Body;
 use crate::{ActualVersion, ExpectedVersion, TransactionRefusal};
 
-/// A record batch (v2) for the end of a partition. The batch was checked by the door: CRC, size, record count.
+/// Appends a record batch (v2) to a partition. The protocol layer has checked its CRC, size and record count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendBatch {
     pub partition: PartitionId,
@@ -16,13 +16,13 @@ pub struct AppendBatch {
     pub batch: Bytes,
 }
 
-/// Where the batch is now. A repeated batch of an idempotent producer gets the first answer again.
+/// The offsets assigned to the batch. A retry by an idempotent producer gets the original answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     pub base_offset: Offset,
     /// Offset after the batch's last record.
     pub next_offset: Offset,
-    /// The time the log gave the batch, where the topic asks for it; else `TimestampMs::NONE`.
+    /// The log append time, if the topic uses it; otherwise `TimestampMs::NONE`.
     pub log_append_time: TimestampMs,
     /// The partition's first offset at that moment.
     pub start_offset: Offset,

@@ -6,22 +6,22 @@ use thiserror::Error;
 
 use crate::declare::Body;
 
-/// From now on a reader below `to` finds each key's latest record there, and of the earlier ones perhaps none: they go from the files
-/// when each member gets to it.
+/// Below `to`, only the latest record of each key is guaranteed to remain. Each member removes the earlier records from
+/// its files at its own pace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactedTo {
     pub partition: PartitionId,
     pub to: Offset,
-    /// Up to where the files are compacted already: below it nothing is left of aborted transactions.
+    /// The offset up to which the files are already compacted. No aborted records remain below it.
     pub done_to: Offset,
 }
 
 /// How far a partition is to be compacted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionBounds {
-    /// Below it, only the latest record of each key need be there.
+    /// Below this offset, only the latest record of each key must be kept.
     pub to: Offset,
-    /// Below it, nor need records without value (tombstones) and markers of transactions be: their time of grace is over.
+    /// Below this offset, tombstones and transaction markers may also be removed: their grace period has expired.
     pub tombstones_below: Offset,
 }
 

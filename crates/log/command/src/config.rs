@@ -1,4 +1,4 @@
-//! Change the configs of what is neither a topic nor a group: brokers, subscriptions of client metrics, and the quotas of clients.
+//! Changes the configs of brokers, client metrics subscriptions and client quotas.
 
 use std::fmt;
 
@@ -7,25 +7,27 @@ use thiserror::Error;
 
 use crate::declare::Body;
 
-/// What configs can belong to besides topics and groups. The tags are disk format: never change or reuse one.
+/// Kinds of resources with configs, other than topics and groups. The tags are part of the disk format: never change or
+/// reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ResourceKind {
     /// A node by its id, or all nodes: the empty name.
     Broker,
     /// A subscription of client metrics (KIP-714).
     ClientMetrics,
-    /// The quotas of an entity; the name is the entity's, as the door writes it.
+    /// The quotas of an entity, named as the Kafka API encodes it.
     ClientQuota,
 }
 
-/// A thing that has configs and is neither topic nor group.
+/// A resource with configs, other than a topic or group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
     pub kind: ResourceKind,
     pub name: String,
 }
 
-/// Set (`Some`) or forget (`None`); a resource whose last config goes, goes too. Checked by the door.
+/// Sets (`Some`) or removes (`None`) configs, which the protocol layer has validated. A resource is removed with its
+/// last config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterConfigs {
     pub resource: ConfigResource,

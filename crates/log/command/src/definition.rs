@@ -1,4 +1,4 @@
-//! Keep, change and remove what people have defined in SQL. What a text means, only the SQL engine knows.
+//! Creates, changes and removes SQL definitions. Only the SQL engine interprets their text.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::declare::Body;
 
-/// What can be defined. The tags are disk format: never change or reuse one.
+/// Kinds of definitions. The tags are part of the disk format: never change or reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DefinitionKind {
     /// A topic's records as typed rows.
@@ -20,18 +20,18 @@ pub enum DefinitionKind {
     Source,
 }
 
-/// Keeps `text` under a name that is free.
+/// Stores `text` under an unused name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateDefinition {
     pub kind: DefinitionKind,
     pub name: String,
     /// The statement that made it.
     pub text: String,
-    /// Names of the definitions it is made of.
+    /// Names of the definitions it depends on.
     pub uses: Vec<String>,
 }
 
-/// Gives a definition another text; its kind stays.
+/// Replaces the text of a definition without changing its kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterDefinition {
     pub kind: DefinitionKind,
@@ -44,7 +44,7 @@ pub struct AlterDefinition {
 pub struct DropDefinition {
     pub kind: DefinitionKind,
     pub name: String,
-    /// With everything made of it; else that refuses it.
+    /// Also drop dependent definitions. Otherwise they cause a refusal.
     pub cascade: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What stands at one LSN: the commands that arrived together, and the time they were proposed.
+//! The entry at one LSN: the commands that arrived together, and the time they were proposed.
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Writer};
@@ -11,13 +11,13 @@ const FORMAT_VERSION: u8 = 1;
 /// Commands in the order in which they are applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The proposer's clock: the only time that apply knows.
+    /// The proposer's clock: the only time available to apply.
     pub time: TimestampMs,
     pub commands: Vec<Command>,
 }
 
 impl Entry {
-    /// The entry's bytes in parts to be written one after the other; record batches are parts of their own, not copied.
+    /// Encodes the entry as parts to write in order. Record batches are separate parts and are not copied.
     pub fn encode(&self) -> Vec<Bytes> {
         let mut out = Writer::default();
         out.u8(FORMAT_VERSION);

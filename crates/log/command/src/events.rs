@@ -1,4 +1,4 @@
-//! Append events to streams, on conditions; index records that were there before their topic became an event topic.
+//! Conditional appends to streams, and indexing of records written before their topic became an event topic.
 
 use std::fmt;
 
@@ -9,25 +9,25 @@ use thiserror::Error;
 
 use crate::declare::Body;
 
-/// All of it or nothing.
+/// Applied atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendEvents {
-    /// Every stream that is written, and those only checked. Each once.
+    /// Every stream that is written or checked, each listed once.
     pub streams: Vec<StreamCheck>,
     pub condition: Option<AppendCondition>,
-    /// Record batches in the order of their events, made by the door: not compressed, keyed by stream.
+    /// Uncompressed record batches in event order, keyed by stream name.
     pub batches: Vec<EventBatch>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamCheck {
-    /// The event topic the stream lives in.
+    /// The event topic that stores the stream.
     pub topic: TopicId,
     pub name: Bytes,
     pub expected: ExpectedVersion,
 }
 
-/// What a stream must be.
+/// The expected state of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpectedVersion {
     Any,
@@ -41,7 +41,7 @@ pub enum ExpectedVersion {
     Exact(StreamVersion),
 }
 
-/// What a stream is.
+/// The state of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ActualVersion {
     None,
@@ -49,7 +49,7 @@ pub enum ActualVersion {
     At(StreamVersion),
     /// Deleted, after this version.
     SoftDeleted(StreamVersion),
-    /// Ended for ever.
+    /// Permanently deleted.
     Tombstoned,
 }
 
@@ -74,14 +74,14 @@ pub struct EventBatch {
     pub batch: Bytes,
 }
 
-/// Where the events are. A repeated append is answered as the first time.
+/// The versions and positions of the events. A repeated append gets the original answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventsAppended {
-    /// One a stream of the command; `None` for those only checked.
+    /// One per stream of the command; `None` for streams that were only checked.
     pub spans: Vec<Option<StreamSpan>>,
     /// Position of the last event.
     pub last_position: Option<Position>,
-    /// Nothing was written now.
+    /// The append was a retry, and nothing was written.
     pub repeated: bool,
 }
 
@@ -112,22 +112,22 @@ pub enum EventsRefusal {
     ConditionFailed { position: Position },
 }
 
-/// A stream of the command, by its number there, that isn't what was expected.
+/// A stream that is not in the expected state, identified by its index in the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamConflict {
     pub stream: u32,
     pub actual: ActualVersion,
 }
 
-/// Posts records that the log has already into the index of streams, in the order of their offsets.
+/// Adds existing records to the stream index, in offset order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexRecords {
     pub partition: PartitionId,
-    /// Must be where the index of this partition stands; else the command changes nothing.
+    /// Must equal the offset up to which the partition is indexed; otherwise the command has no effect.
     pub from: Offset,
-    /// Where the index stands afterwards.
+    /// The offset up to which the partition is indexed afterwards.
     pub to: Offset,
-    /// A batch of the partition, whole, or nothing where the log has a gap.
+    /// A complete batch of the partition, or empty for a gap.
     pub batch: Bytes,
 }
 

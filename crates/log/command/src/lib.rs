@@ -1,5 +1,5 @@
-//! What may be asked of a shard: every command, its answer, the entry that carries commands through the log, and the
-//! `Door`, the one way in.
+//! The commands of a shard, their answers, the entry that carries them through the log, and the channel for proposing
+//! them.
 //!
 //! A command's tag and layout are disk format (`docs/formats/entry.md`): tags are never reused, layouts only gain new tags.
 //! Whatever can be refused is refused in apply, so a refusal is part of the answer and not of proposing.

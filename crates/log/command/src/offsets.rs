@@ -1,4 +1,4 @@
-//! Keep and drop the offsets of consumer groups.
+//! Commits and deletes the offsets of consumer groups.
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{GroupId, Offset, PartitionId, TimestampMs};
@@ -23,14 +23,14 @@ pub struct OffsetToCommit {
     pub metadata: String,
 }
 
-/// What a group has committed for a partition.
+/// A group's committed offset for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     pub offset: Offset,
     /// -1 where the client named none.
     pub leader_epoch: i32,
     pub metadata: String,
-    /// When the log took it.
+    /// The time of the log entry.
     pub committed_at: TimestampMs,
 }
 
@@ -52,7 +52,7 @@ pub enum GroupRefusal {
 }
 
 impl OffsetToCommit {
-    /// What is kept of it when the log takes it.
+    /// The stored form of this offset when committed at `time`.
     pub fn committed_at(&self, time: TimestampMs) -> CommittedOffset {
         CommittedOffset {
             offset: self.offset,

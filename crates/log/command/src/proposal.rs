@@ -1,4 +1,4 @@
-//! The one way in: commands go through here to the shard's proposer, answers come back when they are applied.
+//! The write path: sends commands to the shard's proposer and returns their answers once they are applied.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::{Command, Outcome};
 
-/// Proposals that wait for the proposer; each may hold many commands. Bytes are bounded apart from this.
+/// Maximum proposals queued for the proposer; each may hold many commands. Bytes have a separate limit.
 const PROPOSALS_WAITING_MAX: usize = 4096;
 
-/// How far a write has come. Each stage implies those before it.
+/// The progress of a write. Each stage implies those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stage {
     /// In this process.
@@ -26,7 +26,7 @@ pub enum Stage {
     Replicated,
     /// A quorum has it; this LSN can't change.
     Committed,
-    /// Posted; readers see it.
+    /// Applied to the state and visible to readers.
     Applied,
 }
 
@@ -38,13 +38,13 @@ pub struct ProposalSender {
     room_bytes: usize,
 }
 
-/// The shard's end of the door.
+/// The shard's end of the proposal channel.
 #[derive(Debug)]
 pub struct Inbox {
     pub proposals: mpsc::Receiver<Proposal>,
 }
 
-/// Commands that stand in one entry, in this order, and whoever waits for what becomes of them.
+/// Commands to append in one entry, in this order, and the caller waiting for their outcomes.
 #[derive(Debug)]
 pub struct Proposal {
     pub commands: Vec<Command>,
@@ -64,7 +64,7 @@ pub struct Applied<A = Vec<Outcome>> {
     pub answer: A,
 }
 
-/// A proposal on its way. Dropping it withdraws nothing.
+/// A proposal in flight. Dropping it does not cancel the proposal.
 #[derive(Debug)]
 pub struct Pending<A = Vec<Outcome>> {
     unpack: fn(Vec<Outcome>) -> Option<A>,
@@ -95,7 +95,7 @@ impl ProposeError {
 }
 
 impl ProposalSender {
-    /// A door for at most `in_flight_bytes_max` bytes of commands between acceptance and answer.
+    /// Creates a channel that allows at most `in_flight_bytes_max` bytes of accepted but unanswered commands.
     pub fn new(in_flight_bytes_max: usize) -> (Self, Inbox) {
         let (sender, receiver) = mpsc::channel(PROPOSALS_WAITING_MAX);
         let room_bytes = in_flight_bytes_max.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
@@ -122,7 +122,7 @@ impl ProposalSender {
         term: Option<Term>,
     ) -> Result<oneshot::Receiver<Result<Applied, ProposeError>>, ProposeError> {
         let bytes: usize = commands.iter().map(Command::bytes).sum();
-        // A proposal larger than all the room takes all of it.
+        // A proposal larger than the limit takes all permits.
         let permits = u32::try_from(bytes.min(self.room_bytes)).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.room).acquire_many_owned(permits).await.map_err(|_| ProposeError::Closed)?;
         let (sender, receiver) = oneshot::channel();
@@ -133,7 +133,7 @@ impl ProposalSender {
 }
 
 impl Proposal {
-    /// Takes the commands; what remains answers the caller and then makes room for others.
+    /// Separates the commands from the waiter, which answers the caller and then releases the capacity.
     pub fn split(self) -> (Vec<Command>, Waiter) {
         let Self { commands, bytes: _, term: _, answer, room } = self;
         let count = commands.len();
@@ -141,7 +141,7 @@ impl Proposal {
     }
 }
 
-/// Whoever waits for a proposal.
+/// The caller waiting for a proposal.
 #[derive(Debug)]
 pub struct Waiter {
     /// How many outcomes it waits for.
@@ -151,7 +151,7 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// Answers. That nobody waits any more is no fault.
+    /// Sends the result. It is not an error if the caller has stopped waiting.
     pub fn answer(self, result: Result<Applied, ProposeError>) {
         let _ = self.answer.send(result);
     }

@@ -1,4 +1,4 @@
-//! What a share group (KIP-932) has kept of each partition, and the configs of groups.
+//! Per-partition state of share groups (KIP-932), and group configs.
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{GroupId, Offset, PartitionId};
@@ -6,21 +6,21 @@ use thiserror::Error;
 
 use crate::declare::Body;
 
-/// Keeps how far a share group has come in a partition.
+/// Stores the progress of a share group in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PutSharePartition {
     pub group: GroupId,
     pub partition: PartitionId,
-    /// The state epoch that must be kept now; none: nothing may be kept yet.
+    /// The expected stored state epoch; `None` means that no state may exist yet.
     pub only_if: Option<i32>,
     pub state: SharePartitionState,
 }
 
-/// A share-partition as it survives: everything below `start` is done with; of what follows, only what differs from
-/// "never delivered" is named.
+/// The durable state of a share-partition. All records below `start` are finished. Later records are listed only if
+/// their state differs from "never delivered".
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SharePartitionState {
-    /// Counts up when an administrator sets the start; within one epoch the start never falls.
+    /// Incremented when an administrator sets the start. Within one epoch the start never decreases.
     pub epoch: i32,
     pub start: Offset,
     /// Ascending, not overlapping, not below `start`.
@@ -32,13 +32,13 @@ pub struct SharePartitionState {
 pub struct ShareRun {
     pub first: Offset,
     pub last: Offset,
-    /// Accepted, rejected, delivered too often, or gone: nobody gets it any more.
+    /// Accepted, rejected, delivered too often, or deleted: the records are not delivered again.
     pub is_done: bool,
     /// How often it was delivered.
     pub deliveries: u16,
 }
 
-/// Forgets what a share group has kept: of some partitions, or of all.
+/// Deletes the state of a share group, for some partitions or all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteShareState {
     pub group: GroupId,
@@ -46,7 +46,7 @@ pub struct DeleteShareState {
     pub partitions: Option<Vec<PartitionId>>,
 }
 
-/// Sets configs of a group, of whatever kind it is or will be.
+/// Sets configs of a group of any type. The group need not exist yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterGroupConfigs {
     pub group: GroupId,

@@ -1,4 +1,4 @@
-//! A source's next step: what it brought and how far it has come, in one command, so that neither is there without the other.
+//! A source's next step. Its data and progress are in one command, so they are stored atomically.
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
@@ -8,23 +8,23 @@ use thiserror::Error;
 use crate::declare::Body;
 use crate::{AppendBatch, AppendEvents, EndTransaction, EventsAppended, EventsRefusal, TransactionRefusal};
 
-/// All of it or nothing, but for single events that their streams refuse.
+/// Applied atomically, except that streams can refuse individual events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdvanceSource {
     /// Name of the source's definition.
     pub source: String,
-    /// One more than the last that was taken; the first is 1. A step that comes late or twice changes nothing.
+    /// One more than the last accepted step; the first is 1. A late or repeated step has no effect.
     pub step: u64,
-    /// How far the source has come, as only its engine reads it.
+    /// The source's progress, interpreted only by its engine.
     pub progress: Bytes,
-    /// Ends a transaction in which the records of earlier commands stand.
+    /// Ends a transaction that contains the records of earlier commands.
     pub end: Option<EndTransaction>,
     pub batches: Vec<AppendBatch>,
-    /// Each is taken or refused by itself.
+    /// Each is accepted or refused separately.
     pub events: Vec<AppendEvents>,
 }
 
-/// What became of the events of a step, in their order.
+/// The outcomes of a step's events, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Advanced {
     pub events: Vec<Result<EventsAppended, EventsRefusal>>,

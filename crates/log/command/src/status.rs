@@ -1,16 +1,16 @@
-//! What a shard says of itself.
+//! The status of a shard.
 
 use std::sync::Arc;
 
 use daybook_types::{Lsn, Term};
 use tokio::sync::watch;
 
-/// Changes are published when they matter to someone; numbers are as of then.
+/// Published only on significant changes; the numbers are as of the last publication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardStatus {
-    /// The shard applied its log and takes writes, unless `failure` says otherwise.
+    /// The shard has applied its log and accepts writes, unless `failure` is set.
     pub serving: bool,
-    /// Why no writes are taken any more. Reads go on.
+    /// Why writes are no longer accepted. Reads continue.
     pub failure: Option<Arc<str>>,
     pub term: Term,
     /// `None` while this node does not lead the shard.

@@ -1,4 +1,4 @@
-//! Make, change and remove persistent (competing) subscriptions. What a subscription is, only its engine knows.
+//! Creates, changes and removes persistent (competing) subscriptions. Only their engine interprets the contents.
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use crate::declare::Body;
 
-/// Keeps `body` under `name`. A progress report is one of these too.
+/// Stores `body` under `name`. Also used to save progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PutSubscription {
     pub name: String,
@@ -16,9 +16,9 @@ pub struct PutSubscription {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubscriptionMustBe {
-    /// Not there yet: it is made.
+    /// It must not exist, and is created.
     New,
-    /// There already: it is changed.
+    /// It must exist, and is updated.
     Known,
 }
 

@@ -1,4 +1,4 @@
-//! Make, change and remove topics.
+//! Creates, changes and removes topics.
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{TopicId, TopicName};
@@ -12,7 +12,7 @@ pub struct CreateTopic {
     pub id: TopicId,
     pub name: TopicName,
     pub partitions: i32,
-    /// Only what differs from the defaults; checked by the door.
+    /// Only non-default values, validated by the protocol layer.
     pub configs: Vec<(String, String)>,
 }
 
@@ -31,7 +31,7 @@ pub struct AlterTopicConfigs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreatePartitions {
     pub id: TopicId,
-    /// How many there are to be.
+    /// The new total number of partitions.
     pub total: i32,
 }
 

@@ -1,6 +1,6 @@
 //! Transactions: begin, add to, write in, end.
 //!
-//! Every command names the producer as it knows itself; whether it still is that, apply decides.
+//! Every command carries the identity that the producer claims. Apply checks whether it is still current.
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
@@ -10,7 +10,7 @@ use thiserror::Error;
 use crate::CommitOffsets;
 use crate::declare::Body;
 
-/// A producer with a transactional id, as it calls itself.
+/// The identity that a transactional producer claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionalProducer {
     pub transactional_id: TransactionalId,
@@ -18,7 +18,7 @@ pub struct TransactionalProducer {
     pub epoch: ProducerEpoch,
 }
 
-/// A record batch for the end of a partition, visible to readers of committed records only once its transaction is.
+/// Appends a record batch that read-committed readers see only after its transaction commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendToTransaction {
     pub transactional_id: TransactionalId,
@@ -29,12 +29,12 @@ pub struct AppendToTransaction {
     pub batch: Bytes,
 }
 
-/// Gives a transactional id its producer: the only one from now on. A transaction left open by the one before is aborted.
+/// Assigns a transactional id to a new producer, fencing the previous one and aborting its open transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitProducer {
     pub transactional_id: TransactionalId,
     pub timeout_ms: i32,
-    /// Who the producer was, if it goes on after an error (KIP-360).
+    /// The producer's previous id and epoch, when it recovers from an error (KIP-360).
     pub expected: Option<(ProducerId, ProducerEpoch)>,
 }
 
@@ -46,7 +46,7 @@ pub struct AddToTransaction {
     pub groups: Vec<GroupId>,
 }
 
-/// Keeps offsets for a group that count once the transaction is committed.
+/// Stores group offsets that take effect when the transaction commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitOffsetsInTransaction {
     pub producer: TransactionalProducer,
@@ -60,19 +60,20 @@ pub struct CommitOffsetsInTransaction {
 pub struct EndTransaction {
     pub producer: TransactionalProducer,
     pub commits: bool,
-    /// The producer takes a new epoch with every transaction (KIP-890), so that nothing late of this one gets into the next.
+    /// The producer gets a new epoch for every transaction (KIP-890), so that a delayed request cannot join the next
+    /// one.
     pub bumps_epoch: bool,
 }
 
-/// What happens to transactions without their producer.
+/// Operations on a transaction that its producer did not request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SweepTransaction {
     /// Aborts a transaction that took longer than its producer allowed; the producer is fenced.
     TimedOut { producer: TransactionalProducer, started: TimestampMs },
-    /// Forgets a transactional id that nobody used for so long.
+    /// Removes a transactional id that was unused for this long.
     Unused { transactional_id: TransactionalId, unused_ms: i64 },
-    /// An administrator aborts what a producer has open in a partition. If it is known to be part of a transaction, all of that is
-    /// aborted and its producer fenced.
+    /// An administrator aborts a producer's open records in a partition. If they belong to a known transaction, the
+    /// whole transaction is aborted and the producer fenced.
     Hanging { partition: PartitionId, producer: ProducerId, epoch: ProducerEpoch },
 }
 

@@ -1,4 +1,4 @@
-//! Let go of a partition's oldest records: what retention and DeleteRecords ask for.
+//! Deletes a partition's oldest records, for retention and DeleteRecords.
 
 use daybook_codec::{DecodeError, Reader, Writer};
 use daybook_types::{Offset, PartitionId};
@@ -6,11 +6,11 @@ use thiserror::Error;
 
 use crate::declare::Body;
 
-/// Moves a partition's start. It only moves forward: a start that lies further already stays.
+/// Advances a partition's start offset. The start never moves backwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrimPartition {
     pub partition: PartitionId,
-    /// The first offset that stays; `None`: nothing stays.
+    /// The first offset to keep; `None` deletes all records.
     pub to: Option<Offset>,
 }
 
@@ -26,7 +26,7 @@ pub enum TrimRefusal {
     OutOfRange { partition: PartitionId, asked: Offset, end: Offset },
 }
 
-/// What stands for `None`.
+/// The encoding of `None`.
 const ALL: i64 = -1;
 
 impl Body for TrimPartition {

@@ -18,18 +18,18 @@ use crate::membership::{decode_meta, encode_meta};
 
 /// Receives committed entries and writes checkpoints. Called on the shard's thread only.
 pub trait ApplyTarget: Send + Sync + 'static {
-    /// One outcome a command, in the commands' order.
+    /// Returns one outcome per command, in order.
     fn apply(&mut self, at: EntryId, entry: &Entry) -> io::Result<Vec<Outcome>>;
     /// An entry without commands: a new leader's first, or a change of members.
     fn apply_empty(&mut self, at: EntryId);
-    /// Everything applied so far and not yet on disk, to be written while apply goes on. `None`: nothing new.
+    /// Captures everything applied but not yet on disk, to be written while apply continues.
     fn begin_checkpoint(&mut self) -> Checkpoint;
 }
 
 /// Writes a checkpoint's files and commits them together with Raft's meta. Runs on another thread.
 pub type Checkpoint = Box<dyn FnOnce(RaftMeta) -> Result<(), CheckpointError> + Send + Sync>;
 
-/// What a checkpoint keeps for consensus: opaque to whoever stores it.
+/// Consensus metadata in a checkpoint; opaque to the storage.
 #[derive(Clone, Debug)]
 pub struct RaftMeta(pub Bytes);
 
@@ -44,7 +44,7 @@ pub(crate) struct Machine<M> {
     target: M,
     applied: Option<LogId>,
     membership: StoredMembership,
-    /// What the last checkpoint holds.
+    /// LSN of the last checkpoint.
     checkpoint: Option<(LogId, StoredMembership)>,
     log: LogStore,
 }
@@ -56,7 +56,7 @@ pub(crate) struct Builder {
 }
 
 impl<M: ApplyTarget> Machine<M> {
-    /// `meta`: what the last checkpoint kept, if there was one.
+    /// `meta` is the metadata of the last checkpoint, if any.
     pub fn new(target: M, meta: Option<Bytes>, log: LogStore) -> io::Result<Self> {
         let (applied, membership) = meta.map(decode_meta).transpose()?.unwrap_or_default();
         let checkpoint = applied.map(|applied| (applied, membership.clone()));
@@ -117,7 +117,7 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMetaOf, _snapshot: SnapshotData) -> Result<(), io::Error> {
-        // Comes with the second member.
+        // Needed only once a group can have several members.
         Err(io::Error::new(io::ErrorKind::Unsupported, "installing another member's checkpoint is not available"))
     }
 

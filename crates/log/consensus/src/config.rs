@@ -44,7 +44,7 @@ pub(crate) type RaftEntry = openraft::type_config::alias::EntryOf<Types>;
 pub(crate) type Payload = openraft::type_config::alias::PayloadOf<Types>;
 pub(crate) type Membership = openraft::Membership<u64, BasicNode>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
-/// A snapshot is a checkpoint; what travels to another member comes with replication.
+/// A snapshot is a checkpoint. Sending one to another member is not implemented yet.
 pub(crate) type SnapshotData = Cursor<Vec<u8>>;
 pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<Types, SnapshotData>;
 

@@ -39,28 +39,28 @@ pub enum ProposalFailure {
     NotLeader,
 }
 
-/// The engine has stopped: a write failed, or it was told to.
+/// The engine has stopped, after a failed write or on request.
 #[derive(Clone, Debug, Error)]
 #[error("consensus has stopped: {cause}")]
 pub struct Stopped {
     pub cause: Arc<str>,
 }
 
-/// What the engine knows of itself.
+/// The status of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Status {
     pub term: Term,
     /// Whether this node leads and has applied the first entry of its term.
     pub is_leader: bool,
     pub applied: Lsn,
-    /// What the last checkpoint holds.
+    /// LSN of the last checkpoint.
     pub checkpoint: Lsn,
 }
 
 impl<M: ApplyTarget> Consensus<M> {
     /// Starts the group's only voter and waits until it leads and everything in the WAL is applied.
     ///
-    /// `meta` is what the last checkpoint kept for consensus, if there was one.
+    /// `meta` is the consensus metadata of the last checkpoint, if any.
     pub async fn start(node: NodeId, wal: Arc<Wal>, posted: M, meta: Option<Bytes>) -> Result<Self, StartError> {
         let config = Config {
             cluster_name: "daybook".to_owned(),
@@ -68,10 +68,11 @@ impl<M: ApplyTarget> Consensus<M> {
             election_timeout_min: 2_000,
             election_timeout_max: 3_000,
             max_payload_entries: APPEND_ENTRIES_MAX,
-            // The shard decides when, by bytes of WAL.
+            // The shard triggers snapshots, based on WAL size.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: 0,
-            // A leader that lost its unsynced tail must not go on in its old term, where others may have that tail.
+            // A leader that lost its unsynced tail must not continue in its old term, because other members may have
+            // that tail.
             enable_leader_restore: Some(false),
             ..Config::default()
         };
@@ -97,7 +98,7 @@ impl<M: ApplyTarget> Consensus<M> {
             let members = BTreeMap::from([(id, BasicNode::default())]);
             raft.initialize(members).await.map_err(|error| engine(&error))?;
         }
-        // Nobody else can lead: no reason to wait for an election timeout.
+        // No other node can lead, so do not wait for an election timeout.
         raft.trigger().elect(false).await.map_err(|error| engine(&error))?;
         let recovered = |metrics: &RaftMetrics<Types>| {
             leads(metrics) && metrics.last_applied.as_ref().map(|log_id| log_id.index()) >= recover_to
@@ -106,7 +107,7 @@ impl<M: ApplyTarget> Consensus<M> {
         Ok(Self { raft, wal })
     }
 
-    /// Proposes an entry; returns once the engine has it. Proposals stand in the log in the order of these calls.
+    /// Proposes an entry and returns once the engine has it. Proposals are appended in call order.
     ///
     /// `done` receives `NotLeader` unless this node leads in `term`.
     pub async fn propose(&self, term: Term, entry: Entry, done: Done) -> Result<(), Stopped> {
@@ -124,7 +125,7 @@ impl<M: ApplyTarget> Consensus<M> {
             .map_err(|error| self.stopped(&error))
     }
 
-    /// Asks for a checkpoint of everything applied so far; the WAL behind it is freed when it is done.
+    /// Requests a checkpoint of everything applied so far. The WAL up to that point is freed afterwards.
     pub async fn request_checkpoint(&self) -> Result<(), Stopped> {
         self.raft.trigger().snapshot().await.map_err(|error| self.stopped(&error))
     }
@@ -136,7 +137,7 @@ impl<M: ApplyTarget> Consensus<M> {
         tokio::select! {
             reached = progress.wait_until(reached) => match reached {
                 Ok(_) => Ok(()),
-                // The engine has gone, and knows why.
+                // The engine has stopped; get the cause from it.
                 Err(_) => Err(self.failed().await),
             },
             stopped = self.failed() => Err(stopped),
@@ -174,7 +175,7 @@ impl<M: ApplyTarget> Consensus<M> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let lsn = |log_id: Option<&LogId>| log_id.map_or(Lsn(0), lsn_of);
-        // The metrics know the checkpoint that was there at the start, the progress hears of a new one first.
+        // The metrics include the checkpoint found at startup, but the progress watch reports a new one first.
         let checkpoint = lsn(metrics.snapshot.as_ref()).max(lsn(self.raft.watch_snapshot_progress().get().as_ref()));
         Status {
             term: Term(metrics.current_term),
@@ -203,7 +204,8 @@ impl<M: ApplyTarget> Consensus<M> {
     }
 
     fn stopped(&self, error: &dyn std::fmt::Display) -> Stopped {
-        // The WAL knows the disk's own words; the engine wraps them, and whoever waits for it hears only that it has gone.
+        // Prefer the WAL's error, which has the original disk message. The engine wraps it, and waiters learn only that
+        // the engine stopped.
         let own = self.raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string);
         let cause = self.wal.failure().map(|failure| failure.to_string()).or(own).unwrap_or_else(|| error.to_string());
         Stopped { cause: cause.into() }

@@ -1,8 +1,8 @@
-//! Consensus of one shard: openraft over the WAL and what is posted from it. The one crate that names openraft.
+//! Consensus of one shard: openraft over the WAL and the state machine. The only crate that refers to openraft.
 //!
-//! Owns: Raft's identity of an entry (term, LSN), the vote, the membership. Invariants: an entry is in the WAL before
-//! openraft hears that it is; the state machine sees every committed entry once, in order; a node alone is a group with
-//! one voter on the same path.
+//! Owns Raft's entry ids (term, LSN), the vote and the membership. Invariants: an entry is in the WAL before this is
+//! reported to openraft; the state machine sees every committed entry once, in order; a single node is a group with one
+//! voter and uses the same code.
 //!
 //! `Consensus` is the engine, `ApplyTarget` what the shard brings.
 

@@ -124,8 +124,8 @@ fn encode_payload(payload: &Payload) -> (u8, Vec<Bytes>) {
     }
 }
 
-/// One small command is what a single writer sends that waits for each answer: nothing else could be done while it is
-/// synced. As soon as there are more writers, their commands gather, and entries have several.
+/// A single small command indicates one writer that waits for each answer, so there is no other work during the sync.
+/// With more writers, entries contain several commands.
 fn is_alone(entries: &[RaftEntry]) -> bool {
     let [entry] = entries else { return false };
     match &entry.payload {

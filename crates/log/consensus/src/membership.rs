@@ -1,4 +1,4 @@
-//! How members and votes are written down.
+//! Encoding of memberships and votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,7 +23,7 @@ pub(crate) fn decode_membership(mut bytes: Bytes) -> io::Result<Membership> {
     get_membership(&mut bytes)
 }
 
-/// The last applied log id and the membership as of it: what a checkpoint keeps for Raft.
+/// Encodes the Raft metadata of a checkpoint: the last applied log id and the membership at that point.
 pub(crate) fn encode_meta(applied: Option<&LogId>, membership: &StoredMembership) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u8(FORMAT_VERSION);

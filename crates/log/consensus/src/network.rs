@@ -1,4 +1,4 @@
-//! The way to other members. There are none yet: a group has one voter.
+//! The network to other members. There are none yet: a group has one voter.
 
 use std::future::Future;
 
@@ -9,7 +9,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotRespon
 
 use crate::config::{Snapshot, SnapshotData, Types, Vote};
 
-/// Reaches nobody.
+/// A network without peers.
 pub(crate) struct NoPeers;
 
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +48,7 @@ impl RaftNetworkV2<Types> for NoPeers {
         _request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        // The library's own default would grant, which is no pre-vote at all.
+        // The library's default always grants the vote, which would disable pre-vote.
         Err(RPCError::Unreachable(Unreachable::new(&NoReplication)))
     }
 

@@ -15,7 +15,7 @@ use crate::apply_committed::{ApplyTarget, Checkpoint, Machine};
 use crate::config::Types;
 use crate::log_store::LogStore;
 
-/// Posts nothing: the suite is about log ids and members.
+/// An empty state machine: the suite tests only log ids and membership.
 struct Nothing;
 
 impl ApplyTarget for Nothing {

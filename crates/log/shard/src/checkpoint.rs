@@ -15,7 +15,8 @@ use crate::storage::{ends_key, key};
 
 /// Called between two entries. Returns the work of writing `content`, which runs on another thread.
 pub(crate) fn begin(content: CheckpointContent, kv: Arc<Store>, files: Arc<PartitionStore>) -> Checkpoint {
-    // Now and not when it is written: what decided these rewrites was applied before, so this checkpoint holds it.
+    // Adopt now, not at write time: the state that justified these rewrites is already applied, so this checkpoint
+    // includes it.
     let rewritten = files.adopt_rewritten();
     Box::new(move |meta| {
         let began = Instant::now();
@@ -85,13 +86,13 @@ fn write(
     }
     on_published.into_iter().for_each(|notify| notify());
     for (id, start) in &starts {
-        // The checkpoint no longer names them: should this fail, the next start removes them.
+        // The checkpoint no longer refers to these files. If removal fails, the next start removes them.
         if let Some(Err(error)) = files.get(*id).map(|partition| partition.trim(*start)) {
             tracing::warn!(partition = %id, %error, "can't remove segments below a partition's start yet");
         }
     }
     for partition in &removed {
-        // The checkpoint no longer names them: should this fail, the next start sweeps them away.
+        // The checkpoint no longer refers to these files. If removal fails, the next start removes them.
         if let Err(error) = files.remove(*partition) {
             tracing::warn!(%partition, %error, "can't remove the files of a deleted partition yet");
         }

@@ -1,15 +1,15 @@
-//! Entries between proposal and answer: how many, and whether one more may go.
+//! Counts and limits the entries that are proposed but not yet answered.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
-/// While this many entries are under way, commands gather for the next: one is being fsynced, one is being written.
+/// With this many entries in flight (one being fsynced, one being written), commands accumulate for the next entry.
 const ENTRIES_SMALL_MAX: usize = 2;
-/// Full entries need not gather: as many bytes may be under way.
+/// Full entries need not wait for more commands; this many bytes may be in flight.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
-/// From here on an entry counts as full.
+/// Size at which an entry counts as full.
 pub(crate) const FULL_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Default)]
@@ -33,14 +33,14 @@ impl Flight {
         self.entries.load(Ordering::Acquire) == 0
     }
 
-    /// An entry takes off; it lands when what is returned is dropped.
+    /// Counts an entry as in flight until the returned guard is dropped.
     pub fn take_off(self: &Arc<Self>, bytes: usize) -> Landing {
         self.entries.fetch_add(1, Ordering::AcqRel);
         self.bytes.fetch_add(bytes, Ordering::AcqRel);
         Landing { flight: Arc::clone(self), bytes }
     }
 
-    /// Waits until an entry lands. One that landed since the last call counts.
+    /// Waits until an entry completes. Returns immediately if one has completed since the last call.
     pub async fn landed(&self) {
         self.landed.notified().await;
     }

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - the WAL is the only thing fsynced per write; everything else is a cache as of the last checkpoint;
 //! - a checkpoint is committed by one atomic batch in the index store, after the partition files it names are fsynced;
-//! - after a failed write or fsync the shard takes no more writes until it is started anew; reads go on.
+//! - after a failed write or fsync the shard refuses writes until it is restarted; reads continue.
 //!
 //! The shard does not know the derived state: its caller provides a `StateMachine`.
 

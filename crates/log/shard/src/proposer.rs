@@ -1,4 +1,4 @@
-//! The proposer: takes all commands that wait, makes one entry of them, hands it to consensus, answers when it is applied.
+//! The proposer: combines waiting commands into one entry, passes it to consensus, and answers when it is applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,11 @@ use crate::apply::Applier;
 use crate::flight::Flight;
 use crate::shard::ShardOptions;
 
-/// How often the WAL's growth is looked at when nothing lands.
+/// How often WAL growth is checked when no entry completes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// A checkpoint comes this soon where files were rewritten: until it does, what they replace takes its space too.
+/// Checkpoint delay after a rewrite. Until the checkpoint, the replaced files still use disk space.
 const REWRITTEN_INTERVAL: Duration = Duration::from_secs(1);
-/// While a checkpoint runs, the WAL may grow to this many times the size that asks for one; then writers wait.
+/// During a checkpoint, the WAL may grow to this multiple of the checkpoint threshold; then writers wait.
 const WAL_GROWTH_MAX: u64 = 3;
 
 pub(crate) struct Proposer<M: StateMachine> {
@@ -43,7 +43,7 @@ pub(crate) struct RoleChange {
     pub done: oneshot::Sender<()>,
 }
 
-/// Whether the shard was told to stop: by a word, or by dropping its handle.
+/// Whether a stop was requested, explicitly or by dropping the shard.
 pub(crate) struct Stop(pub watch::Receiver<bool>);
 
 /// Commands that wait to become an entry.
@@ -64,7 +64,7 @@ struct CheckpointClock {
 }
 
 impl<M: StateMachine> Proposer<M> {
-    /// Runs until told to stop or until storage fails; then refuses proposals until the door is closed.
+    /// Runs until a stop is requested or storage fails. After a failure, refuses proposals until the channel is closed.
     pub async fn run(mut self) {
         let served = match self.serve().await {
             Ok(()) => self.finish().await,
@@ -112,7 +112,7 @@ impl<M: StateMachine> Proposer<M> {
                 () = sleep_until(look_at) => {}
             }
         }
-        // What was accepted is still served.
+        // Requests that were already accepted are still processed.
         self.inbox.proposals.close();
         loop {
             gathering.fill(&mut left_over, &mut self.inbox);
@@ -192,7 +192,7 @@ impl<M: StateMachine> Proposer<M> {
         self.consensus.propose(term, entry, Box::new(done)).await
     }
 
-    /// Asks for a checkpoint when one is due. Whether writers must wait for the one that runs.
+    /// Requests a checkpoint if one is due. Returns whether writers must wait for the running one.
     async fn look_at_checkpoint(
         &self,
         checkpoint: &mut CheckpointClock,
@@ -229,7 +229,7 @@ impl<M: StateMachine> Proposer<M> {
             if status.applied <= status.checkpoint {
                 return Ok(());
             }
-            // Asking is in vain while one is being written; then that one comes first, and it is asked again.
+            // A request is ignored while a checkpoint is being written, so wait for that one and request again.
             self.consensus.request_checkpoint().await?;
             self.consensus.checkpointed(status.checkpoint.next()).await?;
         }
@@ -254,7 +254,7 @@ impl<M: StateMachine> Proposer<M> {
     }
 }
 
-/// Waits for the running checkpoint; for ever if there is none.
+/// Waits for the running checkpoint. Never completes if there is none.
 async fn checkpointed<M: StateMachine>(
     consensus: &Consensus<Applier<M>>,
     running_to: Option<Lsn>,
@@ -277,7 +277,7 @@ impl Gathering {
         self.commands.is_empty() && self.waiters.is_empty()
     }
 
-    /// Takes what waits, up to a full entry; one larger proposal makes an entry of its own.
+    /// Takes waiting proposals until the entry is full. A larger proposal gets its own entry.
     fn fill(&mut self, left_over: &mut Option<Proposal>, inbox: &mut Inbox) {
         while self.bytes < ENTRY_BYTES_MAX {
             let Some(proposal) = left_over.take().or_else(|| inbox.proposals.try_recv().ok()) else { return };

@@ -23,13 +23,13 @@ pub struct ShardOptions {
     pub shard: ShardId,
     /// Bytes of commands between acceptance and answer.
     pub in_flight_bytes_max: usize,
-    /// Bytes of WAL that ask for a checkpoint. Recovery replays about this much.
+    /// Bytes of WAL that trigger a checkpoint. Recovery replays about this much.
     pub checkpoint_wal_bytes: u64,
     /// Age at which a checkpoint is due even if the WAL is short.
     pub checkpoint_interval: Duration,
 }
 
-/// A shard at work. Dropping it without `stop` leaves the last writes to recovery, which loses nothing.
+/// A running shard. If it is dropped without `stop`, recovery replays the last writes and nothing is lost.
 #[derive(Debug)]
 pub struct Shard {
     role_changes: mpsc::Sender<RoleChange>,
@@ -115,7 +115,7 @@ impl Shard {
         self.status.clone()
     }
 
-    /// Serves what was accepted, writes a last checkpoint, and ends the thread.
+    /// Completes accepted proposals, writes a final checkpoint and stops the thread.
     pub async fn stop(mut self) {
         self.stop.send_replace(true);
         let Some(thread) = self.thread.take() else { return };

@@ -1,4 +1,4 @@
-//! A shard's files: where they are, and how they come back after a restart.
+//! The locations of a shard's files, and their recovery after a restart.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use thiserror::Error;
 
 /// Keys of the index store that belong to the shard itself. Disk format.
 pub(crate) mod key {
-    /// What consensus keeps: the checkpoint's log id, the members.
+    /// Consensus metadata: the checkpoint's log id and the membership.
     pub const RAFT: &[u8] = b"raft";
-    /// After a partition's id, in the space of partitions: where its files end.
+    /// Suffix after a partition id, in the space of partitions, for the partition's file ends.
     pub const ENDS: u8 = 1;
 }
 
@@ -51,8 +51,8 @@ pub enum OpenStorageError {
 }
 
 impl Storage {
-    /// Opens the shard at `dir` of `disk`, whose root is `root`: cuts partition files to the ends that the last checkpoint
-    /// names and recovers the WAL behind it.
+    /// Opens the shard at `dir` of `disk`, whose root is `root`. Truncates partition files to the last checkpoint and
+    /// recovers the WAL.
     pub fn open(
         disk: &Arc<dyn Disk>,
         root: &Path,
@@ -65,7 +65,7 @@ impl Storage {
         Ok(Self { kv, files, wal, raft_meta })
     }
 
-    /// Opens only what was posted: the index store, and partition files cut to the ends that the last checkpoint names.
+    /// Opens only the derived state: the index store, and the partition files truncated to the last checkpoint.
     pub fn open_posted(
         disk: &Arc<dyn Disk>,
         root: &Path,

@@ -50,9 +50,9 @@ pub struct CheckpointContent {
     pub ops: Vec<Op>,
     /// Further changes, which would take too long to encode on the shard's thread.
     pub deferred_ops: Vec<DeferredOps>,
-    /// Partitions that exist no more.
+    /// Deleted partitions.
     pub removed: Vec<PartitionId>,
-    /// Partitions that begin later than before, and where: files wholly below are removed.
+    /// New start offsets of trimmed partitions. Files entirely below them are removed.
     pub trims: Vec<(PartitionId, Offset)>,
     /// Called when files and index store hold all this and readers can find it there.
     pub on_published: Vec<Box<dyn FnOnce() + Send + Sync>>,

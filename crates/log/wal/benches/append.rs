@@ -1,7 +1,7 @@
-//! One writer, one record at a time, durable: the WAL beside bare pwrite and fdatasync on a preallocated file of the
+//! Compares durable single-record appends by one writer with plain pwrite and fdatasync on a preallocated file on the
 //! same disk.
 //!
-//! `cargo bench -p daybook-wal`; the files lie in the system's directory for temporary files (`TMPDIR`).
+//! Run with `cargo bench -p daybook-wal`. Files are created in `TMPDIR`.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,8 +1,7 @@
-//! One writer, one record of 1 KiB at a time, durable, as a share of what bare pwrite and fdatasync do. The two take
-//! turns in short bursts, so that whatever else the machine does falls on both alike.
+//! Measures durable 1 KiB appends by one writer relative to plain pwrite and fdatasync. The two alternate in short
+//! bursts, so that background load affects both equally.
 //!
-//! `cargo bench -p daybook-wal --bench ratio [-- <bursts>]`; the files lie in the system's directory for temporary
-//! files (`TMPDIR`).
+//! Run with `cargo bench -p daybook-wal --bench ratio [-- <bursts>]`. Files are created in `TMPDIR`.
 
 #![allow(clippy::unwrap_used)]
 

@@ -15,8 +15,8 @@ const SPARE_SUFFIX: &str = ".spare";
 pub(crate) const HARD_STATE: &str = "hard_state";
 pub(crate) const HARD_STATE_NEW: &str = "hard_state.new";
 
-/// A segment is named after its first LSN. After a truncation two segments may begin with the same one; the names only
-/// serve people, the order is in the headers.
+/// A segment is named after its first LSN, which two segments may share after a truncation. Names are informational;
+/// the headers define the order.
 pub(crate) fn segment_path(dir: &Path, first_lsn: Lsn, first_seq: Option<Seq>) -> PathBuf {
     match first_seq {
         None => dir.join(format!("{:020}{SEGMENT_SUFFIX}", first_lsn.0)),
@@ -28,7 +28,7 @@ pub(crate) fn spare_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:010}{SPARE_SUFFIX}"))
 }
 
-/// What lies in the directory, sorted by meaning. Names that aren't ours are left alone.
+/// The files in the directory, grouped by kind. Unknown names are ignored.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     pub segments: Vec<PathBuf>,
@@ -78,8 +78,7 @@ pub(crate) fn find_segments(disk: &dyn Disk, paths: &[PathBuf]) -> Result<Vec<Fo
     Ok(segments)
 }
 
-/// A segment gets its name only once its header is durable and its length too; so what doesn't fit here is damage,
-/// never a torn tail.
+/// A segment is named only after its header and length are durable, so a mismatch here is damage, never a torn tail.
 pub(crate) fn inspect<'a>(path: &Path, source: Source<'a>) -> Result<FoundSegment<'a>, OpenError> {
     let named_lsn = || {
         let name = path.file_name()?.to_str()?;

@@ -1,4 +1,4 @@
-//! What can go wrong, an enum for each operation.
+//! Errors, one enum per operation.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use daybook_types::{FaultKind, Lsn};
 use daybook_world::DiskError;
 use thiserror::Error;
 
-/// Why a change to the log wasn't made durable. After a failed write or sync every waiting and every later change gets
-/// the same, until the log is opened anew.
+/// Why a change to the log was not made durable. After a failed write or sync, all waiting and later changes get the
+/// same error until the log is reopened.
 #[derive(Clone, Debug, Error)]
 #[error(transparent)]
 pub struct Failure(Arc<FailureCause>);
@@ -19,7 +19,7 @@ pub enum FailureCause {
     /// A write, an fdatasync or a change of a name failed; the error has verb and path.
     #[error("the log no longer accepts writes: {0}")]
     Disk(#[from] DiskError),
-    /// An entry that had to be read for this is damaged. Only this call failed; the log goes on.
+    /// An entry needed by this call is damaged. The log remains usable.
     #[error(transparent)]
     Damage(#[from] Damage),
     /// It was closed.
@@ -36,7 +36,7 @@ impl Failure {
         }
     }
 
-    /// Whether more space and a restart cure it.
+    /// Whether freeing disk space and restarting fixes the failure.
     pub fn is_disk_full(&self) -> bool {
         matches!(&*self.0, FailureCause::Disk(error) if error.is_full())
     }
@@ -52,19 +52,19 @@ impl<E: Into<FailureCause>> From<E> for Failure {
     }
 }
 
-/// Stored bytes that aren't what was written.
+/// Stored bytes that differ from those written.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{} is damaged at byte {byte}{}: {reason}", file.display(), lsn.map(|lsn| format!(" (LSN {lsn})")).unwrap_or_default())]
 pub struct Damage {
     pub file: PathBuf,
-    /// Where the first thing that doesn't check out begins.
+    /// Position of the first invalid data.
     pub byte: u64,
-    /// Of the first entry that can't be read, where it is known.
+    /// LSN of the first unreadable entry, if known.
     pub lsn: Option<Lsn>,
     pub reason: DamageReason,
 }
 
-/// How the damage is known.
+/// How the damage was detected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DamageReason {
     #[error("no segment header")]

@@ -1,13 +1,12 @@
-//! Walking the records of a log as they lie in its segments, and judging the place where they end.
+//! Walks the records in a log's segments and determines why they end.
 //!
-//! The walk knows no writer and changes nothing; recovery, `scan` and the fuzz target use it alike. It ends in one of
-//! three ways:
+//! The walk is read-only and is shared by recovery, `scan` and the fuzz target. It ends in one of three ways:
 //!
-//! - *End*: behind the last record nothing was begun.
-//! - *Torn*: behind the last record lie pieces of what was written and not yet synced.
-//! - *Damage*: something that was durable is missing, as records or segment headers written later say. A record's
-//!   `synced` is the highest number known durable when it was written; so a whole record with `synced` at or above the
-//!   missing number is the proof.
+//! - *End*: nothing was written after the last record.
+//! - *Torn*: the last record is followed by fragments of unsynced writes.
+//! - *Damage*: later records or segment headers show that a durable record is missing. A record's `synced` is the
+//!   highest number known to be durable when it was written, so an intact record with `synced` at or above the missing
+//!   number proves the loss.
 
 use std::path::PathBuf;
 
@@ -43,10 +42,10 @@ pub(crate) enum Step {
     Torn(TornTail),
 }
 
-/// Pieces of what was never durable.
+/// Fragments of writes that were never durable.
 #[derive(Clone, Debug)]
 pub(crate) struct TornTail {
-    /// The segment with the last good record; later ones hold nothing that counts.
+    /// The segment with the last valid record; later segments are discarded.
     pub segment: usize,
     /// Where its good records end.
     pub at: u64,
@@ -88,7 +87,7 @@ impl<'a> Walk<'a> {
         &self.segments
     }
 
-    /// What the log ends with so far.
+    /// The last entry so far.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.last
     }
@@ -103,7 +102,7 @@ impl<'a> Walk<'a> {
         self.prev
     }
 
-    /// Highest number that the records seen know to be durable.
+    /// The highest sequence number that the records so far confirm as durable.
     pub(crate) fn synced(&self) -> Seq {
         self.synced
     }
@@ -140,7 +139,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The record here, if it is whole and the next one.
+    /// The record at this position, if it is intact and next in sequence.
     fn next_record(&mut self) -> Result<Option<RecordHeader>, DiskError> {
         let Some(header) = self.reader.header(self.at)? else { return Ok(None) };
         let follows = header.seq == self.next_seq && header.prev == self.prev && header.synced < header.seq;
@@ -151,7 +150,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// What the log ends with after this record. A whole record that can't stand here was written by a faulty program.
+    /// The log's last entry after this record. An intact record that is invalid at this position was written by a
+    /// faulty program.
     fn log_end_after(&self, header: &RecordHeader) -> Result<Option<LogId>, Damage> {
         let last_lsn = self.last.map(|(_, lsn)| lsn);
         let fits = match (header.what, header.log_id) {
@@ -172,13 +172,13 @@ impl<'a> Walk<'a> {
         })
     }
 
-    /// Of the first entry that is not to be had if the log ends here.
+    /// LSN of the first missing entry if the log ends here.
     fn missing_lsn(&self) -> Option<Lsn> {
         let expected = self.segments[self.current].header.first_lsn;
         Some(self.last.map_or(expected, |(_, lsn)| lsn.next()))
     }
 
-    /// The records end here: by right, torn, or by damage?
+    /// Determines whether the records end cleanly, with a torn tail, or because of damage.
     fn judge(&mut self) -> Result<Step, OpenError> {
         let here = &self.segments[self.current];
         let (at, lsn) = (self.at, self.missing_lsn());
@@ -243,8 +243,8 @@ fn search(reader: &mut Reader<'_>, segment: &FoundSegment<'_>, from: u64, missin
     let records_max = length / RECORD_HEADER_BYTES;
     let least = missing.max(segment.header.first_seq);
     let most = Seq(segment.header.first_seq.0.saturating_add(records_max));
-    // A payload may be made so that it looks like record headers everywhere, each of which claims a long record.
-    // Checking them all would take quadratic time; honest pieces don't overlap and so come to `length` at most.
+    // A crafted payload can contain many fake headers that each declare a long record, and checking them all would take
+    // quadratic time. Real records do not overlap, so they total at most `length`.
     let mut bytes_to_check = length.saturating_mul(4).saturating_add(1 << 20);
     let mut end = None;
     let mut at = from;

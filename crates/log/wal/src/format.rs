@@ -1,8 +1,8 @@
-//! The bytes of a segment file: header and record headers, made and read. Drawn in `docs/formats/wal.md`.
+//! Encodes and decodes segment headers and record headers. Specified in `docs/formats/wal.md`.
 //!
-//! All integers are little-endian. Every record begins at a multiple of [`ALIGN`], so that a search after a damaged one
-//! knows where to look. A record's checksum starts from its segment's header checksum, so the bytes of another segment,
-//! be they remnants of the file's former use or a copy inside a payload, never pass for records of this one.
+//! All integers are little-endian. Every record begins at a multiple of [`ALIGN`], so that records can be found after a
+//! damaged one. A record's checksum is seeded with its segment's header checksum. Bytes from another segment, whether
+//! left in a recycled file or copied into a payload, are therefore never valid records here.
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
@@ -16,21 +16,21 @@ pub(crate) const ALIGN: u64 = 8;
 pub const PAYLOAD_BYTES_MAX: usize = 1 << 30;
 
 const MAGIC: [u8; 8] = *b"daybkWAL";
-/// Stands for "no record precedes".
+/// Means "no record precedes".
 const NO_LSN: u64 = u64::MAX;
 
 /// A record's place in Raft's log.
 pub(crate) type LogId = (Term, Lsn);
 
-/// Number of a record in the WAL, control records included; +1 from record to record, across segments, never reused.
-/// The first is 1, so that 0 as "synced" means nothing.
+/// Sequence number of a WAL record, including control records. Consecutive across segments and never reused. Starts at
+/// 1, so a `synced` of 0 means that nothing is synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct Seq(pub u64);
 
 impl Seq {
     pub(crate) const FIRST: Self = Self(1);
 
-    /// Only meets its limit in a forged file; stops there instead of overflowing.
+    /// Saturates instead of overflowing; only a forged file reaches the limit.
     pub(crate) fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
@@ -41,7 +41,7 @@ impl Seq {
     }
 }
 
-/// Where the checksums of a segment's records start.
+/// The initial checksum state for a segment's records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Seed(Digest);
 
@@ -62,9 +62,9 @@ impl Seed {
 pub(crate) struct SegmentHeader {
     /// Length of the file.
     pub capacity: u32,
-    /// Of the first record in it.
+    /// Sequence number of the first record.
     pub first_seq: Seq,
-    /// Highest known durable when this was written.
+    /// The highest sequence number known to be durable when this was written.
     pub synced: Seq,
     /// The last entry before this segment.
     pub before: Option<LogId>,
@@ -74,7 +74,7 @@ pub(crate) struct SegmentHeader {
     pub prev: u32,
 }
 
-/// Why 64 bytes are no segment header.
+/// Why 64 bytes are not a valid segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeaderFault {
     Damaged,
@@ -104,8 +104,8 @@ impl SegmentHeader {
         if bytes[0..8] != MAGIC || crc != crc_fast::crc32_iscsi(&bytes[..60]) {
             return Err(HeaderFault::Damaged);
         }
-        // After the checksum, so that a flipped bit isn't taken for a newer version. Magic, version and the checksum
-        // keep their places in every version.
+        // Check the version after the checksum, so that a flipped bit is not mistaken for a newer version. Magic,
+        // version and checksum have the same positions in every version.
         match u32_at(bytes, 8) {
             FORMAT_VERSION => {}
             version => return Err(HeaderFault::Version(version)),
@@ -118,7 +118,7 @@ impl SegmentHeader {
             first_lsn: Lsn(u64_at(bytes, 48)),
             prev: u32_at(bytes, 56),
         };
-        // Every segment has room for a record, and was begun when nothing from it on could be durable.
+        // A segment has room for at least one record, and none of its records was durable when it was created.
         let has_room = u64::from(header.capacity) >= SEGMENT_HEADER_BYTES + RECORD_HEADER_BYTES;
         if !has_room || header.first_seq == Seq(0) || header.synced >= header.first_seq {
             return Err(HeaderFault::Damaged);
@@ -127,18 +127,19 @@ impl SegmentHeader {
     }
 }
 
-/// What a record is.
+/// The type of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum What {
     /// An entry of the log: its own term and LSN.
     Entry = 1,
-    /// From here on the log ends with the entry of this term and LSN.
+    /// Truncates the log after the entry with this term and LSN.
     Truncate = 2,
-    /// From here on nothing at or below this term and LSN is kept; beyond the last entry, the log goes on after it.
+    /// Purges the entries up to and including this term and LSN. If that is beyond the last entry, the log continues
+    /// after it.
     Purge = 3,
-    /// Nothing but its `synced`; closes a log, so that damage to the last entries can be told from a torn tail. Also
-    /// stands in a segment that was left before it had a record, since each has at least one.
+    /// Carries only `synced`. Written on close, so that damage to the last entries can be distinguished from a torn
+    /// tail. Also written to an otherwise empty segment, since each needs at least one record.
     Mark = 4,
 }
 
@@ -150,10 +151,10 @@ pub(crate) struct RecordHeader {
     /// Checksum of the record before.
     pub prev: u32,
     pub what: What,
-    /// Of an entry, the caller's.
+    /// For an entry, the kind that the caller supplied.
     pub kind: u8,
     pub seq: Seq,
-    /// Highest known durable when this was written.
+    /// The highest sequence number known to be durable when this was written.
     pub synced: Seq,
     pub log_id: Option<LogId>,
 }
@@ -182,7 +183,7 @@ impl RecordHeader {
         bytes
     }
 
-    /// The fields, if they are of their kinds; says nothing about the checksum.
+    /// Decodes the fields if they are valid. Does not verify the checksum.
     pub(crate) fn decode(bytes: &[u8; RECORD_HEADER_BYTES as usize]) -> Option<Self> {
         let what = match bytes[12] {
             1 => What::Entry,

@@ -1,7 +1,7 @@
-//! Raft's hard state (term and vote): a small file beside the segments, replaced whole.
+//! Raft's hard state (term and vote): a small file next to the segments, replaced atomically.
 //!
-//! Bytes: magic (8), format version (u32), length (u32), CRC32C over all but itself (u32), the caller's bytes. Drawn in
-//! `docs/formats/wal.md`.
+//! Layout: magic (8 bytes), format version (u32), length (u32), CRC32C of all other bytes (u32), the caller's bytes.
+//! See `docs/formats/wal.md`.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -56,7 +56,7 @@ fn encode(content: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Version and content, if the bytes are whole.
+/// Version and content, if the bytes are intact.
 fn decode(bytes: &[u8]) -> Option<(u32, &[u8])> {
     let (header, content) = bytes.split_at_checked(HEADER_BYTES)?;
     let whole = header[..8] == MAGIC

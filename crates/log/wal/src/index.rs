@@ -1,8 +1,8 @@
-//! Where each entry lies: the one thing in memory that grows with the log, by four bytes an entry.
+//! The location of each entry. This is the only in-memory structure that grows with the log, by four bytes per entry.
 //!
-//! Knows no disk: it is told of segments and records, by recovery and by the writer alike, so that both come to the
-//! same picture. The LSNs of the entries kept rise without gaps from segment to segment; what a truncation took is out
-//! of the picture at once, though its bytes stay in the file.
+//! The index does no I/O. Recovery and the writer report segments and records in the same way, so both build the same
+//! index. Retained LSNs are consecutive across segments. Truncated entries leave the index immediately, although their
+//! bytes stay in the file.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use daybook_world::DiskFile;
 
 use crate::format::{LogId, SEGMENT_HEADER_BYTES, Seed, Seq};
 
-/// What never changes about a segment in use.
+/// The immutable properties of a segment in use.
 #[derive(Debug)]
 pub(crate) struct SegmentFile {
     pub path: PathBuf,
@@ -40,13 +40,13 @@ impl Segment {
     }
 }
 
-/// A run of entries that lie in one segment.
+/// Consecutive entries in one segment.
 #[derive(Debug)]
 pub(crate) struct Run {
     pub segment: Arc<SegmentFile>,
     pub first: Lsn,
     pub positions: Vec<u32>,
-    /// Where the bytes of the last one end at the latest.
+    /// Upper bound for the end of the last entry.
     pub end: u64,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// An index of a log that goes on after `before`.
+    /// An index for a log that continues after `before`.
     pub(crate) fn after(before: Option<LogId>) -> Self {
         Self { segments: VecDeque::new(), purged: before, last: before }
     }
@@ -80,7 +80,7 @@ impl Index {
         self.last.is_some_and(|(_, last)| kept <= last).then_some(kept)
     }
 
-    /// The LSN the next entry must have; in an empty log any.
+    /// The LSN the next entry must have; `None` in an empty log, which accepts any.
     pub(crate) fn next(&self) -> Option<Lsn> {
         self.last.map(|(_, lsn)| lsn.next())
     }
@@ -109,7 +109,7 @@ impl Index {
         self.last = Some(log_id);
     }
 
-    /// A control record of the newest segment; what it means is told by `truncate` or `purge`.
+    /// Adds a control record to the newest segment. `truncate` or `purge` applies its effect.
     pub(crate) fn add_control(&mut self, end: u64) {
         self.newest().end = end;
     }
@@ -126,14 +126,14 @@ impl Index {
             segment.base = next;
         }
         self.last = last;
-        // Recovery may begin at a segment whose header names an entry that a truncation took later; what lay below was
-        // purged.
+        // Recovery may begin at a segment whose header refers to an entry that was later truncated. Earlier entries
+        // were purged.
         if self.purged.map(|(_, lsn)| lsn) > last.map(|(_, lsn)| lsn) {
             self.purged = last;
         }
     }
 
-    /// Nothing at or below `purged` is kept from now on; beyond the end, the log goes on after it.
+    /// Drops the entries up to and including `purged`. If that is beyond the end, the log continues after it.
     pub(crate) fn purge(&mut self, purged: LogId) {
         if self.last.is_none_or(|(_, last)| last < purged.1) {
             for segment in &mut self.segments {
@@ -147,7 +147,7 @@ impl Index {
         }
     }
 
-    /// Takes out the oldest segments that hold nothing kept. The newest always stays.
+    /// Removes the oldest segments that have no retained entries. The newest segment is always kept.
     pub(crate) fn take_free(&mut self) -> Vec<Arc<SegmentFile>> {
         let Some((_, purged)) = self.purged else { return Vec::new() };
         let mut free = Vec::new();
@@ -162,7 +162,7 @@ impl Index {
         free
     }
 
-    /// Log bytes of what lies after `lsn`.
+    /// Size in bytes of the log after `lsn`.
     pub(crate) fn bytes_after(&self, lsn: Lsn) -> u64 {
         let Some(first) = self.first() else { return 0 };
         let Some((number, offset)) = self.locate(lsn.next().max(first)) else { return 0 };

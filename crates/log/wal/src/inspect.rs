@@ -1,5 +1,4 @@
-//! Looking through a log that nobody serves, record by record, without changing a byte: for `daybook log verify` and
-//! `daybook log dump`.
+//! Read-only scan of a log that is not in use, for `daybook log verify` and `daybook log dump`.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +13,7 @@ use crate::hard_state;
 use crate::read_entries::Record;
 use crate::recovery::Cut;
 
-/// One record and where it lies.
+/// One record and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scanned {
     pub file: PathBuf,
@@ -22,16 +21,16 @@ pub struct Scanned {
     pub content: Content,
 }
 
-/// What a record says.
+/// The content of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
     /// An entry; a later truncation may take it away.
     Entry(Record),
-    /// From here on the log ended with this entry.
+    /// The log was truncated after this entry.
     Truncated { last: Option<(Term, Lsn)> },
-    /// From here on nothing at or below this was kept.
+    /// The entries up to and including this one were purged.
     Purged { through: (Term, Lsn) },
-    /// All before was durable: the log was closed in good order, or went on in another segment.
+    /// All earlier records were durable: the log was closed cleanly, or continued in another segment.
     Mark,
 }
 

@@ -1,16 +1,16 @@
 //! The write-ahead log of one shard: the Raft log's durable bytes, and the only thing fsynced for a write.
 //!
-//! Append-only segment files of fixed length, made ahead and used again; what each byte means is drawn in
-//! `docs/formats/wal.md`. Here begins a reader at [`Wal`], which puts together: `writer` (records into segments),
-//! `sync` (one fdatasync for all that waits), `spare` (the next segment, ready before it is needed), `index` (where
-//! each entry lies), `read`, and on the way up `walk` and `recovery`.
+//! The log consists of append-only, fixed-length segment files, which are preallocated and recycled;
+//! `docs/formats/wal.md` specifies the format. Start reading at [`Wal`], which combines `writer` (writes records to
+//! segments), `sync` (one fdatasync for all waiting appends), `spare` (prepares the next segment), `index` (locates
+//! entries), `read`, and at startup `walk` and `recovery`.
 //!
-//! What holds:
+//! Guarantees:
 //!
-//! - What was reported durable is there after any crash or power cut, or opening says which file, byte and LSN is
-//!   damaged.
-//! - A torn tail (never durable) is cut with a line in the log. Damage changes nothing on disk.
-//! - After a failed write or sync nothing more is written; reads go on.
+//! - Data reported as durable survives any crash or power failure, or else opening reports the damaged file, byte and
+//!   LSN.
+//! - A torn tail (never durable) is truncated, and this is logged. If damage is found, nothing on disk is changed.
+//! - After a failed write or sync nothing more is written; reads continue.
 //! - This crate knows neither Raft nor what an entry means.
 
 mod directory;

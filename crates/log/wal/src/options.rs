@@ -1,4 +1,4 @@
-//! How a WAL is to behave.
+//! WAL options.
 
 use crate::format::{PAYLOAD_BYTES_MAX, SEGMENT_HEADER_BYTES};
 
@@ -7,9 +7,9 @@ use crate::format::{PAYLOAD_BYTES_MAX, SEGMENT_HEADER_BYTES};
 pub struct Options {
     /// Length of a segment file. One larger record makes a segment of its own.
     pub segment_bytes: u64,
-    /// Length of the first segment of a log made anew: short, so that starting on an empty directory is quick.
+    /// Length of a new log's first segment. It is short, so that the first start is fast.
     pub first_segment_bytes: u64,
-    /// How many unused segment files are kept for what comes. With 0, a writer makes each segment when it needs it.
+    /// Maximum unused segment files kept for later use. With 0, the writer creates each segment on demand.
     pub spare_segments_max: usize,
     pub sync: SyncPolicy,
 }
@@ -19,8 +19,8 @@ pub struct Options {
 pub enum SyncPolicy {
     /// Once an fdatasync covers it.
     Always,
-    /// Once the operating system has it: a power cut may lose the last moments, a crash of the process can't. The file
-    /// is still synced now and then (each [`OS_SYNC_BYTES`], at the end of a segment, on truncation, purge and close).
+    /// Once the operating system has it. A power failure may lose the latest writes; a process crash does not. The file
+    /// is still synced every [`OS_SYNC_BYTES`], at the end of a segment, and on truncation, purge and close.
     Os,
 }
 
@@ -42,7 +42,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The same with lengths that positions of 32 bits can address and that have room for something.
+    /// Clamps segment lengths between a usable minimum and the limit of 32-bit positions.
     pub(crate) fn in_range(self) -> Self {
         let least = SEGMENT_HEADER_BYTES + 1024;
         let clamp = |bytes: u64| bytes.clamp(least, PAYLOAD_BYTES_MAX as u64).next_multiple_of(8);

@@ -1,12 +1,11 @@
-//! The thread that has the next segment file ready before it is needed, and takes back those that aren't needed any
-//! more.
+//! The thread that prepares the next segment file in advance and recycles unused segments.
 //!
-//! A spare is a file of full length with nothing of use in it: zeros that were really written (so that an fdatasync of
-//! records need not convert extents), or the remnants of a former segment. Whatever fails here poisons nothing: the log
-//! has its current segment to write in, and a writer that finds no spare tries to make one itself.
+//! A spare is a full-length file that contains written zeros (so that a later fdatasync need not convert extents) or
+//! old segment data. Failures here do not poison the log: the current segment remains writable, and a writer that finds
+//! no spare tries to create one.
 //!
-//! Segments that are free lose their names oldest first, each durably before the next: so a power cut never leaves a
-//! hole in the log. And a file is used again only after that, so that its old name never leads to its new content.
+//! Free segments are renamed or removed oldest first, each durably before the next, so a power failure never leaves a
+//! gap in the log. A file is reused only after that, so its old name never refers to new content.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -22,7 +21,7 @@ use crate::index::SegmentFile;
 
 /// Zeros are written in pieces of this length…
 const PIECE_BYTES: usize = 256 * 1024;
-/// …and synced after so many bytes, so that the records' own syncs don't stand behind a long queue.
+/// …and synced after this many pieces, so that syncs of records do not wait behind a long queue.
 const PIECES_PER_SYNC: usize = 16;
 
 #[derive(Debug)]
@@ -47,20 +46,20 @@ struct State {
     next_number: u64,
     wanted: bool,
     making: bool,
-    /// Segments to take back, oldest first. If one can't be renamed, it and those after it wait until there are more.
+    /// Segments to recycle, oldest first. If a rename fails, that segment and later ones wait until more are added.
     free: VecDeque<Arc<SegmentFile>>,
     stuck: bool,
-    /// A sync of the directory failed: which of its names are durable can't be known any more, so none is taken away.
+    /// A directory sync failed. It is unknown which names are durable, so no more are removed.
     broken: bool,
     stopping: bool,
 }
 
 impl Spares {
-    /// Adopts the spares that are there, as far as they fit.
+    /// Adopts the existing spares that are suitable.
     ///
-    /// One kind never does: a file that a power cut has put back from segment to spare, records and all. The log would
-    /// begin the lost segment anew with the very same header, and those records would count again. It is known by a
-    /// header that begins at or after `next_seq`, the number of the next record.
+    /// A segment that a power failure renamed back to a spare is never suitable. The log would restart the lost segment
+    /// with an identical header, which would make its old records valid again. Such a file has a header that begins at
+    /// or after `next_seq`, the number of the next record.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -107,7 +106,7 @@ impl Spares {
         self.make(number, bytes, || true).map(|spare| spare.expect("nothing stops it"))
     }
 
-    /// Has one made in the background if there is none.
+    /// Requests a spare from the background thread if there is none.
     pub(crate) fn ask(&self) {
         if self.spares_max > 0 {
             self.state.lock().wanted = true;
@@ -115,7 +114,7 @@ impl Spares {
         }
     }
 
-    /// Takes segments back, oldest first.
+    /// Queues segments for recycling, oldest first.
     pub(crate) fn give(&self, free: Vec<Arc<SegmentFile>>) {
         let mut state = self.state.lock();
         state.free.extend(free);
@@ -124,7 +123,7 @@ impl Spares {
         self.changed.notify_all();
     }
 
-    /// Lets `run` return once the segments given are taken back.
+    /// Lets `run` return once the queued segments are recycled.
     pub(crate) fn stop(&self) {
         self.state.lock().stopping = true;
         self.changed.notify_all();
@@ -189,7 +188,7 @@ impl Spares {
         self.make(number, self.segment_bytes, || !self.state.lock().stopping)
     }
 
-    /// Writes zeros. None if it was stopped; then, and if it failed, nothing is left behind.
+    /// Creates a zero-filled file; `None` if stopped. The file is removed after a stop or failure.
     fn make(&self, number: u64, bytes: u64, go_on: impl Fn() -> bool) -> Result<Option<Spare>, DiskError> {
         let path = spare_path(&self.dir, number);
         let file = self.disk.create(&path)?;
@@ -216,7 +215,7 @@ impl Spares {
             gone => gone?,
         }
         self.disk.sync_dir(&self.dir)?;
-        // Opened anew, so that errors name the file as it is called now.
+        // Reopen the file, so that errors report its new name.
         path.map(|path| Ok(Spare { file: self.disk.open(&path)?, path })).transpose()
     }
 }

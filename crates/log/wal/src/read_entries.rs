@@ -1,7 +1,7 @@
 //! Reading entries back, from any thread, while the log is written.
 //!
-//! The index says where; the bytes are read without a lock and checked. A segment may be freed and its file used again
-//! in the meantime: then the check fails, and a second look at the index tells that from damage.
+//! Entries are located with the index, read without a lock and verified. If the segment was recycled meanwhile,
+//! verification fails, and a second index lookup distinguishes this from damage.
 
 use bytes::Bytes;
 use daybook_types::{Lsn, Term};
@@ -17,12 +17,12 @@ use crate::segment_reader::whole_record;
 pub struct Record {
     pub term: Term,
     pub lsn: Lsn,
-    /// The caller's meaning.
+    /// Defined by the caller.
     pub kind: u8,
     pub payload: Bytes,
 }
 
-/// Entries from `from` to `to` (exclusive) as far as there are and `bytes_max` allows, at least one.
+/// Reads the existing entries from `from` to `to` (exclusive), up to `bytes_max` but at least one.
 pub(crate) fn read(index: &RwLock<Index>, from: Lsn, to: Lsn, bytes_max: usize) -> Result<Vec<Record>, ReadError> {
     let mut records = Vec::new();
     let mut next = from;
@@ -42,7 +42,7 @@ pub(crate) fn read(index: &RwLock<Index>, from: Lsn, to: Lsn, bytes_max: usize) 
             Ok(()) => {}
             Err(_) if !index.read().holds(&run.segment) => {
                 check_kept(&index.read(), next)?;
-                // Truncated away meanwhile: what was read before that still counts.
+                // The rest was truncated meanwhile. Return the entries already read.
                 break;
             }
             Err(error) => return Err(error),
@@ -64,7 +64,7 @@ fn read_run(run: &Run, bytes_max: usize, records: &mut Vec<Record>) -> Result<()
     let start = u64::from(run.positions[0]);
     let mut bytes = run.end - start;
     if run.positions.len() == 1 && bytes > bytes_max as u64 {
-        // Behind a single entry there may lie much that was truncated.
+        // A single entry may be followed by a lot of truncated data.
         let mut header = [0; RECORD_HEADER_BYTES as usize];
         run.segment.file.read_at(&mut header, start)?;
         bytes = RecordHeader::decode(&header).map_or(bytes, |header| header.record_bytes().min(bytes));

@@ -1,10 +1,11 @@
-//! From the files of a directory to a log that can be written on: walk, cut what is torn, make durable what is whole.
+//! Recovers a writable log from a directory: walks the records, truncates a torn tail, and makes the intact records
+//! durable.
 //!
-//! Order matters. Damage is reported before anything is changed. A torn tail is wiped and later segments are gone
-//! durably before the first new record can be written, so that no remnant ever continues a new record. What is found
-//! whole may so far be only in the page cache, after a kill or, worse, after an fdatasync that failed: then the kernel
-//! takes the pages for clean and syncing again would write nothing. Hence what no later record vouches for is written
-//! once more and synced before it counts as durable.
+//! Order matters. Damage is reported before anything is changed. A torn tail and any later segments are durably erased
+//! before a new record is written, so that old bytes can never appear to follow it. Intact records may exist only in
+//! the page cache, after a kill or a failed fdatasync. In the latter case the kernel considers the pages clean, and
+//! another sync would write nothing. Records that no later record confirms as durable are therefore rewritten and
+//! synced.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -21,15 +22,15 @@ use crate::format::{LogId, SEGMENT_HEADER_BYTES, Seq, What};
 use crate::index::{Index, SegmentFile};
 use crate::segment_reader::Source;
 
-/// How finely recovery notes where records lie that it may have to write again.
+/// Granularity at which recovery tracks the positions of records that it may have to rewrite.
 const STRIDE_BYTES: u64 = 64 * 1024;
 
-/// What opening found.
+/// The result of recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// The last entry, or what precedes the first to come.
+    /// The last entry, or the predecessor of the next entry if none is retained.
     pub last: Option<(Term, Lsn)>,
-    /// What precedes the first entry kept.
+    /// The predecessor of the first retained entry.
     pub purged: Option<(Term, Lsn)>,
     /// Entries walked over, those truncated later included.
     pub entries: u64,
@@ -45,11 +46,11 @@ pub struct Recovered {
 pub struct Cut {
     pub file: PathBuf,
     pub byte: u64,
-    /// How many, later segments included.
+    /// Number of bytes, including later segments.
     pub bytes: u64,
 }
 
-/// Everything a writer needs to go on.
+/// The state that a writer needs to continue.
 #[derive(Debug)]
 pub(crate) struct Resumed {
     pub index: Index,
@@ -57,12 +58,12 @@ pub(crate) struct Resumed {
     pub at: u64,
     pub next_seq: Seq,
     pub prev: u32,
-    /// Whether the last record is a mark that vouches for all before it.
+    /// Whether the last record is a mark that confirms all earlier records as durable.
     pub marked: bool,
     pub report: Recovered,
 }
 
-/// What a walk to the end has gathered.
+/// The result of walking the whole log.
 struct Gathered {
     index: Index,
     at: u64,
@@ -73,7 +74,7 @@ struct Gathered {
     strides: Strides,
 }
 
-/// Places in the log at coarse distances, from the last one that is known to be durable on.
+/// Sparse positions in the log, starting at the last one known to be durable.
 #[derive(Default)]
 struct Strides(VecDeque<Stride>);
 
@@ -227,8 +228,8 @@ fn apply_control(index: &mut Index, what: What, log_id: Option<LogId>, end: u64)
     }
 }
 
-/// Makes the log end where its whole records end. The names are durable with the caller's sync of the directory; until
-/// then the same would be found and cut again.
+/// Truncates the log after its last intact record. Name changes become durable when the caller syncs the directory;
+/// after a crash before that, the truncation is repeated.
 fn cut(disk: &dyn Disk, files: &[Arc<SegmentFile>], torn: &TornTail) -> Result<Cut, DiskError> {
     static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
     let (here, later) = (&files[torn.segment], &files[torn.segment + 1..]);
@@ -253,8 +254,7 @@ fn cut(disk: &dyn Disk, files: &[Arc<SegmentFile>], torn: &TornTail) -> Result<C
     Ok(Cut { file: here.path.clone(), byte: torn.at, bytes })
 }
 
-/// Recovers one segment from its bytes alone: the pure core of opening, for fuzzing. Changes nothing, panics on
-/// nothing.
+/// Recovers one segment from its bytes: the pure core of opening, for fuzzing. Has no side effects and never panics.
 pub fn recover_bytes(bytes: &[u8]) -> Result<Recovered, OpenError> {
     let path = Path::new("bytes");
     let segment = inspect(path, Source::Bytes(bytes))?;

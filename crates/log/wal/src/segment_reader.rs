@@ -57,8 +57,8 @@ impl<'a> Reader<'a> {
         self.length
     }
 
-    /// All that is in the window from `at` on: at least `least` bytes (not more than fit a window), fewer only at the
-    /// end.
+    /// The window's bytes from `at`: at least `least` bytes, except at the end. `least` must not exceed the window
+    /// size.
     pub(crate) fn from(&mut self, at: u64, least: usize) -> Result<&[u8], DiskError> {
         let end = self.start + self.filled as u64;
         let wanted = (at + least as u64).min(self.length);
@@ -68,7 +68,7 @@ impl<'a> Reader<'a> {
             if self.window.len() < count {
                 self.window.resize(count, 0);
             }
-            // Nothing counts as read until it is.
+            // Keep the window empty in case the read fails.
             self.filled = 0;
             self.filled = self.source.read_at(&mut self.window[..count], at)?;
             self.start = at;
@@ -77,14 +77,14 @@ impl<'a> Reader<'a> {
         Ok(&self.window[skip..self.filled])
     }
 
-    /// The header at `at`, whatever its checksum says.
+    /// The header at `at`, without verifying its checksum.
     pub(crate) fn header(&mut self, at: u64) -> Result<Option<RecordHeader>, DiskError> {
         const BYTES: usize = RECORD_HEADER_BYTES as usize;
         let bytes = self.from(at, BYTES)?;
         Ok(bytes.first_chunk::<BYTES>().and_then(RecordHeader::decode))
     }
 
-    /// Whether the record that begins at `at` with this header is whole.
+    /// Whether the record at `at` with this header is intact.
     pub(crate) fn is_whole(&mut self, at: u64, header: &RecordHeader, seed: &Seed) -> Result<bool, DiskError> {
         let Some(end) = at.checked_add(header.record_bytes()).filter(|end| *end <= self.length) else {
             return Ok(false);
@@ -104,7 +104,7 @@ impl<'a> Reader<'a> {
         Ok(finish(&digest) == header.crc)
     }
 
-    /// The payload of a record that was found whole.
+    /// The payload of a verified record.
     pub(crate) fn payload(&self, at: u64, header: &RecordHeader) -> Result<Bytes, DiskError> {
         let mut payload = vec![0; header.payload_bytes as usize];
         let count = self.source.read_at(&mut payload, at + RECORD_HEADER_BYTES)?;
@@ -113,7 +113,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Whether `bytes`, from a record's first byte on, hold it whole; the header if so.
+/// Returns the header if `bytes` begins with an intact record.
 pub(crate) fn whole_record(bytes: &[u8], seed: &Seed) -> Option<RecordHeader> {
     let header = RecordHeader::decode(bytes.first_chunk()?)?;
     let end = usize::try_from(header.record_bytes()).ok()?;

@@ -1,8 +1,8 @@
-//! The thread that makes what was written durable and tells those who wait.
+//! The thread that makes writes durable and notifies the waiting callers.
 //!
-//! While one fdatasync runs, writers write on; the next one then covers all of that. A sync that failed is never
-//! repeated: the kernel may have thrown the dirty pages away, so the next would claim a success that isn't one. Any
-//! failure poisons the log for good.
+//! Writers continue during an fdatasync, and the next one covers all their writes. A failed sync is never retried: the
+//! kernel may have discarded the dirty pages, so a retry could falsely succeed. Any failure poisons the log until it is
+//! reopened.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -39,11 +39,11 @@ struct State {
     waiting: Vec<OnDurable>,
     /// Segments with unsynced bytes, oldest first.
     files: Vec<Arc<SegmentFile>>,
-    /// A segment has got its name.
+    /// A segment was renamed.
     names_changed: bool,
-    /// Someone needs a sync whatever the policy.
+    /// A sync was requested, regardless of the policy.
     asked: bool,
-    /// A sync is running or those who waited for it are being told; the next begins after that.
+    /// A sync or its callbacks are running. The next sync begins after that.
     syncing: bool,
     unsynced_bytes: u64,
     written: Written,
@@ -62,7 +62,7 @@ impl std::fmt::Debug for State {
     }
 }
 
-/// How far writing has come.
+/// The write position.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Written {
     pub seq: Seq,
@@ -112,7 +112,7 @@ impl Syncer {
         self.state.lock().durable_last
     }
 
-    /// Poisons the log, unless it is already; returns what poisoned it.
+    /// Poisons the log if it is not already poisoned, and returns the first failure.
     pub(crate) fn fail(&self, cause: impl Into<FailureCause>) -> Failure {
         let state = self.state.lock();
         let failure = self.failed.get_or_init(|| {
@@ -168,7 +168,7 @@ impl Syncer {
         self.state.lock().names_changed = true;
     }
 
-    /// Has `on_durable` called once all written so far is durable.
+    /// Arranges for `on_durable` to be called once all writes so far are durable.
     pub(crate) fn call_when_durable(&self, on_durable: OnDurable) -> Result<(), Failure> {
         let mut state = self.state.lock();
         self.check()?;
@@ -178,9 +178,8 @@ impl Syncer {
         Ok(())
     }
 
-    /// Makes all written so far durable on the caller's thread, if no sync runs and nobody waits for one; else has
-    /// `on_durable` called as `call_when_durable` does. For a writer that is alone, two threads that wake each other
-    /// cost as much as a fast disk.
+    /// Syncs on the caller's thread if no sync is running or awaited; otherwise behaves like `call_when_durable`. For a
+    /// single writer, switching between two threads costs as much as a sync on a fast disk.
     pub(crate) fn sync_here(&self, on_durable: OnDurable) -> Result<(), Failure> {
         let mut state = self.state.lock();
         self.check()?;
@@ -249,7 +248,7 @@ impl Syncer {
             Err(error) => Err(self.fail(error)),
         };
         tell(&mut batch.waiting, &result);
-        // Only now, so that nobody hears of a later sync before those who waited for this one.
+        // Clear the flag only now, so that callbacks of a later sync cannot run before those of this one.
         self.state.lock().syncing = false;
     }
 
@@ -306,7 +305,7 @@ impl Batch {
 
 fn tell(waiting: &mut Vec<OnDurable>, result: &Result<(), Failure>) {
     for on_durable in waiting.drain(..) {
-        // The others must hear of it even if one listener is broken.
+        // The other callbacks must run even if one panics.
         if catch_unwind(AssertUnwindSafe(|| on_durable(result.clone()))).is_err() {
             tracing::error!("a sync callback of the log panicked");
         }

@@ -1,7 +1,6 @@
-//! The log as its users see it; puts the parts together.
+//! The public interface of the log.
 //!
-//! Locks, in the order they may be taken: writer, then index, then the syncer's or the spares' own. Callbacks run
-//! without any.
+//! Lock order: writer, index, then the syncer's or the spares' lock. Callbacks run without any lock.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,7 +41,7 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Opens the log in `dir`, which is made if it is missing. A torn tail is cut; with damage nothing is changed.
+    /// Opens or creates the log in `dir`. A torn tail is truncated. If damage is found, nothing is changed.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, Recovered), OpenError> {
         let options = options.in_range();
         disk.create_dir_all(dir)?;
@@ -125,10 +124,9 @@ impl Wal {
         Ok(())
     }
 
-    /// Appends entries in one write each segment, on the caller's thread. `on_durable` runs once all of them are
-    /// durable: on the sync thread, which it must not hold up and from which it must not append; under
-    /// [`SyncPolicy::Os`] on the caller's thread, before this returns. If this returns an error, `on_durable` isn't
-    /// called.
+    /// Appends entries on the caller's thread, with one write per segment. `on_durable` runs on the sync thread once
+    /// all are durable, and must not block or append. Under [`SyncPolicy::Os`] it runs on the caller's thread before
+    /// this returns. It is not called if this returns an error.
     ///
     /// # Panics
     ///
@@ -175,8 +173,8 @@ impl Wal {
         }
     }
 
-    /// Entries from `from` to `to` (exclusive), as many as there are and as fit `bytes_max` log bytes, but at least
-    /// one; none if `from` is beyond the end. Reads go on after a failure.
+    /// Reads the existing entries from `from` to `to` (exclusive), up to `bytes_max` log bytes but at least one.
+    /// Returns none if `from` is beyond the end. Reads still work after a failure.
     pub fn read(&self, from: Lsn, to: Lsn, bytes_max: usize) -> Result<Vec<Record>, ReadError> {
         read_entries::read(&self.index, from, to, bytes_max)
     }
@@ -199,8 +197,8 @@ impl Wal {
         self.syncer.wait_until_durable()
     }
 
-    /// Drops all entries up to and with `lsn`, as far as there are. They can't be read any more on return; the segments
-    /// that lie wholly below are recycled or removed in the background, once it is durable.
+    /// Drops the existing entries up to and including `lsn`. They are unreadable on return. Once the purge is durable,
+    /// segments entirely below it are recycled or removed in the background.
     pub fn purge_to(&self, lsn: Lsn) -> Result<(), Failure> {
         let writer = self.writer.lock();
         self.syncer.check()?;
@@ -217,8 +215,8 @@ impl Wal {
         }
     }
 
-    /// Drops all entries and goes on after the given one, which lies beyond the end: for a member that has installed a
-    /// snapshot. Durable on return. If the given one lies within the log, this is `purge_to`.
+    /// Drops all entries and continues after the given one, for a member that has installed a snapshot. Durable on
+    /// return. If the entry is within the log, this equals `purge_to`.
     pub fn skip_to(&self, term: Term, lsn: Lsn) -> Result<(), Failure> {
         let writer = self.writer.lock();
         self.syncer.check()?;
@@ -267,12 +265,12 @@ impl Wal {
         self.index.read().last()
     }
 
-    /// What precedes the first entry kept; `None` if nothing was ever purged.
+    /// The predecessor of the first retained entry; `None` if nothing was ever purged.
     pub fn purged(&self) -> Option<(Term, Lsn)> {
         self.index.read().purged()
     }
 
-    /// Log bytes of what lies after `lsn`.
+    /// Size in bytes of the log after `lsn`.
     pub fn bytes_after(&self, lsn: Lsn) -> u64 {
         self.index.read().bytes_after(lsn)
     }
@@ -282,7 +280,7 @@ impl Wal {
         self.syncer.durable_last()
     }
 
-    /// What stopped the log, if something did.
+    /// The failure that stopped the log, if any.
     pub fn failure(&self) -> Option<Failure> {
         self.syncer.failure().cloned()
     }
@@ -300,8 +298,8 @@ impl Wal {
         self.hard_state.lock().clone()
     }
 
-    /// Syncs what was written, says in the log that all of it is durable, and ends the threads. Dropping does the same,
-    /// silently.
+    /// Syncs all writes, marks them as durable in the log and stops the threads. Dropping does the same without
+    /// returning errors.
     pub fn close(mut self) -> Result<(), Failure> {
         self.shut()
     }
@@ -326,7 +324,7 @@ impl Wal {
         if self.writer.lock().mark()? {
             self.sync()?;
         }
-        // Whatever still holds on to the parts finds the log closed.
+        // Remaining holders of the shared parts now see the log as closed.
         self.syncer.fail(FailureCause::Closed);
         Ok(())
     }

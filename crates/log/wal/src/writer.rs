@@ -28,7 +28,7 @@ use crate::sync::{Syncer, Written};
 pub struct RecordRef<'a> {
     pub term: Term,
     pub lsn: Lsn,
-    /// The caller's meaning.
+    /// Defined by the caller.
     pub kind: u8,
     pub parts: &'a [Bytes],
 }
@@ -39,15 +39,15 @@ impl RecordRef<'_> {
     }
 }
 
-/// Next segment is asked for once this part of the current one is used: late enough that an idle log takes no space,
-/// early enough that it is there in time.
+/// The next segment is requested once 1/`ASK_AT` of the current one is used: an idle log then takes no extra space, and
+/// a busy log gets the segment in time.
 const ASK_AT: u64 = 8;
 
-/// What the system keeps in memory of a file at least.
+/// The smallest unit of the page cache.
 const PAGE_BYTES: u64 = 4096;
 static ZEROS: [u8; PAGE_BYTES as usize] = [0; PAGE_BYTES as usize];
 
-/// What a writer shares with others.
+/// State that the writer shares with other threads.
 #[derive(Debug, Clone)]
 pub(crate) struct Shared {
     pub disk: Arc<dyn Disk>,
@@ -68,7 +68,7 @@ pub(crate) struct Writer {
     /// The last record is a mark.
     marked: bool,
     asked_for_next: bool,
-    /// Kept between appends, so that they needn't be made each time.
+    /// Reused between appends to avoid allocations.
     headers: Vec<[u8; RECORD_HEADER_BYTES as usize]>,
     places: Vec<(LogId, u64, u64)>,
 }
@@ -141,7 +141,8 @@ impl Writer {
         Ok(self.shared.index.write().take_free())
     }
 
-    /// Vouches for all that is durable so far, if there is room and no mark yet. True if one was written.
+    /// Writes a mark that confirms the durable records, if there is room and no mark yet. Returns whether one was
+    /// written.
     pub(crate) fn mark(&mut self) -> Result<bool, Failure> {
         if self.marked || self.next_seq == Seq::FIRST || self.at + record_bytes(0) > self.active.capacity {
             return Ok(false);
@@ -166,7 +167,7 @@ impl Writer {
         Ok(())
     }
 
-    /// How many of these, from the first on, the current segment takes.
+    /// How many leading records fit in the current segment.
     fn fitting(&self, records: &[RecordRef<'_>]) -> usize {
         let mut room = self.active.capacity - self.at;
         let fits = |record: &&RecordRef<'_>| match room.checked_sub(record_bytes(record.payload_bytes() as u64)) {
@@ -211,14 +212,14 @@ impl Writer {
         Ok(())
     }
 
-    /// Zeros to the end of the page that a write ends in. Without them the system would first read that page, to keep what is behind the
-    /// write, and the writer would wait for the disk.
+    /// Zeros that pad a write to the end of its page. Without them the kernel would first read the page to preserve the
+    /// rest, and the writer would wait for the disk.
     fn rest_of_page(&self, end: u64) -> &'static [u8] {
         let page_end = end.next_multiple_of(PAGE_BYTES).min(self.active.capacity);
         &ZEROS[..page_end.saturating_sub(end) as usize]
     }
 
-    /// The next record's header; from here on it is the one before.
+    /// Encodes the next record's header and advances the checksum chain.
     fn encode(
         &mut self,
         what: What,
@@ -251,10 +252,10 @@ impl Writer {
         self.shared.syncer.note_written(&self.active, bytes, Written { seq: self.next_seq.before(), last });
     }
 
-    /// Goes on in a new segment, which takes at least one record of `least` bytes.
+    /// Continues in a new segment with room for a record of at least `least` bytes.
     fn next_segment(&mut self, least: u64) -> Result<(), Failure> {
         if self.at == SEGMENT_HEADER_BYTES {
-            // Else two segments would begin with the same number, and nothing said which comes first.
+            // Otherwise two segments would begin with the same number, and their order would be ambiguous.
             self.control(What::Mark, None, || {})?;
         }
         let bytes = self.shared.segment_bytes.max(SEGMENT_HEADER_BYTES + least);
@@ -276,7 +277,7 @@ fn begin_segment(shared: &Shared, bytes: u64, first_seq: Seq, prev: u32) -> Resu
     activate(&*shared.disk, &shared.dir, spare, &place)
 }
 
-/// What a new segment's header says.
+/// The header fields of a new segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewSegment {
     pub bytes: u64,
@@ -309,7 +310,7 @@ pub(crate) fn activate(
         path = segment_path(dir, first_lsn, Some(new.first_seq));
     }
     disk.rename(&spare.path, &path)?;
-    // Opened anew, so that errors name the file as it is called now.
+    // Reopen the file, so that errors report its new name.
     let file = disk.open(&path)?;
     Ok(Arc::new(SegmentFile { path, file, seed, first_seq: new.first_seq, capacity: new.bytes }))
 }

@@ -19,15 +19,15 @@ pub struct OperatorOptions {
     pub metrics: PrometheusHandle,
 }
 
-/// A shard and the contract it is under.
+/// A shard and its durability setting.
 #[derive(Clone)]
 pub struct ShardView {
     pub status: StatusWatch,
-    /// What an acknowledgement means: the setting `wal.sync` in its own words.
+    /// The value of `wal.sync`, which defines what an acknowledgement means.
     pub wal_sync: &'static str,
 }
 
-/// The routes, and the answers where nothing is served: routers merged with this one must not have a fallback of their own.
+/// The routes, including the fallback for unknown paths. Routers merged with this one must not have their own fallback.
 pub fn routes(options: OperatorOptions) -> Router {
     for (number, shard) in options.shards.iter().enumerate() {
         metrics::gauge!("daybook_shard_info", "shard" => number.to_string(), "wal_sync" => shard.wal_sync).set(1.0);

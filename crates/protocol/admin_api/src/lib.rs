@@ -1,8 +1,8 @@
-//! The one HTTP port: its listener, what it says to operators, and what is answered where nothing is served.
+//! The HTTP port: its listener, the endpoints for operators, and the responses for unknown paths.
 //!
-//! `/healthz` says that the process runs; `/readyz` whether it takes writes, and if not why; `/metrics` is Prometheus'
-//! text format. Whoever wires a node merges the routes of other doors with [`routes`] and hands the whole to [`HttpPort::run`], so that
-//! HTTP/1.1, HTTP/2 and gRPC meet on one port.
+//! `/healthz` reports that the process runs; `/readyz` reports whether it accepts writes, and if not, why; `/metrics`
+//! uses Prometheus' text format. The node merges the routes of other APIs with [`routes`] and passes them to
+//! [`HttpPort::run`], so that HTTP/1.1, HTTP/2 and gRPC share one port.
 
 mod health_and_metrics;
 mod listener;

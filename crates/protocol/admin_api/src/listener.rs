@@ -15,23 +15,24 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::debug;
 
-/// Requests that one HTTP/2 connection may have open; a subscription is one. Clients open another connection beyond.
+/// Maximum concurrent requests per HTTP/2 connection; a subscription counts as one. For more, clients open another
+/// connection.
 const CONNECTION_REQUESTS_MAX: u32 = 1024;
-/// Bytes of all requests of one HTTP/2 connection that may be on their way unread.
+/// The HTTP/2 flow-control window of a connection, in bytes.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// The same of one request.
+/// The flow-control window of one request.
 const REQUEST_WINDOW_BYTES: u32 = 1024 * 1024;
-/// A peer that vanished is found by HTTP/2's pings.
+/// HTTP/2 pings detect dead peers.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug)]
 pub struct PortOptions {
-    /// Connections served at once; a further one is closed at once.
+    /// Maximum concurrent connections; additional ones are closed immediately.
     pub connections_max: usize,
-    /// For how long an HTTP/1.1 connection may have no whole head of a request, and a new one no byte.
+    /// How long to wait for a complete HTTP/1.1 request head, and for the first byte of a new connection.
     pub head_timeout: Duration,
-    /// How long requests in flight may go on after the port was told to stop.
+    /// How long requests in flight may continue after shutdown begins.
     pub shutdown_grace: Duration,
 }
 
@@ -59,8 +60,8 @@ impl HttpPort {
         self.listener.local_addr()
     }
 
-    /// Serves until `shutdown` resolves; then accepts no more, and gives requests in flight `shutdown_grace` to be answered. Streams
-    /// without an end have to end by themselves, or are cut off.
+    /// Serves until `shutdown` resolves; then stops accepting and gives requests in flight `shutdown_grace` to finish.
+    /// Streams still open after that are closed.
     pub async fn run(self, router: Router, shutdown: impl Future<Output = ()>) {
         let http = Http { router, options: self.options, graceful: GracefulShutdown::new() };
         let open = self.listener.accept_until(&http, shutdown).await;
@@ -107,7 +108,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, router: Router, head_timeout
         .initial_stream_window_size(REQUEST_WINDOW_BYTES)
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
-    // Until the first byte nothing is known of the protocol, so neither one's own timeout runs.
+    // The protocol is unknown until the first byte arrives, so no protocol timeout applies yet.
     match timeout(head_timeout, stream.peek(&mut [0])).await {
         Ok(Ok(_)) => {}
         Ok(Err(fault)) => return debug!(%peer, %fault, "closed an HTTP connection"),

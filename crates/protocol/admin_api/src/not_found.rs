@@ -1,9 +1,9 @@
-//! What is answered where nothing is served: to a gRPC client a status, to others a problem document (RFC 9457).
+//! Responses for unknown paths: a status for gRPC clients, a problem document (RFC 9457) for others.
 
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
-/// gRPC's number for a service or method that isn't there.
+/// The gRPC status code for an unknown service or method.
 const GRPC_UNIMPLEMENTED: &str = "12";
 const PROBLEM: &str = "application/problem+json";
 
@@ -28,7 +28,7 @@ fn is_grpc(headers: &HeaderMap) -> bool {
     content_type.starts_with(b"application/grpc")
 }
 
-/// A status alone stands in the headers, and HTTP's own status is 200 (gRPC over HTTP/2, "Responses").
+/// A response with only a status carries it in the headers, with HTTP status 200 (gRPC over HTTP/2, "Responses").
 fn unimplemented_service() -> Response {
     let headers = [
         (header::CONTENT_TYPE.as_str(), "application/grpc"),

@@ -98,7 +98,7 @@ async fn start(router: Router, options: PortOptions) -> Port {
 impl Port {
     async fn stop(self) {
         drop(self.stop);
-        // No measure: a port that hangs would hang for ever.
+        // The timeout only detects a hang; it does not measure speed.
         tokio::time::timeout(Duration::from_secs(60), self.running).await.expect("it stops").expect("no panic");
     }
 
@@ -109,7 +109,7 @@ impl Port {
     }
 }
 
-/// Reads until `end` came; what came so far if the peer closes before.
+/// Reads until `end` is received or the peer closes the connection.
 async fn read_until(stream: &mut TcpStream, end: &[u8]) -> Vec<u8> {
     let mut read = Vec::new();
     while !read.windows(end.len()).any(|window| window == end) {
@@ -196,7 +196,7 @@ async fn a_connection_that_sends_nothing_is_closed() {
     let port = start(Router::new(), options).await;
     for beginning in [&b""[..], b"GET / HT"] {
         let mut idle = port.send(beginning).await;
-        // Its closing is the assertion: this read would not end otherwise.
+        // This read returns only if the server closes the connection.
         let _ = read_until(&mut idle, b"nothing that it says").await;
     }
     port.stop().await;

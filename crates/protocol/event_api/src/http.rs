@@ -1,7 +1,8 @@
-//! HTTP/JSON with server-sent events: the event store for whoever has curl.
+//! The HTTP/JSON API of the event store, with server-sent events for subscriptions.
 //!
-//! Handlers are thin: parameters and bodies into calls of `daybook_event_store`, its answers into JSON, its errors into problem documents
-//! (RFC 9457). The paths are described by `openapi.json`, which is served too; a test holds the two together.
+//! Handlers only translate: requests into calls of `daybook_event_store`, results into JSON, and errors into problem
+//! documents (RFC 9457). `openapi.json` describes the paths and is served too; a test checks that it matches the
+//! routes.
 //!
 //! Everything a peer can make large has a maximum in [`limits`].
 
@@ -38,7 +39,7 @@ use tokio::sync::{Semaphore, watch};
 
 use self::problem::Problem;
 
-/// The description of everything below, OpenAPI 3.1.
+/// The OpenAPI 3.1 description of this API.
 const OPENAPI: &str = include_str!("../openapi.json");
 
 #[derive(Clone, Debug)]
@@ -47,9 +48,9 @@ pub struct HttpOptions {
     pub stopping: watch::Receiver<bool>,
     /// How long a read waits until its token is applied.
     pub token_wait_max: Duration,
-    /// After so long without a message an event stream says that it lives.
+    /// An event stream sends a keep-alive comment after this time without a message.
     pub keep_alive: Duration,
-    /// Event streams at once.
+    /// Maximum concurrent event streams.
     pub followers_max: usize,
 }
 
@@ -64,7 +65,7 @@ impl HttpOptions {
     }
 }
 
-/// The routes, without a fallback: what is answered elsewhere is for whoever owns the port.
+/// The routes, without a fallback: the owner of the port handles unknown paths.
 pub fn routes(store: EventStore, options: HttpOptions) -> Router {
     let api = Arc::new(Api {
         store,
@@ -83,14 +84,14 @@ pub fn routes(store: EventStore, options: HttpOptions) -> Router {
         .with_state(api)
 }
 
-/// What all handlers share.
+/// State shared by all handlers.
 #[derive(Debug)]
 struct Api {
     store: EventStore,
     options: HttpOptions,
-    /// A permit an event stream.
+    /// One permit per event stream.
     followers: Arc<Semaphore>,
-    /// A permit a byte of bodies being read or appended.
+    /// One permit per byte of the bodies being read or appended.
     uploads: Arc<Semaphore>,
 }
 

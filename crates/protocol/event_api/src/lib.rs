@@ -1,6 +1,7 @@
-//! The event door: the event store through protocols that others wrote.
+//! The event APIs: the event store over KurrentDB's and UmaDB's gRPC protocols and over HTTP/JSON.
 //!
-//! Each protocol is a thin translation of `daybook_event_store`. Nothing is decided here, and nothing kept that must survive.
+//! Each protocol is a thin translation to `daybook_event_store`. This crate makes no decisions and has no persistent
+//! state.
 
 pub mod http;
 pub mod kurrent;

@@ -1,6 +1,7 @@
 //! UmaDB's DCB protocol: append unless events match a query, read by the same query.
 //!
-//! Events that come this way belong to no stream; reads see every event of the store, whoever wrote it. Positions are counted from 1 here.
+//! Events appended through this protocol have no stream. Reads see every event of the store, from any writer. Positions
+//! start at 1 in this protocol.
 
 mod append;
 mod error_code;
@@ -23,11 +24,11 @@ use crate::proto::umadb::v1::dcb_server::{Dcb, DcbServer};
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Events of a message, if the client asks for no number or for more.
+    /// The default and maximum number of events per message.
     pub message_events_max: usize,
-    /// Bytes of a message. Clients refuse what is larger than 4 MiB; a single event may be as large as it is.
+    /// Maximum bytes per message; clients refuse more than 4 MiB. A single event may exceed it.
     pub message_bytes_max: usize,
-    /// Turns true when calls that go on have to end; without it they end with their connections.
+    /// Becomes true when streaming calls must end. Without it they end with their connections.
     pub stopping: Option<watch::Receiver<bool>>,
 }
 
@@ -64,7 +65,7 @@ struct Service {
 }
 
 impl Service {
-    /// The number of events that a message may hold, of a client's wish.
+    /// The number of events per message, given the number that the client requested.
     fn message_events(&self, wanted: Option<u32>) -> usize {
         let wanted = wanted.map_or(usize::MAX, |wanted| usize::try_from(wanted).unwrap_or(usize::MAX));
         wanted.clamp(1, self.options.message_events_max.max(1))

@@ -1,15 +1,15 @@
-//! An answer is a list of pieces, written to the socket one after the other: bytes in memory, and ranges of files.
+//! A response is a list of pieces that are written to the socket in order: memory buffers and file ranges.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_world::DiskFile;
 
-/// A whole answer, its length in front.
+/// A complete response with its length prefix.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answer {
     pub pieces: Vec<AnswerPiece>,
-    /// How long nothing more is read of the peer, once this is sent.
+    /// How long the connection is not read after this response is sent.
     pub throttle_ms: u32,
 }
 

@@ -1,4 +1,4 @@
-//! What every request handler works with: the door for writes, the reader for reads, the groups' coordinator, and who asks.
+//! The context of every request handler: access to the log, the group coordinator, and the calling client.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -28,9 +28,9 @@ pub(crate) struct Broker {
     pub meter: Meter,
     pub quotas: Quotas,
     pub telemetry: Telemetry,
-    /// Where clients are told to come.
+    /// The address that clients are given to connect to.
     pub advertised: Endpoint,
-    /// Turns true once when the server is told to stop.
+    /// Becomes true when shutdown begins.
     pub stopping: watch::Receiver<bool>,
     pub started: Instant,
 }
@@ -49,15 +49,15 @@ pub(crate) struct Endpoint {
     pub port: i32,
 }
 
-/// Who sent a request, and in which version they speak.
+/// The client that sent a request, and the request's version.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     pub peer: SocketAddr,
     pub client_id: StrBytes,
     pub version: i16,
-    /// The number of its connection, given to no other one while the node runs.
+    /// The connection id, unique while the node runs.
     pub connection: u64,
-    /// What the client's software is called, and its version; as it said it when it came.
+    /// The name and version of the client's software, as reported when it connected.
     pub software: Arc<OnceLock<(String, String)>>,
 }
 
@@ -89,7 +89,7 @@ impl Broker {
         GroupSettings::of(&self.shards.of_group(group).group_configs(group), &self.options.share)
     }
 
-    /// Notes how long a request of the client kept the server busy: how long it has to wait for the next.
+    /// Records the processing time of a request and returns the client's throttle time in milliseconds.
     pub fn throttle_request(&self, caller: &Caller, busy: Duration) -> u32 {
         self.quotas.record_request(&self.shards.catalog(), &caller.client_id, busy, self.monotonic_ms())
     }
@@ -108,7 +108,7 @@ impl Broker {
     }
 }
 
-/// This machine's clock, for what is judged at the door; the log stamps its own time.
+/// The local clock, for checks made before proposing. The log assigns its own timestamps.
 pub(crate) fn now() -> TimestampMs {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     TimestampMs(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))

@@ -1,5 +1,5 @@
-//! The configs of brokers and subscriptions of client metrics, as Apache Kafka 4.x has them: names, defaults, legal values. Those of
-//! topics are the catalog's, those of groups the share coordinator's.
+//! Configs of brokers and of client metrics subscriptions, with the names, defaults and valid values of Apache Kafka
+//! 4.x. Topic configs are in the catalog, group configs in the share coordinator.
 
 pub(crate) mod broker;
 pub(crate) mod client_metrics;

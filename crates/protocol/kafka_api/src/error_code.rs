@@ -1,7 +1,7 @@
-//! Kafka's error codes, made here from every error that a request can meet.
+//! Maps all request errors to Kafka's error codes.
 //!
-//! What the codes make clients do is Kafka's contract: a retriable one makes them try again, perhaps after asking for
-//! metadata; any other is the application's.
+//! Kafka defines how clients react: they retry after a retriable code, possibly after refreshing metadata, and report
+//! any other code to the application.
 
 use daybook_command::{
     AppendRefusal, GroupRefusal, ProposeError, ShareRefusal, TopicRefusal, TransactionRefusal, TrimRefusal,
@@ -18,15 +18,15 @@ pub(crate) use crate::wire::ResponseError as ErrorCode;
 /// A write to a partition or to the catalog.
 pub(crate) fn of_propose(error: &ProposeError) -> ErrorCode {
     match error {
-        // All retriable: the client asks for metadata and comes back, here or at whoever can write then.
+        // All retriable: the client refreshes its metadata and retries at the current leader.
         ProposeError::Closed | ProposeError::NotLeader => ErrorCode::NotLeaderOrFollower,
         ProposeError::Poisoned { .. } => ErrorCode::KafkaStorageError,
-        // It may have happened; only an idempotent producer can ask again without risk, and this code lets it.
+        // The write may have been applied. This code allows a retry, which is safe only for an idempotent producer.
         ProposeError::Unknown => ErrorCode::RequestTimedOut,
     }
 }
 
-/// A change to topics, which clients send to whom they think is the controller.
+/// A change to topics, which clients send to the controller.
 pub(crate) fn of_propose_to_controller(error: &ProposeError) -> ErrorCode {
     match error {
         ProposeError::Closed | ProposeError::NotLeader => ErrorCode::NotController,
@@ -47,14 +47,14 @@ pub(crate) fn of_append(refusal: &AppendRefusal) -> ErrorCode {
     match refusal {
         AppendRefusal::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
         AppendRefusal::DamagedBatch => ErrorCode::CorruptMessage,
-        // Not PRODUCER_FENCED, which is fatal: an idempotent producer takes a new epoch and goes on (KIP-360).
+        // Not PRODUCER_FENCED, which is fatal: an idempotent producer continues with a new epoch (KIP-360).
         AppendRefusal::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
         AppendRefusal::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
         AppendRefusal::WrongVersion { .. } => ErrorCode::InvalidRecord,
-        // Over in a moment; clients retry it.
+        // This is temporary; clients retry.
         AppendRefusal::Indexing { .. } => ErrorCode::NotLeaderOrFollower,
         AppendRefusal::NotTransactional => ErrorCode::InvalidTxnState,
-        // As with a producer that has no transactions: what it does about it depends on the API that it asks next.
+        // The same code as for a non-transactional producer; its reaction depends on the API that it calls next.
         AppendRefusal::Transaction(TransactionRefusal::Fenced { .. }) => ErrorCode::InvalidProducerEpoch,
         AppendRefusal::Transaction(refusal) => of_transaction(refusal),
     }
@@ -72,10 +72,10 @@ pub(crate) fn of_transaction(refusal: &TransactionRefusal) -> ErrorCode {
             ErrorCode::TransactionAbortable
         }
         TransactionRefusal::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
-        // Ends the transaction, not the producer.
+        // Fatal for the transaction, but not for the producer.
         TransactionRefusal::EventTopic { .. } => ErrorCode::InvalidRecord,
         TransactionRefusal::NoTransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
-        // Retriable: ids are forgotten in time.
+        // Retriable, because unused ids expire.
         TransactionRefusal::TooManyIds { .. } => ErrorCode::CoordinatorNotAvailable,
         TransactionRefusal::TooManyGroups { .. } => ErrorCode::InvalidRequest,
     }
@@ -189,13 +189,13 @@ pub(crate) fn of_read(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
         ReadError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        // What Kafka tells a consumer whose records are there and can't be trusted: it stops instead of asking again.
+        // Kafka's code for corrupt records: the consumer stops instead of retrying.
         damaged if damaged.kind() == FaultKind::Corrupt => ErrorCode::CorruptMessage,
         ReadError::Segment(_) | ReadError::Disk(_) | ReadError::Batch(_) => ErrorCode::KafkaStorageError,
     }
 }
 
-/// The number that goes into an answer; 0 where nothing went wrong. Every error told to a client is counted here.
+/// The numeric code for a response; 0 for success. Every error sent to a client is counted here.
 pub(crate) fn code(outcome: Option<ErrorCode>) -> i16 {
     outcome.map_or(0, |error| {
         metrics::counter!("daybook_kafka_errors_total", "code" => error.to_string()).increment(1);
@@ -203,7 +203,7 @@ pub(crate) fn code(outcome: Option<ErrorCode>) -> i16 {
     })
 }
 
-/// Kafka's check of the leader epoch that a consumer believes in (KIP-320); -1 is unchecked.
+/// Kafka's check of the leader epoch that a consumer sends (KIP-320); -1 skips the check.
 pub(crate) fn check_leader_epoch(asked: i32, current: LeaderEpoch) -> Result<(), ErrorCode> {
     match asked {
         -1 => Ok(()),
@@ -213,7 +213,7 @@ pub(crate) fn check_leader_epoch(asked: i32, current: LeaderEpoch) -> Result<(),
     }
 }
 
-/// Whether a client that gets this error is told who leads the partition (KIP-951).
+/// Whether a response with this error includes the partition's leader (KIP-951).
 pub(crate) fn asks_for_leader(error: ErrorCode) -> bool {
     matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
 }

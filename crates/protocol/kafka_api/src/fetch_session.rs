@@ -1,8 +1,8 @@
-//! Incremental fetch sessions (KIP-227): the partitions a consumer follows are kept here between its requests, and an answer tells only
-//! of those that have something new.
+//! Incremental fetch sessions (KIP-227): the server stores a consumer's partitions between requests, and a response
+//! includes only those that changed.
 //!
-//! A session belongs to nobody's connection: whoever knows its id and its epoch goes on with it. A request whose epoch isn't the
-//! expected one is refused, so that of two answers lost and repeated none is taken for the other.
+//! A session is not tied to a connection: any request with its id and epoch continues it. A request with a different
+//! epoch is refused, so that a lost response and its retry cannot be confused.
 
 use std::collections::HashMap;
 
@@ -16,16 +16,16 @@ use crate::topic_ref::PartitionRef;
 const EPOCH_INITIAL: i32 = 0;
 /// Epoch of a request that wants no session, or the end of one.
 const EPOCH_FINAL: i32 = -1;
-/// The id of no session.
+/// The session id that means "no session".
 pub(crate) const NO_SESSION: i32 = 0;
 /// A session that was used within this time isn't evicted for another (Kafka's `MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
 const EVICTION_MS_MIN: u64 = 120_000;
 /// A consumer that follows more partitions fetches without a session.
 const SESSION_PARTITIONS_MAX: usize = 16 * 1024;
-/// Of all sessions together.
+/// Maximum partitions in all sessions together.
 const PARTITIONS_MAX: usize = 512 * 1024;
 
-/// What a consumer wants of a partition.
+/// The fetch parameters for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub fetch_offset: i64,
@@ -34,7 +34,7 @@ pub(crate) struct Wanted {
     pub current_leader_epoch: i32,
 }
 
-/// A fetch request, as far as sessions go.
+/// The parts of a fetch request that concern sessions.
 #[derive(Clone, Debug)]
 pub(crate) struct Ask {
     pub session_id: i32,
@@ -53,15 +53,15 @@ pub(crate) struct Fetching {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// Answers for every partition, remembers nothing.
+    /// A full response without a session.
     Without,
     /// Answers for every partition and begins a session.
     Full { by_id: bool },
-    /// Answers for what is new; `epoch` is what the session expects next.
+    /// A response with only the changes; `epoch` is the next expected epoch.
     Incremental { session_id: i32, epoch: i32 },
 }
 
-/// What the answer has for a partition.
+/// The result of reading a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
     pub is_error: bool,
@@ -74,7 +74,7 @@ pub(crate) struct Found {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reply {
     pub session_id: i32,
-    /// For each partition of the `Fetching`, whether the answer tells of it.
+    /// For each partition of the `Fetching`, whether the response includes it.
     pub told: Vec<bool>,
 }
 
@@ -93,11 +93,11 @@ struct Sessions {
 
 #[derive(Debug)]
 struct Session {
-    /// The next request has to carry it.
+    /// The epoch that the next request must have.
     epoch: i32,
     by_id: bool,
     partitions: IndexMap<PartitionRef, Remembered>,
-    /// Where the next answer begins, so that with little room every partition has its turn.
+    /// The first partition of the next response. It rotates, so that a size limit starves no partition.
     first: usize,
     created_ms: u64,
     used_ms: u64,
@@ -106,7 +106,7 @@ struct Session {
 #[derive(Debug)]
 struct Remembered {
     wanted: Wanted,
-    /// High watermark and log start offset as the consumer was last told; none if it has to be told again.
+    /// The high watermark and log start offset last sent to the consumer; `None` if they must be sent again.
     told: Option<(i64, i64)>,
 }
 
@@ -115,12 +115,12 @@ impl FetchSessions {
         Self { sessions: Mutex::new(Sessions { sessions_max, partitions: 0, by_id: HashMap::new() }) }
     }
 
-    /// What a request asks for. `now_ms` is of a clock that doesn't go back.
+    /// Determines the partitions to fetch for a request. `now_ms` is monotonic.
     pub fn begin(&self, ask: Ask, now_ms: u64) -> Result<Fetching, ErrorCode> {
         self.sessions.lock().begin(ask, now_ms)
     }
 
-    /// The session of an answer that tells of nothing.
+    /// The session id for a response without partitions.
     pub fn unchanged(&self, fetching: &Fetching) -> Result<i32, ErrorCode> {
         let Kind::Incremental { session_id, epoch } = fetching.kind else { return Ok(NO_SESSION) };
         match self.sessions.lock().by_id.get(&session_id) {
@@ -130,7 +130,7 @@ impl FetchSessions {
         }
     }
 
-    /// What its answer tells. `found` has what was read for each partition of `fetching`.
+    /// Decides which partitions the response includes. `found` has the result for each partition of `fetching`.
     pub fn finish(
         &self,
         fetching: &Fetching,
@@ -166,7 +166,7 @@ impl Sessions {
             return Ok(Fetching { kind: Kind::Without, partitions: Vec::new() });
         }
         if after > SESSION_PARTITIONS_MAX || self.partitions > PARTITIONS_MAX {
-            // The consumer begins anew with a full request, which then gets no session.
+            // The consumer starts again with a full request, which then gets no session.
             self.remove(session_id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -192,7 +192,7 @@ impl Sessions {
             }
             Kind::Incremental { session_id, epoch } => {
                 let session = self.by_id.get_mut(&session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-                // Another request went on with the session while this one waited for records.
+                // Another request advanced the session while this one waited for records.
                 if session.epoch != epoch {
                     return Err(ErrorCode::InvalidFetchSessionEpoch);
                 }
@@ -202,7 +202,7 @@ impl Sessions {
         }
     }
 
-    /// The new session's id, or that of none if there is no room for it.
+    /// Returns the id of the new session, or `NO_SESSION` if there is no room.
     fn create(
         &mut self,
         by_id: bool,
@@ -236,7 +236,7 @@ impl Sessions {
         id
     }
 
-    /// Makes room for a session of `partitions`: one that nobody used for long goes, or one that is smaller and has stood for long.
+    /// Makes room for a session of `partitions` by evicting one that is long unused, or one that is smaller and old.
     fn evict(&mut self, partitions: usize, now_ms: u64) -> bool {
         let age = |since: u64| now_ms.saturating_sub(since);
         let idlest = self.by_id.iter().min_by_key(|(id, session)| (session.used_ms, **id));
@@ -286,7 +286,7 @@ impl Session {
         (first..count).chain(0..first).filter_map(of).collect()
     }
 
-    /// Whether the consumer has to be told of a partition; remembers what it is told.
+    /// Whether the response must include a partition. Records the values that are sent.
     fn tell(&mut self, at: &PartitionRef, found: &Found) -> bool {
         let Some((index, _, remembered)) = self.partitions.get_full_mut(at) else { return true };
         let now = found.to_remember();
@@ -300,13 +300,13 @@ impl Session {
 }
 
 impl Found {
-    /// An error is told every time.
+    /// An error is reported in every response.
     fn to_remember(self) -> Option<(i64, i64)> {
         (!self.is_error).then_some((self.high_watermark, self.log_start_offset))
     }
 }
 
-/// The epoch of the request after; past the last comes 1, since 0 means something else.
+/// The next epoch. It wraps to 1, because 0 requests a new session.
 fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }

@@ -1,4 +1,4 @@
-//! A frame is a length and a request: what the length may be, and what the request's header says.
+//! Parses the length prefix and the header of a request frame.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -9,7 +9,7 @@ use crate::wire::{ApiKey, BodyError, LENGTH_BYTES, StrBytes};
 /// Key, version, correlation id and an absent client id.
 const HEAD_BYTES_MIN: usize = 10;
 
-/// Why a connection can't go on.
+/// An error that closes the connection.
 #[derive(Debug, Error)]
 pub enum FrameError {
     #[error("this is {protocol}, not Kafka's protocol")]
@@ -42,13 +42,13 @@ pub enum Opened {
         head: Head,
         body: Bytes,
     },
-    /// Answered in version 0 whatever else it holds, so that a client can go on with a version we know (KIP-511).
+    /// Always answered in version 0, so that the client can retry with a supported version (KIP-511).
     UnsupportedApiVersions {
         correlation_id: i32,
     },
 }
 
-/// How long the request is whose length this is.
+/// Validates a length prefix and returns the size of the request.
 pub fn request_bytes(prefix: [u8; LENGTH_BYTES], bytes_max: usize) -> Result<usize, FrameError> {
     let claimed = i32::from_be_bytes(prefix);
     match usize::try_from(claimed) {
@@ -60,7 +60,7 @@ pub fn request_bytes(prefix: [u8; LENGTH_BYTES], bytes_max: usize) -> Result<usi
     }
 }
 
-/// The first bytes of protocols that people point at the wrong port.
+/// Recognizes other protocols by their first bytes, for clients that connect to the wrong port.
 fn foreign_protocol(prefix: [u8; LENGTH_BYTES]) -> Option<&'static str> {
     match &prefix {
         b"GET " | b"POST" | b"PUT " | b"HEAD" | b"OPTI" | b"DELE" | b"PATC" | b"CONN" => Some("HTTP"),
@@ -93,7 +93,7 @@ pub fn open(request: Bytes) -> Result<Opened, FrameError> {
     Ok(Opened::Request { head: Head { row, version, correlation_id, client_id }, body })
 }
 
-/// A string of the old kind in every version of the header.
+/// The client id is a non-compact string in every header version.
 fn client_id(from: &mut Bytes) -> Result<Option<StrBytes>, FrameError> {
     let length = from.first_chunk().map(|bytes| i16::from_be_bytes(*bytes)).ok_or(FrameError::Header)?;
     drop(from.split_to(2));

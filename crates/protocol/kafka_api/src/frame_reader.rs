@@ -1,8 +1,8 @@
-//! Cuts a connection's bytes into requests.
+//! Splits the bytes of a connection into requests.
 //!
-//! Each request gets a buffer of exactly its size: batches sliced from it live in the log's tail, and would keep what is larger
-//! alive. Small requests come several to a read, through a buffer that all connections of a thread share; of a large one the rest is
-//! read straight into its own buffer.
+//! Each request gets a buffer of exactly its size, because batches sliced from it stay in the log's tail and keep the
+//! whole buffer alive. Small requests are read several at a time through a per-thread buffer; the rest of a large
+//! request is read directly into its own buffer.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -20,7 +20,7 @@ use crate::wire::LENGTH_BYTES;
 
 /// Bytes read at once while no large request is under way.
 const SCRATCH_BYTES: usize = 128 * 1024;
-/// From so many missing bytes on, a request's rest is read straight into its buffer.
+/// If at least this many bytes are missing, they are read directly into the request's buffer.
 const DIRECT_BYTES_MIN: usize = 32 * 1024;
 
 thread_local! {
@@ -39,7 +39,7 @@ pub(crate) enum ReadFrameError {
 pub(crate) struct FrameReader {
     bytes_max: usize,
     ready: VecDeque<Bytes>,
-    /// Set once when the bytes stop being Kafka's protocol; requests before are still handed out.
+    /// Set at the first framing error. Earlier requests are still returned.
     broken: Option<FrameError>,
     partial: Partial,
 }
@@ -110,13 +110,13 @@ impl FrameReader {
         missing: usize,
     ) -> Poll<io::Result<usize>> {
         let mut target = (&mut self.partial.request).limit(missing);
-        // The future keeps nothing between polls, so a new one each time is the same one.
+        // The future has no state between polls, so it can be recreated each time.
         let read = ready!(pin!(stream.read_buf(&mut target)).poll(context))?;
         self.complete_if_whole();
         Poll::Ready(Ok(read))
     }
 
-    /// Takes what was read.
+    /// Processes bytes that were read.
     pub fn feed(&mut self, bytes: &[u8]) {
         let mut bytes = bytes;
         while !bytes.is_empty() && self.broken.is_none() {

@@ -1,16 +1,16 @@
-//! How long the server was busy with something: the time in which it was worked on, without that in which it waited.
+//! Measures the processing time of a future, excluding the time in which it waits.
 
 use std::pin::{Pin, pin};
 use std::task::Context;
 use std::time::{Duration, Instant};
 
-/// What came of the work.
+/// The result of the work and its processing time.
 pub(crate) struct Handled<T> {
     pub output: T,
     pub busy: Duration,
 }
 
-/// Does the work, and takes the time whenever it is taken up: what Kafka calls the time of a request's handler thread.
+/// Runs `work` and adds up the time of its polls. This corresponds to Kafka's request handler thread time.
 pub(crate) async fn busy<T>(work: impl Future<Output = T>) -> Handled<T> {
     let mut work = pin!(work);
     let mut busy = Duration::ZERO;

@@ -1,8 +1,8 @@
-//! Walks a request's bytes before they are decoded: every length and every list must really be there.
+//! Validates a request before it is decoded: every declared length and list item must be present.
 //!
-//! The decoders of `kafka-protocol` make room for as many items as a list claims to have, so that a request of twenty bytes
-//! could ask for gigabytes. What has passed here can't: each item was seen, and all lists together have at most
-//! [`ITEMS_MAX`] items. The walk also holds the tagged fields we know to their stated size, because the decoders don't.
+//! The decoders of `kafka-protocol` allocate as many items as a list declares, so a request of twenty bytes could
+//! allocate gigabytes. This check prevents that: it visits each item and allows at most [`ITEMS_MAX`] in total. It also
+//! checks the declared size of known tagged fields, which the decoders do not.
 
 use thiserror::Error;
 
@@ -14,7 +14,7 @@ pub(crate) use self::Kind::{Blob, Fixed, List, MaybeStruct, Struct, Text};
 /// Items of all lists of a request together. A fetch of every partition of a large cluster stays far below.
 pub(crate) const ITEMS_MAX: usize = 256 * 1024;
 
-/// Why a request's bytes aren't one.
+/// Why a request is malformed.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum LayoutError {
     #[error("the request ends within {field}")]
@@ -29,9 +29,9 @@ pub enum LayoutError {
     TaggedSize { field: &'static str },
 }
 
-/// What a field is, as far as its size goes.
+/// The encoding of a field, as far as it determines the size.
 pub(crate) enum Kind {
-    /// So many bytes.
+    /// A fixed number of bytes.
     Fixed(usize),
     /// A string, perhaps null: its length has two bytes, or is a varint in flexible versions.
     Text,
@@ -39,7 +39,7 @@ pub(crate) enum Kind {
     Blob,
     List(&'static Kind),
     Struct(&'static [Field]),
-    /// A struct behind a byte that is negative where there is none.
+    /// A struct preceded by a byte that is negative if the struct is null.
     MaybeStruct(&'static [Field]),
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct Field {
     kind: Kind,
     first_version: i16,
     last_version: i16,
-    /// Where it stands among the tagged fields at its struct's end.
+    /// The tag, if this is a tagged field.
     tag: Option<u32>,
 }
 
@@ -77,7 +77,7 @@ pub(crate) const fn tagged(first_version: i16, name: &'static str, tag: u32, kin
     Field { name, kind, first_version, last_version: i16::MAX, tag: Some(tag) }
 }
 
-/// Checks the body of a request: what follows its header. Returns how many bytes follow the body, which Kafka lets pass.
+/// Checks the body of a request. Returns the number of trailing bytes, which Kafka ignores.
 pub(crate) fn check(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, LayoutError> {
     let Some(fields) = layout_of(api) else { return Ok(body.len()) };
     let flexible = api.request_header_version(version) >= 2;
@@ -167,7 +167,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// A length that stands as length + 1, so that 0 is null.
+    /// A length encoded as length + 1, so that 0 means null.
     fn compact_length(&mut self, field: &'static str) -> Result<usize, LayoutError> {
         Ok(self.varint(field)?.saturating_sub(1) as usize)
     }

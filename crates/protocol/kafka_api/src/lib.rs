@@ -1,11 +1,12 @@
-//! The Kafka door: accepts connections, speaks Kafka's wire protocol as Apache Kafka 4.x does, turns requests into commands and reads.
+//! The Kafka API: accepts connections, implements the wire protocol of Apache Kafka 4.x, and turns requests into
+//! commands and reads.
 //!
 //! The way of a request: [`listener`] accepts a connection, [`session`] reads its frames and answers them in order, [`frame`] says
 //! what a frame is, [`TABLE`] whether it is answered, [`layout`] whether its lengths are true, [`handlers`] what the answer is,
 //! [`write_response`] writes it. Wire codes are made in [`error_code`]; only [`wire`] names the library of message structs.
 //!
-//! Stated absences: no offset is assigned here, no record is decoded unless a topic's settings demand it, nothing is written but
-//! through the `Door` and nothing is read but through the `Reader`. Group membership is the coordinator's.
+//! This crate assigns no offsets, decodes records only if the settings of a topic require it, and reads and writes only
+//! through the shard handle. Group membership belongs to the coordinator.
 
 mod answer;
 mod broker;

@@ -21,11 +21,11 @@ use crate::quota::Quotas;
 use crate::session::{End, Session};
 use crate::telemetry::Telemetry;
 
-/// Lines about bad peers: so many in a window of so long.
+/// The maximum number of log lines about misbehaving peers per time window.
 const BAD_PEER_LINES_MAX: u32 = 10;
 const BAD_PEER_WINDOW: Duration = Duration::from_secs(10);
 
-/// The Kafka door of a node, bound and not yet accepting.
+/// The Kafka listener of a node, bound but not yet accepting.
 pub struct Server {
     listener: Listener,
     broker: SharedBroker,
@@ -67,7 +67,7 @@ impl Server {
     pub async fn run(self, shutdown: impl Future<Output = ()>) {
         let open = self.listener.accept_until(&Kafka::new(Arc::clone(&self.broker)), shutdown).await;
         self.stop.send_replace(true);
-        // Members that wait for their group to come together would wait beyond the grace.
+        // Members that wait for a rebalance would otherwise exceed the grace period.
         if let Ok(coordinator) = self.broker.coordinator() {
             coordinator.close();
         }
@@ -91,7 +91,7 @@ impl Protocol for Kafka {
         let (kafka, broker) = (self.clone(), Arc::clone(&self.broker));
         let held_ms = broker.quotas.record_connection(&broker.shards.catalog(), peer.ip(), broker.monotonic_ms());
         if held_ms > 0 {
-            // As in Kafka: closed at once, the peer would come again at once.
+            // As in Kafka, delay the close; otherwise the peer would reconnect immediately.
             broker.meter.throttled();
             let mut stopping = broker.stopping.clone();
             Box::pin(async move {

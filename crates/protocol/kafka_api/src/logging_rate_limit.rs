@@ -1,10 +1,10 @@
-//! Keeps a flood of bad peers from becoming a flood of log lines.
+//! Limits the rate of log lines about misbehaving peers.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Lets so many lines through in a window and counts the rest.
+/// Allows a fixed number of lines per window and counts the rest.
 #[derive(Debug)]
 pub(crate) struct LogLimit {
     lines_max: u32,
@@ -24,7 +24,7 @@ impl LogLimit {
         Self { lines_max, window, state: Mutex::new(State { window_start: now, lines: 0, suppressed: 0 }) }
     }
 
-    /// Whether a line may be written now; if so, how many were not since the last that was.
+    /// If a line may be written now, returns the number of lines suppressed since the last one.
     pub fn admit(&self, now: Instant) -> Option<u64> {
         let mut state = self.state.lock();
         if now.saturating_duration_since(state.window_start) >= self.window {

@@ -1,4 +1,4 @@
-//! This door's metrics. Handles are kept, so that counting on the hot path is an addition.
+//! Metrics of the Kafka API. The handles are cached, so that counting on the hot path is one addition.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ pub(crate) struct Meter {
     telemetry_pushes: Counter,
     telemetry_bytes: Counter,
     throttles: Counter,
-    /// Of requests that were read and not yet answered.
+    /// Bytes of requests that were read and not yet answered.
     pub in_flight_bytes: Gauge,
 }
 
 struct ApiMeter {
     requests: Counter,
-    /// From the whole request read to its answer handed to the socket. A fetch's includes its wait for records.
+    /// The time from reading a complete request to writing its response. For a fetch it includes the wait for records.
     seconds: Histogram,
 }
 

@@ -1,11 +1,11 @@
-//! What an operator can set about this door, and its limits.
+//! Options and limits of the SQL listener.
 
 use std::time::Duration;
 
-/// Where Kafka has a name for a setting, it stands in the comment; so does Kafka's default where ours differs.
+/// The comments give Kafka's name for a setting, if it has one, and Kafka's default if it differs.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// `advertised.listeners`: where clients are told to come.
+    /// `advertised.listeners`: the host that clients are given to connect to.
     pub advertised_host: String,
     /// None: the port that was bound.
     pub advertised_port: Option<u16>,
@@ -13,7 +13,7 @@ pub struct Options {
     pub node_id: i32,
     /// `cluster.id`
     pub cluster_id: String,
-    /// `log.dirs`: where the data is, as it is told to those who ask.
+    /// `log.dirs`: the data directory that is reported to clients.
     pub log_dir: String,
     /// `auto.create.topics.enable`
     pub auto_create_topics: bool,
@@ -30,9 +30,10 @@ pub struct Options {
     pub connection_in_flight_bytes_max: usize,
     /// Requests of one connection that were read and not yet answered.
     pub connection_in_flight_requests_max: usize,
-    /// `connections.max.idle.ms`: a peer that sends nothing, that doesn't finish a request or that takes no answer for so long is cut off.
+    /// `connections.max.idle.ms`: a connection is closed if the peer sends nothing, leaves a request incomplete or
+    /// reads no response for this long.
     pub idle_timeout: Duration,
-    /// How long requests in flight may go on after the server was told to stop.
+    /// How long requests in flight may continue after shutdown begins.
     pub shutdown_grace: Duration,
     /// `max.incremental.fetch.session.cache.slots`
     pub fetch_sessions_max: usize,
@@ -78,11 +79,11 @@ impl Default for Options {
     }
 }
 
-/// Sizes on the wire have 31 bits; this leaves room for what stands around requests and records.
+/// Sizes on the wire have 31 bits; this leaves room for framing overhead.
 const WIRE_BYTES_MAX: usize = 1 << 30;
 
 impl Options {
-    /// The same, no limit larger than the protocol can carry, and none that would stop everything.
+    /// Clamps the limits, so that none exceeds the protocol's maximum or blocks all requests.
     pub(crate) fn within_wire_limits(mut self) -> Self {
         self.request_bytes_max = self.request_bytes_max.min(WIRE_BYTES_MAX);
         self.fetch_bytes_max = self.fetch_bytes_max.min(WIRE_BYTES_MAX);

@@ -1,7 +1,8 @@
-//! The quotas of clients (KIP-13, KIP-55, KIP-124, KIP-612): who may produce, fetch, keep the server busy and connect how fast, and
-//! how long one who goes beyond it has to wait.
+//! Client quotas (KIP-13, KIP-55, KIP-124, KIP-612): rate limits for producing, fetching, processing time and
+//! connections, and the throttle time for exceeding them.
 //!
-//! What was set is the catalog's; here is only what was measured. A client that has no quota costs nothing but the look.
+//! The configured quotas are in the catalog; this module holds only measurements. A client without a quota costs only a
+//! lookup.
 
 pub(crate) mod entity;
 mod rate;
@@ -23,13 +24,13 @@ pub(crate) const REQUEST_PERCENTAGE: &str = "request_percentage";
 pub(crate) const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
 pub(crate) const CONNECTION_CREATION_RATE: &str = "connection_creation_rate";
 
-/// Who every client is, as long as none says who it is.
+/// The user name of every client, because clients do not authenticate yet.
 pub(crate) const ANONYMOUS: &str = "ANONYMOUS";
 
 /// Clients choose their ids, so there may be any number of them.
 const SENSORS_MAX: usize = 10_000;
 
-/// What is measured of a client.
+/// The quantity that a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Measure {
     /// Bytes of produce requests.
@@ -40,14 +41,14 @@ pub(crate) enum Measure {
     Requests,
 }
 
-/// Who is measured together: a user, a client id, or a client id of a user.
+/// The clients that share a measurement: a user, a client id, or a client id of a user.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Sensor {
     Client { measure: Measure, user: String, client_id: String },
     Ip(IpAddr),
 }
 
-/// All that was measured.
+/// The measured rates of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
     sensors: Mutex<HashMap<Sensor, Rate>>,
@@ -64,36 +65,39 @@ impl Measure {
 }
 
 impl Quotas {
-    /// Notes `value` of the client, and says how many milliseconds it has to wait.
+    /// Records `value` for the client and returns its throttle time in milliseconds.
     pub fn record(&self, catalog: &Catalog, measure: Measure, client_id: &str, value: f64, now_ms: u64) -> u32 {
         let Some((sensor, bound)) = client_quota(catalog.dynamic_configs(), measure, client_id) else { return 0 };
         let throttle_ms = self.with(sensor, now_ms, |rate| {
             rate.record(value, now_ms);
             rate.throttle_ms(bound, now_ms)
         });
-        // Kafka holds nobody back for longer than a window because of requests, which include those that would end the wait.
+        // As in Kafka, the request quota throttles for at most one window, because it also delays requests that would
+        // end the throttling.
         if measure == Measure::Requests { throttle_ms.min(WINDOW_MS as u32) } else { throttle_ms }
     }
 
-    /// Notes how long the server was busy with a request.
+    /// Records the processing time of a request.
     pub fn record_request(&self, catalog: &Catalog, client_id: &str, busy: Duration, now_ms: u64) -> u32 {
         self.record(catalog, Measure::Requests, client_id, busy.as_secs_f64() * 100.0, now_ms)
     }
 
-    /// Takes back what was noted: the answer wasn't sent.
+    /// Reverts a recorded value, because the response was not sent.
     pub fn unrecord(&self, catalog: &Catalog, measure: Measure, client_id: &str, value: f64, now_ms: u64) {
         if let Some((sensor, _)) = client_quota(catalog.dynamic_configs(), measure, client_id) {
             self.with(sensor, now_ms, |rate| rate.record(-value, now_ms));
         }
     }
 
-    /// The most that a client may get in one window of measuring: a larger answer would hold it back for long.
+    /// The maximum that a client may receive in one measurement window. A larger response would throttle it for a long
+    /// time.
     pub fn window_max(&self, catalog: &Catalog, measure: Measure, client_id: &str) -> Option<usize> {
         let (_, bound) = client_quota(catalog.dynamic_configs(), measure, client_id)?;
         Some((bound * rate::WHOLE_WINDOWS as f64) as usize)
     }
 
-    /// Notes a connection from `ip`. One that comes too soon isn't accepted, nor noted: for so many milliseconds it is held.
+    /// Records a connection from `ip`. A connection over the quota is not recorded; the result is the delay in
+    /// milliseconds before it is closed.
     pub fn record_connection(&self, catalog: &Catalog, ip: IpAddr, now_ms: u64) -> u32 {
         let Some(bound) = ip_quota(catalog.dynamic_configs(), ip) else { return 0 };
         self.with(Sensor::Ip(ip), now_ms, |rate| {
@@ -109,7 +113,7 @@ impl Quotas {
     fn with<T>(&self, sensor: Sensor, now_ms: u64, act: impl FnOnce(&mut Rate) -> T) -> T {
         let mut sensors = self.sensors.lock();
         if sensors.len() >= SENSORS_MAX && !sensors.contains_key(&sensor) {
-            // One that was silent for a whole window has nothing to tell any more.
+            // Remove sensors that were unused for a whole window.
             sensors.retain(|_, rate| !rate.is_over(now_ms));
             if sensors.len() >= SENSORS_MAX {
                 let longest = sensors.iter().min_by_key(|(_, rate)| rate.last_ms()).map(|(sensor, _)| sensor.clone());
@@ -120,7 +124,7 @@ impl Quotas {
     }
 }
 
-/// The quota that holds for a client, and who shares it. The order is Kafka's: the most specific entity that has the quota.
+/// The quota of a client and the sensor that measures it. As in Kafka, the most specific entity with a quota applies.
 fn client_quota(configs: &DynamicConfigs, measure: Measure, client_id: &str) -> Option<(Sensor, f64)> {
     configs.of_kind(ResourceKind::ClientQuota).next()?;
     let user = ANONYMOUS;

@@ -1,9 +1,9 @@
 //! One connection: reads requests, answers them in the order in which they came.
 //!
-//! Produce requests are pipelined: a request is handed to the log and the next one is read while its answer is pending. Any other
-//! request waits until those before it are answered, and is handled alone, as Kafka does. What was read and not answered is bounded
-//! in bytes and in number; beyond that the socket isn't read, and TCP holds the peer. Nor is it read for as long as an answer told the
-//! peer to wait.
+//! Produce requests are pipelined: the next request is read while earlier ones wait for the log. As in Kafka, any other
+//! request waits for all earlier responses and is handled alone. Unanswered requests are limited in bytes and in
+//! number; at the limit the socket is not read, so TCP slows the peer down. The socket is also not read while the
+//! client is throttled.
 
 mod end;
 
@@ -39,7 +39,7 @@ pub(crate) use end::End;
 /// How many connections there were.
 static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
-/// Answers that are ready together are written together, up to so many.
+/// The maximum number of ready responses that are combined into one write.
 const ANSWERS_PER_WRITE_MAX: usize = 64;
 
 pub(crate) struct Session {
@@ -51,7 +51,7 @@ pub(crate) struct Session {
     /// Produce requests whose answers are pending, oldest first.
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
-    /// When the peer last sent or took something.
+    /// When the peer last sent or received data.
     active: Instant,
     /// Until then nothing more is read: the peer is beyond its quota.
     muted_until: Option<tokio::time::Instant>,
@@ -89,7 +89,7 @@ impl Session {
     pub async fn run(mut self) -> End {
         let end = self.serve().await.unwrap_or_else(|end| end);
         self.broker.meter.in_flight_bytes.decrement(self.in_flight_bytes as f64);
-        // When the server stops, what members have in hand is not given back by them.
+        // A server shutdown does not count as members releasing their records.
         if !matches!(end, End::Stopping)
             && let Ok(share) = self.broker.share()
         {
@@ -132,7 +132,7 @@ impl Session {
         tokio::time::Instant::from_std(self.active) + self.broker.options.idle_timeout
     }
 
-    /// The timer is set once an idle time and not once a request; when it fires, the peer may have been active since.
+    /// The timer is set once per idle period, not per request, so the peer may have been active since.
     fn check_idle(&self, idle: std::pin::Pin<&mut Sleep>) -> Result<(), End> {
         let deadline = self.idle_deadline();
         if deadline > tokio::time::Instant::now() {
@@ -185,7 +185,7 @@ impl Session {
         Ok(())
     }
 
-    /// Handles a request that is alone. Gives up when the peer has gone: nobody would read the answer.
+    /// Handles a request that is not pipelined. Stops if the peer disconnects.
     async fn handle(&mut self, head: &Head, body: Bytes) -> Result<(), End> {
         let caller = self.caller(head);
         let answer = tokio::select! {
@@ -208,7 +208,7 @@ impl Session {
         Ok(())
     }
 
-    /// Waits for `work`, which may be held up by other connections, without letting answers wait for it.
+    /// Waits for `work`, which other connections may delay, and sends ready responses meanwhile.
     async fn while_answering<T>(&mut self, work: impl Future<Output = T>) -> Result<T, End> {
         let mut work = std::pin::pin!(work);
         loop {
@@ -249,7 +249,7 @@ impl Session {
         Ok(())
     }
 
-    /// Notes the request, whose quotas are two: of bytes, and of time.
+    /// Records the request against both the byte quota and the request time quota.
     fn throttle_produce(&self, head: &Head, bytes: usize, busy: Duration) -> u32 {
         let (catalog, now_ms) = (self.broker.shards.catalog(), self.broker.monotonic_ms());
         let (quotas, client_id) = (&self.broker.quotas, head.client_id.as_deref().unwrap_or_default());
@@ -257,7 +257,7 @@ impl Session {
         of_bytes.max(quotas.record_request(&catalog, client_id, busy, now_ms))
     }
 
-    /// Reads nothing more for so long. A longer wait that was told before stays.
+    /// Stops reading for `throttle_ms`, unless an earlier throttle lasts longer.
     fn mute(&mut self, throttle_ms: u32) {
         if throttle_ms > 0 {
             self.broker.meter.throttled();
@@ -283,14 +283,14 @@ impl Session {
     }
 }
 
-/// Whether another request may be read. The first may be larger than all the room.
+/// Whether another request may be read. The first one may exceed the byte limit.
 fn has_room(broker: &SharedBroker, in_flight: &VecDeque<InFlight>, in_flight_bytes: usize) -> bool {
     in_flight.is_empty()
         || (in_flight.len() < broker.options.connection_in_flight_requests_max
             && in_flight_bytes < broker.options.connection_in_flight_bytes_max)
 }
 
-/// What became of the oldest request. Nothing is lost if the future is dropped.
+/// Waits for the result of the oldest request. Cancel-safe.
 async fn first_answer(in_flight: &mut VecDeque<InFlight>) -> Produced {
     match in_flight.front_mut() {
         Some(oldest) => oldest.waiting.outcome().await,
@@ -305,13 +305,13 @@ async fn unmuted(until: Option<tokio::time::Instant>) {
     }
 }
 
-/// Resolves when the server was told to stop.
+/// Resolves when shutdown begins.
 async fn stopped(stopping: &mut watch::Receiver<bool>) {
-    // An error means that the server is gone, which comes to the same.
+    // A dropped sender also means shutdown.
     let _ = stopping.wait_for(|stopping| *stopping).await;
 }
 
-/// Resolves when the peer has closed the connection. If it sent more requests first, that can't be seen, and isn't looked for.
+/// Resolves when the peer has closed the connection. A close after further unread requests is not detected.
 async fn hung_up(stream: &TcpStream) {
     loop {
         let peeked = stream.try_io(Interest::READABLE, || {

@@ -1,5 +1,5 @@
-//! Clients that tell of their own metrics (KIP-714): who is asked for which, and how often each may come. What they push is counted and not
-//! kept. The rules are those of Kafka's `ClientMetricsManager`.
+//! Client telemetry (KIP-714): which metrics each client is asked for, and how often it may push. Pushed metrics are
+//! counted but not stored. The rules are those of Kafka's `ClientMetricsManager`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,12 +13,12 @@ use uuid::Uuid;
 use crate::config_tables::client_metrics::{INTERVAL_MS, INTERVAL_MS_DEFAULT, MATCH, METRICS, patterns};
 use crate::error_code::ErrorCode;
 
-/// Clients that are remembered at once, as in Kafka; of more, the one that was silent longest is forgotten.
+/// Maximum tracked clients, as in Kafka. Beyond it, the least recently active client is evicted.
 const CLIENTS_MAX: usize = 16_384;
 /// Stands for all metrics.
 const ALL_METRICS: &str = "*";
 
-/// What is known of a client.
+/// The properties of a client.
 #[derive(Clone, Debug)]
 pub(crate) struct Client<'a> {
     pub id: &'a str,
@@ -26,16 +26,16 @@ pub(crate) struct Client<'a> {
     pub peer: SocketAddr,
 }
 
-/// What a client is asked for.
+/// The metrics requested from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Subscription {
-    /// Another one where anything of it is another.
+    /// Changes whenever the subscription changes.
     pub id: i32,
     pub metrics: Vec<String>,
     pub interval_ms: i32,
 }
 
-/// What a client pushes, as far as it is judged.
+/// The parts of a push request that are validated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Push {
     pub subscription_id: i32,
@@ -62,7 +62,7 @@ struct Known {
 pub(crate) const PUSH_BYTES_MAX: usize = 1024 * 1024;
 
 impl Telemetry {
-    /// Answers a client that asks what it is to push. It may not ask again before the interval is over, unless something changed.
+    /// Returns the subscription of a client. It may not ask again within the interval, unless the subscription changed.
     pub fn subscribe(
         &self,
         configs: &DynamicConfigs,
@@ -81,7 +81,7 @@ impl Telemetry {
         Ok(subscription)
     }
 
-    /// Judges what a client pushes.
+    /// Validates a push request.
     pub fn push(
         &self,
         configs: &DynamicConfigs,
@@ -121,7 +121,7 @@ impl Telemetry {
     }
 }
 
-/// The client as it is known, or as it comes for the first time; for another subscription it begins anew.
+/// Returns the state of a client, which is created or reset if the client or its subscription is new.
 fn remember<'a>(
     clients: &'a mut HashMap<Uuid, Known>,
     instance: Uuid,

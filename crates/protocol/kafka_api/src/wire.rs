@@ -26,7 +26,7 @@ pub enum BodyError {
     Content(String),
 }
 
-/// An answer that can't be written at the version it was asked in. It is a fault of ours.
+/// A response cannot be encoded in the requested version. This is a bug in the server.
 #[derive(Debug, Error)]
 #[error("an answer can't be encoded: {0}")]
 pub struct EncodeError(String);
@@ -58,7 +58,7 @@ where
     Ok(out.freeze())
 }
 
-/// A text of ours as the library's string.
+/// Converts text to the library's string type.
 pub(crate) fn text(text: impl Into<String>) -> StrBytes {
     StrBytes::from_string(text.into())
 }
@@ -68,7 +68,7 @@ pub(crate) fn uuid(id: daybook_types::TopicId) -> Uuid {
     id.0
 }
 
-/// Writes what the library has no messages for, piece by piece: the answer to a fetch.
+/// Encodes responses by hand, piece by piece, where the library's messages cannot be used, as for Fetch.
 pub(crate) struct Writer {
     out: BytesMut,
     flexible: bool,
@@ -142,7 +142,7 @@ impl Writer {
         self.out.put_slice(&field.out);
     }
 
-    /// What was written since the last time.
+    /// Takes the bytes written since the last call.
     pub fn split(&mut self) -> Bytes {
         self.out.split().freeze()
     }

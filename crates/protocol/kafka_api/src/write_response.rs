@@ -13,12 +13,12 @@ use crate::answer::{AnswerPiece, FileRange};
 
 /// Parts of one vectored write; Linux takes 1024.
 const PARTS_PER_WRITE_MAX: usize = 256;
-/// Bytes of one sendfile: what a socket's buffer takes at once is less, so more would only keep the thread from other connections.
+/// Maximum bytes per sendfile call. A socket buffer holds less, so a larger value would only delay other connections.
 const SENDFILE_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes read at a time from a file that the kernel has no handle of.
+/// Bytes read at a time from a file without a file descriptor.
 const READ_BYTES_MAX: usize = 128 * 1024;
 
-/// Writes all pieces in order. Fails if the peer takes nothing for `stall_max`.
+/// Writes all pieces in order. Fails if the peer reads nothing for `stall_max`.
 pub(crate) async fn transmit(stream: &TcpStream, pieces: &[AnswerPiece], stall_max: Duration) -> io::Result<()> {
     let mut left = pieces;
     while let Some(first) = left.first() {
@@ -68,7 +68,7 @@ async fn write_file(stream: &TcpStream, range: &FileRange, stall_max: Duration) 
             Ok(0) => return Err(file_ended()),
             Ok(sent) => {
                 at += sent as u64;
-                // A fast peer would else keep this thread from all other connections until the whole answer is sent.
+                // Otherwise a fast peer would occupy this thread until the whole response is sent.
                 yield_now().await;
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => writable(stream, stall_max).await?,
@@ -88,7 +88,7 @@ fn sendfile(stream: &TcpStream, file: BorrowedFd<'_>, at: u64, bytes: usize) -> 
     }
 }
 
-/// For disks that aren't the kernel's: those of tests.
+/// The fallback for the simulated disks of tests.
 async fn write_copy(stream: &TcpStream, range: &FileRange, stall_max: Duration) -> io::Result<()> {
     let mut done = 0;
     while done < range.bytes {
@@ -104,7 +104,7 @@ async fn write_copy(stream: &TcpStream, range: &FileRange, stall_max: Duration) 
     Ok(())
 }
 
-/// The answer's head has promised these bytes, so there is no way but to close the connection.
+/// The response has already announced these bytes, so the connection must be closed.
 fn file_ended() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "a segment file is shorter than its index says")
 }

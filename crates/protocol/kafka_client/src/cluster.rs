@@ -1,7 +1,7 @@
-//! Brokers, leaders and coordinators: who is asked what, and asked again when it moved.
+//! Routes requests to brokers, leaders and coordinators, and retries when these change.
 //!
-//! One owner, one request at a time to each broker: this is for commands and set-up. A loop that wants speed takes
-//! a [`Wire`] of its own from [`Cluster::open_leader`].
+//! A cluster has one owner and sends one request at a time per broker, which suits commands and setup. For high
+//! throughput, get a dedicated [`Wire`] from [`Cluster::open_leader`].
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -19,13 +19,13 @@ use crate::offsets::TopicPartition;
 use crate::produce::{Acks, PartitionBatch, ProducedPartition, ProducerIdentity};
 use crate::retry::Retry;
 
-/// How a cluster is reached and how patient we are with it.
+/// Connection options and timeouts.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
     pub wire: WireOptions,
-    /// How long what may succeed later is repeated, in all.
+    /// The total time for retries after retriable errors.
     pub retry_timeout_ms: u64,
-    /// How long a broker may work on a request; told with those that have such a field.
+    /// How long a broker may work on a request; sent in requests that have such a field.
     pub request_timeout_ms: i32,
 }
 
@@ -35,7 +35,7 @@ impl Default for ClusterOptions {
     }
 }
 
-/// How long a topic that was asked for with leave to make it may take to be there.
+/// How long to wait for an automatically created topic.
 const CREATION_TIMEOUT_MS: u64 = 3_000;
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub struct Cluster {
     /// The last answer about brokers, and about the topics asked for so far.
     view: ClusterView,
     wires: HashMap<NodeId, Wire>,
-    /// To an address of `bootstrap`, of which the node isn't known.
+    /// A connection to a bootstrap address, whose node id is unknown.
     first_wire: Option<Wire>,
     coordinators: HashMap<String, NodeId>,
 }
@@ -72,7 +72,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// What was last heard of the cluster.
+    /// The last known metadata of the cluster.
     pub fn view(&self) -> &ClusterView {
         &self.view
     }
@@ -101,7 +101,7 @@ impl Cluster {
             if is_led {
                 return Ok(topic);
             }
-            // Nobody is making it, or the server doesn't when asked, so waiting won't help.
+            // Wait only while the topic may still be created automatically.
             if is_unknown && may_create && creation.again().await {
                 continue;
             }
@@ -145,8 +145,8 @@ impl Cluster {
         }
     }
 
-    /// Produces one batch and waits for its base offset; repeated while that may help. Only with a producer
-    /// identity in the batch is a repetition sure not to write it twice.
+    /// Produces one batch and waits for its base offset, retrying after retriable errors. A retry can write the batch
+    /// twice unless it has a producer identity.
     pub async fn produce(
         &mut self,
         topic: &str,
@@ -167,8 +167,8 @@ impl Cluster {
         }
     }
 
-    /// Fetches from the leaders of all partitions named, side by side, and answers when each leader has; repeated
-    /// while that may help. Partitions that have no records yet are left out, and those whose leader just moved.
+    /// Fetches concurrently from the leaders of the given partitions and waits for all of them, retrying after
+    /// retriable errors. Partitions without records, or whose leader just changed, are omitted.
     pub async fn fetch(
         &mut self,
         limits: FetchLimits,
@@ -252,7 +252,7 @@ impl Cluster {
         };
         match row.code {
             KafkaCode::NONE => Ok(Some(row.base_offset)),
-            // A repetition of what had been written after all.
+            // A retry of a batch that was already written.
             KafkaCode::DUPLICATE_SEQUENCE_NUMBER => Ok(None),
             code => Err(ClientError::Partition { topic: topic.to_owned(), partition, code, message: row.message }),
         }
@@ -260,7 +260,7 @@ impl Cluster {
 
     /// Calls whichever broker answers; another one where a connection fails.
     pub(crate) async fn call_any<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
-        // A connection kept from before may have been closed since: that alone is no failure.
+        // A cached connection may have been closed meanwhile, which is not a failure.
         loop {
             let was_kept = self.first_wire.is_some();
             let mut wire = match self.first_wire.take() {
@@ -331,7 +331,7 @@ impl Cluster {
     }
 
     pub(crate) async fn wire_to(&mut self, node: NodeId) -> Result<&mut Wire, ClientError> {
-        // A call that was dropped half way leaves an answer to come that nobody wants.
+        // A cancelled call leaves an unwanted response on the connection.
         if self.wires.get(&node).is_some_and(|wire| wire.in_flight() > 0) {
             self.wires.remove(&node);
         }
@@ -363,7 +363,7 @@ impl Cluster {
         }
     }
 
-    /// Makes the next question about the topic ask the cluster.
+    /// Removes the cached metadata of the topic.
     pub(crate) fn forget_topic(&mut self, name: &str) {
         self.view.topics.retain(|topic| topic.name != name);
     }
@@ -372,7 +372,7 @@ impl Cluster {
         self.coordinators.remove(group);
     }
 
-    /// The broker that keeps a group.
+    /// The coordinator of a group.
     pub async fn coordinator(&mut self, group: &str) -> Result<NodeId, ClientError> {
         if let Some(node) = self.coordinators.get(group) {
             return Ok(*node);
@@ -418,7 +418,7 @@ impl Cluster {
         Ok(wire.version_of::<R>()?)
     }
 
-    /// Asks for brokers and the topics named, or all. What is known of other topics stays.
+    /// Requests metadata of the brokers and of the given topics, or all. Cached metadata of other topics is kept.
     pub(crate) async fn refresh(&mut self, topics: Option<&[&str]>, may_create: bool) -> Result<(), ClientError> {
         let wanted = topics.map(|names| {
             let name = |name: &&str| Some(TopicName(StrBytes::from_string((*name).to_owned())));
@@ -433,7 +433,7 @@ impl Cluster {
             view.topics.extend(kept);
             view.topics.sort_by(|a, b| a.name.cmp(&b.name));
         }
-        // A broker that moved is connected to anew.
+        // Reconnect to a broker whose address changed.
         let moved = |node: &NodeId, wire: &Wire| view.broker(*node).is_none_or(|b| b.address() != wire.address());
         self.wires.retain(|node, wire| !moved(node, wire));
         self.view = view;

@@ -11,7 +11,7 @@ use crate::topics::{text, topic_result};
 /// Kafka's number for "the resource is a topic".
 const RESOURCE_TOPIC: i8 = 2;
 
-/// What decided a config's value.
+/// The source of a config's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigOrigin {
     /// Set on the topic itself.

@@ -1,8 +1,7 @@
 //! One connection to a broker.
 //!
-//! Kafka answers the requests of a connection in their order, so the answers need no table: the oldest request in
-//! flight is the next answered. The owner bounds how many that are. [`Wire::receive`] may be dropped half way and
-//! called again; the sending calls may not.
+//! Kafka responds in request order, so each response belongs to the oldest request in flight. The owner limits their
+//! number. [`Wire::receive`] is cancel-safe; the sending calls are not.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -24,12 +23,12 @@ use crate::versions::VersionTable;
 /// How a connection behaves.
 #[derive(Clone, Debug)]
 pub struct WireOptions {
-    /// Named to the broker with every request.
+    /// Sent to the broker with every request.
     pub client_id: String,
     pub connect_timeout_ms: u64,
     /// How long [`Wire::call`] waits for its answer.
     pub answer_timeout_ms: u64,
-    /// Longest answer taken.
+    /// The maximum size of a response.
     pub answer_bytes_max: usize,
 }
 
@@ -44,7 +43,7 @@ impl Default for WireOptions {
     }
 }
 
-/// An answer as it came. `body` starts after the response header.
+/// An undecoded response. `body` starts after the response header.
 #[derive(Debug)]
 pub struct Answer {
     pub correlation: i32,
@@ -72,16 +71,16 @@ pub struct Wire {
     next_correlation: i32,
     pending: VecDeque<Pending>,
     incoming: BytesMut,
-    /// Length of the last frame. The next is likely as long, and room for it made before it comes needs no moving.
+    /// The length of the last frame. Reserving as much for the next one usually avoids a reallocation.
     frame_bytes: usize,
     /// Scratch for the parts of requests that are encoded here, so that a request needs no allocation.
     outgoing: BytesMut,
 }
 
-/// The version in which software names itself, and the newest layout that every broker of Kafka 2.4 or later has.
+/// The version that carries the client's software name, and the newest that every broker since Kafka 2.4 supports.
 const API_VERSIONS_VERSION: i16 = 3;
 
-/// Room kept for reading when the length of what comes isn't known.
+/// Buffer space reserved while the length of the next frame is unknown.
 const READ_BYTES_MIN: usize = 64 * 1024;
 
 impl Wire {
@@ -224,7 +223,7 @@ impl Wire {
         result.map_err(|source| WireError::Write { address: self.address.clone(), source })
     }
 
-    /// The next answer, whenever it comes. May be dropped half way: nothing read is lost.
+    /// Waits for the next response. Cancel-safe.
     pub async fn receive(&mut self) -> Result<Answer, WireError> {
         loop {
             if let Some(frame) = self.take_frame()? {
@@ -248,10 +247,10 @@ impl Wire {
         }
     }
 
-    /// A frame without its length, when one is there whole; else makes room for the rest of it.
+    /// Returns a complete frame without its length prefix, or reserves space for the rest of it.
     fn take_frame(&mut self) -> Result<Option<Bytes>, WireError> {
         let Some(prefix) = self.incoming.first_chunk::<4>() else {
-            // A little more, since no two are of one length.
+            // Reserve a little more, since frame lengths vary.
             self.incoming.reserve((self.frame_bytes + self.frame_bytes / 4).max(READ_BYTES_MIN));
             return Ok(None);
         };
@@ -262,7 +261,7 @@ impl Wire {
             _ => return Err(WireError::FrameLength { address: self.address.clone(), length: length.into(), max }),
         };
         if self.incoming.len() < whole {
-            // Not more than that: it would move what has come already.
+            // Reserving more could move the bytes already received.
             self.incoming.reserve(whole - self.incoming.len());
             return Ok(None);
         }
@@ -286,7 +285,7 @@ impl Wire {
         Ok(Answer { correlation, version, body: frame, api })
     }
 
-    /// Decodes an answer to a request of the type `T` answers.
+    /// Decodes a response of type `T`.
     pub(crate) fn decode<T: Decodable>(&self, mut answer: Answer) -> Result<T, WireError> {
         T::decode(&mut answer.body, answer.version)
             .map_err(|error| self.malformed(answer.api, answer.version, &format!("{error:#}")))

@@ -1,4 +1,4 @@
-//! What can go wrong with a connection, and with an operation on a cluster.
+//! Errors of connections and of cluster operations.
 
 use std::fmt;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ impl fmt::Display for KafkaCode {
     }
 }
 
-/// A connection failed. After any of these but `Unsupported` it is of no further use.
+/// A connection error. The connection is unusable after any of these except `Unsupported`.
 #[derive(Debug, Error)]
 pub enum WireError {
     #[error("cannot connect to {address}: {source}")]

@@ -1,4 +1,4 @@
-//! Fetch: what is asked for, and the answer's record bytes as they lie in the frame.
+//! Fetch requests, and responses whose record bytes are slices of the frame.
 
 use crate::connection::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::connection::messages::{FetchRequest, FetchResponse, TopicName};
@@ -43,7 +43,7 @@ pub struct FetchedPartition {
     pub code: KafkaCode,
     pub high_watermark: Offset,
     pub log_start: Offset,
-    /// Whole batches, and perhaps a cut one at the end; the first may start before the offset asked for.
+    /// Whole batches, possibly followed by a truncated one. The first may start before the requested offset.
     pub records: Bytes,
 }
 
@@ -51,7 +51,7 @@ pub struct FetchedPartition {
 const TOPIC_ID_VERSION: i16 = 13;
 
 impl Wire {
-    /// Asks for records; positions of one topic stand side by side. The answer is for [`Wire::decode_fetch`].
+    /// Sends a fetch request. Positions of one topic must be adjacent. Decode the response with [`Wire::decode_fetch`].
     pub async fn send_fetch(&mut self, limits: FetchLimits, positions: &[FetchPosition<'_>]) -> Result<(), WireError> {
         let has_ids = positions.iter().all(|position| !position.topic_id.is_none());
         let newest = if has_ids { i16::MAX } else { TOPIC_ID_VERSION - 1 };
@@ -59,7 +59,7 @@ impl Wire {
         self.send_version(&fetch_request(version, limits, positions), version).await
     }
 
-    /// The partitions of an answer, or the code that stands for all of them.
+    /// The partitions of a response, or its top-level error code.
     pub fn decode_fetch(&self, answer: Answer) -> Result<Result<Vec<FetchedPartition>, KafkaCode>, WireError> {
         let response: FetchResponse = self.decode(answer)?;
         if let Err(code) = KafkaCode::check(response.error_code) {

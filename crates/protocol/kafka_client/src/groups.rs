@@ -1,4 +1,4 @@
-//! Consumer groups: listed, described, deleted. Membership is not this client's.
+//! Lists, describes and deletes consumer groups. This client does not join groups.
 
 use crate::connection::messages::{
     ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest,
@@ -15,7 +15,7 @@ use crate::topics::text;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
     pub group: String,
-    /// Of the classic protocol, e.g. `consumer`; empty when nobody has joined.
+    /// The classic protocol type, for example `consumer`; empty if no member has joined.
     pub protocol_type: String,
     /// Empty from brokers that don't say.
     pub state: String,
@@ -73,7 +73,8 @@ impl Cluster {
         Ok(groups)
     }
 
-    /// State and members. A group that isn't there is `GROUP_ID_NOT_FOUND` or the state `Dead`, by the broker's age.
+    /// State and members. A missing group gives `GROUP_ID_NOT_FOUND` or the state `Dead`, depending on the broker
+    /// version.
     pub async fn describe_group(&mut self, group: &str) -> Result<GroupDescription, ClientError> {
         let mut retry = Retry::new(self.options.retry_timeout_ms);
         loop {
@@ -173,8 +174,8 @@ fn group_result(group: &str, code: i16, message: Option<String>) -> Result<(), C
     KafkaCode::check(code).map_err(|code| ClientError::Group { group: group.to_owned(), code, message })
 }
 
-/// The `ConsumerProtocolAssignment` that consumers of the classic protocol give each other: a version, then topics
-/// with their partitions; what follows differs by version. `None` where it isn't one, as of another kind of group.
+/// Parses the `ConsumerProtocolAssignment` of the classic protocol: a version, then topics with their partitions; the
+/// rest depends on the version. Returns `None` for other formats, as used by other kinds of groups.
 pub(crate) fn assignment(mut bytes: Bytes) -> Option<Vec<TopicPartition>> {
     let _version = bytes.try_get_i16().ok()?;
     let topics = bytes.try_get_i32().ok()?;

@@ -1,11 +1,11 @@
-//! A small Kafka client: what the command line and the bench need of a broker, ours or anyone's.
+//! A small Kafka client for the command line and the benchmarks. It works with any Kafka broker.
 //!
-//! [`Wire`] is one connection: it negotiates versions, numbers requests, lets several be in flight, and answers in
-//! order. It has one owner and spawns nothing, so a caller that wants speed pays for no queue and no task. Producing
-//! hands pre-built batches to one vectored write; fetching hands out the answer's own bytes. [`Cluster`] is the
-//! layer for everyone else: it knows the brokers and leaders and repeats what may be repeated.
+//! [`Wire`] is one connection: it negotiates versions, numbers and pipelines requests, and returns responses in order.
+//! It has one owner and uses no queue or task. Producing sends prebuilt batches in one vectored write; fetching returns
+//! slices of the response. [`Cluster`] is the higher-level interface: it tracks brokers and leaders and retries where
+//! that is safe.
 //!
-//! The message structs are a library's and stay in here: callers see topics, offsets and codes.
+//! The message structs come from a library and are not exposed: callers see topics, offsets and codes.
 //!
 //! Not here: group membership, transactions, TLS, SASL.
 

@@ -1,4 +1,4 @@
-//! What a cluster says of itself: brokers, topics, leaders.
+//! Cluster metadata: brokers, topics and leaders.
 
 use crate::connection::messages::MetadataResponse;
 use crate::connection::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};

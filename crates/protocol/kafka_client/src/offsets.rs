@@ -1,4 +1,4 @@
-//! Offsets: where a partition starts and ends, what stands at a time, and what a group has committed.
+//! Offsets: the start and end of a partition, the offset at a time, and the committed offsets of a group.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +64,7 @@ pub struct CommittedOffset {
 }
 
 impl Cluster {
-    /// One offset for each partition named; asked of the leaders, again where they moved.
+    /// One offset per given partition. Asks the leaders, and retries if they changed.
     pub async fn list_offsets(
         &mut self,
         wanted: &BTreeMap<TopicPartition, OffsetQuery>,
@@ -184,7 +184,7 @@ impl Cluster {
         }
     }
 
-    /// Commits for a group that has no members, as a member would be told to do it itself.
+    /// Commits offsets for an empty group. If a group has members, only they may commit.
     pub async fn commit_offsets(
         &mut self,
         group: &str,

@@ -1,4 +1,4 @@
-//! Produce: the request's frame is written here around the batches, which go from where they are to the socket.
+//! Produce requests. The frame is built around the batches, which are sent without copying.
 
 use crate::connection::messages::{ProduceRequest, ProduceResponse};
 use bytes::{BufMut, BytesMut};
@@ -7,7 +7,7 @@ use daybook_types::{Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
 use crate::connection::{Answer, Wire};
 use crate::error::{KafkaCode, WireError};
 
-/// Which copies of a record an answer waits for.
+/// The replicas that must have a record before it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
     /// No answer at all.
@@ -26,7 +26,7 @@ impl Acks {
     }
 }
 
-/// What makes a producer's batches recognisable when they are sent twice.
+/// The identity that lets a broker recognize duplicate batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdentity {
     pub id: ProducerId,
@@ -43,7 +43,7 @@ pub struct PartitionBatch<'a> {
     pub records: &'a [u8],
 }
 
-/// What became of a batch.
+/// The result for one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducedPartition {
     /// Empty where the version names topics by id.
@@ -51,9 +51,9 @@ pub struct ProducedPartition {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub code: KafkaCode,
-    /// The server's own words about the code.
+    /// The server's error message.
     pub message: Option<String>,
-    /// Of the batch's first record; [`Offset::NONE`] with a code.
+    /// The offset of the batch's first record; [`Offset::NONE`] on error.
     pub base_offset: Offset,
 }
 
@@ -63,8 +63,8 @@ const FLEXIBLE_VERSION: i16 = 9;
 const TOPIC_ID_VERSION: i16 = 13;
 
 impl Wire {
-    /// Sends the batches as one request; those of one topic stand side by side. With [`Acks::None`] no answer
-    /// comes, otherwise it is for [`Self::decode_produce`].
+    /// Sends the batches as one request. Batches of one topic must be adjacent. With [`Acks::None`] there is no
+    /// response; otherwise decode it with [`Self::decode_produce`].
     pub async fn send_produce(
         &mut self,
         acks: Acks,
@@ -126,7 +126,7 @@ pub(crate) fn put_body<'a>(
             put_length(frame, topic[0].topic.len(), true);
             frame.put_slice(topic[0].topic.as_bytes());
         } else {
-            // A name longer than this would be refused by any broker; cut, it is refused too.
+            // Every broker refuses a name this long, so truncating it is harmless.
             let name = &topic[0].topic.as_bytes()[..topic[0].topic.len().min(i16::MAX as usize)];
             frame.put_i16(i16::try_from(name.len()).unwrap_or(i16::MAX));
             frame.put_slice(name);
@@ -143,7 +143,7 @@ pub(crate) fn put_body<'a>(
     put_no_tags(frame, is_flexible);
 }
 
-/// The length of an array, string or byte string: a varint of one more, or four bytes.
+/// Writes the length of an array, string or byte string: as a varint of the length plus one, or in four bytes.
 fn put_length(frame: &mut BytesMut, length: usize, is_flexible: bool) {
     let length = u32::try_from(length).unwrap_or(u32::MAX - 1);
     if !is_flexible {

@@ -1,4 +1,4 @@
-//! How long and how often what may succeed later is repeated.
+//! Backoff for retries.
 
 use std::time::Duration;
 

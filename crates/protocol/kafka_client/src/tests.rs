@@ -1,4 +1,4 @@
-//! Encoders against the library's decoders, and a wire against a scripted peer.
+//! Tests the encoders against the library's decoders, and a connection against a scripted peer.
 
 mod encode;
 mod peer;

@@ -1,4 +1,4 @@
-//! Topics made, widened and deleted.
+//! Creates and deletes topics, and adds partitions.
 
 use crate::connection::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::connection::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -59,7 +59,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Widens a topic to `count` partitions in all.
+    /// Increases the partition count of a topic to `count`.
     pub async fn create_partitions(&mut self, name: &str, count: i32) -> Result<(), ClientError> {
         let wanted =
             CreatePartitionsTopic::default().with_name(TopicName(text(name))).with_count(count).with_assignments(None);

@@ -1,4 +1,4 @@
-//! Which versions of which request a broker answers.
+//! The API versions that a broker supports.
 
 use crate::connection::messages::ApiVersionsResponse;
 use crate::connection::protocol::{Request, VersionRange};

@@ -1,4 +1,4 @@
-//! The engine's answers as messages.
+//! Converts the engine's results to protocol messages.
 
 use daybook_session::{Answer, RowsTag};
 use daybook_value::Zone;
@@ -13,7 +13,7 @@ use crate::portal::{Progress, Rows};
 use crate::row_description::row_description;
 use crate::termination::Failure;
 
-/// Statements after which those prepared by the protocol are gone too.
+/// Statements that also remove the prepared statements of the extended protocol.
 const FORGETTING: [&str; 2] = ["DEALLOCATE ALL", "DISCARD ALL"];
 
 impl<R, W> Connection<R, W>
@@ -21,7 +21,7 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    /// The whole answer to a statement of a simple query: everything in text.
+    /// Sends the complete result of one statement of a simple query, in text format.
     pub(crate) async fn answer_simple(&mut self, answer: Answer) -> Result<(), Failure> {
         let (schema, stream, tag) = match answer {
             Answer::Rows { schema, rows, tag } => (schema, rows, tag),
@@ -40,7 +40,7 @@ where
         }
     }
 
-    /// An answer that has no rows for a portal.
+    /// Sends a result that does not produce portal rows.
     pub(crate) async fn answer_without_rows(&mut self, answer: Answer) -> Result<(), Failure> {
         match answer {
             Answer::CopyOut { schema, rows, format } => {

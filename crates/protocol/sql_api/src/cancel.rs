@@ -1,4 +1,4 @@
-//! Cancel requests: which connection a key is of.
+//! Cancel requests: maps cancel keys to connections.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// All connections that can be told to cancel what they run. Cheap to clone.
+/// All connections whose running statement can be canceled. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Cancels {
     connections: Arc<Mutex<HashMap<i32, Slot>>>,
@@ -18,7 +18,7 @@ struct Slot {
     cancel: watch::Sender<()>,
 }
 
-/// A connection's entry, for as long as it lives.
+/// A connection's registration, removed on drop.
 #[derive(Debug)]
 pub struct CancelKey {
     cancels: Cancels,
@@ -28,7 +28,7 @@ pub struct CancelKey {
 }
 
 impl Cancels {
-    /// `process` is the connection's number, which no other one has.
+    /// `process` is the connection's unique number.
     pub fn register(&self, process: i32) -> CancelKey {
         let (cancel, cancelled) = watch::channel(());
         let secret = rand::random();
@@ -36,7 +36,7 @@ impl Cancels {
         CancelKey { cancels: self.clone(), process, secret, cancelled }
     }
 
-    /// As in PostgreSQL, who asks isn't told whether the key was right.
+    /// As in PostgreSQL, the client does not learn whether the key was valid.
     pub fn cancel(&self, process: i32, secret: i32) {
         if let Some(slot) = self.connections.lock().get(&process)
             && slot.secret == secret

@@ -1,4 +1,4 @@
-//! One connection: message after message until its end.
+//! The message loop of one connection.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::prepared::{Named, Portal, Prepared};
 use crate::startup::{self, Arrival, Client};
 use crate::termination::{End, Failure};
 
-/// How long a client has for the last words it is sent.
+/// Timeout for sending the final error message to a client.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// What connections share.
+/// State shared by all connections.
 #[derive(Clone)]
 pub struct Shared {
     pub sql: Sql,
@@ -35,7 +35,7 @@ pub struct Shared {
     pub stopping: watch::Receiver<bool>,
 }
 
-/// A client that has said who it is.
+/// A connection that has completed startup.
 pub struct Connection<R, W> {
     pub(crate) guard: Guard<R>,
     pub(crate) output: Output<W>,
@@ -44,7 +44,7 @@ pub struct Connection<R, W> {
     pub(crate) portals: Named<Portal>,
     pub(crate) meter: Meter,
     key: CancelKey,
-    /// After an error in the extended protocol everything up to the next Sync is passed over.
+    /// After an error in the extended protocol, messages are skipped until the next Sync.
     is_skipping: bool,
 }
 
@@ -73,7 +73,7 @@ where
     }
 }
 
-/// A refusal before anything was read.
+/// Refuses a connection without reading from it.
 pub async fn refuse<W: AsyncWrite + Unpin>(writing: W, error: SqlError) {
     farewell(&mut Output::new(writing), End::Refused { error }).await;
 }
@@ -87,7 +87,7 @@ fn ended(failure: Failure) -> End {
 
 async fn farewell<W: AsyncWrite + Unpin>(output: &mut Output<W>, end: End) -> End {
     if let Some(words) = end.last_words() {
-        // The client may be gone, or not listen: then it isn't told.
+        // Best effort: the client may have disconnected or stopped reading.
         if output.push(&error_response::fatal(&words)).is_ok() {
             let _ = tokio::time::timeout(FAREWELL, output.flush()).await;
         }
@@ -138,7 +138,7 @@ where
         self.ready()
     }
 
-    /// A setting the client begins with. One that is unknown here is no reason to refuse it; a value that is wrong is.
+    /// Applies a startup setting. An unknown name is ignored; an invalid value refuses the connection.
     async fn set(&mut self, name: &str, value: &str) -> Result<(), Failure> {
         const UNKNOWN_SETTING: &str = "42704";
         let name =
@@ -166,7 +166,7 @@ where
         }
     }
 
-    /// The next message. Before it is waited for, everything is sent.
+    /// Returns the next message. Flushes the output before waiting.
     async fn next(&mut self) -> Result<PgWireFrontendMessage, End> {
         loop {
             if self.output.is_full() {
@@ -180,7 +180,7 @@ where
         }
     }
 
-    /// Sends everything. A cancel request meanwhile comes too late for the statement and too early for the next.
+    /// Flushes the output. A cancel request during the flush applies neither to this statement nor to the next.
     async fn send(&mut self) -> Result<(), End> {
         while !self.output.is_empty() {
             match self.guard.send(self.output.flush()).await {
@@ -225,7 +225,7 @@ where
             Message::Execute(message) => self.execute(message).await,
             Message::Close(message) => self.close(message),
             Message::Flush(_) => Ok(self.send().await?),
-            // What is left of a copy that was refused.
+            // Remaining messages of a refused COPY.
             Message::CopyData(_) | Message::CopyDone(_) | Message::CopyFail(_) => Ok(()),
             _ => Err(End::protocol("unexpected message in this state of the connection").into()),
         }
@@ -233,7 +233,7 @@ where
 
     fn failed(&mut self, error: &SqlError) -> Result<(), Failure> {
         self.meter.errors.increment(1);
-        // Whatever failed: an open transaction has failed with it.
+        // Any error also fails the open transaction.
         self.session.fail();
         self.output.push(&error_response::error(error))
     }
@@ -248,7 +248,7 @@ where
         self.output.push(&PgWireBackendMessage::ReadyForQuery(ReadyForQuery::new(status)))
     }
 
-    /// Clients are told of settings that they read values by.
+    /// Reports the settings that clients need to interpret values.
     pub(crate) fn report_settings(&mut self) -> Result<(), Failure> {
         for (name, value) in self.session.parameter_status() {
             self.output.push(&PgWireBackendMessage::ParameterStatus(ParameterStatus::new(name, value)))?;

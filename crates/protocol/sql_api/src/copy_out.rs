@@ -17,7 +17,7 @@ use crate::termination::Failure;
 
 const TEXT: i8 = 0;
 
-/// Answers how many rows were sent.
+/// Returns the number of rows sent.
 pub async fn send<R, W>(
     guard: &mut Guard<R>,
     output: &mut Output<W>,
@@ -74,7 +74,7 @@ fn line(columns: &[Cells], row: usize, format: CopyFormat, zone: Zone) -> Result
             });
         }
         if cells.is_null(row) {
-            // In CSV a NULL is nothing, and an empty text is in quotes.
+            // In CSV, NULL is an empty field and an empty string is quoted.
             if format == CopyFormat::Text {
                 line.put_slice(b"\\N");
             }

@@ -1,11 +1,11 @@
-//! Rows as `DataRow` messages, and how a client wants each column.
+//! Encodes rows as `DataRow` messages, in the column formats that the client requested.
 
 use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::RecordBatch;
 use daybook_value::{Cells, EncodeError, Zone, put_counted, put_sized, write_binary, write_text};
 
 const DATA_ROW: u8 = b'D';
-/// More columns a `DataRow` can't count.
+/// The maximum number of columns in a `DataRow`.
 const COLUMNS_MAX: usize = i16::MAX as usize;
 
 /// How a column's values are written.
@@ -40,7 +40,7 @@ impl RowEncoder {
         &self.columns
     }
 
-    /// Adds one `DataRow`. On an error nothing of it is left in `out`.
+    /// Appends one `DataRow`. On error, `out` is unchanged.
     pub fn write(&self, out: &mut BytesMut, row: usize, formats: &[Format], zone: Zone) -> Result<(), EncodeError> {
         let start = out.len();
         out.put_u8(DATA_ROW);

@@ -4,7 +4,7 @@ use daybook_session::SqlError;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 
-/// An error after which the connection goes on.
+/// An error that leaves the connection open.
 pub fn error(error: &SqlError) -> PgWireBackendMessage {
     PgWireBackendMessage::ErrorResponse(ErrorResponse::new(fields("ERROR", error)))
 }
@@ -28,7 +28,7 @@ fn fields(severity: &str, error: &SqlError) -> Vec<(u8, String)> {
     fields.extend(error.detail.clone().map(|detail| (b'D', detail)));
     fields.extend(error.hint.clone().map(|hint| (b'H', hint)));
     fields.extend(error.position.map(|position| (b'P', position.to_string())));
-    // A zero byte would end the field early, and what stands after it would be read as another.
+    // A zero byte would end the field early, and the rest would be read as another field.
     for (_, text) in &mut fields {
         text.retain(|c| c != '\0');
     }

@@ -43,7 +43,7 @@ where
         if !statements.is_empty() {
             return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement").into());
         }
-        // What the client left open, or calls by a type that is no value's here, is inferred.
+        // Unspecified and unsupported parameter types are inferred.
         let given: Vec<Option<Type>> =
             oids.iter().map(|oid| Type::from_oid(*oid).filter(|pg_type| *pg_type != Type::UNKNOWN)).collect();
         let time_zone = self.session.time_zone().to_owned();
@@ -158,7 +158,7 @@ where
     async fn fetch(&mut self, name: &str, max: Option<usize>) -> Result<(), Failure> {
         let zone = Zone::named(self.session.time_zone());
         let portal = self.portals.get(name)?;
-        // A portal whose rows fail is done with.
+        // A portal is finished if reading its rows fails.
         let PortalState::Running(mut rows) = std::mem::replace(&mut portal.state, PortalState::Done) else {
             return Ok(());
         };
@@ -178,7 +178,7 @@ where
         }
     }
 
-    /// Closing what isn't there is no error.
+    /// Closing a statement or portal that does not exist is not an error.
     pub(crate) fn close(&mut self, message: Close) -> Result<(), Failure> {
         let name = message.name.as_deref().unwrap_or_default();
         match message.target_type {
@@ -190,7 +190,7 @@ where
     }
 }
 
-/// None: all text. One: for all. Otherwise one for each.
+/// No codes means text for all values, and one code applies to all. Otherwise there must be one code per value.
 fn formats(codes: &[i16], count: usize, what: &str) -> Result<Vec<Format>, SqlError> {
     let format = |code: &i16| match code {
         0 => Ok(Format::Text),

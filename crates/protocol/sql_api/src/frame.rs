@@ -1,4 +1,4 @@
-//! What comes from a client: bytes to messages.
+//! Decodes client input into messages.
 
 use bytes::{Buf, BytesMut};
 use pgwire::messages::{DecodeContext, PgWireFrontendMessage, ProtocolVersion};
@@ -9,9 +9,9 @@ use crate::termination::End;
 
 /// Type and length.
 const HEAD_BYTES: usize = 5;
-/// Bytes read ahead while a statement runs, so that a client that leaves is noticed.
+/// Bytes read ahead while a statement runs, to detect a disconnect.
 const AHEAD_BYTES_MAX: usize = 64 * 1024;
-/// An empty buffer larger than this is given back.
+/// An empty buffer larger than this is freed.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
 /// The reading half of a connection.
@@ -27,7 +27,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         Self { socket, buffer: BytesMut::new(), message_bytes_max }
     }
 
-    /// A startup packet's body, which has a length and no type. `None`: not all of it is here.
+    /// Takes the body of a startup packet, which has a length but no type byte. Returns `None` if it is incomplete.
     pub fn take_packet(&mut self, bytes_max: usize) -> Result<Option<BytesMut>, End> {
         let Some(length) = self.length(0, bytes_max)? else { return Ok(None) };
         if self.buffer.len() < length {
@@ -38,7 +38,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         Ok(Some(packet))
     }
 
-    /// The next message, if all of it is here.
+    /// Takes the next message if it is complete.
     pub fn take(&mut self) -> Result<Option<PgWireFrontendMessage>, End> {
         let Some(&kind) = self.buffer.first() else { return Ok(None) };
         let Some(length) = self.length(1, self.message_bytes_max)? else { return Ok(None) };
@@ -55,7 +55,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
-    /// A length that counts itself, after `before` bytes.
+    /// Reads the length field at byte `before`. The length includes the field itself.
     fn length(&self, before: usize, bytes_max: usize) -> Result<Option<usize>, End> {
         let Some(bytes) = self.buffer.get(before..before + 4) else { return Ok(None) };
         let mut length = [0; 4];
@@ -67,7 +67,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
-    /// Reads what there is, at least something.
+    /// Reads the available bytes, waiting for at least one.
     pub async fn fill(&mut self) -> Result<(), End> {
         if self.buffer.is_empty() && self.buffer.capacity() > KEPT_BYTES_MAX {
             self.buffer = BytesMut::new();
@@ -78,7 +78,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
-    /// Resolves when the client is gone; reads ahead for that, as far as there is room.
+    /// Resolves when the client disconnects. Reads ahead to detect this while the buffer has space.
     pub async fn gone(&mut self) -> End {
         while self.buffer.len() < AHEAD_BYTES_MAX {
             if let Err(end) = self.fill().await {

@@ -1,4 +1,4 @@
-//! Waiting under a guard: a wait of a statement ends when the client cancels, leaves or doesn't listen, or the node stops.
+//! Interrupts a waiting statement when the client cancels, disconnects or stops reading, or the node stops.
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::frame::Input;
 use crate::termination::{End, Failure};
 
-/// What can end a wait.
+/// The signals that can interrupt a wait.
 #[derive(Debug)]
 pub struct Guard<R> {
     pub input: Input<R>,
@@ -31,12 +31,12 @@ impl<R: AsyncRead + Unpin> Guard<R> {
         Self { input, cancelled, stopping, idle_timeout }
     }
 
-    /// A statement begins: a cancel request that came before is not meant for it.
+    /// Starts a statement and discards earlier cancel requests.
     pub fn begin(&mut self) {
         self.cancelled.mark_unchanged();
     }
 
-    /// Waits for the engine. It may take as long as it likes.
+    /// Waits for the engine, without a timeout.
     pub async fn run<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
         let Self { input, cancelled, stopping, .. } = self;
         tokio::select! {
@@ -48,7 +48,7 @@ impl<R: AsyncRead + Unpin> Guard<R> {
         }
     }
 
-    /// Waits for the client to take what it is sent.
+    /// Waits for the client to read the output.
     pub async fn send(&mut self, flush: impl Future<Output = Result<(), End>>) -> Result<(), Failure> {
         let idle_timeout = self.idle_timeout;
         match self.run(tokio::time::timeout(idle_timeout, flush)).await? {
@@ -57,7 +57,7 @@ impl<R: AsyncRead + Unpin> Guard<R> {
         }
     }
 
-    /// Waits for more from the client between statements.
+    /// Waits for client input between statements.
     pub async fn receive(&mut self) -> Result<(), End> {
         let Self { input, stopping, idle_timeout, .. } = self;
         tokio::select! {

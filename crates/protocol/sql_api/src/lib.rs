@@ -1,4 +1,4 @@
-//! The SQL door: the PostgreSQL wire protocol.
+//! The SQL API: the PostgreSQL wire protocol.
 //!
 //! A connection is one task: it reads a message, has the engine's session do what it says, and writes the answer. Nobody waits for
 //! an answer that lies in a buffer: before the task waits for anything, what it has to say is sent. What a statement waits for

@@ -1,8 +1,8 @@
-//! What a message must look like before pgwire decodes it: its decoder takes the lengths inside a message at their word.
+//! Validates messages before pgwire decodes them, because its decoder trusts the lengths inside a message.
 
 use thiserror::Error;
 
-/// What is wrong with a message.
+/// The reason why a message is malformed.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum Misshapen {
     #[error("unknown message type {0:?}")]
@@ -17,7 +17,7 @@ pub enum Misshapen {
     Negative(char),
 }
 
-/// `body` is what stands behind the length.
+/// `body` is the part after the length field.
 pub fn check(kind: u8, body: &[u8]) -> Result<(), Misshapen> {
     let mut rest = Rest { kind: kind.into(), body };
     match kind {

@@ -1,4 +1,4 @@
-//! What is counted of this door.
+//! Metrics of the SQL listener.
 
 use metrics::{Counter, Gauge, counter, gauge};
 

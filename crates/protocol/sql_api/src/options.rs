@@ -1,27 +1,27 @@
-//! What an operator can set about this door, and its limits.
+//! Options and limits of the SQL listener.
 
 use std::time::Duration;
 
-/// Limits of the SQL door.
+/// Limits of the SQL listener.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Connections served at once; a further one is told so and closed.
+    /// Maximum concurrent connections. Further connections receive an error and are closed.
     pub connections_max: usize,
     /// Largest message a client may send.
     pub message_bytes_max: usize,
-    /// A client that sends nothing, or takes nothing of an answer, for so long is cut off.
+    /// A client is disconnected if it sends nothing, or reads nothing of a response, for this long.
     pub idle_timeout: Duration,
-    /// How long a connection may take to say who it is.
+    /// How long a connection may take to complete startup.
     pub startup_timeout: Duration,
-    /// Prepared statements of one connection.
+    /// Maximum prepared statements per connection.
     pub statements_max: usize,
-    /// Portals of one connection.
+    /// Maximum portals per connection.
     pub portals_max: usize,
-    /// Streams of server-sent events at once.
+    /// Maximum concurrent streams of server-sent events.
     pub subscribers_max: usize,
-    /// Silence after which such a stream gets a comment, so that proxies keep it.
+    /// An event stream that is idle for this long gets a comment, so that proxies keep it open.
     pub keep_alive: Duration,
-    /// How long connections may take to hear that the server stops.
+    /// How long to wait for connections to close at shutdown.
     pub shutdown_grace: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! What goes to a client: gathered in a buffer, sent before anything is waited for.
+//! Buffered output to a client, flushed before any wait.
 
 use bytes::BytesMut;
 use pgwire::messages::PgWireBackendMessage;
@@ -6,9 +6,9 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use crate::termination::{End, Failure};
 
-/// So much is gathered before it is sent.
+/// The buffer is flushed at this size.
 const FULL_BYTES: usize = 64 * 1024;
-/// An empty buffer larger than this is given back.
+/// An empty buffer larger than this is freed.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
 /// The writing half of a connection.
@@ -28,7 +28,7 @@ impl<W: AsyncWrite + Unpin> Output<W> {
         message.encode(&mut self.buffer).map_err(|error| End::protocol(error.to_string()).into())
     }
 
-    /// For who writes messages himself, whole ones.
+    /// Direct access to the buffer. The caller must write complete messages.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
@@ -41,7 +41,7 @@ impl<W: AsyncWrite + Unpin> Output<W> {
         self.buffer.is_empty()
     }
 
-    /// Sends everything. If the wait is given up, what wasn't sent is still there.
+    /// Sends the buffer. Cancel safe: unsent bytes stay buffered.
     pub async fn flush(&mut self) -> Result<(), End> {
         self.socket.write_all_buf(&mut self.buffer).await?;
         if self.buffer.capacity() > KEPT_BYTES_MAX {

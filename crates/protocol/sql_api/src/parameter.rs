@@ -1,4 +1,4 @@
-//! Parameters as clients bind them: text or binary of a PostgreSQL type, to the value the engine is given.
+//! Decodes bound parameters from PostgreSQL's text and binary formats into engine values.
 
 mod array;
 mod binary;
@@ -16,14 +16,14 @@ use crate::data_row::Format;
 
 pub use decimal::fit_decimal;
 
-/// SQLSTATE for a text that is no value of its type.
+/// SQLSTATE for an invalid text representation.
 const INVALID_TEXT: &str = "22P02";
-/// SQLSTATE for binary bytes that are none.
+/// SQLSTATE for an invalid binary representation.
 const INVALID_BINARY: &str = "22P03";
-/// SQLSTATE for a value that a type has no room for.
+/// SQLSTATE for a value that is out of range for its type.
 const OUT_OF_RANGE: &str = "22003";
 
-/// What a client says of one parameter.
+/// One parameter as sent by the client.
 #[derive(Clone, Copy, Debug)]
 pub struct Bound<'a> {
     pub pg_type: &'a Type,
@@ -32,7 +32,7 @@ pub struct Bound<'a> {
     pub bytes: Option<&'a [u8]>,
 }
 
-/// `wanted` is what the engine said it takes the parameter for.
+/// `wanted` is the parameter type that the engine expects.
 pub fn decode(bound: Bound<'_>, wanted: &DataType, time_zone: &str) -> Result<ScalarValue, SqlError> {
     let Some(bytes) = bound.bytes else {
         return Ok(ScalarValue::try_from(wanted).unwrap_or(ScalarValue::Null));

@@ -1,4 +1,4 @@
-//! Rows on their way to a client, as many at a time as it asks for.
+//! Sends result rows to a client, up to the requested number at a time.
 
 use std::fmt;
 
@@ -23,12 +23,12 @@ pub struct Rows {
     tag: RowsTag,
 }
 
-/// How far a portal came.
+/// The outcome of fetching from a portal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// As many rows as were asked for; there may be more.
     Suspended,
-    /// That many rows, and no more come.
+    /// The result is complete after this many rows.
     Complete(usize),
 }
 
@@ -41,7 +41,7 @@ impl Rows {
         self.tag
     }
 
-    /// Sends at most `max` rows. Before it waits for more it sends what it has.
+    /// Sends at most `max` rows. Flushes before waiting for more.
     pub async fn send<R, W>(
         &mut self,
         guard: &mut Guard<R>,

@@ -14,14 +14,14 @@ use crate::portal::Rows;
 /// A statement, parsed and described.
 #[derive(Debug)]
 pub struct Prepared {
-    /// `None`: nothing but spaces and comments.
+    /// `None` if the text contains only whitespace and comments.
     pub statement: Option<Statement>,
     pub parameters: Vec<Parameter>,
     /// `None`: it returns no rows.
     pub schema: Option<SchemaRef>,
 }
 
-/// What a parameter is for the client and for the engine.
+/// A parameter's type on the wire and in the engine.
 #[derive(Clone, Debug)]
 pub struct Parameter {
     pub pg_type: Type,
@@ -48,7 +48,7 @@ pub enum PortalState {
     Done,
 }
 
-/// By name; the unnamed one has the empty name and is replaced without being closed.
+/// Statements or portals by name. The unnamed one has the empty name and can be replaced without being closed.
 #[derive(Debug)]
 pub struct Named<T> {
     entries: HashMap<String, T>,
@@ -56,7 +56,7 @@ pub struct Named<T> {
     words: Words,
 }
 
-/// How errors call it.
+/// The noun and SQLSTATE codes to use in errors.
 #[derive(Clone, Copy, Debug)]
 struct Words {
     noun: &'static str,
@@ -79,7 +79,7 @@ impl Named<Portal> {
 }
 
 impl<T> Named<T> {
-    /// Whether one more of that name may be added; looked at before the work of making it.
+    /// Checks that an item with this name can be added, before the cost of creating it.
     pub fn check_free(&self, name: &str) -> Result<(), SqlError> {
         let Words { noun, duplicate, .. } = self.words;
         if !name.is_empty() && self.entries.contains_key(name) {

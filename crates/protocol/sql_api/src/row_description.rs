@@ -1,4 +1,4 @@
-//! What the columns of a result are called and of which type they are.
+//! The names and types of result columns.
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_value::{type_modifier, type_of_field, type_size};
@@ -8,7 +8,7 @@ use postgres_types::Type;
 
 use crate::data_row::Format;
 
-/// Formats are text where `formats` says nothing.
+/// Columns with no entry in `formats` use text format.
 pub fn row_description(schema: &SchemaRef, formats: &[Format]) -> PgWireBackendMessage {
     let fields = schema.fields().iter().enumerate().map(|(at, field)| {
         let pg_type = type_of_field(field);
@@ -23,7 +23,7 @@ pub fn row_description(schema: &SchemaRef, formats: &[Format]) -> PgWireBackendM
     PgWireBackendMessage::RowDescription(RowDescription::new(fields.collect()))
 }
 
-/// The types of the columns, to tell whether a result is what was described.
+/// The column types, used to check that a result matches its description.
 pub fn types(schema: &SchemaRef) -> Vec<Type> {
     schema.fields().iter().map(|field| type_of_field(field)).collect()
 }

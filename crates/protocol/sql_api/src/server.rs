@@ -16,7 +16,7 @@ use crate::meter::Meter;
 use crate::options::Options;
 use crate::termination::End;
 
-/// The SQL door of a node, bound and not yet accepting.
+/// A node's SQL listener, bound but not yet accepting.
 pub struct Server {
     listener: Listener,
     shared: Shared,
@@ -38,7 +38,7 @@ impl Server {
         self.listener.local_addr()
     }
 
-    /// Serves until `shutdown` resolves; then every client is told, and what it runs ends.
+    /// Serves until `shutdown` resolves, then notifies all clients and ends their statements.
     pub async fn run(self, shutdown: impl Future<Output = ()>) {
         let open = self.listener.accept_until(&self.shared, shutdown).await;
         self.stop.send_replace(true);

@@ -1,4 +1,4 @@
-//! The simple protocol: a text with statements, answered one after the other.
+//! The simple query protocol: executes the statements of a query string in order.
 
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::response::EmptyQueryResponse;
@@ -12,7 +12,7 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    /// A mistake in the text of any statement keeps all of them from being executed; one that fails keeps those after it.
+    /// A syntax error in any statement prevents all of them from running. An execution error skips the remaining ones.
     pub(crate) async fn query(&mut self, text: &str) -> Result<(), Failure> {
         self.statements.remove("");
         self.portals.remove("");

@@ -1,4 +1,4 @@
-//! How a connection begins: refusing encryption, cancel requests, and who the client is.
+//! Connection startup: declines encryption, handles cancel requests and identifies the client.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::frame::Input;
 use crate::output::Output;
 use crate::termination::{End, Failure};
 
-/// PostgreSQL's own limit on what comes before a client is known.
+/// PostgreSQL's limit on the size of a startup packet.
 const PACKET_BYTES_MAX: usize = 10_000;
 /// Requests for encryption before the startup packet; a client asks once for each kind.
 const NEGOTIATIONS_MAX: usize = 3;
@@ -20,19 +20,19 @@ const CANCEL_REQUEST: u32 = 80_877_102;
 const SSL_REQUEST: u32 = 80_877_103;
 const GSSENC_REQUEST: u32 = 80_877_104;
 const MAJOR: u32 = 3;
-/// 3.0, as the whole number that clients read.
+/// Protocol version 3.0, in its integer encoding.
 const NEWEST: i32 = 3 << 16;
-/// Options of the protocol itself begin so; there are none that this door knows.
+/// The prefix of protocol options. None are supported.
 const PROTOCOL_OPTION: &str = "_pq_.";
 
-/// What a new connection is.
+/// The kind of a new connection.
 #[derive(Debug)]
 pub enum Arrival {
     Cancel { process: i32, secret: i32 },
     Client(Client),
 }
 
-/// Who connects, and what it wants set.
+/// The client's identity and requested settings.
 #[derive(Debug, Default)]
 pub struct Client {
     pub user: String,
@@ -56,7 +56,8 @@ where
         };
         let code = packet.try_get_u32().map_err(|_| End::protocol("the startup packet has no protocol version"))?;
         match code {
-            // Encryption comes with the security of the other doors; until then clients go on without.
+            // Encryption will be added together with security for the other listeners. Until then, clients continue
+            // unencrypted.
             SSL_REQUEST | GSSENC_REQUEST => {
                 output.buffer().put_u8(b'N');
                 output.flush().await?;
@@ -100,7 +101,7 @@ fn parameters(packet: &BytesMut) -> Result<BTreeMap<String, String>, End> {
     Ok(parameters)
 }
 
-/// A client that wants a newer version or options is told which there are, and goes on with 3.0.
+/// If the client requests a newer version or protocol options, reports what is supported and continues with 3.0.
 fn negotiate<W: AsyncWrite + Unpin>(
     minor: u32,
     parameters: &BTreeMap<String, String>,
@@ -133,7 +134,7 @@ fn client(mut parameters: BTreeMap<String, String>) -> Result<Client, Failure> {
     Ok(Client { user, database, application, settings })
 }
 
-/// `-c name=value` and `--name=value`, as libpq's `options` has them; a backslash keeps a blank.
+/// Parses `-c name=value` and `--name=value` from libpq's `options`. A backslash escapes a space.
 fn command_line_settings(options: &str) -> Vec<(String, String)> {
     let mut words = vec![String::new()];
     let mut chars = options.chars();

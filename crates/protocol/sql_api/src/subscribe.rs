@@ -1,7 +1,8 @@
 //! `GET /sql/subscribe?query=…`: the changes of a query's answer as server-sent events.
 //!
-//! A change is a message `{"lsn": 7, "diff": 1, "row": {…}}`. When all changes up to an LSN have been told, a message `progress` says so,
-//! and only that has an id, so that who comes again with `last-event-id` goes on where nothing is missed and nothing is told twice.
+//! Each change is a message `{"lsn": 7, "diff": 1, "row": {…}}`. A `progress` message follows once all changes up to an
+//! LSN have been sent. Only progress messages have an id, so a client that reconnects with `last-event-id` resumes
+//! without gaps or duplicates.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -41,7 +42,7 @@ struct Api {
     stopping: watch::Receiver<bool>,
 }
 
-/// Without a fallback, so that others can be merged with it.
+/// The router has no fallback, so it can be merged with others.
 pub fn routes(sql: Sql, options: Options, stopping: watch::Receiver<bool>) -> Router {
     let subscribers = Arc::new(Semaphore::new(options.subscribers_max));
     let api = Api { sql, options: Arc::new(options), subscribers, meter: Meter::new(), stopping };
@@ -88,7 +89,7 @@ async fn open(api: &Api, parameters: &HashMap<String, String>, headers: &HeaderM
     })
 }
 
-/// A query may come as it would be typed into a shell, SUBSCRIBE and all, or as the SELECT alone.
+/// Accepts a complete SUBSCRIBE statement or only its SELECT.
 fn statement(parameters: &HashMap<String, String>, headers: &HeaderMap) -> Result<String, SqlError> {
     const KNOWN: [&str; 4] = ["query", "from", "token", "time_zone"];
     if let Some(unknown) = parameters.keys().find(|name| !KNOWN.contains(&name.as_str())) {
@@ -111,7 +112,7 @@ fn statement(parameters: &HashMap<String, String>, headers: &HeaderMap) -> Resul
     let begins_with = |word: &str| query.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word));
     Ok(match begins_with("subscribe") {
         true => format!("{query}{from}"),
-        // The line end ends a comment that the query may end with.
+        // The newline terminates any trailing comment in the query.
         false => format!("SUBSCRIBE ({query}\n) WITH (SNAPSHOT, PROGRESS){from}"),
     })
 }
@@ -132,7 +133,7 @@ fn respond(subscriber: Subscriber) -> Response {
     let head = [
         (header::CONTENT_TYPE.as_str(), "text/event-stream"),
         (header::CACHE_CONTROL.as_str(), "no-store"),
-        // Proxies that gather answers would hold back what is live.
+        // A buffering proxy would delay live changes.
         ("x-accel-buffering", "no"),
     ];
     (head, Body::from_stream(chunks)).into_response()
@@ -175,7 +176,7 @@ struct Subscriber {
 }
 
 impl Subscriber {
-    /// What comes next; waits for it. `None` at the end.
+    /// Waits for the next chunk. Returns `None` at the end.
     async fn next_chunk(&mut self) -> Option<Bytes> {
         if self.is_over {
             return None;
@@ -213,14 +214,14 @@ impl Subscriber {
         Some(out.freeze())
     }
 
-    /// Without a difference it is progress.
+    /// A row without a diff is a progress message.
     fn push(out: &mut BytesMut, lsn: i64, diff: Option<i64>, rows: &JsonRows, row: usize) -> Result<(), SqlError> {
         let Some(diff) = diff else {
             out.put_slice(format!("event: progress\nid: {lsn}\ndata: {{\"lsn\":{lsn}}}\n\n").as_bytes());
             return Ok(());
         };
         out.put_slice(format!("data: {{\"lsn\":{lsn},\"diff\":{diff},\"row\":").as_bytes());
-        // JSON as it is stored may have line ends between its tokens, which would end the field.
+        // Stored JSON may have newlines between tokens, which would end the field.
         let object = rows.object(row).map_err(|error| sql_error(&error))?;
         out.extend(object.bytes().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }));
         out.put_slice(b"}\n\n");

@@ -1,4 +1,4 @@
-//! Why a connection ends, and what stops a statement short of that.
+//! Reasons for ending a connection, and failures that only end a statement.
 
 use std::io;
 
@@ -32,7 +32,7 @@ impl End {
         Self::Protocol { what: what.into() }
     }
 
-    /// The last words to the client, if it listens.
+    /// The final error to send to the client, if any.
     pub fn last_words(&self) -> Option<SqlError> {
         Some(match self {
             Self::Terminated | Self::Left | Self::Io(_) => return None,
@@ -47,10 +47,10 @@ impl End {
     }
 }
 
-/// What a step of a connection fails with.
+/// The failure of one step of a connection.
 #[derive(Debug)]
 pub enum Failure {
-    /// The statement fails, the connection goes on.
+    /// The statement fails and the connection stays open.
     Statement(SqlError),
     End(End),
 }
@@ -79,7 +79,7 @@ impl From<EncodeError> for Failure {
     }
 }
 
-/// Which SQLSTATE a value has that can't be written.
+/// Maps an encoding error to its SQLSTATE.
 pub fn sql_error(error: &EncodeError) -> SqlError {
     let sqlstate = match error {
         EncodeError::OutOfRange { .. } => "22003",

@@ -1,4 +1,4 @@
-//! The door over a pipe, without a socket: hostile bytes, and what every client relies on.
+//! Tests of the protocol over a pipe: malformed input and behavior that clients rely on.
 
 mod harness;
 mod hostile;

@@ -20,7 +20,7 @@ pub enum Isolation {
     Committed,
 }
 
-/// Where the batches end that a reader may have.
+/// The end of the batches readable at this isolation level.
 pub(crate) fn until(tail: &Tail, isolation: Isolation) -> Offset {
     match isolation {
         Isolation::Uncommitted => Offset(i64::MAX),

@@ -51,23 +51,23 @@ impl ShardHandle {
 
     /// Waits until reads see `lsn`.
     pub async fn wait_applied(&self, lsn: Lsn) {
-        // An error means that nothing will be applied any more: whoever waits has a time limit of its own.
+        // An error means that nothing more will be applied. Callers have their own timeouts.
         if self.posted.applied().wait_for(|applied| *applied >= lsn).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// What is defined in SQL, as of now.
+    /// The current SQL definitions.
     pub fn definitions(&self) -> Arc<Definitions> {
         Arc::clone(&self.posted.definitions().borrow())
     }
 
-    /// What is defined in SQL, and its changes.
+    /// Watches the SQL definitions.
     pub fn watch_definitions(&self) -> watch::Receiver<Arc<Definitions>> {
         self.posted.definitions()
     }
 
-    /// The last entry that reads see, and its changes.
+    /// Watches the LSN of the last entry visible to reads.
     pub fn watch_applied(&self) -> watch::Receiver<Lsn> {
         self.posted.applied()
     }
@@ -81,12 +81,12 @@ impl ShardHandle {
         }))
     }
 
-    /// The partition as apply shows it, for whoever maintains its files.
+    /// The partition's shared state, for services that maintain its files.
     pub fn log(&self, id: PartitionId) -> Option<Arc<PartitionLog>> {
         self.posted.log(id)
     }
 
-    /// About how many bytes the partition takes: its files, and what isn't in them yet.
+    /// Approximate size of the partition in bytes, in files and in memory.
     pub fn partition_bytes(&self, id: PartitionId) -> Option<u64> {
         let log = self.posted.log(id)?;
         let files = self.files.get(id);
@@ -99,7 +99,7 @@ impl ShardHandle {
         Some(in_files + in_memory)
     }
 
-    /// Made before looking, awaited after it: no change in between is missed.
+    /// Create the watch before reading and await it afterwards, so that no change is missed.
     pub fn watch(&self, partitions: &[PartitionId]) -> Watch {
         Watch::new(partitions.iter().filter_map(|id| self.posted.log(*id)))
     }
@@ -113,12 +113,12 @@ impl ShardHandle {
         self.posted.unstable_offsets(group)
     }
 
-    /// Looks at the transactional ids. Writes wait while `look` runs: keep it short.
+    /// Calls `look` with the transactional ids. Writes are blocked meanwhile, so keep it short.
     pub fn look_at_transactions<T>(&self, look: impl FnOnce(&Transactions) -> T) -> T {
         self.posted.look_at_transactions(look)
     }
 
-    /// The partition's producers that are remembered, with what each did last.
+    /// The partition's known producers, with their latest batches.
     pub fn producers(&self, id: PartitionId) -> Option<Vec<(ProducerId, ProducerWindow)>> {
         Some(self.posted.log(id)?.producers())
     }
@@ -128,17 +128,17 @@ impl ShardHandle {
         self.posted.groups()
     }
 
-    /// What a share group has kept of a partition.
+    /// The stored state of a share group for one partition.
     pub fn share_partition(&self, group: &GroupId, partition: PartitionId) -> Option<SharePartitionState> {
         self.posted.share_partition(group, partition)
     }
 
-    /// What a share group has kept, by partition.
+    /// The stored state of a share group, by partition.
     pub fn share_group(&self, group: &GroupId) -> Option<SharePartitions> {
         self.posted.share_group(group)
     }
 
-    /// Every share group that has kept something.
+    /// Every share group with stored state.
     pub fn share_groups(&self) -> Vec<GroupId> {
         self.posted.share_groups()
     }
@@ -153,7 +153,7 @@ impl ShardHandle {
         self.posted.groups_with_configs()
     }
 
-    /// The files of the partitions themselves, for whoever maintains them.
+    /// The partition files, for services that maintain them.
     pub fn files(&self) -> &Arc<PartitionStore> {
         &self.files
     }
@@ -163,12 +163,12 @@ impl ShardHandle {
         self.posted.streams()
     }
 
-    /// Every persistent subscription, by name, as its engine put it.
+    /// Every persistent subscription by name, as its engine stored it.
     pub fn subscriptions(&self) -> Vec<(String, Bytes)> {
         self.posted.subscriptions()
     }
 
-    /// How far a source has come; before its first step if it has taken none.
+    /// The progress of a source; step 0 if it has none yet.
     pub fn source_progress(&self, source: &str) -> Progress {
         self.posted.source_progress(source)
     }

@@ -1,8 +1,8 @@
-//! What of the log is visible at one LSN.
+//! The part of the log that is visible at one LSN.
 //!
-//! A record is visible at a cut if its offset is below its partition's end there, it is no control record, and if it is of a
-//! transaction, that transaction is neither open at the cut nor aborted. So a transaction is visible whole from the LSN on at which
-//! it ends, also while an older one is open.
+//! A record is visible at a cut if it is below its partition's end at that cut, is not a control record, and does not
+//! belong to a transaction that is aborted or open at the cut. A transaction therefore becomes fully visible at the LSN
+//! of its commit, even while an older one is open.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ const FORMAT_VERSION: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     pub lsn: Lsn,
-    /// When the last entry was proposed that changed a partition at or before it; none where that isn't known any more.
+    /// Proposal time of the last entry up to this LSN that changed a partition, if still known.
     pub time: TimestampMs,
     partitions: Arc<Cuts>,
 }
 
 impl Cut {
-    /// Before everything.
+    /// The cut before the first entry.
     pub fn empty() -> Self {
         Self { lsn: Lsn(0), time: TimestampMs::NONE, partitions: Arc::default() }
     }
@@ -36,7 +36,7 @@ impl Cut {
         Self { lsn, time, partitions: Arc::new(partitions) }
     }
 
-    /// `None`: the partition wasn't there, or nothing was said of it.
+    /// `None` if the partition did not exist or is not part of this cut.
     pub fn partition(&self, id: PartitionId) -> Option<&PartitionCut> {
         self.partitions.get(&id)
     }
@@ -53,7 +53,7 @@ impl Cut {
         self.partitions.range(range).map(|(id, cut)| (*id, cut))
     }
 
-    /// The same cut, saying nothing of other partitions than these.
+    /// The same cut, restricted to these partitions.
     pub fn of(&self, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
         let found = |id| self.partition(id).map(|cut| (id, cut.clone()));
         Self::new(self.lsn, self.time, partitions.into_iter().filter_map(found).collect())
@@ -112,13 +112,13 @@ impl ShardHandle {
         self.cut_at(lsn)
     }
 
-    /// The oldest and the latest LSN as of which [`Self::cut_at`] tells.
+    /// The oldest and the latest LSN available to [`Self::cut_at`].
     pub fn cut_range(&self) -> (Lsn, Lsn) {
         self.posted.look_at_steps(|steps| steps.range())
     }
 
-    /// Cuts after `lsn` that say what `topics` are: one for every LSN at which one of them changed, oldest first, at most `max`.
-    /// `None`: what was just after `lsn` is no longer remembered; go on from [`Self::cut_of`].
+    /// Cuts of `topics` after `lsn`: one per LSN at which any of them changed, oldest first, at most `max`. `None` if
+    /// the history after `lsn` is no longer available; continue from [`Self::cut_of`].
     pub fn cuts_after(&self, lsn: Lsn, topics: &[TopicId], max: usize) -> Option<Vec<Cut>> {
         let (mut partitions, changes) = self.posted.look_at_steps(|steps| {
             let (oldest, latest) = steps.range();

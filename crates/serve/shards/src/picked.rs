@@ -1,7 +1,7 @@
-//! Records picked one by one, here and there, by their offsets.
+//! Random access to individual records by offset.
 //!
-//! Of a batch only the records asked for are read; those before them are passed over by their lengths. What was read last stays,
-//! since whoever reads a stream or `$all` mostly wants its neighbours next.
+//! Only the requested records of a batch are parsed; earlier ones are skipped by length. The most recent data is
+//! cached, because readers of a stream or `$all` usually want adjacent records next.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -13,12 +13,12 @@ use daybook_types::{Offset, PartitionId};
 use crate::handle::ShardHandle;
 use crate::records::ReadError;
 
-/// Read at once where neighbours are wanted.
+/// Read size for sequential access.
 const RUN_BYTES: usize = 256 * 1024;
-/// Partitions of which something stays.
+/// Maximum number of partitions with cached data.
 const PARTITIONS_MAX: usize = 64;
 
-/// Picks records of one shard. Holds some of what it read, so make it for one read and drop it.
+/// Reads individual records of one shard. It caches data, so use it for one read and then drop it.
 #[derive(Debug)]
 pub struct RecordPicker<'a> {
     shard: &'a ShardHandle,
@@ -27,11 +27,11 @@ pub struct RecordPicker<'a> {
 
 #[derive(Debug, Default)]
 struct Picked {
-    /// The batch last looked into.
+    /// The most recently opened batch.
     open: Option<OpenBatch>,
-    /// Batches read from files and not looked into yet.
+    /// Batches read from files but not opened yet.
     ahead: Vec<Batch>,
-    /// The offsets that were read from files: those in no batch have none any more.
+    /// The offset range read from files. Offsets in it that no batch contains were removed.
     covered: Range<Offset>,
     /// The offset after the last record picked.
     expected: Option<Offset>,
@@ -47,7 +47,7 @@ struct Batch {
 #[derive(Debug)]
 struct OpenBatch {
     span: Range<Offset>,
-    /// All its records, to begin again from.
+    /// All records of the batch, for restarting from its beginning.
     whole: Records,
     /// Those from `next` on.
     left: Records,
@@ -59,7 +59,7 @@ impl<'a> RecordPicker<'a> {
         Self { shard, partitions: HashMap::new() }
     }
 
-    /// The record at `offset`; `None` if the log has it no more. Blocks where it lies in a file.
+    /// The record at `offset`; `None` if it was removed. Blocks if the record is in a file.
     pub fn pick(&mut self, partition: PartitionId, offset: Offset) -> Result<Option<Record>, ReadError> {
         if self.partitions.len() >= PARTITIONS_MAX && !self.partitions.contains_key(&partition) {
             self.partitions.clear();
@@ -118,7 +118,8 @@ impl OpenBatch {
     }
 }
 
-/// Batches from the one that holds `offset` on, and the offset after them: that one alone, or many where neighbours are wanted.
+/// Reads the batch that holds `offset` and, for sequential access, the following ones. Also returns the offset after
+/// them.
 fn read_ahead(
     shard: &ShardHandle,
     partition: PartitionId,

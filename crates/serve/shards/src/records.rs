@@ -24,7 +24,7 @@ pub struct Fetched {
     pub end_offset: Offset,
     /// Last stable offset.
     pub stable_offset: Offset,
-    /// The offset after the last batch here; the asked one if there is none.
+    /// The offset after the last returned batch, or the requested offset if there is none.
     pub next_offset: Offset,
 }
 
@@ -79,7 +79,7 @@ impl ShardHandle {
         self.read_isolated(id, from, bytes_max, at_least_one, Isolation::Uncommitted)
     }
 
-    /// [`Self::read`] for a reader of some isolation. Nothing is an answer: at the end, or where what follows isn't stable.
+    /// [`Self::read`] with an isolation level. The result is empty at the end, or if the next records are not stable.
     pub fn read_isolated(
         &self,
         id: PartitionId,
@@ -91,7 +91,7 @@ impl ShardHandle {
         self.read_until(id, from, bytes_max, at_least_one, |tail| until(tail, isolation))
     }
 
-    /// [`Self::read`] of batches that begin below `below`, and at least of one.
+    /// Like [`Self::read`], for batches that begin below `below`. The first batch is returned even if it is too large.
     pub(crate) fn read_below(
         &self,
         id: PartitionId,
@@ -142,7 +142,7 @@ impl ShardHandle {
                 }
                 return Ok(fetched);
             }
-            // Files end before `from`, and it was not in memory: a gap before the tail. Look there.
+            // `from` is after the files and not in memory, so it is in a gap before the tail. Read from the tail.
             let memory_start = log.look(|tail| tail.memory_start);
             if memory_start <= from {
                 continue;
@@ -198,13 +198,13 @@ impl ShardHandle {
         if found.is_some() {
             return Ok(found);
         }
-        // That record went: the latest of what is left, by files and by memory.
+        // That record was deleted. Search the remaining records in files and in memory.
         let in_files = self.files.get(id).map(|files| files.max_timestamp(start)).transpose()?.flatten();
         let left = |batch: &&TailBatch| batch.next_offset > start;
         let batches = log.look(|tail| tail.batches.iter().filter(left).cloned().collect::<Vec<_>>());
         let latest = batches.iter().map(|batch| batch.max_timestamp).max();
         let in_memory = latest.map(|latest| first_at(&batches, start, latest)).transpose()?.flatten();
-        // The earlier one of equals.
+        // On a tie, prefer the earlier record.
         let is_later = |memory: &(Offset, TimestampMs)| in_files.is_none_or(|(_, timestamp)| memory.1 > timestamp);
         Ok(in_memory.filter(is_later).or(in_files))
     }
@@ -224,7 +224,7 @@ impl ShardHandle {
 }
 
 impl Fetched {
-    /// All of it in one piece of memory. May read files.
+    /// Copies all batches into one buffer. May read files.
     pub fn to_bytes(&self) -> Result<Bytes, ReadError> {
         let mut whole = BytesMut::with_capacity(self.bytes);
         for piece in &self.pieces {
@@ -236,7 +236,7 @@ impl Fetched {
         Ok(whole.freeze())
     }
 
-    /// Batches as they are sent: their first bytes are the log's, the rest is what the producer sent, shared.
+    /// Adds batches in wire format: the first bytes are set by the log, and the rest shares the producer's buffer.
     fn add_memory(&mut self, batches: &[TailBatch]) {
         let Some(last) = batches.last() else { return };
         let copied: usize = batches

@@ -82,7 +82,8 @@ fn action() -> impl Strategy<Value = Action> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever the two cuts: what is visible at the later one is what was visible at the earlier one, and what came in between.
+    /// For any two cuts, the records visible at the later one are those visible at the earlier one plus those in
+    /// between.
     #[test]
     fn between_two_cuts_comes_what_one_has_and_the_other_has_not(
         actions in proptest::collection::vec(action(), 1..40), first: prop::sample::Index, second: prop::sample::Index

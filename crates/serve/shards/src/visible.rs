@@ -9,7 +9,7 @@ use thiserror::Error;
 use crate::handle::ShardHandle;
 use crate::records::ReadError;
 
-/// What one step of [`VisibleRecords`] reads from the log, about.
+/// Approximate bytes read per step of [`VisibleRecords`].
 const CHUNK_BYTES: usize = 512 * 1024;
 
 #[derive(Debug, Error)]
@@ -32,22 +32,22 @@ impl From<BatchError> for VisibleError {
     }
 }
 
-/// Visible records in the order of their offsets, in chunks. Blocks where they lie in files. Ends after the first error.
+/// Visible records in offset order, in chunks. Blocks when reading files. Ends after the first error.
 #[derive(Debug)]
 pub struct VisibleRecords {
     shard: ShardHandle,
     partition: PartitionId,
     from: PartitionCut,
     to: PartitionCut,
-    /// Transactions that were open at `from` and are no more at `to`.
+    /// Transactions that were open at `from` and have ended at `to`.
     ended: Vec<(ProducerId, Offset)>,
     next: Offset,
     is_ended: bool,
 }
 
 impl ShardHandle {
-    /// The records visible at `to` and not at `from`. Where the partition's start has moved up: from the beginning, they are those
-    /// that are left; from a cut further on it is an error.
+    /// The records visible at `to` but not at `from`. If some were trimmed, reading from the beginning returns the
+    /// remaining records, and reading from a later cut is an error.
     pub fn visible(&self, partition: PartitionId, from: &PartitionCut, to: &PartitionCut) -> VisibleRecords {
         let ended: Vec<_> = from.open.iter().filter(|open| !to.open.contains(open)).copied().collect();
         let first = ended.iter().map(|(_, first)| *first).min();
@@ -106,7 +106,7 @@ impl VisibleRecords {
             }
             self.add(&header, &bytes, &mut found)?;
         }
-        // Nothing there below the partition's end: what was there has been compacted away.
+        // An empty read below the partition's end means that compaction removed the records.
         self.next = if next > self.next { next } else { self.to.end };
         Ok(found)
     }
@@ -119,7 +119,8 @@ impl VisibleRecords {
         Ok(())
     }
 
-    /// Compaction removes records for the sake of later ones. Where these come after `to`, what was visible at `to` is gone.
+    /// Compaction removes records that later ones supersede. If the later ones are after `to`, the state at `to` is
+    /// lost.
     fn check_compaction(&self) -> Result<(), VisibleError> {
         let log = self.shard.log(self.partition).ok_or(ReadError::UnknownPartition { partition: self.partition })?;
         let bounds = log.look(|tail| tail.compaction);
@@ -138,7 +139,7 @@ impl VisibleRecords {
         }
         let is_transactional = header.is_transactional();
         let producer = header.producer_id;
-        // A batch is of one transaction, so what holds for its first record holds for all.
+        // A batch belongs to one transaction, so checking its first record is enough.
         if is_transactional && !self.shard.is_committed(self.partition, &self.to, producer, header.base_offset) {
             return Ok(());
         }

@@ -17,7 +17,8 @@ impl Watch {
         watch
     }
 
-    /// Resolves when records came, or a partition went, since the watch was made. For the next change make a new watch.
+    /// Resolves once records were appended or a partition was deleted after the watch was created. Create a new watch
+    /// for the next change.
     pub async fn changed(&mut self) {
         self.appearance.appeared().await;
     }

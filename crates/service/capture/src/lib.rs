@@ -1,7 +1,8 @@
-//! Sources at work: what is defined in the log as a source is captured, and each step is one entry of the log, with the progress in it.
+//! Runs the sources that are defined in the log. Each capture step becomes one log entry, which includes the progress
+//! of the source.
 //!
-//! Invariant: records, events and progress of a step are there together or not at all, and the upstream database is told that it may forget
-//! only what is applied here. So a crash anywhere loses nothing and repeats nothing.
+//! Invariant: the records, events and progress of a step are written atomically, and only applied steps are confirmed
+//! to the upstream database. A crash at any point therefore loses nothing and duplicates nothing.
 
 mod error;
 mod meter;

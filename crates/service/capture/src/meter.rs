@@ -1,4 +1,4 @@
-//! What of sources is measured. The distance to the database is in bytes of its log.
+//! Metrics of sources. Lag is measured in bytes of the upstream WAL.
 
 use daybook_postgres::Step;
 use daybook_source::SourceStatus;

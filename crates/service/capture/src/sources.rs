@@ -1,4 +1,4 @@
-//! All sources of a shard: a task each, as the log defines them.
+//! Runs one task for each source that is defined in the log of a shard.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,12 +20,12 @@ use tracing::error;
 use crate::task::Task;
 use crate::writer::topic;
 
-/// A query can block a thread for as long as upstream transactions take; others must go on.
+/// A query can block a thread until upstream transactions end; other sources must continue meanwhile.
 const THREADS: usize = 4;
 /// How long a source may take to end.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);
 
-/// Clones are cheap; all are one.
+/// A handle to the running sources. Clones are cheap and share the same state.
 #[derive(Clone)]
 pub struct Sources {
     inner: Arc<Inner>,
@@ -70,7 +70,7 @@ impl Sources {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Makes the log define these sources as they are given, if it doesn't.
+    /// Writes these source definitions to the log, unless it already has identical ones.
     pub async fn declare(&self, sources: Vec<SourceDefinition>) -> Result<(), SqlError> {
         for source in sources {
             let (kind, name, text, uses) = (DefinitionKind::Source, source.name.clone(), source.text(), Vec::new());
@@ -97,7 +97,7 @@ impl Service for Sources {
     }
 }
 
-/// A runtime can't be waited for where others run; what is left of it ends by itself.
+/// A runtime cannot be waited for from inside another runtime, so it shuts down in the background.
 impl Drop for Inner {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
@@ -167,7 +167,7 @@ impl Inner {
         });
     }
 
-    /// Ends a source's task; only then it is no longer known.
+    /// Stops the task of a source, and only then removes it from the running sources.
     async fn end(&self, name: &str) {
         let mut ending = None;
         self.running.send_if_modified(|all| {
@@ -188,7 +188,7 @@ impl Inner {
         });
     }
 
-    /// Runs what blocks its thread where that holds up nobody.
+    /// Runs blocking work on a thread where it does not delay other tasks.
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, CaptureError> + Send + 'static,
@@ -214,7 +214,7 @@ impl SourceControl for Sources {
     }
 
     async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError> {
-        // It still reads from its slot until it has ended.
+        // The source reads from its slot until its task has ended.
         let mut running = self.inner.running.subscribe();
         let ended = running.wait_for(|all| !all.contains_key(&source.name));
         let _ = tokio::time::timeout(ENDS_WITHIN, ended).await;

@@ -1,4 +1,4 @@
-//! One source at work, until it is told to stop: captured, written, and begun again after a fault.
+//! The task of one source: captures changes, writes them, and restarts after an error, until it is stopped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,18 +15,18 @@ use crate::error::Ended;
 use crate::meter::Meter;
 use crate::writer::{PendingStep, Writer, check};
 
-/// Steps that are on their way into the log. While they are, what comes next gathers into a larger one.
+/// Maximum number of steps proposed but not yet applied. Meanwhile, new changes accumulate into a larger step.
 const STEPS_IN_FLIGHT_MAX: usize = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Who worked this long had no part in the next fault.
+/// After running this long, a failure is treated as unrelated to earlier failures.
 const SOUND_AFTER: Duration = Duration::from_secs(60);
 
 pub(crate) struct Task {
     pub store: EventStore,
     pub source: Arc<SourceDefinition>,
     pub status: watch::Sender<SourceStatus>,
-    /// Becomes true, or its sender goes.
+    /// The task stops when this becomes true or its sender is dropped.
     pub stop: watch::Receiver<bool>,
 }
 
@@ -42,7 +42,7 @@ impl Task {
             let started = Instant::now();
             let Err(ended) = self.capture().await else { return };
             let (reason, remedy, stops) = match ended {
-                // The log takes nothing any more.
+                // The log is closed.
                 Ended::Propose(ProposeError::Closed | ProposeError::NotLeader) => return,
                 Ended::Capture(error) => (error.what, error.remedy, error.stops),
                 other => (other.to_string(), None, false),
@@ -71,11 +71,11 @@ impl Task {
     }
 
     async fn stopped(&mut self) {
-        // An error means that whoever could have said so is gone.
+        // An error means that the sender was dropped.
         let _ = self.stop.wait_for(|stops| *stops).await;
     }
 
-    /// Returns without an error only if it was told to stop; then everything it had proposed is decided.
+    /// Returns `Ok` only after a stop request; all of its proposals are then decided.
     async fn capture(&mut self) -> Result<(), Ended> {
         let mut writer = Writer::open(self.store.clone(), Arc::clone(&self.source)).await?;
         let mut capture = Capture::open(&self.source, &writer.progress(), self.status.clone())?;
@@ -114,7 +114,7 @@ impl Task {
     }
 }
 
-/// Tells the capture what is in the log.
+/// Reports to the capture which steps are stored in the log.
 async fn keep(
     mut answers: mpsc::Receiver<(Mark, PendingStep)>,
     keeper: Keeper,

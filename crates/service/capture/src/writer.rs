@@ -1,4 +1,4 @@
-//! Steps of a capture as commands of the log.
+//! Converts the steps of a capture into log commands.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -26,24 +26,24 @@ pub(crate) type PendingStep = Pending<Result<Advanced, AdvanceRefusal>>;
 pub(crate) struct Writer {
     store: EventStore,
     source: Arc<SourceDefinition>,
-    /// The last that was proposed.
+    /// The number of the last proposed step.
     step: u64,
-    /// That of the last step that wasn't open.
+    /// The progress of the last step that was not open.
     progress: Bytes,
     producer: TransactionalProducer,
     /// The next sequence number of the producer in each partition.
     sequences: HashMap<PartitionId, i32>,
-    /// Some of a transaction is written.
+    /// Whether a transaction is partly written.
     is_open: bool,
-    /// Topics that have got records from here.
+    /// Topics to which this writer has written records.
     written: HashSet<TopicId>,
 }
 
 impl Writer {
-    /// Goes on after the last step that the log has. What an open transaction had written is aborted.
+    /// Resumes after the last step in the log. Aborts a transaction that was left open.
     pub async fn open(store: EventStore, source: Arc<SourceDefinition>) -> Result<Self, Ended> {
         let transactional_id = TransactionalId::new(&format!("daybook.source.{}", source.name));
-        // It ends with its step, however long the upstream transaction is.
+        // No timeout: the transaction ends with its last step, however long the upstream transaction is.
         let init = InitProducer { transactional_id: transactional_id.clone(), timeout_ms: i32::MAX, expected: None };
         let ProducerIdAllocated { id, epoch } = store.shard().propose(init).await??;
         let kept = store.shard().source_progress(&source.name);
@@ -59,13 +59,13 @@ impl Writer {
         })
     }
 
-    /// How far the source had come.
+    /// The stored progress of the source.
     pub fn progress(&self) -> Bytes {
         self.progress.clone()
     }
 
-    /// Hands a step to the log; `None`: it is there already, and has brought the source no further. Steps are applied in the order in which
-    /// they are handed over; a refusal of one refuses all after it.
+    /// Proposes a step. Returns `None` if the step is already applied and did not advance the source. Steps are applied
+    /// in the order of the calls; if one is refused, all later ones are refused too.
     pub async fn write(&mut self, step: Step) -> Result<Option<PendingStep>, Ended> {
         let Step { records, events, is_open, progress, .. } = step;
         let mut appends = Vec::with_capacity(events.len());
@@ -80,7 +80,7 @@ impl Writer {
             let batches = batches.into_iter().map(|(partition, batch)| AppendBatch { partition, batch }).collect();
             return Ok(Some(self.advance(batches, appends, None).await?));
         }
-        // That all its records are taken must be known before the transaction ends.
+        // All records must be known to be accepted before the transaction is committed.
         self.is_open = is_open;
         let producer = self.producer.clone();
         let batches = self.batches(&records, Some(&producer)).await?.into_iter();
@@ -97,7 +97,8 @@ impl Writer {
         }
         if is_open {
             if !appends.is_empty() {
-                // Seen at once; should the transaction be taken anew, they are known by their ids.
+                // Events are visible immediately. If the transaction is captured again, their ids identify them as
+                // duplicates.
                 check(self.advance(Vec::new(), appends, None).await?.await?.answer)?;
             }
             return Ok(None);
@@ -124,7 +125,7 @@ impl Writer {
         Ok(self.store.shard().submit(advance).await?)
     }
 
-    /// Records by partition, each partition's in their order. In a transaction they are the producer's.
+    /// Groups records by partition, preserving their order. In a transaction the batches carry the producer's id.
     async fn batches(
         &mut self,
         records: &[Record],
@@ -180,7 +181,7 @@ impl Writer {
         Ok(done)
     }
 
-    /// Whether a topic has told something, or will have.
+    /// Whether a topic has records, or will have once pending steps are applied.
     fn has_records(&self, topic: &Topic) -> bool {
         let has_any = |index| {
             let id = PartitionId { topic: topic.id, index: PartitionIndex(index) };
@@ -204,14 +205,14 @@ impl Writer {
     }
 }
 
-/// The source's topic of that name, made if there is none.
+/// Returns the source's topic of that name, creating it if necessary.
 pub(crate) async fn topic(store: &EventStore, source: &SourceDefinition, name: &str) -> Result<Arc<Topic>, Ended> {
     let partitions = if name == source.description_topic() { 1 } else { source.partitions as i32 };
-    // What was true upstream stays: tables are made of it.
+    // Unlimited retention, because tables are derived from these records.
     Ok(store.shard().ensure_topic(&TopicName::new(name)?, partitions, &[("retention.ms", "-1")]).await?)
 }
 
-/// Whether all that was proposed was taken. An event that its stream refuses is told, and left out.
+/// Checks that all proposed commands were accepted. An event that its stream refuses is logged and skipped.
 pub(crate) fn check(answer: Result<Advanced, AdvanceRefusal>) -> Result<(), Ended> {
     for refusal in answer?.events.iter().filter_map(|event| event.as_ref().err()) {
         tracing::error!(%refusal, "an event of an outbox was refused by its stream");

@@ -1,4 +1,4 @@
-//! The thread that retains and compacts, and what it works with.
+//! The thread that runs retention and compaction, and its options.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use tokio::runtime::Handle;
 
 use crate::error::Broken;
 
-/// When to look, and how much to take.
+/// Check intervals and resource limits.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Between two looks at what is too old or too much, and before the first. Kafka's `log.retention.check.interval.ms`.
+    /// Time between retention checks, and before the first. Kafka's `log.retention.check.interval.ms`.
     pub retention_interval: Duration,
-    /// Between two looks at what is worth compacting, if nothing was. Kafka's `log.cleaner.backoff.ms`.
+    /// Time between compaction checks when there was nothing to compact. Kafka's `log.cleaner.backoff.ms`.
     pub compaction_interval: Duration,
     /// Read and written by compaction. Kafka's `log.cleaner.io.max.bytes.per.second`.
     pub bytes_per_second_max: u64,
@@ -43,7 +43,7 @@ pub struct Cleaner {
     pub options: Options,
 }
 
-/// Does a piece of work at a time, on the caller's thread, which must not be a runtime's.
+/// Runs one cleaning step at a time on the caller's thread, which must not belong to an async runtime.
 #[derive(Debug)]
 pub struct Worker {
     pub(crate) shard: ShardHandle,
@@ -85,13 +85,13 @@ impl Drop for StopOnDrop {
 
 impl Worker {
     /// # Panics
-    /// Outside a runtime of tokio.
+    /// If called outside a tokio runtime.
     pub fn new(shard: ShardHandle, clock: Arc<dyn Clock>, options: Options) -> Self {
         let (stop, failed) = (Stop::default(), HashMap::new());
         Self { shard, clock, options, runtime: Handle::current(), stop, failed }
     }
 
-    /// The word that ends it.
+    /// The signal that stops this worker.
     pub fn stop(&self) -> Stop {
         self.stop.clone()
     }

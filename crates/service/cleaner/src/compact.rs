@@ -1,9 +1,10 @@
-//! One compaction of one partition: learn its keys, decide how far it goes, write its segments anew.
+//! Compacts one partition: builds the key map, decides the end offset, and rewrites the segments.
 //!
-//! The order is what makes it safe to stop anywhere. First the log says how far the partition is to be compacted: from then on every
-//! member may drop superseded records below. Then the segments are rewritten, each of which takes its place by a checkpoint. Last
-//! the files say how far they are compacted, by a checkpoint that holds all the rewritten segments. What a crash leaves undone is
-//! begun again from where the files say. A tombstone goes only below that place, where nothing of its key is left before it.
+//! The order of the steps makes it safe to stop at any point. First, the log records the offset up to which the
+//! partition will be compacted; from then on every member may drop superseded records below it. Second, the segments
+//! are rewritten, and each is installed by a checkpoint. Last, the files record how far they are compacted, in a
+//! checkpoint that includes all rewritten segments. After a crash, compaction resumes from the offset recorded in the
+//! files. A tombstone is removed only below that offset, where no earlier record of its key remains.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,15 +24,15 @@ use crate::compaction_plan::{Compactable, Dirty, Plan, groups, plan};
 use crate::error::Broken;
 use crate::key_map::KeyMap;
 
-/// Read at once while keys are learned.
+/// Bytes per read while the key map is built.
 const READ_BYTES: usize = 1024 * 1024;
-/// How often a segment that somebody else rewrites is tried again, and how long after.
+/// Number of retries, and the delay between them, for a segment that another task is rewriting.
 const BUSY_TRIES_MAX: usize = 50;
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-/// A partition that could not be compacted is left alone for so long.
+/// Delay before a failed compaction of a partition is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What a compaction did.
+/// The result of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compacted {
     pub partition: PartitionId,
@@ -44,7 +45,7 @@ pub struct Compacted {
     pub bytes_after: u64,
 }
 
-/// A partition that is worth it.
+/// A partition that needs compaction.
 struct Due {
     topic: Arc<Topic>,
     partition: PartitionId,
@@ -52,7 +53,8 @@ struct Due {
 }
 
 impl Worker {
-    /// Compacts the partition that needs it most, if one does; one that fails is logged and left alone for a while.
+    /// Compacts the partition that needs it most, if any. A failure is logged, and that partition is skipped for a
+    /// while.
     pub fn compact(&mut self) -> Result<Option<Compacted>, Broken> {
         let Some(Due { topic, partition, plan }) = self.most_due() else { return Ok(None) };
         metrics::gauge!("daybook_compaction_running").set(1.0);
@@ -114,7 +116,7 @@ impl Worker {
             decided_to: decided.to,
             now: TimestampMs(self.clock.now_ms()),
         };
-        // One that can't be read shows when it is compacted.
+        // An unreadable segment is reported when it is compacted.
         plan(&topic.settings, look, |base| files.first_timestamp(base).ok().flatten())
     }
 
@@ -158,7 +160,8 @@ impl Worker {
         Ok(done)
     }
 
-    /// The latest offset of each key in `dirty`, or in as much of it as there is room for; and how far that is.
+    /// Returns the latest offset of each key in `dirty`, or in the prefix that fits into the key map, and the offset
+    /// reached.
     fn learn(
         &self,
         files: &PartitionFiles,
@@ -184,7 +187,8 @@ impl Worker {
                         let record = record?;
                         let Some(key) = record.key else { continue };
                         if record.offset >= dirty.from && keys.put(&key, record.offset).is_err() {
-                            // What the map has of this batch does no harm: those records stay, and supersede others all the same.
+                            // Keys of this batch that are already in the map are harmless: their records are kept, and
+                            // do supersede earlier ones.
                             let to = header.base_offset.max(dirty.from);
                             return if to > dirty.from {
                                 Ok((keys, to))
@@ -200,7 +204,7 @@ impl Worker {
         Ok((keys, dirty.to))
     }
 
-    /// `None`: the topic is gone, or compacted no more.
+    /// Returns `None` if the topic was deleted or is no longer compacted.
     fn decide(&self, partition: PartitionId, to: Offset, done_to: Offset) -> Result<Option<CompactionBounds>, Broken> {
         let answer = self.runtime.block_on(self.shard.propose(CompactedTo { partition, to, done_to }))?;
         Ok(answer.inspect_err(|refusal| tracing::info!(%partition, %refusal, "a compaction was refused")).ok())

@@ -1,5 +1,6 @@
-//! What compaction keeps: of each key the latest record, and that not for ever if it is a tombstone. Records of aborted transactions
-//! go, since nobody may take them for anything; markers go when nothing needs them.
+//! Decides which records compaction keeps: the latest record of each key, and tombstones only for
+//! `delete.retention.ms`. Records of aborted transactions are removed; transaction markers are removed when they are no
+//! longer needed.
 
 use daybook_partition::{Fate, PartitionLog};
 use daybook_record::{BatchHeader, Record};
@@ -10,22 +11,23 @@ use daybook_types::Offset;
 use crate::error::Broken;
 use crate::key_map::KeyMap;
 
-/// Judges the records of one partition.
+/// Filters the records of one partition.
 pub(crate) struct KeySieve<'a> {
     pub keys: &'a KeyMap,
     pub bounds: Bounds<'a>,
     pub pace: &'a mut Pace,
 }
 
-/// What a compaction knows of the partition it is at.
+/// The bounds of the partition that is being compacted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds<'a> {
     pub log: &'a PartitionLog,
-    /// Where the partition begins: what lies before is not read any more.
+    /// The start offset of the partition; earlier records are no longer read.
     pub start: Offset,
-    /// Records from here on are not learned, and stay.
+    /// Records from this offset on are not in the key map and are kept.
     pub to: Offset,
-    /// Below it, records without value and markers go too: whoever saw what they end has had time to learn that it has ended.
+    /// Below this offset, tombstones and transaction markers are removed too: consumers have had enough time to read
+    /// them.
     pub tombstones_below: Offset,
 }
 
@@ -37,7 +39,7 @@ impl Sieve for KeySieve<'_> {
         if record.offset >= to {
             return Ok(true);
         }
-        // A record without key is from before the topic was compacted: nothing will ever supersede it.
+        // A record without a key was written before compaction was enabled; no record will ever supersede it.
         let Some(key) = record.key.as_ref().filter(|_| record.offset >= start) else { return Ok(false) };
         let is_latest = self.keys.latest(key).is_none_or(|latest| record.offset >= latest);
         Ok(is_latest && (record.value.is_some() || record.offset >= tombstones_below))
@@ -50,14 +52,16 @@ impl Sieve for KeySieve<'_> {
             return Ok(BatchDecision::Stays);
         }
         if batch.is_control() {
-            // Readers that are told of an aborted transaction look for its marker: it goes after they are told no more.
+            // Consumers look for the marker of each aborted transaction reported to them, so it is kept while the
+            // transaction is still reported.
             let is_told = log.aborted(base..base.next()).iter().any(|aborted| aborted.last_offset == base);
             return Ok(if base < tombstones_below && !is_told { BatchDecision::Goes } else { BatchDecision::Stays });
         }
         Ok(if is_aborted(log, batch) { BatchDecision::Goes } else { BatchDecision::Judged })
     }
 
-    /// A tombstone may only go when nothing of its key is left before it, so nothing superseded is left for being little.
+    /// A tombstone may be removed only if no earlier record of its key remains, so superseded records are removed even
+    /// if that frees little space.
     fn is_thorough(&self) -> bool {
         true
     }

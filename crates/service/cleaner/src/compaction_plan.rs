@@ -1,7 +1,8 @@
-//! Whether a partition is worth compacting, how far, and which segments become one.
+//! Decides whether a partition needs compaction, up to which offset, and which segments are merged.
 //!
-//! As in Kafka the last segment, which is written to, is left out; so is what reaches past the last stable offset, and what is
-//! younger than the topic's shortest lag. Then the share of bytes that no compaction has seen decides, or that some wait too long.
+//! As in Kafka, the active segment is excluded, as are segments that extend past the last stable offset or are younger
+//! than `min.compaction.lag.ms`. Compaction is due if the dirty ratio is high enough or if records have waited longer
+//! than `max.compaction.lag.ms`.
 
 use std::ops::Range;
 
@@ -9,7 +10,7 @@ use daybook_catalog::TopicSettings;
 use daybook_segment::SegmentEnds;
 use daybook_types::{Offset, TimestampMs};
 
-/// What a plan is made of.
+/// The input of [`plan`].
 #[derive(Clone, Copy, Debug)]
 pub struct Compactable<'a> {
     /// Ascending.
@@ -20,30 +21,31 @@ pub struct Compactable<'a> {
     pub stable: Offset,
     /// How far its files are compacted.
     pub compacted_to: Offset,
-    /// How far they are to be: a compaction that was begun is brought to its end.
+    /// The target offset recorded in the log. An interrupted compaction is always completed.
     pub decided_to: Offset,
     pub now: TimestampMs,
 }
 
-/// A compaction that is worth it.
+/// A compaction that is due.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Plan {
-    /// What no compaction has seen.
+    /// The offsets that have never been compacted.
     pub dirty: Dirty,
-    /// Share of bytes that no compaction has seen, of those that this one would look at.
+    /// The fraction of the eligible bytes that have never been compacted.
     pub dirty_ratio: f64,
-    /// It was decided before.
+    /// Whether this resumes an interrupted compaction.
     pub is_resumed: bool,
 }
 
-/// From an offset up to another.
+/// A range of offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dirty {
     pub from: Offset,
     pub to: Offset,
 }
 
-/// `first_timestamp` tells the time of a segment's first batch, if it can be read; it is asked only where a longest lag is set.
+/// `first_timestamp` returns the time of a segment's first batch, if it is readable. It is called only if a maximum lag
+/// is set.
 pub fn plan(
     settings: &TopicSettings,
     look: Compactable<'_>,
@@ -77,8 +79,8 @@ pub fn plan(
     is_due.then_some(Plan { dirty: Dirty { from, to }, dirty_ratio, is_resumed: false })
 }
 
-/// The base offsets of segments that become one each: neighbours that begin below `to` and together have no more bytes than a
-/// segment may have. The last segment of all is left out.
+/// Ranges of base offsets of segments to merge: adjacent segments that begin below `to` and together do not exceed
+/// `segment_bytes`. The active segment is excluded.
 pub fn groups(segments: &[SegmentEnds], to: Offset, segment_bytes: u64) -> Vec<Range<Offset>> {
     let Some((_, closed)) = segments.split_last() else { return Vec::new() };
     let segment_bytes = segment_bytes.min(i32::MAX as u64);

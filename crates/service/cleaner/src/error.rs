@@ -1,4 +1,4 @@
-//! Why work on a partition ended before its end.
+//! Errors that interrupt the cleaning of a partition.
 
 use daybook_command::ProposeError;
 use daybook_record::BatchError;
@@ -35,7 +35,7 @@ pub enum Broken {
 }
 
 impl Broken {
-    /// Whether the work is over for good, rather than broken: it was told to stop, or the shard has ended.
+    /// Whether this is a normal end and not a failure: a stop was requested, or the shard has closed.
     pub fn is_end(&self) -> bool {
         matches!(
             self,

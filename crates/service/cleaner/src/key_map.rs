@@ -1,14 +1,15 @@
 //! The latest offset of each key in a part of a log, in bounded memory: Kafka's dedupe buffer.
 //!
-//! Keys are known by 128 bits of keyed hashes, new ones each time: that two keys of a map have the same is as good as impossible, and
-//! nobody can bring it about.
+//! Keys are identified by 128-bit hashes with new random hash keys for each map. A collision is extremely unlikely, and
+//! a client cannot cause one deliberately.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
 
 use daybook_types::Offset;
 
-/// What a key takes at most, just after the table has grown: 24 bytes and one of control, an eighth free, doubled, and the old table.
+/// Worst-case memory per key, just after the table has grown: 24 bytes plus a control byte, with one eighth of the
+/// slots free, doubled, plus the old table.
 pub const ENTRY_BYTES_MAX: u64 = 86;
 
 /// From key to offset.
@@ -19,11 +20,11 @@ pub struct KeyMap {
     keys_max: usize,
 }
 
-/// What a key is known by.
+/// The hash that identifies a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct KeyHash([u64; 2]);
 
-/// Hashes what is a hash already.
+/// An identity hasher for values that are already hashes.
 #[derive(Clone, Copy, Debug, Default)]
 struct AsIs(u64);
 
@@ -32,13 +33,13 @@ struct AsIs(u64);
 pub struct Full;
 
 impl KeyMap {
-    /// A map that takes no more than `bytes_max` of memory, and room for one key at least. It grows as keys come.
+    /// A map that grows on demand up to `bytes_max` of memory. It always has room for at least one key.
     pub fn new(bytes_max: u64) -> Self {
         let keys_max = usize::try_from(bytes_max / ENTRY_BYTES_MAX).unwrap_or(usize::MAX).max(1);
         Self { hashers: [RandomState::new(), RandomState::new()], latest: HashMap::default(), keys_max }
     }
 
-    /// Offsets come ascending.
+    /// Offsets must be inserted in ascending order.
     pub fn put(&mut self, key: &[u8], offset: Offset) -> Result<(), Full> {
         let hash = self.hash(key);
         if let Some(latest) = self.latest.get_mut(&hash) {

@@ -1,8 +1,9 @@
-//! Retention and compaction: decides when records are old, or superseded, and sees to it that they go.
+//! Retention and compaction: finds expired and superseded records and removes them.
 //!
-//! What is visible changes by command: `TrimPartition` moves a partition's start, `CompactedTo` says below which offset only the latest
-//! record of each key need be there. This crate proposes them by the clock and by what the files hold; apply decides. The bytes go
-//! afterwards: whole files by the checkpoint that holds the new start, superseded records by a rewrite of the segments that hold them.
+//! Visibility changes through commands: `TrimPartition` advances the start of a partition, and `CompactedTo` sets the
+//! offset below which only the latest record of each key must be kept. This crate proposes them based on the clock and
+//! the contents of the files; apply decides. Disk space is freed afterwards: whole files by the checkpoint that
+//! includes the new start, and superseded records by rewriting their segments.
 //!
 //! The rules are Apache Kafka's (`UnifiedLog` and `LogCleaner` there). Pure: [`retention`], [`plan`], [`KeyMap`]. The driver: [`Cleaner`], a thread of
 //! its own, one partition at a time.

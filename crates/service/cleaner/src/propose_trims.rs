@@ -11,7 +11,7 @@ use crate::retention::{Limits, start_kept};
 const TRIMS_MAX: usize = 500;
 
 impl Worker {
-    /// Looks at every partition once. Returns how many begin later now.
+    /// Checks every partition once. Returns the number of partitions whose start advanced.
     pub fn retain(&mut self) -> Result<usize, Broken> {
         let now = TimestampMs(self.clock.now_ms());
         let mut trims = Vec::new();

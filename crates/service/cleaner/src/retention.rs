@@ -1,15 +1,15 @@
-//! Where a partition is to begin under its limits of age and size. Whole segments go, oldest first.
+//! Computes the start offset of a partition from its age and size limits. Whole segments are removed, oldest first.
 
 use daybook_catalog::TopicSettings;
 use daybook_segment::SegmentEnds;
 use daybook_types::{Offset, TimestampMs};
 
-/// What a partition keeps at most; `None`: no limit.
+/// The retention limits of a partition; `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Kafka's `retention.ms`: a segment goes when its latest record is older.
+    /// Kafka's `retention.ms`: a segment is removed when its latest record is older than this.
     pub age_ms: Option<i64>,
-    /// Kafka's `retention.bytes`: a segment goes when as many bytes are left without it.
+    /// Kafka's `retention.bytes`: a segment is removed if at least this many bytes remain without it.
     pub bytes: Option<u64>,
 }
 
@@ -23,9 +23,10 @@ impl Limits {
     }
 }
 
-/// The first offset that stays, if some go: of `segments`, ascending, those that lie wholly below `start` are gone already, and those
-/// that reach past `stable` stay, since a transaction may be open there. The last one may go too; what comes next begins another.
-/// Segments whose records have no timestamp don't age.
+/// The new start offset, if any segment should be removed. `segments` is in ascending order. Segments entirely below
+/// `start` are already removed; those that extend past `stable` are kept, since they may contain an open transaction.
+/// The active segment may be removed too; the next write then starts a new one. Segments without timestamps never
+/// expire by age.
 pub fn start_kept(
     segments: &[SegmentEnds],
     start: Offset,

@@ -1,5 +1,5 @@
-//! Proposes, on this node's clock, what happens to transactions without their producers: those whose time is over are aborted,
-//! transactional ids that nobody uses are forgotten. Apply decides whether it is so.
+//! Uses this node's clock to propose aborting timed-out transactions and expiring unused transactional ids. Apply
+//! decides.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use daybook_world::Clock;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-/// How late an abort may come. A look costs the same however many transactions are open.
+/// The maximum delay of an abort. The cost of a check does not depend on the number of open transactions.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// Proposed at once.
+/// Maximum commands per proposal.
 const SWEEPS_MAX: usize = 256;
-/// Between two walks through all transactional ids.
+/// The time between two scans of all transactional ids.
 const FORGET_INTERVAL: Duration = Duration::from_secs(60);
-/// Looked at together, so that writes don't wait long.
+/// Ids scanned at a time, so that writes do not wait long.
 const IDS_LOOKED_MAX: usize = 1000;
 
 /// The service that aborts transactions after their timeout and removes unused transactional ids.
@@ -67,7 +67,8 @@ async fn forget_unused(shard: &ShardHandle, timeout: &TransactionTimeout) {
     }
 }
 
-/// A producer that ended its transaction a moment before is no fault; nor is a shard that takes no writes, which says so itself.
+/// It is not an error if the producer has just ended its transaction. A shard that accepts no writes reports that
+/// itself.
 async fn sweep(shard: &ShardHandle, sweeps: Vec<SweepTransaction>) {
     if sweeps.is_empty() {
         return;

@@ -1,4 +1,4 @@
-//! The time by which something is held.
+//! The time type for delivery deadlines.
 
 /// A time of the driver's clock, in milliseconds from an arbitrary start. Never goes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,7 +1,7 @@
-//! Which numbers are open, in runs of equal lot, and how far all is finished.
+//! Delivery state: the open numbers, stored as runs with equal state, and the number below which all are finished.
 //!
-//! Invariants: every number below `next` that isn't open is finished (settled, passed over, or never was one); `floor` never
-//! falls; a number is opened once; runs don't overlap.
+//! Invariants: every number below `next` that is not open is finished (settled, skipped, or never used); `floor` never
+//! decreases; a number is opened only once; runs do not overlap.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -12,18 +12,18 @@ use crate::clock::MonotonicMs;
 pub enum Place<H> {
     /// Waits for a holder.
     Ready,
-    /// With a holder, until a time or for ever.
+    /// Held by a consumer, with or without a deadline.
     Held { by: H, until: Option<MonotonicMs> },
-    /// Its being put aside is being written.
+    /// The item is being written to the parked items.
     Parking,
 }
 
-/// Consecutive numbers to which the same happened.
+/// Consecutive numbers with the same delivery state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run<H> {
     /// The last number, included; the first is the key.
     last: u64,
-    /// Runs of different affinity are never one.
+    /// Runs with different affinity are never merged.
     pub affinity: Option<u64>,
     /// How often it was delivered, the present delivery included.
     pub deliveries: u32,
@@ -55,21 +55,21 @@ impl<H: Clone + Eq> Ledger<H> {
         self.open.is_empty()
     }
 
-    /// How many runs are open: what the books take of memory.
+    /// The number of open runs, which determines memory use.
     pub fn runs(&self) -> usize {
         self.open.len()
     }
 
-    /// Opens a number. Those between the last one and this one never were there. `false`: it had its turn.
+    /// Opens a number and skips those between the last one and this one. Returns `false` if it can no longer be opened.
     pub fn open(&mut self, number: u64, affinity: Option<u64>) -> bool {
-        // The last number of all can't have a next one.
+        // `u64::MAX` has no successor.
         let Some(next) = number.checked_add(1).filter(|_| number >= self.next) else { return false };
         self.open.insert(number, Run { last: number, affinity, deliveries: 0, place: Place::Ready });
         self.next = next;
         true
     }
 
-    /// Opens all numbers below `end` that may still be.
+    /// Opens all numbers below `end` that can still be opened.
     pub fn open_below(&mut self, end: u64) {
         if end > self.next {
             let run = Run { last: end - 1, affinity: None, deliveries: 0, place: Place::Ready };
@@ -104,12 +104,12 @@ impl<H: Clone + Eq> Ledger<H> {
         let (first, last) = range.into_inner();
         let from =
             self.open.range(..=first).next_back().filter(|(_, run)| run.last >= first).map_or(first, |(at, _)| *at);
-        // An empty range of a map is a panic.
+        // `BTreeMap::range` panics if the start is after the end.
         let runs = (first <= last).then(|| self.open.range(from..=last)).into_iter().flatten();
         runs.map(move |(at, run)| ((*at).max(first)..=run.last.min(last), run))
     }
 
-    /// Changes the lot of the open numbers within a range; what of a run lies outside stays as it is.
+    /// Changes the state of the open numbers within a range. Parts of a run outside the range are unchanged.
     pub fn change(&mut self, range: RangeInclusive<u64>, mut change: impl FnMut(RangeInclusive<u64>, &mut Run<H>)) {
         let (first, last) = range.into_inner();
         if first > last {
@@ -134,7 +134,7 @@ impl<H: Clone + Eq> Ledger<H> {
         self.open.remove(&number)
     }
 
-    /// Finishes all numbers of a range, and says whether any of them was open.
+    /// Finishes all numbers of a range. Returns whether any of them was open.
     pub fn finish_all(&mut self, range: RangeInclusive<u64>) -> bool {
         let firsts: Vec<u64> = self.within(range.clone()).map(|(part, _)| *part.start()).collect();
         if firsts.is_empty() {
@@ -150,7 +150,7 @@ impl<H: Clone + Eq> Ledger<H> {
         true
     }
 
-    /// Makes neighbours of equal lot one run.
+    /// Merges adjacent runs with equal state.
     pub fn join(&mut self) {
         let runs = std::mem::take(&mut self.open);
         let mut joined: Option<(u64, Run<H>)> = None;
@@ -169,7 +169,7 @@ impl<H: Clone + Eq> Ledger<H> {
         self.open.extend(joined);
     }
 
-    /// Makes two runs of the one that holds `number` and doesn't begin with it.
+    /// Splits the run that contains `number`, unless the run begins there.
     fn cut_at(&mut self, number: u64) {
         let Some((first, run)) = self.open.range_mut(..=number).next_back() else { return };
         if *first < number && run.last >= number {

@@ -1,10 +1,10 @@
-//! What all kinds of competing consumers have in common: the books of a sequence of numbers of which some are delivered to one
-//! holder at a time, for a time, and finished in any order.
+//! Delivery state shared by all kinds of competing consumers: a sequence of numbers, each delivered to one holder at a
+//! time for a limited time, and finished in any order.
 //!
-//! The event door's persistent subscriptions (`daybook_persistent_subscription`) keep one number a run and push items into slots; Kafka's share
-//! groups (`daybook_share_coordinator`) keep whole ranges and let members fetch. What a number is, who may have it and what is
-//! to survive a restart is theirs; what is open, who holds it until when, how often it was delivered and below which number
-//! all is finished is here.
+//! Persistent subscriptions (`daybook_persistent_subscription`) use one number per run and push items into consumer
+//! slots. Kafka's share groups (`daybook_share_coordinator`) use whole ranges and let members fetch. Those crates
+//! decide what a number means, which consumer may receive it and what survives a restart. This crate tracks the open
+//! numbers, their holders, deadlines and delivery counts, and the number below which all are finished.
 
 mod clock;
 mod delivery_state;

@@ -1,4 +1,4 @@
-//! The ledger against the plainest one there is: a list with one lot for each number.
+//! Compares the delivery state with a simple model: a list with one state per number.
 
 use proptest::prelude::*;
 

@@ -20,7 +20,7 @@ use crate::store::EventStore;
 
 const JSON: &str = "application/json";
 
-/// What a stream must be for an append to happen.
+/// The state that a stream must have for an append to succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expected {
     Any,
@@ -34,7 +34,7 @@ pub enum Expected {
     Exact(StreamVersion),
 }
 
-/// What a stream is.
+/// The state of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamState {
     /// Never written.
@@ -43,7 +43,7 @@ pub enum StreamState {
     At(StreamVersion),
     /// Soft-deleted; the version of its last event.
     SoftDeleted(StreamVersion),
-    /// Ended for ever.
+    /// Permanently deleted.
     Tombstoned,
 }
 
@@ -58,9 +58,9 @@ pub struct StreamAppend {
 /// One atomic append: all of it or nothing, in one entry, visible at one LSN.
 #[derive(Clone, Debug, Default)]
 pub struct Append {
-    /// A stream stands here at most once.
+    /// Each stream may appear at most once.
     pub streams: Vec<StreamAppend>,
-    /// Events of no stream (DCB), after those of streams; they live in topic `_events`.
+    /// Events without a stream (DCB). They are appended after the events of streams, to the topic `_events`.
     pub events: Vec<NewEvent>,
     pub condition: Option<Condition>,
 }
@@ -85,24 +85,24 @@ pub struct QueryItem {
     pub tags: Vec<String>,
 }
 
-/// An append on its way. Dropping it withdraws nothing.
+/// An append in progress. Dropping it does not cancel the append.
 #[derive(Debug)]
 pub struct PendingAppend {
     checks: Vec<(StreamName, Expected)>,
     answer: Pending<Result<EventsAppended, EventsRefusal>>,
 }
 
-/// The answer to an append; a retry gets the first one again, but for its LSN.
+/// The result of an append. A retry returns the original result, except for the LSN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Appended {
     pub lsn: Lsn,
-    /// What the answer waited for.
+    /// The acknowledgement stage that was waited for.
     pub stage: Stage,
-    /// One a stream of the append that had events, in its order.
+    /// One result per stream that had events, in the order of the append.
     pub streams: Vec<StreamAppended>,
     /// Position of the last event of the append.
     pub last_position: Option<Position>,
-    /// Nothing was written: all of it had been before.
+    /// Nothing was written because all events had been appended before.
     pub repeated: bool,
 }
 
@@ -115,7 +115,7 @@ pub struct StreamAppended {
     pub last_position: Position,
 }
 
-/// A stream that is not what was expected.
+/// A stream that does not have the expected state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
     pub stream: StreamName,
@@ -158,9 +158,9 @@ pub enum AppendError {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeleteKind {
-    /// Its events go, its versions go on: the stream may be written again.
+    /// Deletes the events. The stream may be written again, and its versions continue.
     Soft,
-    /// It may never be written again.
+    /// The stream can never be written again.
     Tombstone,
 }
 
@@ -175,24 +175,24 @@ pub struct Delete {
 pub const APPEND_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Events are gathered into batches of about this size: what Kafka's consumers fetch by default.
 const BATCH_BYTES: usize = 512 * 1024;
-/// Topic of events of no stream.
+/// The topic for events without a stream.
 const STREAMLESS_TOPIC: &str = "_events";
 
-/// An event on its way into a batch.
+/// An event to be added to a batch.
 enum Payload<'a> {
     Event(&'a NewEvent),
     Tombstone { id: String },
 }
 
 impl EventStore {
-    /// Appends all or nothing. The answer comes when it is applied: durable, committed and visible to every reader.
+    /// Appends atomically. Returns when the append is applied: durable, committed and visible to every reader.
     pub async fn append(&self, append: Append) -> Result<Appended, AppendError> {
         let pending = self.begin_append(append).await?;
         self.finish_append(pending).await
     }
 
-    /// Hands an append to the shard, for those who send more before it is answered. Appends of one caller that awaits each call before
-    /// the next are applied in that order.
+    /// Proposes an append without waiting for its result, for callers that pipeline. If a caller awaits each call
+    /// before the next, its appends are applied in that order.
     pub async fn begin_append(&self, mut append: Append) -> Result<PendingAppend, AppendError> {
         check(&mut append)?;
         let checks: Vec<_> = append.streams.iter().map(|append| (append.stream.clone(), append.expected)).collect();
@@ -200,7 +200,7 @@ impl EventStore {
         self.begin(checks, append.condition.clone(), &payloads).await
     }
 
-    /// The append as a command, for those who propose it together with something else. Topics are made as for any append.
+    /// Builds the command for an append, to be proposed together with other commands. Creates missing topics.
     pub async fn command(&self, mut append: Append) -> Result<AppendEvents, AppendError> {
         check(&mut append)?;
         let checks: Vec<_> = append.streams.iter().map(|append| (append.stream.clone(), append.expected)).collect();
@@ -208,7 +208,7 @@ impl EventStore {
         self.prepare(&checks, append.condition.clone(), &payloads).await
     }
 
-    /// Deletes a stream. The answer's position is that of the event that says so.
+    /// Deletes a stream. The result has the position of the event that records the deletion.
     pub async fn delete(&self, delete: Delete) -> Result<Appended, AppendError> {
         let Delete { stream, expected, kind } = delete;
         let id = Uuid::new_v4().to_string();
@@ -218,7 +218,7 @@ impl EventStore {
                 self.commit(vec![(stream.clone(), expected)], None, &payloads).await
             }
             DeleteKind::Soft => {
-                // What is not there can't be deleted, whatever is expected of it.
+                // A stream that does not exist cannot be deleted, whatever the expected state.
                 let expected = if expected == Expected::Any { Expected::Exists } else { expected };
                 let event = NewEvent {
                     id,
@@ -310,7 +310,8 @@ impl EventStore {
         })
     }
 
-    /// Refuses what is expected of streams if none of their topics is there: these aren't made for an append that can't be.
+    /// Checks expectations early if none of the topics exists, so that no topic is created for an append that must
+    /// fail.
     fn check_topics(&self, checks: &[(StreamName, Expected)]) -> Result<(), AppendError> {
         let catalog = self.shard.catalog();
         if checks.iter().any(|(stream, _)| catalog.topic(stream.topic().as_str()).is_some()) {
@@ -327,7 +328,7 @@ impl EventStore {
     }
 
     async fn event_topic(&self, name: &TopicName) -> Result<Arc<Topic>, AppendError> {
-        // Events are facts: they stay until someone says otherwise.
+        // Events are kept until they are explicitly deleted.
         let configs = [("daybook.streams", "true"), ("retention.ms", "-1")];
         let topic = self.shard.ensure_topic(name, self.options.default_partitions, &configs).await?;
         if topic.settings.streams { Ok(topic) } else { Err(AppendError::NoEventTopic { topic: name.to_string() }) }
@@ -362,7 +363,7 @@ impl EventStore {
     }
 }
 
-/// Refuses what can be refused without knowing any state, and gives ids to events that have none.
+/// Runs the checks that need no state, and assigns ids to events that have none.
 fn check(append: &mut Append) -> Result<(), AppendError> {
     let mut names = HashSet::new();
     for StreamAppend { stream, events, .. } in &mut append.streams {
@@ -406,7 +407,7 @@ fn payloads(append: &Append) -> Result<Vec<(Option<&StreamName>, Payload<'_>)>, 
     if payloads.is_empty() { Err(AppendError::Empty) } else { Ok(payloads) }
 }
 
-/// Batches in the order of the events: a new one where the partition changes or the last one is long.
+/// Builds batches in event order. A new batch starts when the partition changes or the current batch is full.
 fn gather(
     payloads: &[(Option<&StreamName>, Payload<'_>)],
     place: impl Fn(Option<&StreamName>) -> PartitionId,

@@ -1,7 +1,8 @@
-//! Builds the index of a topic that became an event topic when it held records already, while it serves.
+//! Builds the stream index of a topic that already had records when it became an event topic. The topic stays
+//! available.
 //!
-//! The records go through the log once more, as `IndexRecords`, so that every member posts them at the same place. Restarted, it goes on
-//! where the index stands.
+//! The records pass through the log again as `IndexRecords`, so that every member indexes them at the same LSN. After a
+//! restart, indexing resumes where it stopped.
 
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use daybook_record::batches;
 use daybook_shards::{Service, ShardHandle, StopSignal};
 use daybook_types::{Offset, PartitionId};
 
-/// Read, and so proposed, at a time.
+/// Bytes read and proposed per step.
 const STEP_BYTES: usize = 512 * 1024;
-/// After a step that failed.
+/// Delay after a failed step.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The service that builds the stream index of topics that already hold records.
@@ -65,7 +66,7 @@ async fn advance(shard: &ShardHandle, partition: PartitionId, mut from: Offset) 
 fn step(shard: &ShardHandle, partition: PartitionId, from: Offset) -> Result<Vec<IndexRecords>, String> {
     let Some(ends) = shard.partition(partition) else { return Ok(Vec::new()) };
     if from < ends.start_offset {
-        // What was trimmed meanwhile has no place in the index.
+        // Records that were trimmed meanwhile are not indexed.
         let to = ends.start_offset;
         return Ok(vec![IndexRecords { partition, from, to, batch: Bytes::new() }]);
     }

@@ -1,7 +1,7 @@
-//! The event store: append on a condition, read, follow. The engine behind every protocol of the event door and behind the library.
+//! The event store: conditional appends, reads and subscriptions. Used by all event protocols and by the library.
 //!
-//! Nothing is decided here: what may be refused because of state is refused in apply. This crate turns events into record batches and
-//! commands, and records back into events.
+//! All decisions that depend on state are made in apply. This crate converts events into record batches and commands,
+//! and records back into events.
 //!
 //! A stream `order-10491` is the records of key `order-10491` in topic `order`; see `daybook_event::StreamName`.
 

@@ -48,14 +48,14 @@ pub struct Filter {
     pub type_regex: Option<Regex>,
     /// Types and tags.
     pub query: Query,
-    /// Leave out what the system writes: streams and types that begin with `$`.
+    /// Exclude system events: streams and types that begin with `$`.
     pub without_system: bool,
 }
 
-/// An event and all its places.
+/// An event with its version, position and offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recorded {
-    /// `None` for an event of no stream.
+    /// `None` for an event without a stream.
     pub stream: Option<StreamName>,
     pub version: Option<StreamVersion>,
     pub position: Position,
@@ -63,14 +63,14 @@ pub struct Recorded {
     pub offset: Offset,
     /// When it was recorded.
     pub recorded: TimestampMs,
-    /// As its producer gave it; else one made of where it stands, always the same.
+    /// The id given by the producer, or else a stable id derived from the event's location.
     pub id: String,
     pub event_type: String,
     pub content_type: String,
     pub data: Bytes,
     pub metadata: Option<Bytes>,
     pub tags: Vec<String>,
-    /// When it was true, RFC 3339, where that was given.
+    /// When the event occurred, in RFC 3339 format, if the writer specified it.
     pub time: Option<String>,
     pub headers: Vec<(String, Option<Bytes>)>,
 }
@@ -110,7 +110,7 @@ pub struct StreamInfo {
 
 /// A stream in the index.
 pub(crate) struct LookedUp {
-    /// `None`: there is none of its category.
+    /// `None` if the category has no topic.
     pub topic: Option<TopicId>,
     /// `None`: nothing was ever written to it.
     pub id: Option<StreamId>,
@@ -162,13 +162,13 @@ impl EventStore {
         self.run(self.is_hot(stream), move |store| store.read_stream_now(&name, from, direction, max)).await
     }
 
-    /// What is known of a stream without reading it; its state is `None` if it was never written.
+    /// Returns the state of a stream without reading it. The state is `None` if it was never written.
     pub async fn stream_info(&self, stream: &StreamName) -> Result<StreamInfo, ReadError> {
         let name = stream.clone();
         self.run(self.is_hot(stream), move |store| Ok(store.look_up(&name)?.info)).await
     }
 
-    /// Reads up to `max` events of all streams that pass the filter, looking at not more than `look_max` events.
+    /// Reads up to `max` events of all streams that pass the filter, scanning at most `look_max` events.
     pub async fn read_all(
         &self,
         from: AllFrom,
@@ -185,7 +185,7 @@ impl EventStore {
         self.run(is_hot, move |store| store.read_all_now(from, direction, &filter, max, look_max)).await
     }
 
-    /// Names of streams in the order of their bytes, after `after`, with what is known of them. `category`: only of this one.
+    /// Lists streams and their states in byte order of their names, after `after`, optionally only in `category`.
     pub async fn list_streams(
         &self,
         category: Option<&str>,
@@ -196,7 +196,8 @@ impl EventStore {
         self.run(false, move |store| store.list_streams_now(category.as_deref(), after.as_ref(), max)).await
     }
 
-    /// All categories: the names of the event topics, and `_streams` where there are streams of no legal topic.
+    /// All categories: the names of the event topics, and `_streams` for streams whose category is not a valid topic
+    /// name.
     pub fn categories(&self) -> Vec<String> {
         let catalog = self.shard.catalog();
         catalog.topics().filter(|topic| topic.settings.streams).map(|topic| topic.name.to_string()).collect()
@@ -212,7 +213,7 @@ impl EventStore {
         *self.shard.streams().end().borrow()
     }
 
-    /// Runs a read here if it needs no disk, else where it may block.
+    /// Runs a read inline if it needs no disk access, otherwise on a blocking thread.
     async fn run<T: Send + 'static>(
         &self,
         is_hot: bool,
@@ -260,7 +261,7 @@ impl EventStore {
         })
     }
 
-    /// The stream's first version whose record its topic still has. What the topic's retention drops, the index isn't told.
+    /// The first version of the stream whose record still exists. Topic retention does not update the index.
     fn first_kept(&self, topic: TopicId, name: &StreamName, stream: &Stream) -> Result<StreamVersion, ReadError> {
         let start_of = |place: &Place| {
             let partition = self.shard.partition(PartitionId { topic, index: place.partition });
@@ -283,7 +284,7 @@ impl EventStore {
         if first >= stream.next || !is_gone(first)? {
             return Ok(first);
         }
-        // `gone` is, and `kept` isn't, or is the end.
+        // Invariant: version `gone` is removed; version `kept` exists or is the end.
         let (mut gone, mut kept) = (first.0, stream.next.0);
         while kept - gone > 1 {
             let middle = gone + (kept - gone) / 2;
@@ -444,7 +445,7 @@ impl EventStore {
         Ok(Page { events, next: AllFrom::Position(at), at_end: is_over(at), end })
     }
 
-    /// The next events that may be wanted: all, or those that the query's terms lead to.
+    /// The next candidate events: all events, or those that the index lists for the query's terms.
     fn candidates(
         &self,
         at: Position,
@@ -512,7 +513,7 @@ impl EventStore {
 }
 
 impl Recorded {
-    /// About how much memory it takes.
+    /// Approximate memory use, in bytes.
     pub fn bytes(&self) -> usize {
         const FIXED_BYTES: usize = 200;
         let headers: usize =
@@ -560,7 +561,7 @@ impl From<KvError> for ReadError {
 fn recorded(record: Record, version: Option<StreamVersion>, position: Position, partition: PartitionId) -> Recorded {
     let event = Event::of(record);
     let offset = event.offset;
-    // A Kafka producer may use keys that no stream can be named by.
+    // A Kafka producer may use keys that are not valid stream names.
     let stream = event.stream.and_then(|name| StreamName::new(&String::from_utf8_lossy(&name)).ok());
     Recorded {
         stream,

@@ -1,4 +1,5 @@
-//! Gives back the space of events that their streams keep no more: asked for, one run at a time, on a thread of its own.
+//! Frees the disk space of events that their streams no longer keep. Runs on request, one run at a time, on its own
+//! thread.
 //!
 //! Segment after segment is written anew without them ([`daybook_segment::PartitionFiles::rewrite`]); what is done stays done, whatever
 //! happens then, and a run that is started again finds little to do there. Offsets, versions and positions never change. What stays is
@@ -27,49 +28,49 @@ use self::filter::StreamSieve;
 use crate::append::now;
 use crate::store::EventStore;
 
-/// What a run reads and writes in a second at most, so that it takes little from those who are served.
+/// Maximum bytes read and written per second, to limit the effect on clients.
 pub const SCAVENGE_BYTES_PER_SECOND_MAX: u64 = 64 * 1024 * 1024;
-/// How often a segment that is being appended to is tried again, and how long after.
+/// Number of retries, and the delay between them, for a segment that is being appended to.
 const BUSY_TRIES_MAX: usize = 50;
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a run did so far.
+/// The progress of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScavengeReport {
     pub id: String,
     pub state: ScavengeState,
     pub began: TimestampMs,
     pub ended: Option<TimestampMs>,
-    /// Of event topics whose index is ready.
+    /// Partitions of event topics whose index is ready.
     pub partitions: u64,
     pub partitions_done: u64,
-    /// Segments looked through.
+    /// Segments scanned.
     pub segments: u64,
-    /// Segments of which something went.
+    /// Segments from which records were removed.
     pub segments_rewritten: u64,
-    /// Segments left for the next run: they were being appended to, or there was no room to write them anew.
+    /// Segments left for the next run because they were being appended to or there was no space to rewrite them.
     pub segments_skipped: u64,
     pub events_removed: u64,
     pub bytes_read: u64,
-    /// By which the files shrank.
+    /// The reduction in file size.
     pub bytes_freed: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScavengeState {
     Running,
-    /// All was looked through, and the space is free.
+    /// All segments were scanned and the space is freed.
     Finished,
-    /// Told to stop. What was done stays done.
+    /// Stopped on request. Completed work is kept.
     Stopped,
-    /// What was done stays done.
+    /// Completed work is kept.
     Failed {
         cause: String,
     },
 }
 
 impl ScavengeState {
-    /// As metrics and protocols name it.
+    /// The name used in metrics and protocols.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Running => "running",
@@ -90,7 +91,7 @@ pub enum StartScavengeError {
     NotLeader,
 }
 
-/// The run of a store that is at work, or was last.
+/// The current or last run of a store.
 #[derive(Debug)]
 pub(crate) struct Scavenger {
     report: watch::Sender<Option<ScavengeReport>>,
@@ -124,7 +125,7 @@ impl EventStore {
     /// Starts a run.
     ///
     /// # Panics
-    /// Outside a runtime of tokio.
+    /// If called outside a tokio runtime.
     pub fn start_scavenge(&self) -> Result<ScavengeReport, StartScavengeError> {
         let term = self.shard.leads().ok_or(StartScavengeError::NotLeader)?.term;
         let new = ScavengeReport {
@@ -168,7 +169,7 @@ impl EventStore {
         }
     }
 
-    /// Ends the run that is at work, if there is one, and waits until it has ended. Returns its report.
+    /// Stops the active run, if any, and waits until it has stopped. Returns its report.
     pub async fn stop_scavenge(&self) -> Option<ScavengeReport> {
         if self.scavenge_report().is_none_or(|report| report.state != ScavengeState::Running) {
             return None;
@@ -177,12 +178,12 @@ impl EventStore {
         self.scavenged().await
     }
 
-    /// The run that is at work, or else the last one since this process began.
+    /// The report of the active run, or else of the last run since this process started.
     pub fn scavenge_report(&self) -> Option<ScavengeReport> {
         self.scavenger.report.borrow().clone()
     }
 
-    /// Waits until no run is at work. Returns the report of the last one.
+    /// Waits until no run is active. Returns the report of the last run.
     pub async fn scavenged(&self) -> Option<ScavengeReport> {
         let mut report = self.scavenger.report.subscribe();
         let is_over = |report: &Option<ScavengeReport>| {
@@ -193,7 +194,7 @@ impl EventStore {
     }
 }
 
-/// Why a run ends before its end.
+/// Why a run ended early.
 #[derive(Debug, Error)]
 pub(crate) enum Broken {
     #[error(transparent)]
@@ -206,7 +207,7 @@ pub(crate) enum Broken {
     Takeover(#[from] TakeoverError),
 }
 
-/// A run at work.
+/// An active run.
 struct Run {
     store: EventStore,
     takeover: Takeover,
@@ -220,7 +221,7 @@ impl Run {
         let result = self.every_topic().and_then(|()| Ok(self.takeover.wait()?));
         let state = match result {
             Ok(()) => ScavengeState::Finished,
-            // The shard has ended, which tells a run to stop too.
+            // A closed shard also stops the run.
             Err(Broken::Stopped(_) | Broken::Takeover(TakeoverError::Stopped(_))) => ScavengeState::Stopped,
             Err(Broken::Takeover(TakeoverError::Propose(ProposeError::Closed | ProposeError::NotLeader))) => {
                 ScavengeState::Stopped
@@ -241,7 +242,7 @@ impl Run {
             }
         }
         let scavenger = Arc::clone(&self.store.scavenger);
-        // Whoever waits for the end finds nothing of this thread at work any more.
+        // Release this thread's resources before waiting callers are notified.
         drop(self);
         scavenger.report.send_modify(|report| {
             if let Some(report) = report {
@@ -266,7 +267,7 @@ impl Run {
         Ok(())
     }
 
-    /// Before the index knows all of a topic's streams it can't tell what they keep.
+    /// The index cannot decide which events to keep until it covers all streams of the topic.
     fn is_ready(&self, topic: TopicId) -> bool {
         self.store.shard.streams().topic(topic).is_some_and(|topic| topic.is_ready())
     }
@@ -274,7 +275,7 @@ impl Run {
     fn partition(&mut self, id: PartitionId, index_interval_bytes: u64) -> Result<(), Broken> {
         let Some(files) = self.store.shard.files().get(id) else { return Ok(()) };
         if files.has_unpublished_rewrites() {
-            // Of a run that was stopped.
+            // Install the rewritten segments left by a stopped run.
             self.takeover.add(&files, 0);
             self.takeover.wait()?;
         }
@@ -302,7 +303,7 @@ impl Run {
         Ok(())
     }
 
-    /// `None`: it is no more, or is left for the next run.
+    /// Returns `None` if the segment no longer exists or is left for the next run.
     fn segment(
         &self,
         files: &PartitionFiles,

@@ -1,4 +1,4 @@
-//! The handle through which everything goes.
+//! The handle for all operations of the event store.
 
 use std::sync::Arc;
 

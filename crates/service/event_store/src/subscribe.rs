@@ -1,7 +1,7 @@
-//! Follow a stream, a category or `$all`: history first, then what comes, without gap or repetition.
+//! Subscriptions to a stream, a category or `$all`: existing events first, then new ones, without gaps or duplicates.
 //!
-//! There is no separate way for live events: a subscription always reads from the log, and waits where the log ends. So a slow reader
-//! is only behind, and is never dropped.
+//! Live events have no separate code path: a subscription always reads from the log and waits at its end. A slow
+//! subscriber therefore lags but is never dropped.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ use crate::store::EventStore;
 #[derive(Clone, Debug)]
 pub enum Target {
     Stream(StreamName),
-    /// Categories too: by the filter.
+    /// Also used for categories, which the filter selects.
     All(Filter),
 }
 
@@ -26,7 +26,7 @@ pub enum Target {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FollowFrom {
     Start,
-    /// Only what comes after this moment.
+    /// Only events appended from now on.
     End,
     /// After this version of the stream.
     AfterVersion(StreamVersion),
@@ -37,9 +37,10 @@ pub enum FollowFrom {
 #[derive(Clone, Debug)]
 pub enum Followed {
     Event(Box<Recorded>),
-    /// All events up to and with this position were looked at, and those wanted delivered. Only on `$all` with a filter.
+    /// All events up to and including this position were scanned, and the matching ones delivered. Only on `$all` with
+    /// a filter.
     Checkpoint(Position),
-    /// Everything there was has been delivered; what follows is new. `end`: position after the last event of the store.
+    /// All existing events have been delivered. `end` is the position after the last event of the store.
     CaughtUp {
         end: Position,
     },
@@ -58,7 +59,7 @@ pub struct Subscription {
     store: EventStore,
     follow: Follow,
     ready: VecDeque<Followed>,
-    /// It has said that it caught up, and has not fallen behind since.
+    /// The subscription has reported that it caught up, and has not fallen behind since.
     is_live: bool,
     is_over: bool,
 }
@@ -70,7 +71,7 @@ enum Follow {
     All { filter: Filter, next: AllFrom, checkpoint_interval: usize, looked: u64 },
 }
 
-/// What a look at the log brought.
+/// The result of one read of the log.
 struct Looked {
     events: Vec<Recorded>,
     at_end: bool,
@@ -87,7 +88,7 @@ impl Subscription {
             if self.is_over {
                 return None;
             }
-            // Before looking, so that no event falls between the look and the wait.
+            // Register before reading, so that no event is missed between the read and the wait.
             let mut appearance = self.appearance();
             let looked = match self.look().await {
                 Ok(looked) => looked,
@@ -124,11 +125,11 @@ impl Subscription {
                         Err(error) => return Err(error),
                     }
                     let info = self.store.stream_info(name).await?;
-                    // Written since the read: what is there now was not looked at.
+                    // The stream was written after the read, so read again.
                     if matches!(info.state, StreamState::At(_)) {
                         continue;
                     }
-                    // What is written from now on is new, whatever was there.
+                    // Every event written from now on is new to this subscription.
                     *next = StreamFrom::Version(next_version(*next, &info));
                     return Ok(Looked { events: Vec::new(), at_end: true, checkpoint: None });
                 };
@@ -167,7 +168,7 @@ impl Subscription {
     }
 
     fn end(&self) -> watch::Receiver<Position> {
-        // As of now: what came before this moment will be seen by the look.
+        // The current end: the following read sees all earlier events.
         self.store.shard.streams().end()
     }
 }
@@ -182,7 +183,7 @@ impl Change {
     async fn changed(&mut self) {
         match self {
             Self::Of(end) => {
-                // An error means that the log is closed: nothing comes any more.
+                // An error means that the log is closed and no more events will arrive.
                 if end.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
@@ -192,7 +193,7 @@ impl Change {
     }
 }
 
-/// The version from which to go on once all there was has been read.
+/// The version from which to continue after all existing events have been read.
 fn next_version(from: StreamFrom, info: &StreamInfo) -> StreamVersion {
     match from {
         StreamFrom::Version(version) => version.max(info.next_version),
@@ -201,14 +202,14 @@ fn next_version(from: StreamFrom, info: &StreamInfo) -> StreamVersion {
 }
 
 impl EventStore {
-    /// Begins a subscription. A stream that does not exist yet is waited for. `checkpoint_interval`: events looked at
-    /// between two checkpoints.
+    /// Starts a subscription. Waits for a stream that does not exist yet. `checkpoint_interval` is the number of events
+    /// scanned between checkpoints.
     pub fn subscribe(&self, target: Target, from: FollowFrom, checkpoint_interval: usize) -> Subscription {
         let follow = match target {
             Target::Stream(name) => {
                 let next = match from {
                     FollowFrom::Start | FollowFrom::AfterPosition(_) => StreamFrom::Start,
-                    // An error here comes again when the stream is read.
+                    // An error here occurs again, and is reported, when the stream is read.
                     FollowFrom::End => self
                         .look_up(&name)
                         .map_or(StreamFrom::End, |found| StreamFrom::Version(found.info.next_version)),

@@ -1,4 +1,4 @@
-//! What is answered to members and to those who look at groups.
+//! Responses to members and to administrative requests.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::classic::GroupState;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId};
 
-/// A join that led into a generation.
+/// A successful join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     pub member: MemberId,
@@ -17,9 +17,9 @@ pub struct Joined {
     pub protocol_type: Arc<str>,
     pub protocol_name: Arc<str>,
     pub leader: MemberId,
-    /// All members, to the leader; empty to everyone else.
+    /// All members if the recipient is the leader; otherwise empty.
     pub members: Vec<JoinedMember>,
-    /// The leader is told that it leads but must not assign (KIP-814).
+    /// The member is the leader but must not compute an assignment (KIP-814).
     pub skip_assignment: bool,
 }
 
@@ -30,8 +30,8 @@ pub struct JoinedMember {
     pub metadata: Bytes,
 }
 
-/// A join that didn't. `member` is what Kafka puts beside the error: the new id beside `MemberIdRequired`, else mostly the
-/// asker's own.
+/// A refused join. `member` is the id that Kafka returns with the error: the new id for `MemberIdRequired`, otherwise
+/// usually the id in the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRefused {
     pub error: GroupError,
@@ -45,16 +45,16 @@ pub struct Synced {
     pub assignment: Bytes,
 }
 
-/// What became of one leaver.
+/// The result for one leaving member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
-    /// As the request had it: `MemberId::none()` where only the instance was named.
+    /// As given in the request: `MemberId::none()` if only the instance was named.
     pub member: MemberId,
     pub instance: Option<InstanceId>,
     pub outcome: Result<(), GroupError>,
 }
 
-/// Which protocol a group is of.
+/// The protocol that a group uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum GroupKind {
     Classic,

@@ -1,9 +1,10 @@
-//! Who of a group should have which partitions: what groups with an assignor on the server share (KIP-848, KIP-932).
+//! Server-side partition assignment, shared by consumer groups (KIP-848) and share groups (KIP-932).
 //!
-//! [`Topics`] is what a group sees of the catalog, [`Subscription`] what its members want of it, [`Assignor`] divides it.
-//! Pure: the same members, topics and old assignment give the same new one.
+//! [`Topics`] is a group's view of the catalog, a [`Subscription`] selects topics from it, and an [`Assignor`]
+//! distributes their partitions. The crate is pure: the same members, topics and previous assignment give the same
+//! result.
 //!
-//! Stated absences: no members' lives, epochs or timers (the coordinators'), no Kafka message type.
+//! Not in this crate: membership, epochs and timers (see the coordinators), and Kafka message types.
 
 mod assignor;
 mod subscription;

@@ -1,6 +1,6 @@
-//! One group as a pure state machine. It reads no clock and draws no dice: every event carries its time, new ids come from
-//! the [`IdSource`] given. What it wants done comes back as [`Effect`]s; [`Group::next_deadline`] says when to call
-//! [`Group::tick`].
+//! One classic group as a pure state machine. It uses no clock and no randomness: every event carries its time, and new
+//! ids come from the given [`IdSource`]. Actions are returned as [`Effect`]s; [`Group::next_deadline`] says when to
+//! call [`Group::tick`].
 //!
 //! ```text
 //!            first join                  all joined, or timeout
@@ -15,7 +15,7 @@
 //! - A group without members is Empty (or Dead), one with members isn't; every change from the one to the other and every
 //!   completed rebalance is a new generation.
 //! - Joins wait only in PreparingRebalance, syncs only in CompletingRebalance, and every one of them is answered.
-//! - A member that waits for nothing has a session timer, and so has a new one and every pending one.
+//! - Members without a waiting request, new members and pending members have a session timer.
 //! - PreparingRebalance has a join timer, CompletingRebalance a sync timer, Empty a retire timer; Dead has none.
 
 use std::fmt;
@@ -61,18 +61,18 @@ pub enum GroupState {
     /// The generation is known; the leader's assignments are not.
     CompletingRebalance,
     Stable,
-    /// The group is no more; its owner may drop it.
+    /// The group has ended; its owner may drop it.
     Dead,
 }
 
-/// What is to be done with requests that waited or that have just come.
+/// A response to a waiting or new request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     AnswerJoin { waiter: WaiterId, answer: Result<Joined, JoinRefused> },
     AnswerSync { waiter: WaiterId, answer: Result<Synced, GroupError> },
 }
 
-/// Where the unguessable part of new member ids comes from.
+/// The source of the random part of new member ids.
 pub trait IdSource {
     fn draw(&mut self) -> String;
 }
@@ -83,7 +83,7 @@ pub struct Group {
     settings: Arc<Settings>,
     state: GroupState,
     generation: Generation,
-    /// Of the last members, if any were ever here.
+    /// The protocol type of the last members, if the group ever had any.
     protocol_type: Option<Arc<str>>,
     /// While there is a generation with members.
     protocol_name: Option<Arc<str>>,
@@ -94,10 +94,11 @@ pub struct Group {
     effects: Vec<Effect>,
 }
 
-/// The first rebalance waits a delay, and another as long as members have come during the last one (KIP-134).
+/// The first rebalance waits for a delay, and repeats the delay as long as new members joined during the last one
+/// (KIP-134).
 #[derive(Clone, Copy, Debug)]
 struct Gathering {
-    /// What may still be waited after the present delay.
+    /// The maximum additional wait after the current delay.
     remaining_ms: u64,
     member_came: bool,
 }
@@ -120,12 +121,12 @@ impl Group {
         }
     }
 
-    /// When `tick` has something to do, unless an event comes before.
+    /// When `tick` must be called next. An earlier event may change it.
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         self.timers.next()
     }
 
-    /// Does all that is due.
+    /// Fires all timers that are due.
     pub fn tick(&mut self, now: MonotonicMs) -> Vec<Effect> {
         while let Some(timer) = self.timers.pop_due(now) {
             match timer {
@@ -143,7 +144,7 @@ impl Group {
             self.state = GroupState::Dead;
             self.timers.clear();
         } else {
-            // Somebody was given an id and may yet join. At least a millisecond on, lest `tick` never end.
+            // A pending member may still join. Wait at least a millisecond, so that `tick` terminates.
             self.timers.set(Timer::Retire, now.plus(self.settings.empty_group_retention_ms.max(1)));
         }
     }
@@ -152,7 +153,7 @@ impl Group {
         self.state
     }
 
-    /// Nobody is in it or on the way, so that nobody would miss it.
+    /// Whether the group has neither members nor pending members, so that it can be dropped.
     pub fn is_vacant(&self) -> bool {
         self.state == GroupState::Empty && self.roster.pending_count() == 0
     }
@@ -173,7 +174,7 @@ impl Group {
         }
     }
 
-    /// Ends the group; whoever waits is told `error`.
+    /// Ends the group and answers all waiting requests with `error`.
     pub fn close(&mut self, error: GroupError) -> Vec<Effect> {
         for id in self.roster.ids() {
             self.refuse_waiting_join(&id, error, id.clone());
@@ -186,7 +187,7 @@ impl Group {
         self.take_effects()
     }
 
-    /// Whether a member's subscription takes in the topic; of a group that is not settled nobody knows, so it does.
+    /// Whether a member subscribes to the topic. Assumed true while the subscriptions are unknown.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.roster.iter().any(|member| {
             let metadata = self.protocol_name.as_ref().and_then(|name| member.protocols.metadata(name));
@@ -195,7 +196,7 @@ impl Group {
         })
     }
 
-    /// Consumers, whose subscriptions can be read.
+    /// Whether the members are consumers, whose subscriptions can be parsed.
     pub fn is_of_consumers(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL)
     }

@@ -1,9 +1,9 @@
-//! One group of the consumer group protocol (KIP-848) as a pure state machine. It reads no clock and draws no dice: every event
-//! carries its time and, where it matters, the topics as they are; [`ConsumerGroup::next_deadline`] says when to call
-//! [`ConsumerGroup::tick`].
+//! One group of the consumer group protocol (KIP-848) as a pure state machine. It uses no clock and no randomness:
+//! every event carries its time and, where needed, the current topics. [`ConsumerGroup::next_deadline`] says when to
+//! call [`ConsumerGroup::tick`].
 //!
-//! The group has an epoch, which counts up with everything that changes who should have what: members, subscriptions, topics.
-//! The target assignment is made for one epoch. Each member is led towards its target by its own heartbeats:
+//! The group epoch increases with every change that affects the assignment: members, subscriptions or topics. A target
+//! assignment is computed for one epoch. Each member moves towards its target through its own heartbeats:
 //!
 //! ```text
 //!              target changes, nothing to give up            partitions not given up by others yet
@@ -19,11 +19,11 @@
 //! (`classic_member.rs`), and whole groups change their kind while members are in (`migration.rs`).
 //!
 //! Invariants, at the end of every event:
-//! - A partition has at most one holder: a member that was given it and that has not said, or been judged by a timeout, that it
-//!   gave it up.
-//! - Epochs never fall: neither the group's, nor the target's, nor a member's while it stays the same member (but for the one
-//!   that a static member leaves with and comes back from).
-//! - A member has a session timer; one with partitions to give up has a rebalance timer, if it can be told so by heartbeats.
+//! - A partition has at most one holder: a member that was assigned it and has neither released it nor timed out.
+//! - The epochs of the group, the target and each member never decrease, except for the special epoch with which a
+//!   static member leaves temporarily.
+//! - Every member has a session timer. A member that must release partitions also has a rebalance timer, unless it uses
+//!   the classic protocol.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -63,25 +63,25 @@ pub enum ConsumerGroupState {
     Empty,
     /// The epoch has no target assignment yet.
     Assigning,
-    /// Members are on their way to their targets.
+    /// Members are moving to their target assignments.
     Reconciling,
     Stable,
-    /// The group is no more; its owner may drop it.
+    /// The group has ended; its owner may drop it.
     Dead,
 }
 
-/// The order is the order in which timers of one millisecond fire.
+/// Timers that are due in the same millisecond fire in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Timer {
-    /// The member has had its time to give up partitions.
+    /// The member did not release partitions in time.
     Rebalance(MemberId),
-    /// The classic member has had its time to join again.
+    /// The classic member did not rejoin in time.
     Join(MemberId),
-    /// The classic member has had its time to sync.
+    /// The classic member did not sync in time.
     Sync(MemberId),
-    /// The member has been silent.
+    /// The member's session timed out.
     Session(MemberId),
-    /// The group has long been empty.
+    /// The retention time of the empty group has passed.
     Retire,
 }
 
@@ -93,15 +93,15 @@ pub struct ConsumerGroup {
     /// For which epoch the target assignment was made.
     target_epoch: Generation,
     target_made_at: Option<MonotonicMs>,
-    /// When the last target was made, or the group.
+    /// When the last target was computed, or else when the group was created.
     changed_at: MonotonicMs,
     members: BTreeMap<MemberId, Member>,
     by_instance: HashMap<InstanceId, MemberId>,
-    /// Who holds a partition.
+    /// The member that holds each partition.
     holders: HashMap<PartitionId, MemberId>,
     /// The topics that members want and that exist.
     topics: BTreeMap<Arc<str>, KnownTopic>,
-    /// Which state of the catalog `topics` was read from; none: to be read again.
+    /// The catalog version from which `topics` was read; `None` if it must be read again.
     topics_version: Option<u64>,
     regexes: Regexes,
     timers: crate::timers::Timers<Timer>,
@@ -136,7 +136,7 @@ impl ConsumerGroup {
         self.timers.next()
     }
 
-    /// Does all that is due.
+    /// Fires all timers that are due.
     pub fn tick(&mut self, now: MonotonicMs) {
         while let Some(timer) = self.timers.pop_due(now) {
             match timer {
@@ -186,7 +186,7 @@ impl ConsumerGroup {
         GROUP_BYTES + self.id.as_str().len() + self.members_bytes + self.holders.len() * HOLDER_BYTES
     }
 
-    /// Whether anybody's subscription takes in the topic.
+    /// Whether any member subscribes to the topic.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.members.values().any(|member| {
             let by_regex = member.subscription.regex.as_ref().and_then(|regex| self.regexes.names(regex));
@@ -194,10 +194,10 @@ impl ConsumerGroup {
         })
     }
 
-    /// The assignor with the most votes; the first of the server's where nobody votes.
+    /// The assignor with the most votes, or the server's default if no member votes.
     pub fn assignor(&self) -> Assignor {
         let votes = |assignor| self.members.values().filter(|member| member.assignor == Some(assignor)).count();
-        // Of several with the same number the last would win, so the default stands last.
+        // In a tie the last one wins, so the default comes last.
         Assignor::ALL.into_iter().rev().max_by_key(|assignor| votes(*assignor)).unwrap_or(Assignor::Uniform)
     }
 
@@ -221,7 +221,7 @@ impl ConsumerGroup {
         self.members.insert(member.id.clone(), member);
     }
 
-    /// Takes a member out, with all it holds, and begins an epoch without it.
+    /// Removes a member, releases its partitions and starts a new epoch.
     fn remove_member(&mut self, id: &MemberId, now: MonotonicMs) {
         let Some(member) = self.take_member(id) else { return };
         for partition in member.holds() {
@@ -234,7 +234,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Takes a member out of the books, but for what it holds.
+    /// Removes a member without releasing its partitions.
     fn take_member(&mut self, id: &MemberId) -> Option<Member> {
         let member = self.members.remove(id)?;
         self.members_bytes -= member.bytes();
@@ -249,7 +249,7 @@ impl ConsumerGroup {
         Some(member)
     }
 
-    /// Lets a static member that comes back have everything of its old self but its name and its epoch.
+    /// Transfers the state of a returning static member to its new id, except for its epoch.
     fn rename_member(&mut self, old: &MemberId, new: &MemberId) {
         let Some(mut member) = self.take_member(old) else { return };
         info!(group = %self.id, old_member = %old, member = %new, "static member is replaced");
@@ -267,7 +267,7 @@ impl ConsumerGroup {
         info!(group = %self.id, epoch = %self.epoch, members = self.members.len(), "group has a new epoch");
     }
 
-    /// What a member should have, as far as it still wants it.
+    /// The target of a member, limited to the topics that it still subscribes to.
     fn wanted_target(&self, id: &MemberId) -> Partitions {
         let Some(member) = self.members.get(id) else { return Partitions::new() };
         let wants = self.wanted_topics(&member.subscription);

@@ -1,9 +1,9 @@
-//! All groups of a node, driven: requests that wait hold no lock, answers go through oneshot channels, one timer task does
-//! what is due.
+//! Drives all groups of a node. Waiting requests hold no lock, responses use oneshot channels, and one task fires all
+//! timers.
 //!
-//! Groups lie in shards by the hash of their id; a shard's lock is held for one event of one group and never across an
-//! await. A request whose connection is gone is answered into the void, as in Kafka: its member stays until its session
-//! runs out.
+//! Groups are divided into shards by the hash of their id. A shard's lock is held for one event of one group and never
+//! across an await. As in Kafka, a response for a closed connection is discarded, and the member stays until its
+//! session times out.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -32,13 +32,13 @@ mod lock_stripe;
 
 use lock_stripe::{Shard, Waiter};
 
-/// Enough that two cores seldom meet at one lock, few enough that the timer looks at all of them in microseconds.
+/// Large enough to make lock contention rare, and small enough that the timer checks all shards in microseconds.
 const SHARDS: usize = 16;
 
-/// The topics as they are when it is called. Consumer groups are assigned their partitions.
+/// Returns the current topics, from which consumer groups are assigned partitions.
 pub type TopicsNow = Arc<dyn Fn() -> Arc<dyn Topics + Send + Sync> + Send + Sync>;
 
-/// Cheap to clone; all clones are one coordinator.
+/// A handle to the coordinator. Clones are cheap and share the same state.
 #[derive(Clone)]
 pub struct Coordinator {
     inner: Arc<Inner>,
@@ -50,10 +50,10 @@ struct Inner {
     hasher: RandomState,
     start: Instant,
     next_waiter: AtomicU64,
-    /// Over all shards; what the limits are held against.
+    /// Totals over all shards, which are compared with the limits.
     held: Arc<Held>,
     closed: AtomicBool,
-    /// When the timer task means to look again; `u64::MAX` while it looks.
+    /// When the timer task wakes next; `u64::MAX` while it runs.
     timer_wakes_at: AtomicU64,
     timer: Arc<Notify>,
 }
@@ -123,7 +123,7 @@ impl Coordinator {
         self.check_group_id(&request.group)?;
         self.inner.settings.check_session_timeout(request.session_timeout_ms)?;
         if request.member.is_none() {
-            // Who is in already isn't put out for the sake of the whole; its group's limit holds.
+            // Existing members are not subject to the total limit, only to the limit of their group.
             self.check_bytes(request.bytes())?;
         }
         let (sender, answer) = oneshot::channel();
@@ -144,7 +144,7 @@ impl Coordinator {
         Ok(answer)
     }
 
-    /// Answered once the leader has handed in the assignments.
+    /// Returns once the leader has submitted the assignments.
     pub async fn sync(&self, request: SyncRequest) -> Result<Synced, GroupError> {
         let answer = self.begin_sync(&request)?;
         answer.await.unwrap_or(Err(GroupError::CoordinatorNotAvailable))
@@ -177,7 +177,7 @@ impl Coordinator {
         })
     }
 
-    /// One outcome for each leaver, in order.
+    /// Returns one result per leaving member, in order.
     pub fn leave(&self, group: &GroupId, leavers: &[Leaver]) -> Result<Vec<Left>, GroupError> {
         self.check_group_id(group)?;
         self.with_shard(group, |shard, now| {
@@ -202,8 +202,8 @@ impl Coordinator {
         })
     }
 
-    /// Of which partitions the claimant may commit offsets of the group. To be asked before the commit goes to the log.
-    /// `knows_epochs`: the request is of a version made for consumer groups.
+    /// The partitions for which the claimed member may commit offsets. Call this before proposing the commit.
+    /// `knows_epochs`: whether the request version supports member epochs.
     pub fn check_commit(
         &self,
         group: &GroupId,
@@ -222,8 +222,8 @@ impl Coordinator {
         })
     }
 
-    /// Whether a member of a consumer group, that says it is one, may see the group's offsets. Nobody else is asked who they
-    /// are. `None` if the group isn't known here.
+    /// Whether a client that identifies as a member of a consumer group may fetch its offsets. Other clients are not
+    /// checked. `None` if the group is unknown.
     pub fn check_fetch(&self, group: &GroupId, member: &MemberId, epoch: Generation) -> Result<Option<()>, GroupError> {
         self.with_shard(group, |shard, _| match shard.get(group) {
             Some(AnyGroup::Consumer(group)) => group.check_fetch(member, epoch).map(Some),
@@ -243,7 +243,7 @@ impl Coordinator {
         })
     }
 
-    /// Whether the claimant may commit offsets of the group in a transaction (KIP-447). To be asked before the commit goes to the log.
+    /// Whether the claimed member may commit offsets in a transaction (KIP-447). Call this before proposing the commit.
     pub fn check_transactional_commit(&self, group: &GroupId, claim: &MemberClaim) -> Result<(), GroupError> {
         self.with_shard(group, |shard, now| {
             let outcome =
@@ -272,7 +272,7 @@ impl Coordinator {
         })
     }
 
-    /// State and protocol type alone, for what asks on every commit. `None` if the group isn't known here.
+    /// Only the state and protocol type; cheap enough to call on every commit. `None` if the group is unknown.
     pub fn listed(&self, group: &GroupId) -> Result<Option<ListedGroup>, GroupError> {
         self.with_shard(group, |shard, _| Ok(shard.get(group).map(|known| known.listed(group))))
     }
@@ -283,8 +283,7 @@ impl Coordinator {
         Ok(self.inner.shards.iter().flat_map(|shard| shard.lock().listed()).collect())
     }
 
-    /// Whether the group, here or not, is free of members. Somebody may join before the deletion is through: `remove` then
-    /// says so.
+    /// Whether the group is unknown or has no members. If a member joins before the deletion completes, `remove` fails.
     pub fn may_delete(&self, group: &GroupId) -> Result<(), GroupError> {
         self.with_shard(group, |shard, _| shard.get(group).map_or(Ok(()), |group| group.may_delete()))
     }
@@ -298,7 +297,7 @@ impl Coordinator {
         })
     }
 
-    /// Answers whoever waits with `CoordinatorNotAvailable`, and everything from now on.
+    /// Answers all waiting and future requests with `CoordinatorNotAvailable`.
     pub fn close(&self) {
         self.inner.closed.store(true, Ordering::SeqCst);
         for shard in &self.inner.shards {
@@ -314,7 +313,7 @@ impl Coordinator {
     ) -> Result<T, GroupError> {
         let inner = &*self.inner;
         let mut shard = inner.shard(group).lock();
-        // Under the lock: `close` sets the flag before it takes it, so that no event slips in behind its back.
+        // Checked under the lock: `close` sets the flag before it takes the lock, so no event can run after it.
         self.check_open()?;
         let outcome = event(&mut shard, inner.now());
         let next_deadline = shard.next_deadline();
@@ -333,7 +332,8 @@ impl Coordinator {
         if group.as_str().is_empty() { Err(GroupError::InvalidGroupId) } else { Ok(()) }
     }
 
-    /// Requests that come at once may exceed the limit together by what they carry; connections are limited elsewhere.
+    /// Concurrent requests may together exceed the limit by their own size; the number of connections is limited
+    /// elsewhere.
     fn check_bytes(&self, bytes: usize) -> Result<(), GroupError> {
         if self.inner.held.bytes.load(Ordering::Relaxed).saturating_add(bytes) > self.inner.settings.total_bytes_max {
             warn!(bytes, limit = self.inner.settings.total_bytes_max, "the memory limit for groups is reached");
@@ -357,9 +357,9 @@ impl Inner {
         MonotonicMs(u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// Does all that is due; returns when to look again.
+    /// Fires all timers that are due and returns the next deadline.
     fn tick(&self) -> Option<MonotonicMs> {
-        // First of all, so that a deadline set in a shard already looked at wakes the timer again.
+        // Set first, so that a new deadline in a shard that was already checked wakes the timer again.
         self.timer_wakes_at.store(u64::MAX, Ordering::SeqCst);
         let now = self.now();
         let next_deadline = self
@@ -391,10 +391,10 @@ async fn keep_time(inner: Weak<Inner>, notify: Arc<Notify>) {
             }
             (inner.tick(), inner.start)
         };
-        // A deadline too far for the clock is as good as none.
+        // A deadline that overflows the clock is treated as no deadline.
         let wakes_at = next_deadline.and_then(|deadline| start.checked_add(Duration::from_millis(deadline.0)));
         match wakes_at {
-            // Which of the two came first makes no difference: everything is looked at again.
+            // Timeout and notification are equivalent: all shards are checked again.
             Some(at) => drop(tokio::time::timeout_at(at, notify.notified()).await),
             None => notify.notified().await,
         }

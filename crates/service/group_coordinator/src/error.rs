@@ -1,5 +1,4 @@
-//! What a group answers instead of what was asked. One kind for each of Kafka's error codes that a group can give; the door
-//! makes the numbers.
+//! Group errors. Each corresponds to a Kafka error code; the protocol layer maps them to numbers.
 
 use daybook_types::FaultKind;
 use thiserror::Error;
@@ -25,13 +24,13 @@ pub enum GroupError {
     InconsistentGroupProtocol,
     #[error("the group has reached its maximum number of members")]
     GroupMaxSizeReached,
-    /// What members said about themselves, or were assigned, is more than the server keeps; Kafka answers UNKNOWN_SERVER_ERROR
-    /// where the group no longer fits a record.
+    /// Member metadata or assignments exceed the size limit. Kafka returns UNKNOWN_SERVER_ERROR when a group no longer
+    /// fits into a record.
     #[error("the metadata of the group's members exceeds the size limit for a group")]
     GroupTooLarge,
     #[error("the group has members")]
     NonEmptyGroup,
-    /// The coordinator is shutting down, or it holds as many groups, or as many bytes of all groups, as it may.
+    /// The coordinator is shutting down, or has reached its limit of groups or memory.
     #[error("the coordinator is not available; try again")]
     CoordinatorNotAvailable,
     #[error("the group is not a consumer group and cannot be converted with its current members")]

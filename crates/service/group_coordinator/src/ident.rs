@@ -1,4 +1,4 @@
-//! Names and numbers of this crate.
+//! Identifier and time types.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ pub struct MemberId(pub Arc<str>);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InstanceId(pub Arc<str>);
 
-/// Number of a group's membership; every completed rebalance counts it up. `NONE` (-1) where a request names none. Of a consumer
-/// group (KIP-848): the epoch of the group, of its target assignment or of a member.
+/// The generation of a group, incremented by every completed rebalance. `NONE` (-1) if a request has none. In a
+/// consumer group (KIP-848): the epoch of the group, its target assignment or a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation(pub i32);
 
@@ -62,8 +62,8 @@ impl Generation {
     /// The epoch with which a static member leaves for a while.
     pub const AWAY: Self = Self(-2);
 
-    /// The generation after this one. After the last one numbering starts again: a group that rebalances every millisecond
-    /// gets there in 24 days of doing nothing else, and must not stop then.
+    /// The next generation. It wraps around: a group that rebalances every millisecond reaches the maximum in 24 days
+    /// and must keep working.
     #[must_use]
     pub(crate) fn next(self) -> Self {
         Self(self.0.checked_add(1).unwrap_or(1))

@@ -15,7 +15,7 @@ use crate::ident::MonotonicMs;
 use crate::request::{JoinRequest, Leaver, MemberClaim, SyncRequest};
 use crate::settings::Settings;
 
-// There are a few thousand of them at most, each in a map of its own accord.
+// The size of the variants does not matter: there are at most a few thousand groups, each stored in a map.
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug)]
 pub(crate) enum AnyGroup {
@@ -23,7 +23,7 @@ pub(crate) enum AnyGroup {
     Consumer(ConsumerGroup),
 }
 
-/// What an event of a group may look at beside it.
+/// The context that is available to an event of a group.
 pub(crate) struct Scene<'a> {
     pub id: &'a GroupId,
     pub settings: &'a Arc<Settings>,
@@ -57,7 +57,7 @@ impl AnyGroup {
         }
     }
 
-    /// Nobody is in it or on the way, so that nobody would miss it.
+    /// Whether the group has neither members nor pending members, so that it can be dropped.
     pub fn is_vacant(&self) -> bool {
         match self {
             Self::Classic(group) => group.is_vacant(),
@@ -91,7 +91,7 @@ impl AnyGroup {
         }
     }
 
-    /// Ends the group; whoever waits is told `error`. A consumer group is left Dead by dropping it.
+    /// Ends the group and answers all waiting requests with `error`. A consumer group ends by being dropped.
     pub fn close(&mut self, error: GroupError) -> Vec<Effect> {
         match self {
             Self::Classic(group) => group.close(error),
@@ -110,7 +110,7 @@ impl AnyGroup {
         }
     }
 
-    /// Whether offsets may be deleted at all: which topics others than consumers read, nobody knows.
+    /// Whether offsets may be deleted at all. The subscriptions of members that are not consumers are unknown.
     pub fn may_delete_offsets(&self) -> Result<(), GroupError> {
         match self {
             Self::Classic(group) if !group.is_of_consumers() => group.may_delete(),
@@ -177,14 +177,15 @@ impl AnyGroup {
             Self::Consumer(_) if claim.names_nobody() => Ok(()),
             Self::Consumer(group) => match group.check_commit(claim, true) {
                 Ok(CommitPermit::Any) => Ok(()),
-                // The answers of transactions know no stale epoch.
+                // Transactional responses have no error code for a stale epoch.
                 Ok(CommitPermit::Only(..)) | Err(GroupError::StaleMemberEpoch) => Err(GroupError::IllegalGeneration),
                 Err(error) => Err(error),
             },
         }
     }
 
-    /// Of the new protocol. A classic group becomes a consumer group, if it has no members or is allowed to.
+    /// Handles a heartbeat of the new protocol. A classic group is converted if it is empty or the migration policy
+    /// allows it.
     pub fn consumer_heartbeat(
         &mut self,
         request: &ConsumerHeartbeat,
@@ -193,7 +194,7 @@ impl AnyGroup {
         let mut effects = Vec::new();
         if let Self::Classic(group) = self {
             if !request.is_joining() {
-                // It is from before a restart, or was in a group that is no more. It joins anew.
+                // The member is from before a restart, or its group no longer exists. It must join again.
                 return (Err(GroupError::UnknownMemberId), effects);
             }
             let consumer = if group.state() == GroupState::Empty {
@@ -213,7 +214,7 @@ impl AnyGroup {
         }
     }
 
-    /// Whether, after an event, the group should follow its members back to the classic protocol.
+    /// Whether the group should be converted back to the classic protocol after an event.
     pub fn should_downgrade(&self) -> bool {
         matches!(self, Self::Consumer(group) if group.should_downgrade())
     }

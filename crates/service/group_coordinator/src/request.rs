@@ -1,4 +1,4 @@
-//! What members ask, free of any wire format.
+//! Requests of members, independent of the wire format.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use daybook_types::GroupId;
 
 use crate::ident::{Generation, InstanceId, MemberId};
 
-/// A way of sharing work that a member knows (for consumers: an assignor), with what it says about itself in that way.
+/// A protocol that a member supports (for consumers: an assignor), with the member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
     pub name: Arc<str>,
@@ -23,7 +23,7 @@ pub struct JoinRequest {
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
     pub session_timeout_ms: i32,
-    /// JoinGroup v0 has none; the session timeout stands in for it.
+    /// JoinGroup v0 has none and uses the session timeout instead.
     pub rebalance_timeout_ms: i32,
     pub protocol_type: Arc<str>,
     /// In the member's order of preference.
@@ -34,7 +34,7 @@ pub struct JoinRequest {
     pub knows_skip_assignment: bool,
 }
 
-/// Who a request says it comes from.
+/// The member identity that a request claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberClaim {
     pub member: MemberId,
@@ -43,7 +43,7 @@ pub struct MemberClaim {
 }
 
 impl MemberClaim {
-    /// Neither member nor instance nor generation: what clients say that manage their partitions themselves.
+    /// Whether member, instance and generation are all absent, as for clients with manual assignment.
     pub fn names_nobody(&self) -> bool {
         self.generation.is_none() && self.member.is_none() && self.instance.is_none()
     }
@@ -57,11 +57,11 @@ pub struct SyncRequest {
     pub protocol_type: Option<Arc<str>>,
     /// Absent before SyncGroup v5.
     pub protocol_name: Option<Arc<str>>,
-    /// Empty but for the leader.
+    /// Empty unless the sender is the leader.
     pub assignments: Vec<(MemberId, Bytes)>,
 }
 
-/// One of those whom a LeaveGroup request takes out. An administrator names the instance only.
+/// A member that a LeaveGroup request removes. An administrator names only the instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaver {
     pub member: MemberId,

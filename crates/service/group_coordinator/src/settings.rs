@@ -1,6 +1,6 @@
-//! What an operator can set, and how much may be held in memory.
+//! Settings and memory limits of the coordinator.
 
-/// Times are in milliseconds. Where Kafka has a name for a setting, it stands in the comment.
+/// Times are in milliseconds. The comments give Kafka's name for a setting, if it has one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// `group.initial.rebalance.delay.ms`: how long a group's first rebalance waits for further members, so that a burst of
@@ -10,32 +10,32 @@ pub struct Settings {
     pub session_timeout_min_ms: i32,
     /// `group.max.session.timeout.ms`
     pub session_timeout_max_ms: i32,
-    /// `group.max.size`: the most members of a group, and the most ids given out that nobody has joined with yet.
+    /// `group.max.size`: the maximum number of members of a group, and of its pending members.
     pub group_size_max: usize,
-    /// How long the first join of a member may wait. Such a member can't heartbeat, and whether its client is still there
-    /// can't be seen; without a limit, clients that give up and ask again would fill the group with the dead.
+    /// How long the first join of a member may wait. Such a member cannot heartbeat, so without a limit, clients that
+    /// time out and retry would fill the group with stale members.
     pub new_member_join_timeout_ms: u64,
-    /// How long a group without members is remembered for the sake of its generation number and its protocol type.
+    /// How long an empty group is kept, to preserve its generation number and protocol type.
     pub empty_group_retention_ms: u64,
-    /// The most groups remembered at once, with members or without.
+    /// The maximum number of groups in memory, including empty ones.
     pub groups_max: usize,
-    /// The most bytes that the members of one group may describe themselves in, assignments included.
+    /// The maximum size of the member metadata and assignments of one group.
     pub group_bytes_max: usize,
     /// The same over all groups.
     pub total_bytes_max: usize,
-    /// Of groups of the consumer group protocol.
+    /// Settings for the consumer group protocol.
     pub consumer: ConsumerSettings,
 }
 
-/// Of groups of the consumer group protocol (KIP-848).
+/// Settings for groups of the consumer group protocol (KIP-848).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerSettings {
     /// `group.consumer.session.timeout.ms`
     pub session_timeout_ms: u64,
-    /// `group.consumer.heartbeat.interval.ms`: how often members are asked to heartbeat in quiet times.
+    /// `group.consumer.heartbeat.interval.ms`: the heartbeat interval of a stable group.
     pub heartbeat_interval_ms: u64,
-    /// How often while the group is on its way to a new assignment. Kafka leaves it at the other; but partitions change hands by
-    /// heartbeats alone.
+    /// The heartbeat interval during a rebalance. Kafka has no separate interval, but partitions move only with
+    /// heartbeats.
     pub rebalance_heartbeat_interval_ms: u64,
     /// `group.consumer.assignment.interval.ms`: the least time between two target assignments of a group, so that a burst of
     /// members makes one.

@@ -1,4 +1,4 @@
-//! What a group waits for, ordered by time. Setting a timer again moves it.
+//! The timers of a group, ordered by time. Setting a timer again moves it.
 //!
 //! Invariant: both maps hold the same pairs.
 

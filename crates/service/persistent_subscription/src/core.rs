@@ -1,5 +1,5 @@
-//! One group of competing consumers as a pure state machine. It reads no clock and knows nothing of what an item is: items are
-//! numbers. What it wants done comes back as [`Effect`]s; [`Group::next_deadline`] says when to call [`Group::tick`].
+//! One group of competing consumers as a pure state machine. It uses no clock, and items are only numbers. Actions are
+//! returned as [`Effect`]s; [`Group::next_deadline`] says when to call [`Group::tick`].
 //!
 //! ```text
 //!  offer ──▶ ready ──▶ held ──accept, skip──▶ finished
@@ -10,14 +10,14 @@
 //! ```
 //!
 //! Invariants, at the end of every event:
-//! - An item is in one of the three places or finished, and held by at most one consumer.
-//! - A checkpoint is never ahead of an item that isn't finished, and never falls. What is finished above it is forgotten at a
-//!   restart and delivered again.
-//! - Nothing that could be delivered waits: either nothing is ready, or nobody who may have it has a free slot.
+//! - An item is in one of the three states or finished, and is held by at most one consumer.
+//! - A checkpoint never passes an unfinished item and never decreases. Items finished above it are delivered again
+//!   after a restart.
+//! - No deliverable item waits: either no item is ready, or no eligible consumer has a free slot.
 //! - With pinning, items of one affinity are with one consumer at a time.
 //!
-//! The books (`daybook_delivery`) are those of Kafka's share groups too: there *acquire* is a delivery, archived is finished, the
-//! acquisition lock is `hold_ms`, and the share-partition start offset is the checkpoint.
+//! Kafka's share groups use the same delivery state (`daybook_delivery`): *acquire* corresponds to a delivery, archived
+//! to finished, the acquisition lock to `hold_ms`, and the share-partition start offset to the checkpoint.
 
 use std::collections::BTreeSet;
 
@@ -52,7 +52,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// `start`: the checkpoint as last kept; the first number that isn't finished.
+    /// `start` is the last stored checkpoint: the first unfinished number.
     pub fn new(policy: Policy, start: u64, now: MonotonicMs) -> Self {
         Self {
             policy,
@@ -68,7 +68,7 @@ impl Group {
         }
     }
 
-    /// How many items it takes now. The driver reads on only while this isn't 0.
+    /// How many more items the group accepts now. The driver reads only while this is not 0.
     pub fn room(&self) -> usize {
         let waiting = self.ready.len() + self.parking;
         match self.phase {
@@ -93,7 +93,7 @@ impl Group {
         self.ledger(lane).next()
     }
 
-    /// Takes an item in. One that had its turn is ignored. Items of equal affinity are pinned together.
+    /// Adds an item, unless its number was already passed. Items with equal affinity are pinned together.
     pub fn offer(&mut self, item: ItemId, affinity: Option<u64>, now: MonotonicMs) -> Vec<Effect> {
         let affinity = affinity.filter(|_| self.policy.strategy == Strategy::Pinned);
         if self.ledger_mut(item.lane).open(item.number, affinity) {
@@ -102,13 +102,13 @@ impl Group {
         self.settled(now)
     }
 
-    /// Numbers below `next` that weren't offered are not to be: filtered out, or gone.
+    /// Skips the numbers below `next` that were not offered, because they were filtered out or deleted.
     pub fn pass(&mut self, lane: Lane, next: u64, now: MonotonicMs) -> Vec<Effect> {
         self.ledger_mut(lane).pass(next);
         self.settled(now)
     }
 
-    /// Says that the lane of replayed items begins at `first`, unless items of it are still about.
+    /// Starts the replay lane at `first`, unless it still has open items.
     pub fn begin_replay_at(&mut self, first: u64, now: MonotonicMs) {
         if self.replay.is_idle() && !self.replay.is_keeping() && self.replay.next() < first {
             self.replay = Ledger::new(first, now);
@@ -131,7 +131,7 @@ impl Group {
         Ok(self.settled(now))
     }
 
-    /// What it held is delivered to others.
+    /// Removes a consumer. Its items are delivered to other consumers.
     pub fn detach(&mut self, id: ConsumerId, now: MonotonicMs) -> Vec<Effect> {
         let held = self.roster.remove(id);
         self.pins.remove(id);
@@ -170,20 +170,20 @@ impl Group {
         Ok(self.settled(now))
     }
 
-    /// The checkpoint last asked for is safe.
+    /// Reports that the last requested checkpoint is stored.
     pub fn kept(&mut self, lane: Lane, now: MonotonicMs) -> Vec<Effect> {
         self.ledger_mut(lane).end_keeping();
         self.settled(now)
     }
 
-    /// When `tick` has something to do, unless an event comes before.
+    /// When `tick` must be called next. An earlier event may change it.
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         let hold = self.deadlines.first().map(|(deadline, _)| *deadline);
         let keep = [Lane::Main, Lane::Replay].into_iter().filter_map(|lane| self.keep_deadline(self.ledger(lane)));
         hold.into_iter().chain(keep).min()
     }
 
-    /// Does all that is due.
+    /// Fires all timers that are due.
     pub fn tick(&mut self, now: MonotonicMs) -> Vec<Effect> {
         while let Some((deadline, item)) = self.deadlines.first().copied()
             && deadline <= now
@@ -195,7 +195,7 @@ impl Group {
         self.settled(now)
     }
 
-    /// What is to be kept at the end, if anything came since the last checkpoint.
+    /// The checkpoint to store on shutdown, if there was progress since the last one.
     pub fn last_checkpoint(&self) -> Option<u64> {
         (self.main.progress() > 0).then(|| self.main.floor())
     }
@@ -223,7 +223,7 @@ impl Group {
         }
     }
 
-    /// After every event: whoever can have something gets it, and what was reached is kept when it is time.
+    /// Runs after every event: delivers all deliverable items and requests a checkpoint if one is due.
     fn settled(&mut self, now: MonotonicMs) -> Vec<Effect> {
         self.dispatch(now);
         self.consider_keeping(Lane::Main, now);
@@ -280,7 +280,7 @@ impl Group {
         self.set_place(item, Place::Held { by, until: Some(until) });
     }
 
-    /// Out of the hands of a consumer that stays.
+    /// Takes an item away from a consumer that stays connected.
     fn let_go(&mut self, consumer: ConsumerId, item: ItemId, until: Option<MonotonicMs>) {
         self.forget_deadline(item, until);
         self.roster.take(consumer, item);
@@ -299,7 +299,7 @@ impl Group {
         let count_max = self.policy.checkpoint_count_max.max(1);
         let is_due = self.keep_deadline(self.ledger(lane)).is_some_and(|deadline| deadline <= now);
         let ledger = self.ledger_mut(lane);
-        // The parked are cut at once when all that were replayed are finished: nobody waits for the clock to see them gone.
+        // Truncate the parked stream as soon as all replayed items are finished, without waiting for the timer.
         let is_over = lane == Lane::Replay && ledger.is_idle() && ledger.progress() > 0;
         if !ledger.is_keeping() && (ledger.progress() >= count_max || is_due || is_over) {
             let checkpoint = ledger.begin_keeping(now);

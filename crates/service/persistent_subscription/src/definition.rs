@@ -1,4 +1,4 @@
-//! What a persistent subscription is: who it is, what it consumes, how.
+//! The definition of a persistent subscription: its name, source and settings.
 
 use std::fmt;
 
@@ -9,27 +9,27 @@ use thiserror::Error;
 
 use crate::core::{Policy, Strategy};
 
-/// What `$all` is called where a stream's name stands.
+/// The stream name that selects all streams.
 pub const ALL: &str = "$all";
-/// Before a category's name, where a stream's name stands.
+/// The stream name prefix that selects a category.
 pub const CATEGORY_PREFIX: &str = "$ce-";
-/// Before an event type, where a stream's name stands.
+/// The stream name prefix that selects an event type.
 pub const TYPE_PREFIX: &str = "$et-";
 
 const PARKED_PREFIX: &str = "$persistentsubscription-";
 const PARKED_SUFFIX: &str = "-parked";
 
-/// The most items that may wait in a subscription's buffer.
+/// Maximum items in the buffer of a subscription.
 pub const BUFFER_MAX: u32 = 100_000;
-/// The most items that one consumer may hold.
+/// Maximum items held by one consumer.
 pub const SLOTS_MAX: usize = 10_000;
-/// The most consumers of a subscription, whatever its own limit.
+/// Maximum consumers of a subscription, regardless of its own limit.
 pub const CONSUMERS_MAX: u32 = 10_000;
 /// Bytes of a regular expression and of all prefixes.
 const FILTER_BYTES_MAX: usize = 64 * 1024;
 const MILLISECONDS_MAX: u64 = i32::MAX as u64;
-/// Added to the message timeout: clients gather acknowledgements for up to 200 ms before they send them. KurrentDB, which looks at
-/// its clock once a second, gives them up to that.
+/// Added to the message timeout, because clients batch acknowledgements for up to 200 ms. KurrentDB checks timeouts
+/// once per second, so it allows up to a second.
 const ACK_GRACE_MS: u64 = 250;
 
 /// A subscription's name: what it consumes and its group's name. As text `stream::group`.
@@ -68,7 +68,7 @@ pub struct FilterText {
 #[serde(rename_all = "snake_case")]
 pub enum StartFrom {
     Start,
-    /// What comes after the subscription was made.
+    /// Only events appended after the subscription was created.
     #[default]
     End,
     /// This version or position is the first.
@@ -118,7 +118,7 @@ pub struct Definition {
     pub settings: Settings,
 }
 
-/// A definition that can't be.
+/// Why a definition is invalid.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Invalid {
     #[error("the group has no name")]
@@ -153,7 +153,7 @@ impl SubscriptionName {
         &self.group
     }
 
-    /// Where what this group parks is put.
+    /// The stream for the parked events of this group.
     pub fn parked_stream(&self) -> Result<StreamName, Invalid> {
         StreamName::new(&format!("{PARKED_PREFIX}{self}{PARKED_SUFFIX}"))
             .map_err(|error| Invalid::LongName { cause: error.to_string() })
@@ -166,8 +166,8 @@ impl fmt::Display for SubscriptionName {
     }
 }
 
-/// Whether the stream holds what groups on `$all` parked, or says what that stream keeps: they must not consume it, or parking
-/// would feed them for ever.
+/// Whether this is the parked stream of a group on `$all`, or its metadata stream. Such groups must not consume it,
+/// because parking would then loop endlessly.
 pub(crate) fn is_parked_of_all(stream: &str) -> bool {
     let base = stream.strip_prefix("$$").unwrap_or(stream);
     base.strip_prefix(PARKED_PREFIX)
@@ -176,7 +176,7 @@ pub(crate) fn is_parked_of_all(stream: &str) -> bool {
 }
 
 impl Source {
-    /// By the name that stands for it; the filter counts for `$all` only.
+    /// Parses a source from its stream name. The filter applies only to `$all`.
     pub fn named(name: &str, filter: FilterText) -> Self {
         if name == ALL {
             return Self::All(filter);
@@ -196,7 +196,8 @@ impl Source {
     }
 }
 
-/// Regular expressions that look ahead or back, which the store's language has not: clients write *not this* so.
+/// Regular expressions with look-ahead or look-behind, which the store's filter does not support. Clients use them for
+/// negation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Looking {
     stream: Option<fancy_regex::Regex>,
@@ -204,8 +205,8 @@ pub(crate) struct Looking {
 }
 
 impl Looking {
-    /// Whether an event that the store's filter let pass is wanted. One that an expression can't judge is: better too many than
-    /// one lost.
+    /// Whether an event that passed the store's filter matches. If matching fails with an error, the event is
+    /// delivered, so that none is lost.
     pub fn lets_pass(&self, stream: Option<&str>, event_type: &str) -> bool {
         let passes = |regex: &Option<fancy_regex::Regex>, text: &str| {
             regex.as_ref().is_none_or(|regex| regex.is_match(text).unwrap_or(true))
@@ -248,7 +249,7 @@ impl Definition {
         SubscriptionName { source: self.source.name(), group: self.group.clone() }
     }
 
-    /// All that can be judged without looking at the store.
+    /// Runs the checks that do not depend on the store.
     pub fn check(&self) -> Result<(), Invalid> {
         if self.group.is_empty() {
             return Err(Invalid::NoGroup);

@@ -1,7 +1,7 @@
-//! All persistent subscriptions of a store: a task each, and who may change them.
+//! Runs one task per persistent subscription of a store, and manages their definitions.
 //!
-//! Changes are made one after another. A subscription's task is ended before its definition changes, so that only one place at a
-//! time writes what the log keeps of it.
+//! Changes are serialized. The task of a subscription is stopped before its definition changes, so that its stored
+//! state has one writer at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,10 +30,10 @@ pub use consumer::{Consumer, Delivery, Item, Nack};
 use parked_stream::Parked;
 use task::{REQUESTS_MAX, Request, Task};
 
-/// The most subscriptions of a store.
+/// Maximum subscriptions per store.
 const SUBSCRIPTIONS_MAX: usize = 10_000;
 
-/// Clones are cheap; all are one. The tasks end with the last clone and the last consumer.
+/// Clones are cheap and share the same state. The tasks end when the last clone and the last consumer are dropped.
 #[derive(Clone)]
 pub struct Subscriptions {
     inner: Arc<Inner>,
@@ -74,7 +74,7 @@ impl Service for SubscriptionService {
 }
 
 impl Subscriptions {
-    /// Takes up all that the log has. Needs a tokio runtime.
+    /// Starts all subscriptions stored in the log. Needs a tokio runtime.
     pub fn start(store: EventStore) -> Self {
         let inner = Inner { store, running: RwLock::default(), changes: Mutex::new(()) };
         let subscriptions = Self { inner: Arc::new(inner) };
@@ -82,7 +82,7 @@ impl Subscriptions {
         subscriptions
     }
 
-    /// Makes a subscription; it takes up its work at once.
+    /// Creates and starts a subscription.
     pub async fn create(&self, definition: Definition) -> Result<(), ManageError> {
         let _changes = self.inner.changes.lock().await;
         definition.check()?;
@@ -99,7 +99,8 @@ impl Subscriptions {
         }
     }
 
-    /// Changes settings. Its consumers are dropped; it goes on from where it had come. A filter stays as it is.
+    /// Changes the settings, but not the filter. Consumers are dropped, and the subscription resumes from its
+    /// checkpoint.
     pub async fn update(&self, mut definition: Definition) -> Result<(), ManageError> {
         let _changes = self.inner.changes.lock().await;
         let name = definition.name();
@@ -117,14 +118,14 @@ impl Subscriptions {
             Ok(Ok(())) => self.run(definition, progress),
             Ok(Err(_)) => Err(ManageError::Unknown(name)),
             Err(error) => {
-                // Whether it came into force can't be known; the log will say.
+                // The outcome is unknown, so reload the state from the log.
                 self.load();
                 Err(error.into())
             }
         }
     }
 
-    /// Its consumers are dropped; where it had come to and what it had parked is forgotten.
+    /// Deletes a subscription with its checkpoint and parked events, and drops its consumers.
     pub async fn delete(&self, name: &SubscriptionName) -> Result<(), ManageError> {
         let _changes = self.inner.changes.lock().await;
         self.stop(name, Ended::Dropped).await?;
@@ -160,12 +161,12 @@ impl Subscriptions {
         let mut info: Info = self.ask(name, |answer| Request::Info { answer }).await?;
         let parked = Parked::new(self.inner.store.clone(), name.parked_stream()?);
         let (first, end) = parked.range().await?;
-        // What was replayed and isn't settled yet still stands there; people count it as replayed.
+        // Replayed events stay in the parked stream until they are settled, but are not reported as parked.
         info.parked = end - first.max(info.parked).min(end);
         Ok(info)
     }
 
-    /// By name. `source`: only those of this one.
+    /// Lists subscriptions by name, optionally only those of `source`.
     pub async fn list(&self, source: Option<&str>) -> Result<Vec<Info>, ManageError> {
         let names: Vec<SubscriptionName> = self.inner.running.read().keys().cloned().collect();
         let mut infos = Vec::new();
@@ -180,17 +181,17 @@ impl Subscriptions {
         Ok(infos)
     }
 
-    /// Delivers again what was parked, the oldest first, at most `limit` of them. Each is gone from the parked when it is settled.
+    /// Replays at most `limit` parked events, oldest first. Each is removed from the parked stream when it is settled.
     pub async fn replay_parked(&self, name: &SubscriptionName, limit: Option<u64>) -> Result<(), ManageError> {
         self.ask(name, |answer| Request::Replay { limit, answer }).await?
     }
 
-    /// Forgets what was parked, the oldest first, at most `limit` of them.
+    /// Deletes at most `limit` parked events, oldest first.
     pub async fn truncate_parked(&self, name: &SubscriptionName, limit: Option<u64>) -> Result<(), ManageError> {
         self.ask(name, |answer| Request::Truncate { limit, answer }).await?
     }
 
-    /// Drops all consumers and takes up anew what the log has.
+    /// Drops all consumers and restarts the subscriptions from the log.
     pub async fn restart(&self) -> Result<(), ManageError> {
         let _changes = self.inner.changes.lock().await;
         self.stop_all(Ended::Dropped).await;
@@ -198,7 +199,7 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// Drops all consumers and keeps how far everybody has come.
+    /// Drops all consumers and stores the checkpoint of every subscription.
     pub async fn close(&self) {
         let _changes = self.inner.changes.lock().await;
         self.stop_all(Ended::Closed).await;
@@ -226,7 +227,7 @@ impl Subscriptions {
         }
     }
 
-    /// Runs what the log has and isn't running.
+    /// Starts the stored subscriptions that are not running.
     fn load(&self) {
         for (name, body) in self.inner.store.shard().subscriptions() {
             let (progress, definition) = match stored_format::decode(&body) {
@@ -255,7 +256,7 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// Ends its task. Where a task that ended by itself had come to, only the log knows.
+    /// Stops the task. If it has already ended, its progress is read from the log.
     async fn stop(&self, name: &SubscriptionName, why: Ended) -> Result<Progress, ManageError> {
         let stopped = self.ask(name, |answer| Request::Close { why, answer }).await;
         self.inner.running.write().remove(name);

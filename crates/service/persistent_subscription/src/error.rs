@@ -49,7 +49,7 @@ pub enum JoinError {
     Closed,
 }
 
-/// Why a consumer gets nothing any more.
+/// Why a consumer receives no more events.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum Ended {
     /// The subscription was changed, deleted or restarted, or the consumer asked to be stopped.

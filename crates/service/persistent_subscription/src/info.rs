@@ -1,4 +1,4 @@
-//! What can be seen of a subscription, in the figures that KurrentDB shows.
+//! The statistics of a subscription, with the fields that KurrentDB reports.
 
 use std::sync::Arc;
 
@@ -7,13 +7,13 @@ use crate::definition::Definition;
 #[derive(Clone, Debug)]
 pub struct Info {
     pub definition: Arc<Definition>,
-    /// All that there was has been read; what comes is delivered as it comes.
+    /// Whether all existing events have been read, so that new ones are delivered as they arrive.
     pub is_live: bool,
     /// Replayed events are still to be read.
     pub is_replaying: bool,
     pub connections: Vec<Connection>,
     pub rate: Rate,
-    /// Version or position of the last event below the checkpoint. `None`: it stands where the subscription began.
+    /// Version or position of the last event below the checkpoint. `None` if the checkpoint is still at the start.
     pub last_checkpointed: Option<u64>,
     /// Version or position of the last event that was read.
     pub last_known: Option<u64>,
@@ -34,7 +34,7 @@ pub struct Connection {
     pub measurements: Vec<(&'static str, u64)>,
 }
 
-/// What a consumer says of itself.
+/// The identification that a consumer provides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Profile {
     pub connection_name: String,
@@ -44,10 +44,10 @@ pub struct Profile {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rate {
-    /// Deliveries, ever.
+    /// Total deliveries.
     pub total: u64,
     /// Deliveries since these figures were last asked for.
     pub recent: u64,
-    /// The same for each second.
+    /// Recent deliveries per second.
     pub per_second: u64,
 }

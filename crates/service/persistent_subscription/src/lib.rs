@@ -1,15 +1,15 @@
-//! Competing consumers: a group works through a sequence together, each item with one of them at a time.
+//! Competing consumers: a group consumes a sequence together, and each item is held by one consumer at a time.
 //!
-//! [`core`] is a pure state machine, one `Group` a group: events and a time go in, effects and a next deadline come out. It knows
-//! nothing of events or streams. [`Subscriptions`] drives it over the event store: persistent subscriptions on streams,
-//! categories and `$all`, as KurrentDB has them. What is to survive, definitions and checkpoints, is kept in the log; which
-//! consumer holds what is soft state, and after a restart all that wasn't below the checkpoint is delivered again.
+//! [`core`] is a pure state machine with one `Group` per group: it takes inputs and a time, and returns effects and the
+//! next deadline. It does not know about streams. [`Subscriptions`] drives it over the event store, providing
+//! KurrentDB's persistent subscriptions on streams, categories and `$all`. Definitions and checkpoints are stored in
+//! the log. Deliveries are not: after a restart all events from the checkpoint on are delivered again.
 //!
-//! Where this goes further than KurrentDB:
+//! Differences from KurrentDB:
 //!
-//! - A replayed event stays among the parked until it is settled, so that a restart in between loses nothing.
-//! - An event that can't be parked yet is not given up; the checkpoint waits for it.
-//! - Only who holds an event settles it: an acknowledgement that comes after the time-out doesn't count.
+//! - A replayed event stays in the parked stream until it is settled, so a restart loses nothing.
+//! - An event that cannot be parked yet is not dropped; the checkpoint waits for it.
+//! - Only the consumer that holds an event can settle it; an acknowledgement after the timeout is ignored.
 //! - A subscription that starts at the end knows that end from the moment it was made; a restart before its first checkpoint
 //!   skips nothing.
 

@@ -1,4 +1,4 @@
-//! What the log keeps of a subscription: `docs/formats/subscription.md`.
+//! The stored form of a subscription: `docs/formats/subscription.md`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -9,10 +9,10 @@ const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 10;
 const HAS_COME_ON: u8 = 1;
 
-/// How far a group has come.
+/// The progress of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// Everything below is finished: versions of a stream, else positions.
+    /// All items below this are finished. It is a version for a stream, otherwise a position.
     pub checkpoint: u64,
     /// The checkpoint is one that consumers reached, not the start.
     pub has_come_on: bool,

@@ -1,10 +1,11 @@
-//! PostgreSQL's text of an array as a JSON array.
+//! Converts the text form of a PostgreSQL array to a JSON array.
 //!
-//! `{1,NULL,"a \"b\"",{2}}`: elements stand bare or in quotes, in which a backslash takes the next character as it is.
+//! `{1,NULL,"a \"b\"",{2}}`: elements are unquoted or quoted; inside quotes a backslash escapes the next character.
 
 use crate::value_to_json::Shape;
 
-/// `false`: it isn't one that JSON can show, because its first element has a number of its own. What was written is of no use then.
+/// Returns `false` if JSON cannot represent the array because it has an explicit lower bound. The caller must then
+/// discard the output.
 pub(crate) fn write(element: &Shape, delimiter: u8, text: &[u8], out: &mut Vec<u8>) -> bool {
     let mut reader = Reader { text, at: 0, delimiter };
     text.first() == Some(&b'{') && reader.array(element, out).is_some() && reader.at == text.len()

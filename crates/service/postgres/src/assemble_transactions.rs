@@ -1,4 +1,4 @@
-//! Messages of the database to steps: whole transactions together, or one that is too large in parts.
+//! Assembles replication messages into steps: several complete transactions, or a part of a large one.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::step::{Mark, OutboxEvent, Record, Step};
 use crate::table::{ColumnOf, Table, Value};
 use crate::value_to_json::Types;
 
-/// About how many bytes one step has: a log entry's fair share.
+/// The approximate size of a step in bytes, chosen to suit one log entry.
 pub(crate) const STEP_BYTES: usize = 1024 * 1024;
 /// PostgreSQL counts from 2000.
 const EPOCH_US: i64 = 946_684_800_000_000;
@@ -35,20 +35,20 @@ pub(crate) struct Assembly {
     pub connection: Connection,
     pub types: Types,
     pub progress: Progress,
-    /// Our tables as the catalogue last had them.
+    /// The captured tables, as last read from the catalog.
     pub tables: BTreeMap<u32, CatalogTable>,
-    /// Tables as the stream described them; `None`: it isn't one of ours.
+    /// Tables as the change stream described them; `None` if the table is not captured.
     described: HashMap<u32, Option<Arc<Table>>>,
     open: Option<Transaction>,
-    /// Of whole transactions.
+    /// The output of complete transactions.
     whole: Gathered,
-    /// Of the open transaction.
+    /// The output of the open transaction.
     part: Gathered,
-    /// Some of the open transaction has gone out already.
+    /// Whether part of the open transaction was already emitted.
     is_partly_out: bool,
-    /// Transactions that the next rows copied of a table must have seen.
+    /// Transactions that must be visible in the next snapshot of each table.
     left: HashMap<u32, Vec<u32>>,
-    /// Something was taken in that no step tells of yet.
+    /// Whether there is progress that no step has reported yet.
     has_moved: bool,
     last: Mark,
 }
@@ -67,7 +67,7 @@ struct Transaction {
     committed_us: i64,
     order: u64,
     table_orders: HashMap<u32, u64>,
-    /// What it changes of the progress once it is whole: fingerprints of tables, and tables to be copied from the beginning.
+    /// Progress changes to apply on commit: table fingerprints, and tables to be copied from the beginning.
     fingerprints: Vec<(u32, u32)>,
     truncated: Vec<u32>,
 }
@@ -119,7 +119,7 @@ impl Assembly {
         }
     }
 
-    /// No transaction is open, so that other steps may come between.
+    /// Whether no transaction is open, so that other steps may be inserted.
     pub fn is_between(&self) -> bool {
         self.open.is_none()
     }
@@ -137,7 +137,7 @@ impl Assembly {
         })
     }
 
-    /// A step that only says how far we are, if we are further than the last one said.
+    /// A step that contains only progress, if there was any since the last step.
     pub fn beat(&mut self) -> Option<Step> {
         (self.has_moved && self.whole.is_empty() && self.is_between()).then(|| self.step(Gathered::default(), false))
     }
@@ -156,7 +156,7 @@ impl Assembly {
         Step { records, events, is_open, progress: self.progress.write(), mark: self.last }
     }
 
-    /// What the next rows of a table must have seen.
+    /// The transactions that must be visible in the next snapshot of a table.
     pub fn must_see(&mut self, oid: u32) -> MustSee {
         let before = self.progress.tables.get(&oid).and_then(|table| match &table.copying {
             Some(copying) => Some(copying.after),
@@ -166,7 +166,7 @@ impl Assembly {
         MustSee { before, xids: self.left.get(&oid).cloned().unwrap_or_default() }
     }
 
-    /// A copied table's columns, if nobody has told them yet.
+    /// The column description of a copied table, unless it was already emitted.
     pub fn describe_copied(&mut self, table: &Table, lsn: u64) -> Option<Record> {
         let fingerprint = table.fingerprint();
         let progress = self.progress.tables.get_mut(&table.oid)?;
@@ -179,13 +179,13 @@ impl Assembly {
         let Some(table) = self.progress.tables.get_mut(&oid) else { return };
         let Some(copying) = &mut table.copying else { return self.told_again(oid, upto, rows) };
         copying.add(upto, seen, rows);
-        // Where nothing happens, what the snapshot has seen has passed already.
+        // On an idle database the change stream has already passed the snapshot.
         if copying.settle(self.progress.lsn) {
             table.copying = None;
         }
     }
 
-    /// The same of rows that are told again.
+    /// Like `copied_upto`, for rows that are copied again.
     pub fn told_again(&mut self, oid: u32, upto: Option<Vec<String>>, rows: u64) {
         let Some(table) = self.progress.tables.get_mut(&oid) else { return };
         match table.again.first_mut() {
@@ -198,12 +198,12 @@ impl Assembly {
         }
     }
 
-    /// They have.
+    /// Records that a snapshot of the table has seen the required transactions.
     pub fn saw(&mut self, oid: u32) {
         self.left.remove(&oid);
     }
 
-    /// Takes a message in. A step comes out when there is enough for one.
+    /// Processes a message. Returns a step when enough data has accumulated.
     pub fn take(&mut self, message: Message) -> Result<Option<Step>, CaptureError> {
         use LogicalReplicationMessage as M;
         let (lsn, change) = match message {
@@ -247,7 +247,7 @@ impl Assembly {
         if self.part.bytes < STEP_BYTES {
             return Ok(None);
         }
-        // What is whole goes out first and by itself; the part that is large enough follows with the next message.
+        // Complete transactions are emitted first, as their own step; the large part follows with the next message.
         if let Some(step) = self.flush() {
             return Ok(Some(step));
         }
@@ -323,7 +323,7 @@ impl Assembly {
         };
         let table = Table::new(&self.source, &self.types, oid, name, columns.iter().map(column).collect());
         if !self.progress.tables.contains_key(&oid) {
-            // It was published by somebody else since we looked.
+            // Another session published the table since the last check.
             let mut progress = TableProgress::default();
             if let Some(found) = &of_catalog {
                 progress = self.begin(found)?;
@@ -340,7 +340,7 @@ impl Assembly {
         Ok(())
     }
 
-    /// Where a table begins that is published since a moment ago.
+    /// The initial progress of a newly published table.
     pub fn begin(&mut self, table: &CatalogTable) -> Result<TableProgress, CaptureError> {
         let filter = crate::publication::filter(&self.source, table);
         if self.source.snapshot == SnapshotMode::Never {
@@ -351,7 +351,7 @@ impl Assembly {
         Ok(TableProgress { filter, copying: Some(Copying::new(key, fence)), ..TableProgress::default() })
     }
 
-    /// What the next rows of each table must have seen is not kept, so after a restart it is all that has begun.
+    /// The transactions that snapshots must see are not stored, so after a restart all started ones are required.
     pub fn go_on(&mut self) -> Result<(), CaptureError> {
         let tables = self.progress.tables.values_mut();
         let unread = tables.filter_map(|table| match &mut table.copying {
@@ -366,7 +366,7 @@ impl Assembly {
         Ok(())
     }
 
-    /// What a table's columns are from now on, as a record of the source's own topic.
+    /// Describes the current columns of a table, as a record for the source's own topic.
     fn description(&self, table: &Table, lsn: u64) -> Record {
         let time_ms = self.open.as_ref().map_or(0, |open| open.committed_us / 1000);
         let column = |column: &crate::table::Column| json!({ "name": column.name, "type": self.types.name(column.type_oid), "key": column.is_key });
@@ -396,10 +396,10 @@ impl Assembly {
         let row = values(tuple);
         let source = Arc::clone(&self.source);
         if let Some(outbox) = source.outbox.as_ref().filter(|outbox| outbox.table == table.name) {
-            // Never left to the copying, which would not find a row that is deleted at once. One that is told twice is known by its id.
+            // Always emitted here: the copy would miss a row that is deleted at once. The id identifies duplicates.
             match outbox::event(outbox, &table, &row) {
                 Ok(event) => self.part.push_event(event),
-                // It will never be one, so it is kept as what it is.
+                // The row can never become a valid event, so it is stored as a plain record.
                 Err(error) => {
                     let remedy = error.remedy.as_deref();
                     error!(source = source.name, topic = &*table.topic, %error, remedy, "a row of the outbox is not a valid event");
@@ -475,7 +475,7 @@ impl Assembly {
         match outbox::message(content, id) {
             Ok(event) if self.is_between() => self.whole.push_event(event),
             Ok(event) => self.part.push_event(event),
-            // It will never be one, so it is kept as what it is.
+            // The row can never become a valid event, so it is stored as a plain record.
             Err(error) => {
                 let (source, topic) = (&self.source.name, self.source.description_topic());
                 error!(source, topic, %error, remedy = error.remedy.as_deref(), "a message is not a valid event");
@@ -505,7 +505,7 @@ impl Assembly {
         Ok(())
     }
 
-    /// Whether a change is told here, and not by the copying of its table.
+    /// Whether a change must be emitted here because the copy of its table does not include it.
     fn is_ours(&mut self, table: &Table, row: &[Value<'_>]) -> Result<bool, CaptureError> {
         let (Some(open), Some(progress)) = (&self.open, self.progress.tables.get(&table.oid)) else { return Ok(true) };
         let xid = open.xid;
@@ -555,7 +555,7 @@ impl Assembly {
     }
 }
 
-/// In which piece of its table a row stands.
+/// The piece of its table that contains a row.
 fn piece(
     connection: &mut Connection,
     of_catalog: &CatalogTable,
@@ -588,7 +588,7 @@ fn value(column: &ColumnData) -> Value<'_> {
     }
 }
 
-/// Of a row that is gone often only the key is told: the rest isn't NULL then, but unknown.
+/// For an old row PostgreSQL often sends only the key. The other columns are then unknown, not NULL.
 fn old_values<'t>(table: &Table, tuple: &'t TupleData, is_whole: bool) -> Vec<Value<'t>> {
     let columns = table.columns.iter().zip(values(tuple));
     columns.map(|(column, value)| if is_whole || column.is_key { value } else { Value::Absent }).collect()

@@ -1,4 +1,4 @@
-//! The capture of one source: changes and copied rows in turns, in one order.
+//! Captures one source: interleaves changes and copied rows into one ordered sequence.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,14 +25,14 @@ use crate::step::{Mark, Step};
 use crate::transaction_visibility::Snapshot;
 use crate::{CaptureError, catalog, publication, slot};
 
-/// The least time between two steps of changes. Each costs a write to a disk that the database may share, so they go together if they come
-/// in quick succession.
+/// The minimum time between two steps of changes. Each step costs a write to a disk that the database may share, so
+/// changes in quick succession are combined.
 const GATHERING: Duration = Duration::from_millis(5);
-/// How long changes are taken before rows are copied again, if neither pauses.
+/// How long changes are processed before copying resumes, if both have work.
 const TURN: Duration = Duration::from_millis(200);
-/// About how long copied rows are on their way into the log.
+/// The approximate time until copied rows are stored in the log.
 const COPIED_SOON: Duration = Duration::from_millis(500);
-/// How often tables and slot are looked at if the source gives no signs of life.
+/// How often tables and the slot are checked if heartbeats are disabled.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Needs a runtime with more than one thread, since queries block theirs.
@@ -41,23 +41,24 @@ pub struct Capture {
     source: Arc<SourceDefinition>,
     assembly: Assembly,
     copier: Copier,
-    /// `None`: the slot is yet to be made.
+    /// `None` until the slot is created.
     feed: Option<Feed>,
     kept: watch::Sender<Mark>,
-    /// The first step must be kept before the slot is made.
+    /// The first step must be stored before the slot is created.
     is_new: bool,
     ready: VecDeque<Step>,
     turn_ends: Instant,
-    /// Before that what is whole waits for more.
+    /// Complete transactions are held until this time, to be combined with later ones.
     gathers_until: Instant,
-    /// The last step of copied rows. Until it is kept, these are not there.
+    /// The last step with copied rows. The copy is not complete until this step is stored.
     last_copied: u64,
     upkeep_due: Instant,
     status: watch::Sender<SourceStatus>,
 }
 
 impl Capture {
-    /// Goes on after `progress`, which came with the last step that was kept; empty: there was none. Says in `status` how it is.
+    /// Resumes after `progress`, which comes from the last stored step and is empty for a new source. Reports its state
+    /// in `status`.
     pub fn open(
         source: &SourceDefinition,
         progress: &Bytes,
@@ -102,19 +103,20 @@ impl Capture {
             capture.assembly.go_on()?;
             capture.stream(replication)?;
         } else if is_new {
-            // That a slot will be made is kept first, so that one which is left by a crash is known to be ours.
+            // The intent to create a slot is stored first, so that a slot left by a crash is known to belong to this
+            // source.
             let intent = capture.assembly.copied(Vec::new(), Vec::new(), false);
             capture.ready.push_back(intent);
         }
         Ok(capture)
     }
 
-    /// Says which steps are kept.
+    /// Returns the handle for confirming stored steps.
     pub fn keeper(&self) -> Keeper {
         Keeper(self.kept.clone())
     }
 
-    /// The next step. Waits until there is one; a call that is given up ends the capture.
+    /// Waits for the next step. Not cancel-safe: the capture is unusable if the future is dropped.
     pub async fn next(&mut self) -> Result<Step, CaptureError> {
         loop {
             if let Some(step) = self.ready.pop_front() {
@@ -141,7 +143,7 @@ impl Capture {
             let message = match message {
                 Some(Ok(message)) => message?,
                 Some(Err(TryRecvError::Empty)) => {
-                    // Nothing more at the moment, so what is whole goes out.
+                    // No more messages are available now, so emit the complete transactions.
                     let gathers = self.assembly.has_whole() && Instant::now() < self.gathers_until;
                     if !gathers && let Some(step) = self.assembly.flush() {
                         self.gathers_until = Instant::now() + GATHERING;
@@ -189,23 +191,23 @@ impl Capture {
         Ok(self.copied(steps))
     }
 
-    /// Steps of copied rows; `false`: there are none.
+    /// Queues steps of copied rows. Returns `false` if there are none.
     fn copied(&mut self, steps: Vec<Step>) -> bool {
         let has_copied = !steps.is_empty();
         if let Some(last) = steps.last() {
             self.last_copied = last.mark.number;
             self.tell(|_| ());
-            // To say soon that it is done, if it is.
+            // Check soon, so that the end of the copy is reported promptly.
             self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
         }
         self.ready.extend(steps);
         has_copied
     }
 
-    /// Makes the slot, once it is kept that it will be made.
+    /// Creates the slot after the intent to create it is stored.
     async fn prepare(&mut self) -> Result<(), CaptureError> {
         if self.is_new {
-            // An error would say that nobody can keep steps any more; but we hold a sender.
+            // This cannot fail, because `self` holds a sender.
             let _ = self.kept.subscribe().wait_for(|mark| mark.number > 0).await;
         }
         self.look_at_tables()?;
@@ -236,7 +238,7 @@ impl Capture {
         Ok(())
     }
 
-    /// What is done now and then: tables that are new or gone, the slot's state, a sign of life.
+    /// Periodic work: checks for new and dropped tables, checks the slot, and emits a heartbeat.
     fn upkeep(&mut self) -> Result<(), CaptureError> {
         let heartbeat = Duration::from_millis(self.source.heartbeat_interval_ms);
         let mut warnings = self.look_at_tables()?;
@@ -264,12 +266,12 @@ impl Capture {
             let CopyingRows { copied, of_about } = rows;
             info!(source = self.source.name, copied, of_about, "rows are being copied: {:.0} %", rows.share() * 100.0);
         }
-        // Counted from the end, so that changes have their turn however long it took.
+        // Measured from the end of this call, so that changes are processed however long it took.
         self.upkeep_due = Instant::now() + if heartbeat.is_zero() { UPKEEP_INTERVAL } else { heartbeat };
         Ok(())
     }
 
-    /// Finds tables that are new or gone. Returns what a person should know.
+    /// Finds new and dropped tables. Returns warnings for the user.
     fn look_at_tables(&mut self) -> Result<Vec<String>, CaptureError> {
         let assembly = &mut self.assembly;
         let tables = catalog::tables(&mut assembly.connection)?;
@@ -280,7 +282,7 @@ impl Capture {
             let known = assembly.progress.tables.get_mut(oid).filter(|known| known.filter == filter);
             let asked = self.source.copied_again.iter().filter(|name| **name == table.name).count() as u32;
             match known {
-                // The stream told of it before we looked.
+                // The change stream may have described the table before this check.
                 Some(known) if known.entry == entry || known.entry == 0 => {
                     known.entry = entry;
                     if asked > known.asked {
@@ -315,7 +317,7 @@ impl Capture {
         Ok(warnings)
     }
 
-    /// Finds partitions that came with rows, which no change tells.
+    /// Finds partitions that were attached with existing rows, which do not appear in the change stream.
     fn look_at_partitions(&mut self) -> Result<(), CaptureError> {
         let Assembly { connection, progress, tables, .. } = &mut self.assembly;
         if self.source.snapshot == SnapshotMode::Never || !tables.values().any(|table| table.is_partitioned) {

@@ -1,4 +1,4 @@
-//! What the database's catalogue says of its tables.
+//! Reads table definitions from the catalog of the upstream database.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::CaptureError;
 use crate::connection::Connection;
 use crate::transaction_visibility::Snapshot;
 
-/// Which columns of a row that is gone a change shows.
+/// The replica identity: which columns of the old row a change contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Identity {
     /// The primary key, if there is one.
@@ -28,7 +28,7 @@ pub(crate) struct CatalogTable {
     pub identity: Identity,
     /// As the last ANALYZE found; 0 if there was none.
     pub rows_about: u64,
-    /// In their order, without those that are computed: these are not among a table's changes either.
+    /// In table order, without generated columns, which the change stream omits too.
     pub columns: Vec<CatalogColumn>,
 }
 
@@ -36,11 +36,11 @@ pub(crate) struct CatalogTable {
 pub(crate) struct CatalogColumn {
     pub name: String,
     pub type_oid: u32,
-    /// As a cast has it.
+    /// The type name as written in a cast.
     pub type_name: String,
-    /// Where it isn't its type's.
+    /// The collation, if it differs from the default of the type.
     pub collation: Option<String>,
-    /// Its place in the primary key, and in the index that is the replica identity, from 1.
+    /// The column's position in the primary key and in the replica identity index, starting at 1.
     pub in_primary_key: Option<u32>,
     pub in_identity_index: Option<u32>,
 }
@@ -57,7 +57,7 @@ impl Identity {
 }
 
 impl CatalogTable {
-    /// The columns that tell one row from another, in the order of their index; none: rows have no key.
+    /// The key columns in index order; empty if the table has no key.
     pub fn key(&self) -> Vec<&CatalogColumn> {
         let place = |column: &CatalogColumn| match self.identity {
             Identity::Index => column.in_identity_index,
@@ -68,7 +68,8 @@ impl CatalogTable {
         key
     }
 
-    /// Whether an UPDATE or a DELETE can be told: without it, PostgreSQL refuses them as soon as they are to be published.
+    /// Whether the table has a replica identity. Without one, PostgreSQL refuses UPDATE and DELETE once they are
+    /// published.
     pub fn tells_changes(&self) -> bool {
         match self.identity {
             Identity::Full | Identity::Index => true,
@@ -77,7 +78,7 @@ impl CatalogTable {
         }
     }
 
-    /// Whether a column's old value is known of every change.
+    /// Whether every change contains the old value of the column.
     pub fn is_identified_by(&self, column: &str) -> bool {
         self.identity == Identity::Full || self.key().iter().any(|key| key.name == column)
     }
@@ -111,15 +112,15 @@ pub(crate) fn tables(connection: &mut Connection) -> Result<BTreeMap<u32, Catalo
     read(connection, "")
 }
 
-/// One of them, if it is there.
+/// The table with this oid, if it exists.
 pub(crate) fn table(connection: &mut Connection, oid: u32) -> Result<Option<CatalogTable>, CaptureError> {
     Ok(read(connection, &format!(" = {oid}"))?.remove(&oid))
 }
 
-/// Partitions that were tables before, so that rows may have come with them: the oid of their root, their name as SQL has it, and the
-/// transaction that attached them. Those that `known` has seen may be missing.
+/// Partitions that were attached as existing tables and so may contain rows: the oid of the root, the quoted SQL name,
+/// and the attaching transaction. Attachments visible in `known` may be omitted.
 pub(crate) fn attached(connection: &mut Connection, known: &Snapshot) -> Result<Vec<(u32, String, u32)>, CaptureError> {
-    // A partition that was made as one has its type from the same transaction.
+    // For a table created as a partition, the row type was created by the same transaction.
     let rows = connection.rows(&format!(
         "SELECT pg_catalog.pg_partition_root(i.inhrelid)::oid, pg_catalog.quote_ident(n.nspname) || '.' || pg_catalog.quote_ident(c.relname), i.xmin
          FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid AND c.relispartition AND c.relkind IN ('r', 'p')

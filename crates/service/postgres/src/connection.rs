@@ -9,7 +9,7 @@ use pg_walstream::{PgReplicationConnection, PgResult};
 
 use crate::CaptureError;
 
-/// What a value's text depends on.
+/// The settings that affect the text form of values.
 const SETTINGS: [&str; 6] = [
     "datestyle = 'ISO, YMD'",
     "intervalstyle = 'postgres'",
@@ -25,7 +25,7 @@ pub(crate) enum Purpose {
     Replication,
 }
 
-/// Calls block the thread, and tell the runtime so, which therefore must have more than one.
+/// Calls block the thread and notify the runtime, which must therefore be multi-threaded.
 pub(crate) struct Connection {
     pub inner: PgReplicationConnection,
 }
@@ -69,7 +69,8 @@ impl Connection {
     }
 }
 
-/// The connection string with what we add: bounds on waiting before what the user wrote, so that theirs count, the rest after it.
+/// The complete connection string. Default timeouts come before the user's parameters, so that the user can override
+/// them; other additions come after.
 fn conninfo(source: &SourceDefinition, purpose: Purpose) -> Result<String, CaptureError> {
     let given = source.connection.trim();
     let before = [("connect_timeout", "10"), ("tcp_user_timeout", "60000")];
@@ -86,7 +87,7 @@ fn conninfo(source: &SourceDefinition, purpose: Purpose) -> Result<String, Captu
     }
     let mut text = String::new();
     if given.starts_with("postgresql://") || given.starts_with("postgres://") {
-        // A question mark in the user's part is no beginning of parameters.
+        // A question mark in the user information does not start the parameters.
         let authority = given.find("://").map_or(0, |at| at + 3);
         let user_end = given[authority..].find(['@', '/']).filter(|at| given[authority..][*at..].starts_with('@'));
         let from = authority + user_end.unwrap_or(0);
@@ -124,7 +125,7 @@ fn percent_encoded(value: &str) -> String {
     })
 }
 
-/// A text in SQL.
+/// Quotes text as an SQL string literal.
 pub(crate) fn literal(text: &str) -> String {
     let quoted = text.replace('\'', "''");
     if quoted.contains('\\') { format!(" E'{}'", quoted.replace('\\', "\\\\")) } else { format!("'{quoted}'") }

@@ -10,7 +10,7 @@ use crate::copy_with_changes::Seen;
 use crate::publication::sql_name;
 use crate::transaction_visibility::Snapshot;
 
-/// Which transactions must have been seen, since the changes they made will not be told.
+/// Transactions that must be visible in the snapshot, because their changes will not be emitted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MustSee {
     /// All below this id.
@@ -23,9 +23,9 @@ pub(crate) struct MustSee {
 pub(crate) struct Rows {
     pub result: PgResult,
     pub seen: Seen,
-    /// With them the copying of the table begins.
+    /// Whether these are the first rows copied from the table.
     pub is_first: bool,
-    /// There are none after them.
+    /// Whether these are the last rows of the table.
     pub is_last: bool,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Rows {
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub table: CatalogTable,
-    /// Only rows of this partition, named as SQL has it.
+    /// Only rows of this partition, given as a quoted SQL name.
     pub partition: Option<String>,
     /// Only rows of which this expression is true.
     pub filter: Option<String>,
@@ -77,7 +77,7 @@ impl Request {
         let listed: Vec<_> = self.table.columns.iter().map(|column| quote_identifier(&column.name)).collect();
         let from = match &self.partition {
             Some(partition) => partition.clone(),
-            // A table's heirs are tables of their own, a partitioned table's rows are in its partitions.
+            // Inheritance children are captured separately; the rows of a partitioned table are in its partitions.
             None if self.table.is_partitioned => sql_name(&self.table),
             None => format!("ONLY {}", sql_name(&self.table)),
         };
@@ -106,10 +106,10 @@ impl WholeTable {
     }
 }
 
-/// Opens a transaction whose snapshot has seen all it must; else none.
+/// Opens a transaction whose snapshot sees all required transactions, or returns `None`.
 fn begin(connection: &mut Connection, must_see: &MustSee) -> Result<Option<Seen>, CaptureError> {
     connection.query("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")?;
-    // The place is looked up after the snapshot was taken, so that what it has seen was committed before.
+    // The WAL position is read after the snapshot is taken, so every visible transaction committed before it.
     let result = connection.query(
         "SELECT pg_current_snapshot(),
                 CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_insert_lsn() END",
@@ -124,8 +124,8 @@ fn begin(connection: &mut Connection, must_see: &MustSee) -> Result<Option<Seen>
     Ok(None)
 }
 
-/// Transactions that write already have ids below this one. A commit that waits for a standby is told, and yet runs on, so the last id
-/// that has ended is no bound.
+/// Returns an id above those of all transactions that have written. The last completed id is not such a bound: a commit
+/// that waits for a standby is streamed while its transaction still runs.
 pub(crate) fn fence(connection: &mut Connection) -> Result<u64, CaptureError> {
     let fence = connection.value(
         "SELECT CASE WHEN pg_is_in_recovery() THEN pg_snapshot_xmax(pg_current_snapshot()) ELSE pg_current_xact_id() END",

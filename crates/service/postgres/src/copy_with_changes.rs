@@ -1,8 +1,9 @@
-//! How a table's rows are copied while its changes go on.
+//! Reconciles the copy of a table with concurrent changes.
 //!
-//! Rows are read in the order of their key, piece by piece, each piece in a snapshot of its own. Of a changed row it is known in which piece it
-//! stands: if the piece's snapshot has seen the change, the row was copied with it, and the change is left out; if not, it comes after
-//! the copy. A row beyond the last piece will be copied later as it is then, so its change is left out too.
+//! Rows are read in key order, in pieces, each with its own snapshot. The key of a changed row identifies its piece. If
+//! the change is visible in that piece's snapshot, the copy includes it and the change is skipped; otherwise it is
+//! emitted after the copy. A row beyond the last piece will be copied later in its current state, so its change is
+//! skipped too.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,7 @@ pub(crate) struct Copying {
     /// Names of the key's columns in the order of its index; none: the table is copied in one piece.
     #[serde(rename = "k")]
     pub key: Vec<String>,
-    /// Transactions below this id wrote before the changes were told of. The first piece must see how all of them ended.
+    /// Transactions below this id wrote before streaming began. The first piece must see the end of all of them.
     #[serde(rename = "a")]
     pub after: u64,
     #[serde(rename = "p", default, skip_serializing_if = "Vec::is_empty")]
@@ -22,13 +23,13 @@ pub(crate) struct Copying {
     pub rows: u64,
 }
 
-/// The rows after those of the piece before it.
+/// A range of rows that follows the previous piece.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Piece {
     /// The key of its last row; `None`: to the table's end.
     #[serde(rename = "u")]
     pub upto: Option<Vec<String>>,
-    /// `None`: every change that is still to come is one that it hasn't seen.
+    /// `None` once no future change can be visible in the snapshot of the piece.
     #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<Seen>,
 }
@@ -37,12 +38,12 @@ pub(crate) struct Piece {
 pub(crate) struct Seen {
     #[serde(rename = "s")]
     pub snapshot: Snapshot,
-    /// What it has seen was committed before this place in the database's log.
+    /// All transactions visible in the snapshot committed before this upstream WAL position.
     #[serde(rename = "l")]
     pub lsn: u64,
 }
 
-/// What becomes of a change.
+/// Whether a change is emitted or skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Take,
@@ -56,12 +57,12 @@ impl Copying {
         Self { key, after, ..Self::default() }
     }
 
-    /// All rows are read; changes that were copied with them may still come.
+    /// Whether all rows are read. Changes that the copy already includes may still arrive.
     pub fn is_read(&self) -> bool {
         self.pieces.last().is_some_and(|piece| piece.upto.is_none())
     }
 
-    /// Of a change by a transaction, as far as that can be said without its row.
+    /// Decides about a change by transaction `xid`, as far as possible without knowing its row.
     pub fn verdict(&self, xid: u32) -> Verdict {
         let mut takes = self.pieces.iter().map(|piece| piece.takes(xid));
         let beyond = if self.is_read() { None } else { Some(false) };
@@ -73,7 +74,7 @@ impl Copying {
         }
     }
 
-    /// Of a change of a row in a piece; `None`: beyond them.
+    /// Decides about a change to a row in `piece`; `None` means beyond the last piece.
     pub fn verdict_in(&self, piece: Option<usize>, xid: u32) -> Verdict {
         match piece.and_then(|piece| self.pieces.get(piece)) {
             Some(piece) if piece.takes(xid) => Verdict::Take,
@@ -90,14 +91,14 @@ impl Copying {
         }
     }
 
-    /// Forgets what changes from `lsn` on have no need of. `true`: nothing is left to mind.
+    /// Discards state that changes from `lsn` on do not need. Returns `true` if no state remains.
     pub fn settle(&mut self, lsn: u64) -> bool {
         for piece in &mut self.pieces {
             if piece.seen.as_ref().is_some_and(|seen| seen.lsn <= lsn) {
                 piece.seen = None;
             }
         }
-        // Neighbours of which all changes are taken are one piece.
+        // Merge adjacent pieces for which all changes are emitted.
         let mut settled: Vec<Piece> = Vec::with_capacity(self.pieces.len());
         for piece in self.pieces.drain(..) {
             match settled.last_mut() {

@@ -1,4 +1,4 @@
-//! Copies rows that were there before, several tables at once.
+//! Copies existing rows, from several tables in parallel.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,11 +26,12 @@ const PATIENCE: Duration = Duration::from_millis(500);
 pub(crate) struct Copier {
     source: Arc<SourceDefinition>,
     idle: Vec<Connection>,
-    /// A table without a key is read through before anything else goes on: where a row of it stands can't be told.
+    /// A table without a key is read completely before anything else continues, because its rows cannot be assigned to
+    /// pieces.
     whole: Option<(u32, WholeTable)>,
-    /// Rows that are told again, and not yet.
+    /// Rows that were copied again and are not yet emitted.
     held: Option<Held>,
-    /// Nothing can be read before.
+    /// The earliest time for the next read.
     not_before: Instant,
 }
 
@@ -39,18 +40,18 @@ impl Copier {
         Self { source, idle: Vec::new(), whole: None, held: None, not_before: Instant::now() }
     }
 
-    /// Changes must wait until the table that is being read is read.
+    /// Whether changes must wait until the current table is read completely.
     pub fn is_midway(&self) -> bool {
         self.whole.is_some()
     }
 
-    /// When there is something to copy again.
+    /// When copying should continue.
     pub fn due(&self, assembly: &Assembly) -> Option<Instant> {
         let next = unread(assembly).next();
         next.or_else(|| repeated(assembly).next().filter(|_| self.held.is_none())).map(|_| self.not_before)
     }
 
-    /// The rows that are told again, if they come before the message.
+    /// Emits the held rows if they must precede the message.
     pub fn release(&mut self, assembly: &mut Assembly, before: Option<&Message>) -> Result<Vec<Step>, CaptureError> {
         let is_due = |held: &mut Held| {
             assembly.is_between()
@@ -82,7 +83,7 @@ impl Copier {
             let connection = self.connection()?;
             if request.table.key().is_empty() {
                 if !readers.is_empty() {
-                    // In a turn of its own.
+                    // This table is read in a separate turn.
                     self.idle.push(connection);
                     break;
                 }
@@ -144,7 +145,7 @@ impl Copier {
         })
     }
 
-    /// Reads the next rows that are told again.
+    /// Reads the next rows that must be copied again.
     async fn hold(&mut self, assembly: &mut Assembly) -> Result<(), CaptureError> {
         let Some(oid) = repeated(assembly).next().filter(|_| self.held.is_none()) else { return Ok(()) };
         let Some(request) = self.request(assembly, oid) else { return Ok(()) };
@@ -186,7 +187,8 @@ impl Copier {
         self.steps(assembly, &table, &rows, true)
     }
 
-    /// Rows as steps of a fair size, each of which knows its last row; of a table read as a whole only the last step does.
+    /// Splits rows into steps of bounded size. Each step records its last row; for a table read in one piece, only the
+    /// last step records progress.
     fn steps(
         &self,
         assembly: &mut Assembly,
@@ -209,7 +211,7 @@ impl Copier {
         if outbox.is_none() {
             records.extend(assembly.describe_copied(&table, rows.seen.lsn));
             if rows.is_first {
-                // What an earlier table of that name, or an earlier copy of this one, has told is gone.
+                // Invalidate the records of an earlier table of that name, or of an earlier copy of this table.
                 let emptied = assembly.envelope.record(&table, Operation::Truncate, None, None, place);
                 records.push(Record { is_beginning: true, ..emptied });
             }
@@ -224,7 +226,7 @@ impl Copier {
                     bytes += event.data.len();
                     events.push(event);
                 }
-                // An outbox's row that is no event is kept as what it is.
+                // An outbox row that is not a valid event is stored as a plain record.
                 _ => {
                     let record = assembly.envelope.record(&table, Operation::Read, None, Some(&values), place);
                     bytes += record.value.as_ref().map_or(0, bytes::Bytes::len);
@@ -247,7 +249,7 @@ impl Copier {
             steps.push(assembly.copied(std::mem::take(&mut records), std::mem::take(&mut events), is_open));
         }
         if count == 0 {
-            // Without a row there is nothing after the last one.
+            // An empty result means that the end of the table is reached.
             assembly.copied_upto(of_catalog.oid, None, &rows.seen, 0);
             steps.push(assembly.copied(records, events, false));
         }
@@ -262,7 +264,7 @@ fn unread(assembly: &Assembly) -> impl Iterator<Item = u32> {
     unread.map(|(oid, _)| *oid).filter(|oid| assembly.tables.contains_key(oid))
 }
 
-/// Tables with rows that are to be told again.
+/// Tables with rows that must be copied again.
 fn repeated(assembly: &Assembly) -> impl Iterator<Item = u32> {
     let tables = assembly.progress.tables.iter();
     let repeated = tables.filter(|(_, table)| table.copying.is_none() && !table.again.is_empty());

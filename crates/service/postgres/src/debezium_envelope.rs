@@ -1,4 +1,4 @@
-//! A change as Debezium writes it, for whoever reads those already.
+//! Writes changes in Debezium's format, for compatibility with existing consumers.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -19,27 +19,27 @@ pub(crate) enum Operation {
     Truncate,
 }
 
-/// Where a change stands in the database's log.
+/// The position of a change in the upstream WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Place {
-    /// Of its transaction.
+    /// The commit LSN of the transaction.
     pub commit_lsn: u64,
     pub lsn: u64,
     /// Microseconds since 1970.
     pub committed_us: i64,
-    /// Of a change; a copied row has none.
+    /// `None` for a copied row.
     pub transaction: Option<TransactionPlace>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TransactionPlace {
     pub xid: u32,
-    /// From 1, among all its changes and among those of the table.
+    /// The position among all changes of the transaction, and among those of the table, starting at 1.
     pub order: u64,
     pub table_order: u64,
 }
 
-/// Makes records of changes.
+/// Converts changes to records.
 #[derive(Debug)]
 pub(crate) struct Envelope {
     /// The first fields of `source`.

@@ -1,4 +1,4 @@
-//! Why a database's changes can't be had, and what a person can do.
+//! Capture errors, with hints for the user.
 
 use pg_walstream::ReplicationError;
 use thiserror::Error;
@@ -8,7 +8,7 @@ use thiserror::Error;
 pub struct CaptureError {
     pub what: String,
     pub remedy: Option<String>,
-    /// Trying again is of no use until somebody has done something.
+    /// Retrying cannot succeed until the user intervenes.
     pub stops: bool,
 }
 
@@ -18,7 +18,7 @@ impl CaptureError {
         Self { what: what.into(), remedy: None, stops: false }
     }
 
-    /// Changes were lost, or would be if it went on.
+    /// Changes were lost, or would be lost if the capture continued.
     pub(crate) fn lost(what: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { what: what.into(), remedy: Some(remedy.into()), stops: true }
     }

@@ -1,10 +1,11 @@
 //! Changes of a PostgreSQL database as records and events, step by step.
 //!
-//! Knows nothing of our log: [`Capture`] gives steps, and whoever keeps them says so with [`Keeper`]; only then is the database told
-//! that it may forget. What a capture needs to go on after a restart is the progress in the last step kept.
+//! This crate does not depend on the log. [`Capture`] produces steps, and the caller confirms stored steps through
+//! [`Keeper`]; only then may the database discard their WAL. After a restart, a capture resumes from the progress in
+//! the last stored step.
 //!
-//! Rows that were there before are copied in pieces while the changes go on. A piece is read in a snapshot, and a change that the
-//! snapshot has seen is left out: so no row is missing, none is there twice, and no transaction stays open upstream
+//! Existing rows are copied in pieces while changes continue. Each piece is read in a snapshot, and changes visible in
+//! that snapshot are skipped. No row is lost or duplicated, and no upstream transaction stays open
 //! (`docs/decisions/0017-copying-beside-the-changes.md`).
 
 mod array_to_json;

@@ -1,4 +1,4 @@
-//! Rows of an outbox table, and messages written as if they were, as events.
+//! Converts outbox rows, and logical messages with the same fields, to events.
 
 use bytes::Bytes;
 use daybook_event::{EVENT_BYTES_MAX, StreamName};
@@ -14,7 +14,7 @@ use crate::value_to_json::decoded_hex;
 const BYTEA: u32 = 17;
 const JSON: [u32; 2] = [114, 3802];
 
-/// The event that an inserted row is.
+/// Converts an inserted row to an event.
 pub(crate) fn event(outbox: &Outbox, table: &Table, row: &[Value<'_>]) -> Result<OutboxEvent, CaptureError> {
     let find = |name: &str| table.columns.iter().position(|column| column.name == name);
     let cell = |name: &str| {
@@ -52,7 +52,7 @@ fn stream(aggregate_type: &str, aggregate_id: &str) -> Result<StreamName, Captur
     StreamName::new(&format!("{aggregate_type}-{aggregate_id}")).map_err(|error| CaptureError::new(error.to_string()))
 }
 
-/// One that no stream would take is none.
+/// Rejects an event that no stream would accept.
 fn checked(event: OutboxEvent) -> Result<OutboxEvent, CaptureError> {
     let bytes = event.id.len() + event.event_type.len() + event.data.len() + event.metadata.len();
     if bytes > EVENT_BYTES_MAX {
@@ -75,7 +75,7 @@ struct Message<'m> {
     headers: Option<&'m RawValue>,
 }
 
-/// `fallback_id` names the message if it doesn't name itself.
+/// `fallback_id` provides the event id if the message has none.
 pub(crate) fn message(content: &[u8], fallback_id: impl FnOnce() -> String) -> Result<OutboxEvent, CaptureError> {
     let message: Message<'_> = serde_json::from_slice(content).map_err(|error| {
         CaptureError::new(format!("a message is not a valid event: {error}")).remedy(

@@ -1,4 +1,4 @@
-//! How far a capture has come: all it needs to go on. Kept as JSON with every step, so it is small.
+//! The state that a capture needs to resume. It is stored as JSON with every step, so it must be small.
 
 use std::collections::BTreeMap;
 
@@ -14,23 +14,25 @@ use crate::transaction_visibility::Snapshot;
 pub(crate) struct Progress {
     /// The database cluster's identifier.
     pub system: String,
-    /// The slot was made. Until then it is being made: if it is there, it is ours and has told nothing yet.
+    /// Whether the slot was created. While this is false, an existing slot belongs to this source and has not been read
+    /// yet.
     pub has_slot: bool,
-    /// Everything that was committed before this place in the database's log is taken.
+    /// All transactions committed before this upstream WAL position are captured.
     pub lsn: u64,
-    /// By oid, so that a table that is dropped and made again is another one.
+    /// Keyed by oid, so that a table that is dropped and recreated counts as a new table.
     pub tables: BTreeMap<u32, TableProgress>,
-    /// Partitions whose attachment it has seen are known.
+    /// Partitions whose attachment is visible in this snapshot are already handled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Snapshot>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TableProgress {
-    /// Of its name and columns as they were last told; 0: not yet.
+    /// The fingerprint of the last emitted name and columns; 0 if none was emitted.
     #[serde(rename = "c", default, skip_serializing_if = "is_zero")]
     pub described: u32,
-    /// How it stands in the publication: taken out and put back, it stands there as another entry. 0: nobody has looked yet.
+    /// The oid of the table's publication entry, which changes if the table is removed and added again; 0 if not yet
+    /// checked.
     #[serde(rename = "e", default, skip_serializing_if = "is_zero")]
     pub entry: u32,
     /// Only rows of which this is true are published.
@@ -39,10 +41,10 @@ pub(crate) struct TableProgress {
     /// `None`: its rows are copied, or were not asked for.
     #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
     pub copying: Option<Copying>,
-    /// What is to be told again once that is done.
+    /// Rows to copy again after the initial copy.
     #[serde(rename = "g", default, skip_serializing_if = "Vec::is_empty")]
     pub again: Vec<Again>,
-    /// How often a person has asked for that.
+    /// How many times the user has requested a new copy.
     #[serde(rename = "a", default, skip_serializing_if = "is_zero")]
     pub asked: u32,
 }
@@ -52,7 +54,7 @@ fn is_zero(number: &u32) -> bool {
 }
 
 impl Progress {
-    /// Before the first step there is none.
+    /// Decodes stored progress. The input is empty before the first step.
     pub fn read(kept: &Bytes) -> Result<Self, CaptureError> {
         if kept.is_empty() {
             return Ok(Self::default());

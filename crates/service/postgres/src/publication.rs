@@ -1,7 +1,8 @@
-//! Publications say which tables' changes the database tells.
+//! Manages publications, which select the tables whose changes the database streams.
 //!
-//! Ours name every table, so that one that is made later doesn't come unnoticed, and are two: a table whose rows have no identity is published for
-//! inserts only, because PostgreSQL would refuse the application's updates and deletes otherwise.
+//! Daybook's own publications list every table explicitly, so that a new table is never added unnoticed. There are two:
+//! a table without a replica identity is published for inserts only, because PostgreSQL would otherwise refuse the
+//! application's updates and deletes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,21 +20,21 @@ const FILTERS_SINCE: i32 = 15;
 /// The first version that publishes schemas.
 const SCHEMAS_SINCE: i32 = 15;
 
-/// The tables of a source, by oid, and what to mind about them.
+/// The tables of a source, by oid, and warnings about them.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
     pub tables: BTreeMap<u32, CatalogTable>,
-    /// How each stands in the publication.
+    /// The oid of each table's publication entry.
     pub entries: BTreeMap<u32, u32>,
     pub warnings: Vec<String>,
 }
 
-/// A table in a publication. Taken out and put back, it is another entry.
+/// A table in a publication. Removing the table and adding it again creates a new entry.
 struct Entry {
     oid: u32,
     publication: String,
     table: u32,
-    /// As SQL has it.
+    /// The quoted SQL name.
     name: String,
 }
 
@@ -58,7 +59,7 @@ pub(crate) fn is_outbox(source: &SourceDefinition, table: &CatalogTable) -> bool
     source.outbox.as_ref().is_some_and(|outbox| outbox.table == table.name)
 }
 
-/// Makes our publications say what the source takes, or looks what the user's say.
+/// Updates Daybook's own publications to match the source, or reads the user's publication.
 pub(crate) fn keep_up(
     connection: &mut Connection,
     source: &SourceDefinition,
@@ -113,8 +114,8 @@ pub(crate) fn identity_warning(table: &CatalogTable) -> Option<String> {
     })
 }
 
-/// Oids of the tables of a user's publication, each with that by which it stands there: of its own entry, of its schema's, or of the publication.
-/// And whether it tells partitions as their root.
+/// Maps the oid of each table in a user's publication to the oid that includes it: its own entry, its schema's entry,
+/// or the publication. Also returns `publish_via_partition_root`.
 fn published(connection: &mut Connection, name: &str) -> Result<(BTreeMap<u32, u32>, bool), CaptureError> {
     let found = format!("SELECT pubviaroot FROM pg_publication WHERE pubname = {}", literal(name));
     let Some(through_roots) = connection.value(&found)? else {
@@ -161,7 +162,7 @@ struct Own<'a> {
 }
 
 impl Own<'_> {
-    /// All at once, so that no change of a table passes while it goes from one to the other.
+    /// Runs in one transaction, so that no change is missed while a table moves between the publications.
     fn keep_up(&mut self, tables: &BTreeMap<u32, CatalogTable>) -> Result<(), CaptureError> {
         self.connection.query("BEGIN")?;
         let done = self.set_right(tables);
@@ -182,7 +183,7 @@ impl Own<'_> {
             }
             let name = quote_identifier(name);
             if found.is_some() {
-                // What it hasn't told is missing, so all its tables are to be new in it.
+                // Changes that it did not publish are missing, so recreate it to give all its tables new entries.
                 self.change(&format!("DROP PUBLICATION {name}"))?;
             }
             let with = format!("publish = '{publishes}', publish_via_partition_root = true");

@@ -1,7 +1,8 @@
-//! Rows of a table that is told already are told again: because somebody asked for it, or because a partition came with rows in it.
+//! Copies the rows of an already captured table again, on request or because a partition was attached with existing
+//! rows.
 //!
-//! No change is left out meanwhile. Rows are read in a snapshot and held back until the changes have come to what it has seen: there they
-//! are as they stand, and whatever changed them later comes after them.
+//! No change is skipped meanwhile. Rows are read in a snapshot and held back until the change stream reaches that
+//! snapshot. At that point the rows are current, and later changes follow them.
 
 use pg_walstream::LogicalReplicationMessage;
 use serde::{Deserialize, Serialize};
@@ -9,24 +10,24 @@ use serde::{Deserialize, Serialize};
 use crate::copy_query::Rows;
 use crate::replication_stream::Message;
 
-/// What is still to be told again of a table.
+/// The part of a table that remains to be copied again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Again {
-    /// Only rows of this partition, named as SQL has it.
+    /// Only rows of this partition, given as a quoted SQL name.
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<String>,
-    /// What was told before this was asked for came from transactions below this id. The rows must have seen how all of them ended: a change
-    /// may be told a moment before others see it.
+    /// Changes emitted before the request came from transactions below this id. The snapshot must see the end of all of
+    /// them, because a change can be streamed shortly before it is visible to other sessions.
     #[serde(rename = "a", default)]
     pub after: u64,
-    /// The key of the last row that was.
+    /// The key of the last row copied so far.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
     pub upto: Option<Vec<String>>,
     #[serde(rename = "n", default)]
     pub rows: u64,
 }
 
-/// Rows whose turn comes when the changes have come to them.
+/// Rows that are held back until the change stream reaches their snapshot.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub oid: u32,
@@ -34,13 +35,13 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// Everything that the rows have seen is told.
+    /// Whether all changes visible in the snapshot of the rows have been emitted.
     pub fn is_reached(&self, told_lsn: u64) -> bool {
         told_lsn >= self.rows.seen.lsn
     }
 
-    /// The message begins a transaction that the rows haven't seen. One that they have seen may still come after it: then it touched other
-    /// rows than this one, and telling it makes them what they are.
+    /// Whether the message begins a transaction that is not visible in the snapshot. A visible transaction may still
+    /// follow it; that one changed different rows, and emitting it gives those rows their current values.
     pub fn is_overtaken_by(&self, message: &Message) -> bool {
         let Message::Change { change, .. } = message else { return false };
         matches!(**change, LogicalReplicationMessage::Begin { xid, .. } if !self.rows.seen.snapshot.sees(xid))

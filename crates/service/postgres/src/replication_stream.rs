@@ -1,4 +1,4 @@
-//! The stream of changes: read by a task of its own, which also tells the database how far we are, however long a step takes.
+//! The change stream. A separate task reads it and reports progress to the database, however long a step takes.
 
 use std::time::Duration;
 
@@ -17,28 +17,28 @@ use crate::step::Mark;
 
 /// Messages that wait to be made into records.
 const MESSAGES_WAITING_MAX: usize = 8192;
-/// How often the database hears how far we are, if it doesn't ask.
+/// How often progress is reported to the database without being requested.
 const FEEDBACK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the database sends.
+/// A message from the database.
 #[derive(Debug)]
 pub(crate) enum Message {
     Change {
-        /// Where it stands in the database's log.
+        /// The position in the upstream WAL.
         lsn: u64,
-        /// Boxed, since a message is mostly room for columns.
+        /// Boxed, because a message reserves a lot of space for columns.
         change: Box<LogicalReplicationMessage>,
     },
-    /// Nothing that concerns us is left before this place.
+    /// All relevant changes before this position have been sent.
     Alive { lsn: u64 },
 }
 
-/// Tells a capture which of its steps are kept.
+/// Confirms to a capture which of its steps are stored.
 #[derive(Clone, Debug)]
 pub struct Keeper(pub(crate) watch::Sender<Mark>);
 
 impl Keeper {
-    /// The step, and those before it, are kept for good. The database may forget what it held for them.
+    /// Confirms that this step and all earlier ones are stored durably. The database may then discard their WAL.
     pub fn kept(&self, mark: Mark) {
         self.0.send_if_modified(|before| {
             let is_later = mark > *before;
@@ -61,14 +61,14 @@ impl Feed {
         let pump = Pump { connection, kept, received: 0, parser: LogicalReplicationParser::with_protocol_version(1) };
         let task = tokio::spawn(async move {
             let Err(error) = pump.run(&sender).await else { return };
-            // Whoever read has gone.
+            // An error means that the receiver was dropped.
             let _ = sender.send(Err(judged(error))).await;
         });
         Self { messages, task }
     }
 }
 
-/// The database can't tell what was changed while there was no publication, nor go past it.
+/// The database can neither decode nor skip changes made while the publication did not exist.
 fn judged(error: CaptureError) -> CaptureError {
     match error.is("42704") && error.what.contains("publication") {
         true => CaptureError::lost(format!("{}: the publication was dropped", error.what), ANEW),
@@ -90,13 +90,13 @@ struct Pump {
 }
 
 impl Pump {
-    /// Ends without an error when nobody reads any more.
+    /// Returns `Ok` when the receiver is dropped.
     async fn run(mut self, out: &mpsc::Sender<Result<Message, CaptureError>>) -> Result<(), CaptureError> {
         let never = CancellationToken::new();
         let mut feedback = interval_at(Instant::now() + FEEDBACK_INTERVAL, FEEDBACK_INTERVAL);
         feedback.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            // Reading may be given up at any await: what was read stays in the connection's buffer.
+            // Reading is cancel-safe: data already read stays in the connection's buffer.
             let data = tokio::select! {
                 data = self.connection.inner.get_copy_data_async(&never) => data?,
                 _ = feedback.tick() => {

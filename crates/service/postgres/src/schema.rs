@@ -1,4 +1,4 @@
-//! What stands around a record that carries its schema, as Kafka Connect's JSON converter and Debezium have it.
+//! The wrapper of a record that includes its schema, in the format of Kafka Connect's JSON converter and Debezium.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! What is asked of the database when a source is made, and what is left there when it goes.
+//! Checks the upstream database when a source is created, and cleans up there when it is dropped.
 
 use daybook_source::{SourceColumn, SourceDefinition, TableName, TableSelection, quote_identifier};
 
@@ -8,7 +8,7 @@ use crate::connection::{Connection, Purpose, literal};
 use crate::value_to_json::Types;
 use crate::{publication, slot};
 
-/// What a source will find.
+/// The result of checking the upstream database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Examined {
     pub tables: usize,
@@ -16,7 +16,8 @@ pub struct Examined {
     pub warnings: Vec<String>,
 }
 
-/// Whether the source can work, before anything is made. `is_new`: its slot must not be there. Needs a runtime with more than one thread.
+/// Checks that the source can work, without creating anything. If `is_new`, its slot must not exist. Needs a
+/// multi-threaded runtime.
 pub fn examine(source: &SourceDefinition, is_new: bool) -> Result<Examined, CaptureError> {
     let connection = &mut Connection::open(source, Purpose::Queries)?;
     check_server(connection, source)?;
@@ -55,7 +56,7 @@ pub fn examine(source: &SourceDefinition, is_new: bool) -> Result<Examined, Capt
     Ok(Examined { tables: taken.count(), warnings })
 }
 
-/// Removes the slot and our publications, and says what it did.
+/// Drops the slot and Daybook's own publications. Returns a description of each action.
 pub fn drop_upstream(source: &SourceDefinition) -> Result<Vec<String>, CaptureError> {
     let connection = &mut Connection::open(source, Purpose::Queries)?;
     let mut done = Vec::new();

@@ -1,6 +1,7 @@
-//! The replication slot: the database's promise to keep what we haven't taken yet.
+//! The replication slot, which makes the database retain changes that are not yet captured.
 //!
-//! It is made once. If it is gone or has moved without us, changes are lost, and only a person can decide what follows from that.
+//! The slot is created once. If it is dropped or advanced by another client, changes are lost, and the user must decide
+//! how to proceed.
 
 use daybook_source::SourceDefinition;
 use pg_walstream::{format_lsn, parse_lsn};
@@ -18,11 +19,11 @@ pub(crate) struct Slot {
     pub retained_bytes: u64,
     /// The process that reads from it.
     pub reader: Option<String>,
-    /// Why nothing can be had from it any more.
+    /// Why the slot was invalidated.
     pub invalidated: Option<String>,
 }
 
-/// What is left to do when changes are lost.
+/// The hint for lost changes.
 pub(crate) const ANEW: &str =
     "DROP SOURCE and CREATE SOURCE copy everything again; the topics keep their existing records.";
 
@@ -51,7 +52,8 @@ pub(crate) fn look(connection: &mut Connection, name: &str) -> Result<(Option<Sl
     Ok((slot, parse_lsn(&server_lsn)?))
 }
 
-/// Makes the slot and returns the place in the database's log from which on it tells all. PostgreSQL waits for transactions that run.
+/// Creates the slot and returns the WAL position from which it streams all changes. PostgreSQL waits for running
+/// transactions.
 pub(crate) fn create(connection: &mut Connection, source: &SourceDefinition) -> Result<u64, CaptureError> {
     let failover = match (source.failover, connection.version() >= FAILOVER_SINCE) {
         (true, true) => ", failover => true",
@@ -68,7 +70,7 @@ pub(crate) fn drop(connection: &mut Connection, name: &str) -> Result<(), Captur
     once_free(|| connection.query(&sql).map(|_| ()))
 }
 
-/// Tries again for a little while if the slot is in use: its last reader takes a moment to go.
+/// Retries briefly if the slot is in use, because its previous reader needs a moment to disconnect.
 pub(crate) fn once_free(mut attempt: impl FnMut() -> Result<(), CaptureError>) -> Result<(), CaptureError> {
     const TRIES: u32 = 100;
     const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
@@ -81,7 +83,7 @@ pub(crate) fn once_free(mut attempt: impl FnMut() -> Result<(), CaptureError>) -
     attempt()
 }
 
-/// Whether everything after the progress can still be had.
+/// Checks that all changes after the stored progress are still available.
 pub(crate) fn check(
     slot: Option<&Slot>,
     server_lsn: u64,

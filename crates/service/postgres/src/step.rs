@@ -1,18 +1,19 @@
-//! What a capture gives: a step at a time.
+//! Steps, the units of output of a capture.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_event::StreamName;
 
-/// What is to be kept together, with the progress that belongs to it.
+/// Records and events that must be stored atomically with their progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Step {
     pub records: Vec<Record>,
     pub events: Vec<OutboxEvent>,
-    /// Part of a transaction too large for one step: its records are to be seen only once a step comes that is not open.
+    /// Whether this is part of a transaction too large for one step. Its records must stay invisible until a step
+    /// follows that is not open.
     pub is_open: bool,
-    /// How far the capture has come when all of it is kept; of an open step, nothing new.
+    /// The progress of the capture once this step is stored. An open step does not advance it.
     pub progress: Bytes,
     pub mark: Mark,
 }
@@ -25,7 +26,7 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// Everything committed before this place in the database's log is kept with the step.
+    /// Once the step is stored, so are all transactions committed before this upstream WAL position.
     pub fn lsn(self) -> u64 {
         self.lsn
     }
@@ -40,9 +41,9 @@ pub struct Record {
     pub value: Option<Bytes>,
     /// When the change was committed.
     pub time_ms: i64,
-    /// It is about all keys, so every partition gets it.
+    /// The record applies to all keys, so it is written to every partition.
     pub is_for_all: bool,
-    /// It says that what the topic has told before is gone; where it has told nothing, it is of no use.
+    /// The record invalidates all earlier records of the topic. It is unnecessary if the topic is empty.
     pub is_beginning: bool,
 }
 

@@ -1,4 +1,4 @@
-//! A table as its records see it: which columns are taken, how they are written, what the key is.
+//! How the rows of a table become records: the selected columns, their encoding, and the key.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use crate::catalog::CatalogTable;
 use crate::schema::{self, Field};
 use crate::value_to_json::{Shape, Types, string};
 
-/// Stands for what a masked text was.
+/// The replacement for masked text.
 const MASK: &[u8] = b"****";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Value<'a> {
     Null,
-    /// It was not told, because it didn't change (TOAST) or is no part of the key.
+    /// The value was not sent, because it is an unchanged TOAST value or not part of the key.
     Absent,
     /// As PostgreSQL writes it.
     Text(&'a [u8]),
@@ -34,7 +34,7 @@ pub(crate) struct Table {
     pub name: TableName,
     pub topic: Arc<str>,
     pub columns: Vec<Column>,
-    /// What stands around a key and a value if they carry their schemas.
+    /// The wrappers of the key and the value if schemas are included.
     pub key_schema: Option<Vec<u8>>,
     pub value_schema: Option<Vec<u8>>,
     has_key: bool,
@@ -86,7 +86,7 @@ impl Table {
         Self { oid, name, topic: topic.into(), columns, key_schema, value_schema, has_key }
     }
 
-    /// As the catalogue has it.
+    /// Builds the table from its catalog definition.
     pub fn of_catalog(source: &SourceDefinition, types: &Types, table: &CatalogTable) -> Self {
         let key: Vec<&str> = table.key().iter().map(|column| column.name.as_str()).collect();
         let column = |column: &crate::catalog::CatalogColumn| ColumnOf {
@@ -142,7 +142,7 @@ impl Table {
         for column in &self.columns {
             text.push_str(&format!("|{}|{}|{}", column.name, column.type_oid, column.is_key));
         }
-        // 0 says that nothing is known.
+        // 0 is reserved for an unknown fingerprint.
         (text.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))).max(1)
     }
 }

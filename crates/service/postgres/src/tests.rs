@@ -68,7 +68,7 @@ proptest! {
         let text_array = Shape::Array { element: Box::new(Shape::Text), delimiter: b';' };
         let mut shapes = vec![Shape::Text, Shape::Float(64), Shape::TimestampTz, Shape::Bytes, text_array];
         let shape = shapes.swap_remove(which);
-        // A number is PostgreSQL's own.
+        // Numbers come from PostgreSQL and are assumed to be valid.
         prop_assume!(which != 1 || !text.ends_with(|last: char| last.is_ascii_digit()));
         prop_assert!(serde_json::from_str::<serde_json::Value>(&json(&shape, &text)).is_ok());
     }

@@ -16,8 +16,8 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Whether a transaction that was committed is seen. A change names the lower half of its id, which is enough: ids that are in use lie
-    /// within 2³¹ of each other.
+    /// Whether a committed transaction is visible. A change carries only the low 32 bits of the id, which is enough:
+    /// ids in use are within 2³¹ of each other.
     pub fn sees(&self, xid: u32) -> bool {
         let distance = (xid as i32).wrapping_sub(self.xmax as i32);
         let id = self.xmax.wrapping_add_signed(distance.into());

@@ -1,6 +1,6 @@
-//! How a type's text becomes JSON, the same for a row that is copied and one that changes.
+//! Converts the text form of each type to JSON, identically for copied and changed rows.
 //!
-//! Nothing is lost: what JSON has no kind for stays PostgreSQL's text.
+//! The conversion is lossless: a value without a JSON equivalent keeps its PostgreSQL text form.
 
 use std::collections::HashMap;
 
@@ -14,11 +14,11 @@ use crate::connection::Connection;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     Boolean,
-    /// Bits.
+    /// The width in bits.
     Integer(u8),
-    /// Bits. What isn't finite is a text.
+    /// The width in bits. Non-finite values become strings.
     Float(u8),
-    /// ISO 8601, but for infinity and years before Christ, which stay as PostgreSQL writes them.
+    /// ISO 8601, except for infinity and BC years, which keep their PostgreSQL text form.
     Timestamp,
     /// The same in UTC.
     TimestampTz,
@@ -47,13 +47,13 @@ struct Type {
 #[derive(Debug)]
 enum Kind {
     Base,
-    /// Of another type.
+    /// A domain over the type with this oid.
     Domain(u32),
     Array(u32),
 }
 
 impl Types {
-    /// Looks the types up if one of them is not known; types are made while we run.
+    /// Reloads the types if one of them is unknown; types can be created at any time.
     pub fn learn(
         &mut self,
         connection: &mut Connection,
@@ -80,7 +80,7 @@ impl Types {
         Ok(())
     }
 
-    /// A type that is gone is a text.
+    /// A type that no longer exists is treated as text.
     pub fn shape(&self, oid: u32) -> Shape {
         match oid {
             16 => Shape::Boolean,
@@ -104,7 +104,7 @@ impl Types {
         }
     }
 
-    /// The type of our SQL that reads what `shape` writes. `declared`: the type with its modifiers.
+    /// The Daybook SQL type that reads the output of `shape`. `declared` is the upstream type with its modifiers.
     pub fn sql(&self, oid: u32, declared: &str) -> String {
         match (oid, self.known.get(&oid).map(|found| &found.kind)) {
             (16, _) => "BOOLEAN".to_owned(),
@@ -148,7 +148,7 @@ impl Shape {
             Self::Array { element, delimiter } => {
                 let start = out.len();
                 if !array_to_json::write(element, *delimiter, text, out) {
-                    // Bounds that JSON's arrays don't have.
+                    // JSON arrays cannot represent explicit bounds.
                     out.truncate(start);
                     string(text, out);
                 }

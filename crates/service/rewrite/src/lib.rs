@@ -1,5 +1,5 @@
-//! What scavenging and compaction have in common when they rewrite partition files: they go slowly, they end when told, and what they have
-//! rewritten takes its place by a checkpoint.
+//! Shared parts of scavenging and compaction: rate limiting, stopping on request, and waiting for the checkpoint that
+//! installs rewritten segments.
 
 mod pace;
 mod takeover;

@@ -1,4 +1,4 @@
-//! Keeps work on disk to so many bytes a second, and ends it when told.
+//! Limits disk work to a number of bytes per second, and stops it on request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
-/// Longest sleep without a look at whether to stop.
+/// The longest sleep between checks of the stop signal.
 const NAP_MAX: Duration = Duration::from_millis(100);
 
-/// The work was told to stop.
+/// The work was stopped on request.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 #[error("stopped on request")]
 pub struct Stopped;
 
-/// A word by which others stop the work. Clones are one word.
+/// A signal that stops the work. Clones share the same signal.
 #[derive(Clone, Debug, Default)]
 pub struct Stop(Arc<AtomicBool>);
 
@@ -59,7 +59,7 @@ impl Pace {
         Self { bytes_per_second_max, stop, began: Instant::now(), bytes: 0 }
     }
 
-    /// So many more bytes were read or written: waits until they may have been.
+    /// Counts bytes read or written, and sleeps as long as the rate limit requires.
     pub fn worked(&mut self, bytes: u64) -> Result<(), Stopped> {
         self.bytes += bytes;
         let due = Duration::from_secs_f64(self.bytes as f64 / self.bytes_per_second_max.max(1) as f64);

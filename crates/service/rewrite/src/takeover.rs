@@ -1,4 +1,4 @@
-//! What was rewritten waits for a checkpoint, which puts it in the place of what it replaces. Until then both take space.
+//! A rewritten segment replaces the original at the next checkpoint. Until then both use disk space.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,14 +11,14 @@ use tokio::runtime::Handle;
 
 use crate::pace::{Stop, Stopped};
 
-/// Rewritten and not yet in the place of what it replaces: then the work should wait for a checkpoint.
+/// When this many rewritten bytes are not yet installed, the work waits for a checkpoint.
 const WAITING_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// How often it is looked whether a checkpoint has come, how often one is asked for, and how long it is waited for.
+/// How often to poll for a checkpoint, how often to request one, and how long to wait.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
 pub const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// Why what was rewritten has not taken its place. The next checkpoint puts it there.
+/// Why the rewritten segments were not installed. The next checkpoint installs them.
 #[derive(Debug, Error)]
 pub enum TakeoverError {
     #[error(transparent)]
@@ -32,7 +32,7 @@ pub enum TakeoverError {
     NoCheckpoint,
 }
 
-/// The partitions in which something waits.
+/// The partitions with rewritten segments that wait for a checkpoint.
 #[derive(Debug)]
 pub struct Takeover {
     shard: ShardHandle,
@@ -47,7 +47,7 @@ impl Takeover {
         Self { shard, runtime, stop, waiting: Vec::new(), bytes: 0 }
     }
 
-    /// Something of `files` waits that replaces so many bytes.
+    /// Registers a pending rewrite in `files` that replaces `bytes` bytes.
     pub fn add(&mut self, files: &Arc<PartitionFiles>, bytes: u64) {
         if !self.waiting.iter().any(|other| other.id() == files.id()) {
             self.waiting.push(Arc::clone(files));
@@ -55,20 +55,20 @@ impl Takeover {
         self.bytes += bytes;
     }
 
-    /// Waits if so much was rewritten that it should take its place first.
+    /// Waits for a checkpoint if the pending rewrites exceed the limit.
     pub fn wait_if_much(&mut self) -> Result<(), TakeoverError> {
         if self.bytes >= WAITING_BYTES_MAX { self.wait() } else { Ok(()) }
     }
 
-    /// Waits until a checkpoint has put all that was rewritten in the place of what it replaces. Not to be called on a runtime's thread.
+    /// Waits until a checkpoint has installed all rewritten segments. Must not be called on a runtime thread.
     pub fn wait(&mut self) -> Result<(), TakeoverError> {
         let began = Instant::now();
         while self.is_waiting() {
             if began.elapsed() > CHECKPOINT_WAIT_MAX {
                 return Err(TakeoverError::NoCheckpoint);
             }
-            // An entry without commands: a checkpoint only comes if the log has grown since the last one. Again and again, since it
-            // also tells when the shard has ended.
+            // Propose an empty entry, because a checkpoint is taken only if the log has grown. Repeating this also
+            // detects a closed shard.
             self.runtime.block_on(self.shard.propose_all::<Command>(Vec::new()))?;
             let asked = Instant::now();
             while asked.elapsed() < ASK_INTERVAL && self.is_waiting() {

@@ -1,4 +1,4 @@
-//! The configs of groups (Kafka's resource type `GROUP`): names, defaults, ranges, and what they are set to.
+//! The configs of groups (Kafka's resource type `GROUP`): names, defaults, ranges and effective values.
 
 use daybook_shards::ConfigsOfGroup;
 use thiserror::Error;
@@ -45,11 +45,11 @@ pub enum InvalidConfig {
 pub enum Reset {
     Earliest,
     Latest,
-    /// So many milliseconds before now.
+    /// This many milliseconds before now.
     ByDuration(u64),
 }
 
-/// What a share group's configs come to.
+/// The effective settings of a share group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
     pub rules: Rules,
@@ -186,7 +186,7 @@ pub fn find(name: &str) -> Option<&'static Definition> {
     TABLE.iter().find(|definition| definition.name == name)
 }
 
-/// Whether a config may be set so.
+/// Checks that `value` is valid for the config.
 pub fn check(name: &str, value: &str, settings: &Settings) -> Result<(), InvalidConfig> {
     find(name).ok_or_else(|| InvalidConfig::Unknown { name: name.to_owned() })?.check(value, settings)
 }

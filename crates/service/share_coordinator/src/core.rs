@@ -1,4 +1,4 @@
-//! The pure half: no clock, no disk, no Kafka message. Times are arguments.
+//! The pure core: no clock, disk or Kafka messages. Times are passed as arguments.
 
 mod assignor;
 mod in_flight_records;

@@ -1,7 +1,8 @@
-//! All share groups of a node, driven.
+//! Drives all share groups of a node.
 //!
-//! Locks are held for one event and never across an await. What must survive is written by one writer a share-partition
-//! (`partition`); an answer goes out after that. One timer task gives back what was held too long and puts out silent members.
+//! Locks are held for one event and never across an await. Persistent state has one writer per share-partition
+//! (`partition`), and responses are sent after the write. One timer task releases expired record locks and removes
+//! members that time out.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub use fetch::{FetchAsk, Fetched};
 
 use partition::SharePartition;
 
-/// Cheap to clone; all clones are one coordinator.
+/// A handle to the coordinator. Clones are cheap and share the same state.
 #[derive(Clone)]
 pub struct ShareCoordinator {
     inner: Arc<Inner>,
@@ -44,7 +45,7 @@ struct Inner {
     groups: Mutex<HashMap<GroupId, Group>>,
     sessions: Mutex<Sessions>,
     partitions: Mutex<BTreeMap<(GroupId, PartitionId), Arc<SharePartition>>>,
-    /// Counts up whenever something of a group may be had that wasn't before. For groups that somebody fetches in.
+    /// Per group with fetches: a counter that increases whenever records become available again.
     released: Mutex<HashMap<GroupId, watch::Sender<u64>>>,
     start: Instant,
     timer: Timer,
@@ -53,7 +54,7 @@ struct Inner {
 #[derive(Default)]
 struct Timer {
     notify: Notify,
-    /// When it means to look again.
+    /// When the timer wakes next.
     wakes_at: Mutex<Option<MonotonicMs>>,
 }
 
@@ -86,8 +87,8 @@ impl Service for ShareService {
 }
 
 impl ShareCoordinator {
-    /// A member joins, stays or leaves. Who leaves keeps its share session: its last acknowledgements take another connection and
-    /// may come after it has taken leave.
+    /// A member joins, stays or leaves. A leaving member keeps its share session, because its last acknowledgements use
+    /// another connection and may arrive later.
     pub fn heartbeat(&self, group: &GroupId, beat: Heartbeat) -> Result<Heartbeaten, ShareError> {
         if group.as_str().is_empty() {
             return Err(ShareError::InvalidGroupId);
@@ -112,7 +113,7 @@ impl ShareCoordinator {
         Ok(beaten)
     }
 
-    /// A connection is gone: what was acquired through it is released.
+    /// Releases the records that were acquired through a closed connection.
     pub fn disconnected(&self, connection: ConnectionId) {
         let keys = {
             let mut sessions = self.inner.sessions.lock();
@@ -146,7 +147,7 @@ impl Inner {
         self.release(key);
     }
 
-    /// Gives back what a member has acquired, in all partitions.
+    /// Releases the records of a member in all partitions.
     fn release(self: &Arc<Self>, key: &SessionKey) {
         let rules = self.group_settings(&key.group).rules;
         let mut any = false;
@@ -171,11 +172,12 @@ impl Inner {
             .collect()
     }
 
-    /// Keeps in the background what nobody waits for.
+    /// Stores, in the background, a change that no request waits for.
     fn keep_later(self: &Arc<Self>, partition: Arc<SharePartition>) {
         let inner = Arc::clone(self);
         tokio::spawn(async move {
-            // What isn't kept now is kept with the next change; a record is then delivered once more than was counted.
+            // If this fails, the state is stored with the next change; a record may then be delivered once more than
+            // counted.
             let _ = partition.keep(&inner).await;
         });
     }
@@ -193,7 +195,7 @@ impl Inner {
         }
     }
 
-    /// Does all that is due; returns when to look again.
+    /// Fires all timers that are due and returns the next deadline.
     fn tick(self: &Arc<Self>) -> Option<MonotonicMs> {
         let now = self.now();
         let mut gone = Vec::new();
@@ -229,10 +231,10 @@ async fn keep_time(inner: Arc<Inner>) {
     let (timer, start) = (&inner.timer, inner.start);
     loop {
         let next_deadline = inner.tick();
-        // A deadline too far for the clock is as good as none.
+        // A deadline that overflows the clock is treated as no deadline.
         let wakes_at = next_deadline.and_then(|deadline| start.checked_add(Duration::from_millis(deadline.0)));
         match wakes_at {
-            // Which of the two came first makes no difference: everything is looked at again.
+            // Timeout and notification are equivalent: all shards are checked again.
             Some(at) => drop(tokio::time::timeout_at(at, timer.notify.notified()).await),
             None => timer.notify.notified().await,
         }

@@ -1,4 +1,4 @@
-//! What can go wrong with a share group.
+//! Errors of share groups.
 
 use daybook_command::{ProposeError, ShareRefusal};
 use daybook_shards::ReadError;

@@ -1,4 +1,4 @@
-//! Names of this crate.
+//! Identifier types.
 
 use std::fmt;
 use std::sync::Arc;

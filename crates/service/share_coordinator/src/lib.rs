@@ -1,15 +1,17 @@
-//! Kafka's share groups (KIP-932): members that work through partitions together, each record with one of them at a time.
+//! Kafka's share groups (KIP-932): members consume partitions together, and each record is held by one member at a
+//! time.
 //!
-//! [`core`] is pure: members and assignments, share sessions, and the window of a share-partition, whose books are those of the
-//! event door's competing consumers too (`daybook_delivery`). [`ShareCoordinator`] drives it: it reads what may be acquired, keeps in the
-//! log what must survive before it answers, and gives back what was held too long.
+//! [`core`] is pure: members and assignments, share sessions, and the window of a share-partition, which uses the same
+//! delivery state as persistent subscriptions (`daybook_delivery`). [`ShareCoordinator`] drives it: it reads available
+//! records, stores persistent state in the log before it responds, and releases expired locks.
 //!
-//! What survives a restart: of each share-partition its start offset, which records above it are settled, and how often the others
-//! were delivered (`daybook_consumer_group`); and the configs of groups. Members, sessions and acquisition locks are soft: after a restart
-//! a member is told `UnknownMember` and joins again, and what was acquired is to be had again.
+//! A restart preserves the configs of groups and, per share-partition, the start offset, the settled records above it
+//! and the delivery counts (`daybook_consumer_group`). Members, sessions and acquisition locks are not persistent:
+//! after a restart a member receives `UnknownMember` and joins again, and acquired records become available again.
 //!
-//! Where this goes further than Apache Kafka 4.4: a start offset is kept when it is first found, so that a group that starts at
-//! the end skips nothing over a restart before its first acknowledgement; and an assignment whose answer was lost is told again.
+//! Differences from Apache Kafka 4.4: a start offset is stored as soon as it is determined, so a group that starts at
+//! the end skips nothing if the server restarts before its first acknowledgement. An assignment is sent again if its
+//! response was lost.
 
 pub mod config;
 pub mod core;

@@ -1,6 +1,6 @@
-//! What holds for groups that have no configs of their own, and how much may be held in memory.
+//! Default settings of groups, and memory limits.
 
-/// Times are in milliseconds. Kafka's name stands in the comment; the values are Kafka's.
+/// Times are in milliseconds. The comments give Kafka's names; the defaults are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// `group.share.record.lock.duration.ms`
@@ -21,9 +21,10 @@ pub struct Settings {
     pub members_max: usize,
     /// `group.share.max.share.sessions`
     pub sessions_max: usize,
-    /// The most groups that have members.
+    /// The maximum number of groups with members.
     pub groups_max: usize,
-    /// The most share-partitions in memory; one that nobody fetches any more is forgotten and read again from the log's state.
+    /// The maximum number of share-partitions in memory. Idle ones are evicted and later reloaded from the stored
+    /// state.
     pub share_partitions_max: usize,
 }
 

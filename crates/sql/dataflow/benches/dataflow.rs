@@ -1,4 +1,4 @@
-//! Rows a second through the operators that are common, and what one small step costs.
+//! Throughput of common operators in rows per second, and the cost of one small step.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ fn feed(dataflow: &mut Dataflow, rows: RecordBatch) {
     divan::black_box(change.expect("a step"));
 }
 
-/// 16 batches of 8192 rows, from nothing.
+/// 16 batches of 8192 rows, starting with empty state.
 #[divan::bench(args = QUERIES, sample_count = 8)]
 fn backfill(bencher: divan::Bencher<'_, '_>, sql: &str) {
     let batches = (0..BATCHES).map(|batch| rows(batch * ROWS, ROWS)).collect::<Vec<_>>();

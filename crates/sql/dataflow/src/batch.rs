@@ -10,8 +10,8 @@ use hashbrown::HashMap;
 
 use crate::codec::{RowCodec, batch_of};
 
-/// Rows with weights: what a relation gains (positive) and loses (negative). All weights are nonzero, one for each row; the same
-/// row may stand in it more than once.
+/// Weighted rows: insertions (positive) and retractions (negative). Each row has one nonzero weight. The same row may
+/// appear more than once.
 #[derive(Clone, Debug)]
 pub struct ZBatch {
     pub rows: RecordBatch,
@@ -23,7 +23,7 @@ impl ZBatch {
         Self { rows: RecordBatch::new_empty(schema), weights: Vec::new() }
     }
 
-    /// Every row once more than before.
+    /// Gives every row the weight 1.
     pub fn inserts(rows: RecordBatch) -> Self {
         let weights = vec![1; rows.num_rows()];
         Self { rows, weights }
@@ -70,14 +70,14 @@ impl ZBatch {
         Ok(Self { rows, weights })
     }
 
-    /// Equal rows once, with the sum of their weights, if that isn't zero. What has weights of one sign only stays as it is:
-    /// there is nothing in it that could cancel.
+    /// Merges equal rows by adding their weights, and drops those that sum to zero. A batch whose weights all have the
+    /// same sign is unchanged, because nothing can cancel.
     pub(crate) fn consolidate(self, codec: &RowCodec) -> Result<Self, ArrowError> {
         if self.weights.iter().all(|weight| *weight > 0) || self.weights.iter().all(|weight| *weight < 0) {
             return Ok(self);
         }
         let encoded = codec.encode(self.rows.columns())?;
-        // By row: its first place and its weight.
+        // For each distinct row: its first index and its total weight.
         let mut sums: HashMap<&[u8], usize> = HashMap::with_capacity(self.len());
         let mut kept: Vec<(u32, i64)> = Vec::with_capacity(self.len());
         for (index, weight) in self.weights.iter().enumerate() {
@@ -103,7 +103,7 @@ pub(crate) fn take_rows(rows: &RecordBatch, indices: Vec<u32>) -> Result<RecordB
     take_record_batch(rows, &UInt32Array::from(indices))
 }
 
-/// The columns of rows as often as their weight says; none where it is negative.
+/// Repeats each row according to its weight. Rows with a negative weight are omitted.
 pub(crate) fn expand(columns: &[ArrayRef], weights: &[i64], schema: &SchemaRef) -> Result<RecordBatch, ArrowError> {
     let rows = batch_of(schema, columns.to_vec(), weights.len())?;
     if weights.iter().all(|weight| *weight == 1) {

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 use crate::codec;
 
-/// A leaf with the schema of what it stands for.
+/// A placeholder leaf with the schema of the input that it replaces.
 pub(crate) fn leaf(schema: DFSchemaRef) -> LogicalPlan {
     LogicalPlan::Extension(Extension { node: Arc::new(SlotNode { schema }) })
 }
@@ -47,7 +47,7 @@ impl SlotPlan {
         Ok(Self { plan, rows, context: session.task_ctx() })
     }
 
-    /// The physical plan that `make` makes of a slot.
+    /// Wraps the physical plan that `make` builds on top of a slot.
     pub fn over(
         schema: SchemaRef,
         session: &SessionState,
@@ -60,15 +60,15 @@ impl SlotPlan {
 
     pub fn run(&self, rows: Vec<RecordBatch>) -> Result<Vec<RecordBatch>> {
         *self.rows.lock() = rows;
-        // Operators keep some state from run to run, and metrics for ever; a reset plan begins anew.
+        // Operators keep state between runs and accumulate metrics without limit. Resetting the plan clears both.
         let plan = reset_plan_states(Arc::clone(&self.plan))?;
         let rows = block_on(collect(plan, Arc::clone(&self.context)))?;
         rows.into_iter().map(|rows| Ok(codec::clear_batch_beneath_nulls(rows)?)).collect()
     }
 }
 
-/// Makes a sort order rows that are equal in it by all their columns. Without it their order would depend on which other rows are
-/// sorted with them, and a second run over the same rows could give another answer than the first.
+/// Makes sorts break ties by all columns. Otherwise the order of ties would depend on the other rows being sorted, and
+/// two runs over the same rows could give different results.
 fn sort_ties(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
     let Some(sort) = plan.downcast_ref::<SortExec>() else { return Ok(Transformed::no(plan)) };
     let schema = sort.input().schema();
@@ -82,12 +82,12 @@ fn sort_ties(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn Executi
     Ok(Transformed::yes(Arc::new(sort)))
 }
 
-/// Runs a future that waits for nothing outside itself.
+/// Runs a future that never waits for an external event.
 fn block_on<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());
     loop {
-        // Pending only says that it wants to be polled again: all its inputs are in memory.
+        // All inputs are in memory, so Pending only means that the future yielded.
         if let Poll::Ready(output) = future.as_mut().poll(&mut context) {
             return output;
         }

@@ -1,4 +1,4 @@
-//! Rows as bytes: equal rows have equal bytes, and bytes stand in the order that was asked for.
+//! Encodes rows as bytes. Equal rows have equal bytes, and the bytes sort in the requested order.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use datafusion::arrow::datatypes::{DataType, Float32Type, Float64Type, SchemaRef
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, Rows, SortField};
 
-/// Columns of some types to bytes and back.
+/// Converts columns of fixed types to and from bytes.
 pub(crate) struct RowCodec {
-    /// None: there are no columns; a row is no bytes.
+    /// `None` if there are no columns; each row is then empty.
     converter: Option<RowConverter>,
 }
 
@@ -24,7 +24,7 @@ impl RowCodec {
         Self::new(schema.fields().iter().map(|field| field.data_type().clone()))
     }
 
-    /// Bytes that sort as the fields say.
+    /// Creates a codec whose bytes sort in the order given by `fields`.
     pub fn sorted(fields: Vec<SortField>) -> Result<Self, ArrowError> {
         let converter = if fields.is_empty() { None } else { Some(RowConverter::new(fields)?) };
         Ok(Self { converter })
@@ -45,15 +45,15 @@ impl RowCodec {
     pub fn decode<'a>(&self, rows: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<ArrayRef>, ArrowError> {
         let Some(converter) = &self.converter else { return Ok(Vec::new()) };
         let parser = converter.parser();
-        // The parser lends rows for as long as it lives.
+        // The rows borrow from the parser.
         let rows: Vec<_> = rows.into_iter().map(|row| parser.parse(row)).collect();
         Ok(converter.convert_rows(rows)?.into_iter().map(clear_beneath_nulls).collect())
     }
 }
 
-/// Zero has two signs in floats, which are equal and have other bytes.
+/// Normalizes -0.0 to 0.0: the two are equal but have different bytes.
 fn with_one_zero(column: &ArrayRef) -> ArrayRef {
-    // What is added to it stays but for the sign of zero.
+    // Adding 0.0 changes only the sign of a negative zero.
     match column.data_type() {
         DataType::Float64 => {
             Arc::new(column.as_primitive::<Float64Type>().unary::<_, Float64Type>(|value| value + 0.0))
@@ -65,14 +65,15 @@ fn with_one_zero(column: &ArrayRef) -> ArrayRef {
     }
 }
 
-/// What [`clear_beneath_nulls`] does, for all columns: aggregates of DataFusion leave what they began with there.
+/// Applies [`clear_beneath_nulls`] to all columns. DataFusion's aggregates leave their initial value in null slots.
 pub(crate) fn clear_batch_beneath_nulls(rows: RecordBatch) -> Result<RecordBatch, ArrowError> {
     let count = rows.num_rows();
     let (schema, columns, _) = rows.into_parts();
     batch_of(&schema, columns.into_iter().map(clear_beneath_nulls).collect(), count)
 }
 
-/// The row format leaves the least of all values beneath a null; some of DataFusion's functions compute over it, and overflow.
+/// The row format leaves the minimum value in null slots. Some DataFusion functions compute on those slots and
+/// overflow.
 fn clear_beneath_nulls(column: ArrayRef) -> ArrayRef {
     let Some(nulls) = column.nulls().filter(|nulls| nulls.null_count() > 0) else { return column };
     macro_rules! clear {
@@ -101,7 +102,7 @@ impl Encoded {
     }
 }
 
-/// A batch of `columns`, also where there are none.
+/// Builds a batch from `columns`, which may be empty.
 pub(crate) fn batch_of(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, ArrowError> {
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)

@@ -1,5 +1,5 @@
-//! A plan to operators. Every node of the plan becomes one operator or a few; the order in which they are made names their state, so
-//! it must depend on the plan only.
+//! Compiles a plan to operators, one or a few per plan node. State is named by the order in which operators are
+//! created, so that order must depend only on the plan.
 
 mod aggregate;
 mod join;
@@ -83,7 +83,7 @@ struct Compiler<'a> {
     scanned: HashMap<SourceId, usize>,
 }
 
-/// What a node is, for people.
+/// A human-readable description of a node.
 struct About {
     name: &'static str,
     detail: String,
@@ -207,7 +207,7 @@ impl Compiler<'_> {
         Ok(self.add(flat_map, vec![input], output, None, About::new("Unnest", columns)))
     }
 
-    /// An operator by DataFusion's own, over the rows of the keys that change. `node` has a leaf in place of its input.
+    /// Runs a DataFusion operator over the rows of the changed keys. `node` has a leaf in place of its input.
     fn recompute(
         &mut self,
         node: &LogicalPlan,
@@ -265,7 +265,7 @@ impl Compiler<'_> {
         Ok(create_physical_expr(expression, schema, self.session.execution_props(), &context)?)
     }
 
-    /// For the values of `expressions` over rows of `schema`.
+    /// A codec for the values of `expressions` over rows of `schema`.
     fn codec_of(&self, expressions: &[Arc<dyn PhysicalExpr>], schema: &SchemaRef) -> Result<RowCodec, CompileError> {
         let types = expressions.iter().map(|expression| expression.data_type(schema));
         row_codec(types.collect::<Result<Vec<_>, _>>()?)
@@ -296,7 +296,7 @@ fn refuse_recursion(plan: &LogicalPlan) -> Result<(), CompileError> {
     }
 }
 
-/// Subqueries that the optimizer could make no join of.
+/// Refuses subqueries that the optimizer could not convert to joins.
 fn refuse_subqueries(expression: &Expr) -> Result<(), CompileError> {
     let mut found = None;
     expression.apply(|part| {
@@ -324,7 +324,7 @@ fn place_of_column(expression: &Arc<dyn PhysicalExpr>) -> Option<usize> {
     expression.downcast_ref::<datafusion::physical_expr::expressions::Column>().map(|column| column.index())
 }
 
-/// Where `column` of the input stands among `expressions`.
+/// The index of the input `column` in `expressions`.
 fn place_of(column: usize, expressions: &[Arc<dyn PhysicalExpr>]) -> Option<usize> {
     expressions.iter().position(|expression| place_of_column(expression) == Some(column))
 }

@@ -1,4 +1,4 @@
-//! The dataflow: operators in the order of data, and the state of all of them.
+//! The dataflow: its operators in topological order, and their state.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use crate::compile::{Compiled, Node, NodeOperator, compile_plan};
 use crate::state::{Size, State};
 use crate::{CompileError, DataflowError, Input, Source, SourceId, StateTables, ZBatch};
 
-/// Of operators' state: what an operator keeps under which name and in which form. A change makes kept state be made anew.
+/// The version of the names and encodings of operator state. Changing it causes stored state to be rebuilt.
 const STATE_VERSION: u8 = 1;
-/// The table that says what the state belongs to.
+/// The table that identifies the plan that the state belongs to.
 const ABOUT: &str = "dataflow";
 const PLAN: &[u8] = b"plan";
 
@@ -40,29 +40,29 @@ pub struct Dataflow {
 
 struct Running {
     node: Node,
-    /// For each input, that it didn't change.
+    /// An empty batch per input, used when that input is unchanged.
     nothing: Vec<ZBatch>,
     rows_in: u64,
     rows_out: u64,
 }
 
-/// What an operator is and how much went through it, for people.
+/// An operator's description and row counts, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperatorStatus {
-    /// 0: the one that gives the result.
+    /// 0 for the operator that produces the result.
     pub depth: usize,
     pub name: &'static str,
     pub detail: String,
     /// Since this dataflow was compiled.
     pub rows_in: u64,
     pub rows_out: u64,
-    /// Rows of its state in memory, and about their bytes there; what isn't in memory is in the state's tables only.
+    /// State rows in memory and their approximate size. State that is only on disk is not counted.
     pub state_rows: u64,
     pub state_bytes: u64,
 }
 
-/// Makes a dataflow of `plan`, which must come from [`crate::optimize_for_maintenance`]. With state that was committed before it
-/// goes on from there.
+/// Compiles `plan`, which must come from [`crate::optimize_for_maintenance`]. Resumes from committed state if there is
+/// any.
 pub fn compile(
     plan: &LogicalPlan,
     session: &SessionState,
@@ -115,13 +115,13 @@ impl Dataflow {
         self.nodes[self.root].node.key.clone()
     }
 
-    /// The change of the result that `inputs` make, all of them at once. Consolidated: no row stands in it with both signs. The first
-    /// step of a dataflow without state also brings what the query gives over empty inputs.
+    /// Applies all `inputs` together and returns the change to the result. The change is consolidated: no row appears
+    /// with both signs. The first step of a dataflow without state also returns the query's result for empty inputs.
     pub fn step(&mut self, inputs: Vec<(SourceId, Input)>) -> Result<ZBatch, DataflowError> {
         if self.failed {
             return Err(DataflowError::Poisoned);
         }
-        // What the last commit wrote needn't stay in memory.
+        // Committed state can be evicted from memory.
         if std::mem::take(&mut self.committed) && self.size().bytes > self.memory_bytes_max {
             self.nodes.iter_mut().flat_map(Running::states_mut).for_each(State::shrink);
         }
@@ -137,7 +137,8 @@ impl Dataflow {
         let first = !self.started;
         let mut given: HashMap<SourceId, Vec<Input>> = HashMap::new();
         for (source, input) in inputs {
-            // A source of the text may be none of the query, when nothing in its answer depends on it. Nobody takes its input then.
+            // A source named in the query text is absent from the plan if the result does not depend on it. Its input
+            // is then ignored.
             given.entry(source).or_default().push(input);
         }
         let mut changes: Vec<Option<ZBatch>> = Vec::with_capacity(self.nodes.len());
@@ -160,12 +161,12 @@ impl Dataflow {
         operators
     }
 
-    /// About how many bytes of state wait for a commit. They can't be dropped from memory before, so commit when they are many.
+    /// The approximate size of uncommitted state in bytes. It cannot be evicted, so commit when it grows large.
     pub fn dirty_bytes(&self) -> usize {
         self.size().dirty_bytes
     }
 
-    /// About how many bytes of state are in memory.
+    /// The approximate size of the state in memory, in bytes.
     pub fn state_bytes(&self) -> usize {
         self.size().bytes
     }

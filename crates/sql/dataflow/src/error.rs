@@ -1,4 +1,4 @@
-//! Why a query can't be maintained, and what can go wrong while it is.
+//! Errors from compiling and running a dataflow.
 
 use datafusion::error::DataFusionError;
 use daybook_kv::TablesError;
@@ -17,7 +17,7 @@ pub enum CompileError {
     NotDeterministic { expression: String, function: String, volatility: &'static str },
     #[error("{table} can't be maintained: it is not a table over the log")]
     UnknownTable { table: String },
-    /// The kept state was made by another plan; it has to be made anew, from the beginning of the inputs.
+    /// The stored state belongs to another plan and must be rebuilt from the start of the inputs.
     #[error("the stored state belongs to another plan of this query")]
     StateOfAnotherPlan,
     #[error("can't plan the query: {0}")]
@@ -32,7 +32,7 @@ impl CompileError {
     }
 }
 
-/// A step that failed. The dataflow in memory is of no more use: open it again from what was committed.
+/// A failed step. The dataflow in memory is unusable; reopen it from its committed state.
 #[derive(Debug, Error)]
 pub enum DataflowError {
     /// An expression failed over a row, such as a division by zero or a cast.

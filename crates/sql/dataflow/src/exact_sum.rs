@@ -1,21 +1,21 @@
-//! Sums of floating-point numbers without rounding, so that what was added can be taken away again and leaves nothing.
+//! Exact sums of floats, so that retracting a value leaves no rounding error.
 //!
-//! A finite f64 is an integer times 2^-1074. The sum is kept in digits of 32 bits of that integer, each in 128 bits so that carries
-//! can wait; only digits that were touched are there. Rounding happens once, when the value is asked for.
+//! A finite f64 is an integer times 2^-1074. That integer is stored as 32-bit digits, each held in 128 bits so that
+//! carries can be deferred. Only digits in use are stored. The sum is rounded once, when it is read.
 
 use crate::varint;
 
 /// Exponent of the least bit of an f64.
 const EXPONENT_MIN: i32 = -1074;
 const DIGIT_BITS: u32 = 32;
-/// A digit beyond this hands its carry on.
+/// A digit above this value propagates its carry.
 const DIGIT_MAX: u128 = 1 << 100;
-/// A sum of the largest numbers 2^64 times fits.
+/// Enough digits to add the largest f64 2^64 times.
 const DIGITS: usize = 70;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ExactSum {
-    /// Ascending by place.
+    /// Sorted by digit index, ascending.
     digits: Vec<(u8, i128)>,
     nans: i64,
     /// Counts of +∞ and of -∞.
@@ -84,7 +84,7 @@ impl ExactSum {
         }
         let (digits, negative) = self.magnitude();
         let Some(top) = digits.iter().rposition(|digit| *digit != 0) else { return 0.0 };
-        // Four digits hold 97 bits at least; of what is below them only whether there is something matters to rounding.
+        // Four digits hold at least 97 bits. For rounding, it only matters whether the lower digits are nonzero.
         let low = top.saturating_sub(3);
         let mut leading = digits[low..=top].iter().rev().fold(0u128, |sum, digit| sum << 32 | u128::from(*digit));
         if digits[..low].iter().any(|digit| *digit != 0) {

@@ -1,9 +1,9 @@
 //! Incremental operators over rows with weights (Z-sets, the algebra of DBSP), planned from DataFusion's logical plans.
 //!
-//! [`optimize_for_maintenance`] makes a plan that can be kept up to date, [`compile`] makes a [`Dataflow`] of it, and
-//! [`Dataflow::step`] turns changes of the inputs into the change of the result: after every step, the sum of all changes so far
-//! is what the query gives as a batch over the sum of all inputs so far. State is kept in [`StateTables`]; what a step changed goes
-//! out with [`Dataflow::commit_into`], in one atomic batch with whatever its caller adds, so that a restart goes on exactly there.
+//! [`optimize_for_maintenance`] produces a maintainable plan, [`compile`] turns it into a [`Dataflow`], and
+//! [`Dataflow::step`] turns input changes into result changes. After every step, the sum of all result changes equals
+//! the batch result over the sum of all inputs. State is stored in [`StateTables`]. [`Dataflow::commit_into`] writes
+//! changed state in one atomic batch with the caller's data, so that a restart resumes at exactly that point.
 //!
 //! Rows are Arrow batches between operators and bytes of Arrow's row format inside state, where equal bytes mean equal rows.
 

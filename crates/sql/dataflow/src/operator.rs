@@ -16,7 +16,7 @@ use crate::state::State;
 use crate::{DataflowError, ZBatch};
 
 pub(crate) trait Operator: Send {
-    /// The change of the output. `first`: there was no step before, so far the output is empty.
+    /// Returns the change to the output. `first` marks the first step, before which the output is empty.
     fn step(&mut self, inputs: &[&ZBatch], first: bool) -> Result<ZBatch, DataflowError>;
 
     fn states(&self) -> Vec<&dyn State> {

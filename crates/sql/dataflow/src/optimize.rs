@@ -9,8 +9,8 @@ use datafusion::logical_expr::{Distinct, Expr, ExprFunctionExt, LogicalPlan, Log
 
 use crate::CompileError;
 
-/// Rules that help a query that runs once and hinder one that is kept: limits that go into scans, where "the first rows" means
-/// nothing, and projections that are split for the sake of files.
+/// Rules that help a batch query but harm a maintained one: pushing limits into scans, which have no row order, and
+/// splitting projections for file scans.
 const RULES_LEFT_OUT: [&str; 3] = ["push_down_limit", "extract_leaf_expressions", "push_down_leaf_projections"];
 
 /// Analyses and optimizes `plan`, as it comes from the SQL planner, so that [`crate::compile`] can take it. Refuses functions whose
@@ -25,8 +25,8 @@ pub fn optimize_for_maintenance(plan: LogicalPlan, session: &SessionState) -> Re
     Ok(session.optimize(&plan)?)
 }
 
-/// SELECT DISTINCT ON (…) … ORDER BY … as the rows that are the first of theirs, which is kept up to date row by row. The
-/// optimizer would make it an aggregate of first values, which looks at all rows of a group when one changes.
+/// Rewrites SELECT DISTINCT ON (…) … ORDER BY … to select the first row of each group, which can be maintained row by
+/// row. The optimizer would use a first-value aggregate, which rereads the whole group on each change.
 fn first_of_each(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let LogicalPlan::Distinct(Distinct::On(distinct)) = plan else { return Ok(Transformed::no(plan)) };
     let order = distinct.sort_expr.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! State by key: a cache in memory over a table, with what changed since the last commit.
+//! Keyed state: an in-memory cache over a table that tracks changes since the last commit.
 
 mod group;
 pub(crate) mod key_layout;
@@ -14,19 +14,19 @@ pub(crate) use keyed::LastRow;
 
 use crate::DataflowError;
 
-/// About what a key costs in memory beside its bytes and its entry's.
+/// The approximate memory overhead per key, excluding the key and entry bytes.
 const SLOT_BYTES: usize = 64;
 
-/// What stands under a key. The default is what stands under a key that was never changed.
+/// The value stored under a key. A key that was never changed has the default value.
 pub(crate) trait Entry: Default {
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError>;
-    /// Puts what changed since the last time into `batch`.
+    /// Writes the changes since the last save to `batch`.
     fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError>;
-    /// Whether it is as the default, so that it needn't be kept.
+    /// Whether the entry equals the default and need not be stored.
     fn is_empty(&self) -> bool;
     fn rows(&self) -> usize;
     fn bytes(&self) -> usize;
-    /// Drops what only a later save would need, for one that is never saved.
+    /// Drops data that only a save needs. For entries that are never saved.
     fn tidy(&mut self) {}
 }
 
@@ -57,11 +57,11 @@ impl From<StateError> for ArrowError {
     }
 }
 
-/// A state as the dataflow sees it.
+/// The dataflow's interface to operator state.
 pub(crate) trait State {
     fn size(&self) -> Size;
     fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), StateError>;
-    /// Drops about half of what is in memory and unchanged, what was used least lately first.
+    /// Evicts about half of the clean entries, least recently used first.
     fn shrink(&mut self);
 }
 
@@ -84,7 +84,7 @@ impl Size {
 pub(crate) struct Cache<E> {
     slots: HashMap<Box<[u8]>, Slot<E>>,
     table: Option<Table>,
-    /// Nothing stands in the table that doesn't stand in memory.
+    /// Whether every entry of the table is also in memory.
     complete: bool,
     /// Keys whose slots are dirty.
     dirty: Vec<Box<[u8]>>,
@@ -104,7 +104,7 @@ impl<E: Entry> Cache<E> {
         Self { slots: HashMap::new(), table, complete, dirty: Vec::new(), size: Size::default() }
     }
 
-    /// Looks at the entry of a key. None: there is none in memory, and the table has none either.
+    /// Returns the entry for a key, or `None` if it is neither in memory nor in the table.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<&E>, StateError> {
         if self.complete {
             return Ok(self.slots.get_mut(key).map(|slot| {
@@ -139,7 +139,7 @@ impl<E: Entry> Cache<E> {
         Ok(result)
     }
 
-    /// Brings everything into memory and gives it.
+    /// Loads all entries into memory and returns them.
     pub fn all(&mut self) -> Result<impl Iterator<Item = (&[u8], &E)>, StateError> {
         if !self.complete {
             let table = self.table.clone().expect("what isn't complete has a table");
@@ -212,7 +212,7 @@ impl<E: Entry> State for Cache<E> {
         let target = self.size.bytes / 2;
         let size = &mut self.size;
         let complete = &mut self.complete;
-        // Once around for what wasn't used since the last time; what is still too much then goes in the second round.
+        // The first pass evicts entries unused since the last eviction. The second evicts more if needed.
         for _ in 0..2 {
             self.slots.retain(|key, slot| {
                 let keep = slot.dirty || size.bytes <= target || std::mem::take(&mut slot.used);

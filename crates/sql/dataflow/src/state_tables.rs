@@ -2,7 +2,7 @@
 
 use daybook_kv::Tables;
 
-/// How much memory the state of one dataflow takes before what is clean is dropped from it, to be read again when wanted.
+/// The memory limit for one dataflow's state. Above it, clean entries are evicted and reloaded on demand.
 const MEMORY_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Where the state of a dataflow is kept.
@@ -18,7 +18,7 @@ impl StateTables {
         Self { tables: Some(tables), memory_bytes_max: MEMORY_BYTES_MAX }
     }
 
-    /// In memory only, for a query that nobody needs again after a restart, or to see whether it compiles.
+    /// State in memory only, for a query that need not survive a restart or to check that a query compiles.
     pub fn in_memory() -> Self {
         Self { tables: None, memory_bytes_max: usize::MAX }
     }

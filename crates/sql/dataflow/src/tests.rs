@@ -1,4 +1,4 @@
-//! A dataflow against DataFusion's batch answer over what its inputs add up to.
+//! Compares dataflows with DataFusion's batch result over the accumulated inputs.
 
 mod harness;
 mod operators;

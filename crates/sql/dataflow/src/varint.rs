@@ -1,4 +1,4 @@
-//! Integers in state, short where they are small: seven bits a byte, the low ones first; signed ones in zigzag.
+//! Variable-length integers: seven bits per byte, least significant first. Signed integers use zigzag encoding.
 
 pub(crate) fn put_unsigned(out: &mut Vec<u8>, mut value: u128) {
     while value >= 0x80 {
@@ -12,7 +12,7 @@ pub(crate) fn put_signed(out: &mut Vec<u8>, value: i128) {
     put_unsigned(out, ((value << 1) ^ (value >> 127)) as u128);
 }
 
-/// Takes an integer off the front of `bytes`. None: there is none.
+/// Reads an integer from the front of `bytes`. Returns `None` if it is malformed.
 pub(crate) fn take_unsigned(bytes: &mut &[u8]) -> Option<u128> {
     let mut value = 0u128;
     for shift in (0..128).step_by(7) {
@@ -35,7 +35,7 @@ pub(crate) fn take_i64(bytes: &mut &[u8]) -> Option<i64> {
     take_signed(bytes)?.try_into().ok()
 }
 
-/// Takes bytes with their length in front.
+/// Reads length-prefixed bytes.
 pub(crate) fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(take_unsigned(bytes)?).ok()?;
     let (front, rest) = bytes.split_at_checked(length)?;

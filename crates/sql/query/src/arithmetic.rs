@@ -1,5 +1,5 @@
-//! Arithmetic and order as PostgreSQL has them: whole numbers that don't fit are an error instead of another number, sums of
-//! `bigint` have room, floats are rounded to even, and intervals are as long as they last.
+//! PostgreSQL's arithmetic and ordering: integer overflow is an error, `bigint` sums use a wider type, floats round to
+//! even, and intervals compare by duration.
 
 use std::sync::{Arc, LazyLock};
 
@@ -23,11 +23,11 @@ use datafusion::physical_expr_common::datum::apply;
 use crate::functions::{Function, round_to_even};
 use crate::walk_plan::{transform_expr, transform_plan, visit_plan_expressions};
 
-/// Digits of a sum's arguments: those of the largest `bigint`.
+/// The precision of a sum's arguments: the number of digits in the largest `bigint`.
 const BIGINT_DIGITS: u8 = 19;
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 const DAY_NANOS: i128 = 86_400_000_000_000;
-/// As PostgreSQL counts them when it compares.
+/// Days per month in PostgreSQL's interval comparison.
 const MONTH_DAYS: i128 = 30;
 
 static PLUS: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| checked("plus", |args, _| compute(&args, add)));
@@ -57,7 +57,7 @@ fn length_field(args: &ReturnFieldArgs<'_>, _: &str) -> Result<FieldRef> {
     Ok(Arc::new(Field::new("length", DataType::Decimal128(38, 0), args.arg_fields[0].is_nullable())))
 }
 
-/// How long intervals last, in nanoseconds.
+/// The durations of intervals in nanoseconds.
 fn lengths(args: ScalarFunctionArgs, _: &str) -> Result<ColumnarValue> {
     let intervals = args.args[0].to_array(args.number_rows)?;
     let intervals = intervals.as_primitive::<IntervalMonthDayNanoType>();
@@ -147,7 +147,7 @@ pub(crate) fn widen_sums(plan: LogicalPlan) -> Result<LogicalPlan> {
     })
 }
 
-/// What is summed, if this is a sum.
+/// Returns the argument if `expr` is a sum.
 fn summed(expr: &Expr) -> Option<&Expr> {
     let (name, arguments) = match expr {
         Expr::AggregateFunction(AggregateFunction { func, params }) => (func.name(), &params.args),
@@ -160,7 +160,7 @@ fn summed(expr: &Expr) -> Option<&Expr> {
     if name == "sum" { arguments.first() } else { None }
 }
 
-/// Changes parts of all expressions, which keep their names; `change` is told what columns they are over.
+/// Rewrites all subexpressions while preserving names. `change` receives the input schema.
 pub(crate) fn rewrite(
     plan: LogicalPlan,
     change: &dyn Fn(Expr, &DFSchema) -> Result<Transformed<Expr>>,
@@ -172,7 +172,7 @@ pub(crate) fn rewrite(
         }
         let names = NamePreserver::new(&node);
         let node = node.map_expressions(|expr| {
-            // What it groups by is told apart by being equal to what stands there.
+            // Grouping set expressions are matched by equality, so they must not change.
             if matches!(expr, Expr::GroupingSet(_)) {
                 return Ok(Transformed::no(expr));
             }

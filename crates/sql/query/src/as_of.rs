@@ -19,8 +19,8 @@ impl AsOf {
     }
 }
 
-/// Takes `AS OF LSN …` or `AS OF TIMESTAMP …` out of the query's text, wherever it stands outside of parentheses. Its value is
-/// one literal or parameter, or an expression in parentheses; at the end of the statement any expression.
+/// Removes `AS OF LSN …` or `AS OF TIMESTAMP …` from the query text, anywhere outside parentheses. The value is a
+/// literal, a parameter or a parenthesized expression. At the end of the statement it can be any expression.
 pub fn cut_as_of(text: &mut String, words: &[SpannedToken]) -> Result<Option<AsOf>, SqlError> {
     let Some(at) = find_as_of(words) else { return Ok(None) };
     let is_lsn = is_keyword(&words[at + 2].token, "LSN");
@@ -54,7 +54,7 @@ fn find_as_of(words: &[SpannedToken]) -> Option<usize> {
     None
 }
 
-/// How many of the words are the value: to the end, unless a clause of the query follows.
+/// The number of tokens in the value: all remaining ones, unless a query clause follows.
 fn value_words(words: &[SpannedToken]) -> usize {
     const CLAUSES: [&str; 14] = [
         "WHERE",

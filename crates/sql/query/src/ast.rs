@@ -1,4 +1,4 @@
-//! Texts to syntax trees, with the place of a mistake.
+//! Parses SQL text into syntax trees and reports error positions.
 
 use datafusion::sql::sqlparser::ast::{Query, Statement};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
@@ -9,7 +9,7 @@ use daybook_text::byte_of;
 use crate::dialect::Postgres;
 use crate::{SqlError, operator_chains};
 
-/// Nesting of expressions and queries; deeper would need more stack than there is.
+/// Maximum nesting of expressions and queries, to prevent stack overflow.
 const NESTING_MAX: usize = 64;
 
 /// The one statement in `text`.
@@ -46,7 +46,7 @@ fn syntax(text: &str, error: &ParserError) -> SqlError {
             return SqlError::new("54001", format!("the statement is nested more than {NESTING_MAX} levels deep"));
         }
     };
-    // sqlparser ends its messages with the place: "… at Line: 1, Column: 8".
+    // sqlparser ends its messages with the position: "… at Line: 1, Column: 8".
     let (message, place) = match message.rsplit_once(" at Line: ") {
         Some((message, place)) => (message, place.split_once(", Column: ")),
         None => (message, None),

@@ -1,5 +1,5 @@
-//! `avg` of decimals: the quotient of their sum and their count, with the digits that PostgreSQL gives it. DataFusion's has four more than
-//! its column and cuts off the rest.
+//! Computes `avg` of decimals as sum divided by count, with PostgreSQL's scale. DataFusion adds only four digits to the
+//! column's scale and truncates the rest.
 
 use std::sync::{Arc, LazyLock};
 
@@ -48,7 +48,7 @@ fn with_quotients(aggregate: &Aggregate) -> Result<LogicalPlan> {
             );
             Expr::Column(Column::from_name(name))
         };
-        // Of nothing the sum is NULL, and so is the quotient.
+        // For no rows, the sum is NULL and so is the quotient.
         let quotient = QUOTIENT.call(vec![part(sum_udaf()), part(count_udaf())]);
         results.push(quotient.alias_qualified(column.relation.clone(), &column.name));
     }

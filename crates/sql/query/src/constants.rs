@@ -1,4 +1,4 @@
-//! What a constant is beside something of another type, as PostgreSQL reads it.
+//! Interprets constants by the type of the other operand, as PostgreSQL does.
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::config::ConfigOptions;
@@ -13,8 +13,8 @@ use crate::arithmetic::rewrite;
 use crate::rewrite::with_seconds;
 use crate::types::PG_TYPE_KEY;
 
-/// Runs before types are coerced. A decimal beside a float is a float, where DataFusion would make decimals of both; and the text of a time, a
-/// uuid or JSON is written as those are.
+/// Runs before type coercion. A decimal combined with a float becomes a float, whereas DataFusion would convert both to
+/// decimal. Time, uuid and JSON literals are normalized.
 #[derive(Debug)]
 pub(crate) struct PostgresConstants;
 
@@ -73,7 +73,7 @@ fn beside_values(parts: &mut [&mut Expr], schema: &DFSchema) -> bool {
     is_changed
 }
 
-/// The text as values of the field are written.
+/// Normalizes `text` to the representation of the field's type.
 fn written_as(text: &str, field: &Field) -> Option<String> {
     match (field.data_type(), field.metadata().get(PG_TYPE_KEY).map(String::as_str)) {
         (DataType::Timestamp(..), _) => Some(with_seconds(text)),

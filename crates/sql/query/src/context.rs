@@ -1,4 +1,4 @@
-//! A text to a plan.
+//! Turns query text into a plan.
 
 use std::sync::Arc;
 
@@ -28,15 +28,15 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub struct Extras {
     pub functions: Vec<Arc<ScalarUDF>>,
-    /// Asked before the context's own.
+    /// Consulted before the context's own type planner.
     pub types: Option<Arc<dyn TypePlanner>>,
 }
 
-/// Plans queries over what some `Names` know, with some settings. Cheap to clone.
+/// Plans queries over the relations of a `Names`, with given settings. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct QueryContext {
     state: Arc<SessionState>,
-    /// Made once: it has all functions by name.
+    /// Created once, because it holds a map of all functions.
     task: Arc<TaskContext>,
     names: Arc<dyn Names>,
     settings: Arc<QuerySettings>,
@@ -75,7 +75,7 @@ impl QueryContext {
         &self.state
     }
 
-    /// What physical plans of this context are executed in.
+    /// The execution context for physical plans.
     pub fn task(&self) -> Arc<TaskContext> {
         Arc::clone(&self.task)
     }
@@ -88,8 +88,8 @@ impl QueryContext {
         &self.names
     }
 
-    /// The plan of the text of one SELECT, VALUES or WITH, as it stands. Its columns have PostgreSQL's names; where two would
-    /// have the same, the later ones are marked (see `output_name`).
+    /// Returns the unoptimized plan of one SELECT, VALUES or WITH. Columns are named as in PostgreSQL; later duplicates
+    /// of a name are marked (see `output_name`).
     pub fn plan(&self, select: &str) -> Result<LogicalPlan, SqlError> {
         let query = ast::parse_query(select)?;
         self.plan_query(query, &[]).map_err(|error| error.located_in(select))
@@ -98,7 +98,7 @@ impl QueryContext {
     /// The plan of a parsed query. `parameters` are the types of `$1`, `$2`, … as far as they are known.
     pub fn plan_query(&self, query: Query, parameters: &[Option<FieldRef>]) -> Result<LogicalPlan, SqlError> {
         match self.plan_named(query.clone(), parameters, false) {
-            // A name that is there twice may hinder nobody.
+            // A duplicate column name may be harmless, so retry.
             Err(error) if matches!(error.sqlstate, "42701" | "42702") => {
                 self.plan_named(query, parameters, true).map_err(|_| error)
             }
@@ -126,7 +126,7 @@ impl QueryContext {
             .map_err(to_sql_error)
     }
 
-    /// What a value is that is cast to a type.
+    /// The field that results from a cast to `sql_type`.
     pub fn field_of(&self, sql_type: &SqlType) -> Result<FieldRef, SqlError> {
         let plan = self.plan(&format!("SELECT CAST(NULL AS {sql_type}) AS value"))?;
         Ok(Arc::new(plan.schema().as_arrow().field(0).clone()))
@@ -141,7 +141,7 @@ impl QueryContext {
         if self.is_immutable(plan) {
             return self.state.optimize(plan).map_err(to_sql_error);
         }
-        // What asks for the time gets that of this statement.
+        // Time functions return the start time of this statement.
         let mut state = (*self.state).clone();
         state.mark_start_execution();
         state.optimize(plan).map_err(to_sql_error)
@@ -152,8 +152,8 @@ impl QueryContext {
         self.state.query_planner().create_physical_plan(optimized, &*self.state).await.map_err(to_sql_error)
     }
 
-    /// The plan, as it stands, of a SELECT whose answer depends on nothing but its inputs. A function that asks the clock, the dice
-    /// or the session is refused with its name, and so is a query whose columns can't be told apart.
+    /// Returns the unoptimized plan of a SELECT whose result depends only on its inputs. Refuses, by name, functions
+    /// that depend on time, randomness or the session. Also refuses duplicate column names.
     pub fn maintainable(&self, select: &str) -> Result<LogicalPlan, SqlError> {
         let plan = self.plan(select)?;
         volatility::refuse(&plan).map_err(|error| error.located_in(select))?;

@@ -1,4 +1,4 @@
-//! Subqueries that refer to the rows beside them, as values and in FROM, where DataFusion makes no join of them itself.
+//! Correlated subqueries, scalar or in FROM, that DataFusion cannot convert to joins.
 //!
 //! Such a subquery is computed once for every combination of the outer values that it refers to, and its results are joined to the outer
 //! rows by them.
@@ -20,7 +20,7 @@ use outer::{Outer, Rows, conditions, key};
 
 use crate::walk_plan::{transform_expr, transform_plan};
 
-/// Joins such subqueries of `plan` to the rows that they are values of.
+/// Joins the correlated subqueries of `plan` to their outer rows.
 pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut joined = 0;
     let rewritten = transform_plan(plan, &mut |node| match &node {
@@ -70,14 +70,15 @@ fn without_subqueries(node: LogicalPlan, joined: &mut usize, plain: Plain) -> Re
     }
     let rebuilt = node.with_new_exprs(rewritten, vec![input])?;
     if !matches!(rebuilt, LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_)) {
-        // The others give the columns that they are given.
+        // The other nodes pass their input columns through.
         let columns = columns.into_iter().map(Expr::Column);
         return Ok(Transformed::yes(LogicalPlanBuilder::from(rebuilt).project(columns)?.build()?));
     }
     Ok(Transformed::yes(rebuilt))
 }
 
-/// `ORDER BY` may refer to what the columns are made of and not only to them, so its subqueries are joined below these.
+/// `ORDER BY` may refer to the projection's input as well as its output, so its subqueries are joined below the
+/// projection.
 fn sorted_by_subqueries(sort: &Sort, projection: &Projection, joined: &mut usize) -> Result<Option<LogicalPlan>> {
     let (mut input, mut columns) = ((*projection.input).clone(), projection.expr.clone());
     let orders = sort.expr.iter().map(|order| {
@@ -102,14 +103,14 @@ fn sorted_by_subqueries(sort: &Sort, projection: &Projection, joined: &mut usize
     Ok(Some(sorted.project(projection.schema.columns().into_iter().map(Expr::Column))?.build()?))
 }
 
-/// What to do with a subquery of which DataFusion makes a join itself, among columns and in conditions.
+/// How to treat a subquery that DataFusion can convert to a join itself, in projections and conditions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plain {
     Leave,
     Join,
 }
 
-/// `input` with the subquery's value beside each row, and that value.
+/// Returns `input` with the subquery's value added to each row, and an expression for that value.
 fn join(input: &LogicalPlan, subquery: &Subquery, number: usize, plain: Plain) -> Result<Option<(LogicalPlan, Expr)>> {
     let plan = &*subquery.subquery;
     let (columns, further) = references(plan, input);
@@ -120,7 +121,7 @@ fn join(input: &LogicalPlan, subquery: &Subquery, number: usize, plain: Plain) -
     let side = format!("daybook_value{number}");
     let value = plan.schema().columns().into_iter().map(|value| Expr::Column(value).alias("value"));
     let results = if columns.is_empty() {
-        // What it refers to stands further out, where this is looked at again.
+        // The references belong to a query further out and are handled there.
         LogicalPlanBuilder::from(plan.clone()).project(value)?
     } else {
         let outer = Outer::new(input, columns.clone(), number, Rows::Distinct)?;
@@ -185,7 +186,7 @@ fn references(plan: &LogicalPlan, input: &LogicalPlan) -> (Vec<Column>, usize) {
     (columns, further)
 }
 
-/// Equality of columns with the keys that a relation has of them.
+/// Equality conditions between `columns` and their key columns in `relation`.
 fn same<'s>(columns: &'s [Column], relation: &'s str, number: usize) -> impl Iterator<Item = Expr> + 's {
     columns.iter().enumerate().map(move |(at, column)| {
         let other = Expr::Column(Column::new(Some(relation), key(number, at)));
@@ -193,7 +194,7 @@ fn same<'s>(columns: &'s [Column], relation: &'s str, number: usize) -> impl Ite
     })
 }
 
-/// Whether DataFusion makes a join of a value: an aggregate over rows that meet the outer ones by equality.
+/// Whether DataFusion can decorrelate a scalar subquery: an aggregate correlated by equality.
 fn is_plain(plan: &LogicalPlan) -> bool {
     let LogicalPlan::Projection(Projection { expr, input, .. }) = plan else { return false };
     let LogicalPlan::Aggregate(aggregate) = &**input else { return false };
@@ -211,13 +212,13 @@ fn is_plain(plan: &LogicalPlan) -> bool {
     !has_outer && source.all_out_ref_exprs().is_empty() && conditions.iter().all(is_equality)
 }
 
-/// Whether DataFusion makes a join of a subquery in FROM.
+/// Whether DataFusion can decorrelate a subquery in FROM.
 fn is_for_datafusion(join: &Join) -> bool {
     let rewritten = DecorrelateLateralJoin::new().rewrite(LogicalPlan::Join(join.clone()), &OptimizerContext::new());
     rewritten.is_ok_and(|plan| plan.transformed && plan.data.all_out_ref_exprs().is_empty())
 }
 
-/// Whether it is seen that a query has at most one row.
+/// Whether the query provably returns at most one row.
 fn has_one_row(plan: &LogicalPlan) -> bool {
     match plan {
         LogicalPlan::Aggregate(aggregate) => aggregate.group_expr.is_empty(),
@@ -231,7 +232,7 @@ fn has_one_row(plan: &LogicalPlan) -> bool {
     }
 }
 
-/// Whether the query does no more than make, change and drop rows one by one.
+/// Whether the query only generates, transforms and filters individual rows.
 fn is_row_by_row(plan: &LogicalPlan) -> bool {
     let is_simple = match plan {
         LogicalPlan::Projection(_)

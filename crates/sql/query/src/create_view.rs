@@ -1,4 +1,4 @@
-//! `CREATE VIEW` and `CREATE MATERIALIZED VIEW`: what a view's definition says.
+//! Parses `CREATE VIEW` and `CREATE MATERIALIZED VIEW`.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +15,9 @@ pub struct CreateView {
     pub or_replace: bool,
     pub if_not_exists: bool,
     pub options: BTreeMap<String, String>,
-    /// The SELECT's text; a list of columns has become part of it.
+    /// The text of the SELECT, rewritten to include any column list.
     pub select: String,
-    /// Characters of the statement before the SELECT, if it stands there as it is.
+    /// The character offset of the SELECT in the statement, unless it was rewritten.
     pub select_offset: Option<usize>,
 }
 
@@ -56,7 +56,7 @@ impl CreateView {
     }
 }
 
-/// The rest without `WITH [NO] DATA`, which says what is so anyway.
+/// The remaining text without `WITH [NO] DATA`, which has no effect.
 fn select<'a>(words: &TokenCursor<'a>) -> &'a str {
     let rest = words.remaining();
     let ends_with = |keywords: &[&str]| {

@@ -1,4 +1,4 @@
-//! PostgreSQL's grammar where the parser's own dialect of that name departs from it, or takes for ever.
+//! Overrides the parser's PostgreSQL dialect where it differs from PostgreSQL or is too slow.
 
 use std::any::TypeId;
 
@@ -8,8 +8,8 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
-/// Arguments can't be named by expressions, `f('a' : 1)`: to find that out the parser reads each argument twice, and so those of
-/// functions in functions for ever.
+/// Arguments cannot be named by expressions, as in `f('a' : 1)`. To detect that form the parser reads each argument
+/// twice, which takes exponential time for nested calls.
 #[derive(Debug)]
 pub(crate) struct Postgres(pub PostgreSqlDialect);
 
@@ -22,12 +22,12 @@ macro_rules! as_postgres {
 }
 
 impl Dialect for Postgres {
-    /// What the parser does for PostgreSQL only, it does here too.
+    /// Enables the parser's PostgreSQL-specific behavior.
     fn dialect(&self) -> TypeId {
         self.0.dialect()
     }
 
-    /// `-2 ^ 2` is 4: a sign binds closer than every operator but casts and subscripts.
+    /// `-2 ^ 2` is 4: a sign has higher precedence than all operators except casts and subscripts.
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
         if parser.peek_token_ref().token != Token::Minus {
             return None;
@@ -87,7 +87,7 @@ impl Dialect for Postgres {
         self.0.prec_value(precedence)
     }
 
-    // All that the dialect says otherwise than the trait.
+    // Every method for which the PostgreSQL dialect overrides the trait's default.
     as_postgres! {
         supports_unicode_string_literal supports_filter_during_aggregation supports_group_by_expr allow_extract_custom
         allow_extract_single_quotes supports_create_index_with_clause supports_explain_with_utility_options

@@ -1,5 +1,5 @@
-//! `EXCEPT ALL` and `INTERSECT ALL`, in which rows count as often as they stand there. DataFusion joins the sides by their columns, which
-//! takes all equal rows or none; joined by how many equal ones stand before a row too, each finds its own.
+//! `EXCEPT ALL` and `INTERSECT ALL`, which respect duplicates. DataFusion joins the sides on their columns, which
+//! matches all equal rows or none. Numbering the duplicates and also joining on that number matches rows one to one.
 
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, JoinType, NullEquality, Result};
@@ -8,7 +8,7 @@ use datafusion::logical_expr::{Expr, ExprFunctionExt, Join, LogicalPlan, Logical
 
 use crate::walk_plan::transform_plan;
 
-/// Columns that count equal rows, on either side.
+/// The columns that number the duplicates on each side.
 const NUMBERS: [&str; 2] = ["daybook_nth_left", "daybook_nth_right"];
 
 pub(crate) fn count_equal_rows(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -19,7 +19,8 @@ pub(crate) fn count_equal_rows(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(counted.data)
 }
 
-/// Nothing else is planned so: without ALL the left side has each row once, and conditions that people write take no null for equal.
+/// Only these operations produce such a join: without ALL the left side is distinct, and user-written conditions do not
+/// treat nulls as equal.
 fn is_of_all(join: &Join) -> bool {
     matches!(join.join_type, JoinType::LeftAnti | JoinType::LeftSemi)
         && join.null_equality == NullEquality::NullEqualsNull

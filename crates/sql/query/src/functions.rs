@@ -1,4 +1,4 @@
-//! Functions that PostgreSQL has and DataFusion lacks or means otherwise.
+//! PostgreSQL functions that DataFusion lacks or implements differently.
 
 mod decimals;
 mod expand_array;
@@ -67,13 +67,13 @@ type Returns = fn(&ReturnFieldArgs<'_>, &str) -> Result<FieldRef>;
 type Call = fn(ScalarFunctionArgs, &str) -> Result<ColumnarValue>;
 type Simplify = fn(Vec<Expr>, &SimplifyContext) -> Result<ExprSimplifyResult>;
 
-/// A scalar function from its parts.
+/// A builder for scalar functions.
 #[derive(Clone)]
 pub(crate) struct Function {
     name: &'static str,
     aliases: Vec<String>,
     signature: Signature,
-    /// What of the session it depends on: it is handed to `returns` and `call`.
+    /// The session setting that the function depends on, passed to `returns` and `call`.
     setting: String,
     returns: Returns,
     call: Call,

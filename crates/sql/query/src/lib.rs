@@ -1,7 +1,8 @@
-//! What a query means: names, functions, types, operators; a text to a plan.
+//! Query semantics and planning: names, functions, types and operators.
 //!
-//! A `QueryContext` plans the text of one SELECT over whatever its `Names` know, with PostgreSQL's semantics where DataFusion's own
-//! differ. It executes nothing and knows no session: the SQL engine runs ad-hoc plans, views keep maintained ones.
+//! A `QueryContext` plans one SELECT over the relations of its `Names`, with PostgreSQL's semantics where DataFusion's
+//! differ. It does not execute plans and has no session: the SQL engine runs ad hoc plans, and views run maintained
+//! ones.
 
 mod arithmetic;
 mod as_of;

@@ -1,4 +1,4 @@
-//! What the names in a query stand for. Whoever has tables and views says so.
+//! Name resolution for queries, implemented by the owner of the tables and views.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ pub trait Names: Debug + Send + Sync {
     fn known(&self) -> Vec<String>;
 }
 
-/// What a name stands for.
+/// The object that a name refers to.
 #[derive(Clone, Debug)]
 pub enum Named {
-    /// Something that is scanned.
+    /// A relation that can be scanned.
     Table(Arc<dyn TableProvider>),
-    /// The text of a SELECT that stands in the name's place; it is planned with the same names.
+    /// The text of a SELECT that replaces the name. It is planned with the same `Names`.
     View { select: String },
 }

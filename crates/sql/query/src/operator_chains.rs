@@ -1,5 +1,5 @@
-//! Operators in a row. Each makes the tree of an expression a level deeper, and whatever goes over such a tree goes down level by level: a
-//! thread's stack has an end, and the time that planning takes grows faster than the tree.
+//! Limits on operator chains. Each operator adds a level to the expression tree, which is traversed recursively. The
+//! stack is limited, and planning time grows faster than the tree.
 
 use std::ops::ControlFlow;
 
@@ -10,17 +10,17 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use crate::SqlError;
 use crate::walk_ast::Pass;
 
-/// The stack of a thread that plans or computes queries: enough for the longest row of each kind.
+/// The stack size of threads that plan or run queries, enough for the longest allowed chain of each kind.
 pub const STACK_BYTES: usize = 64 * 1024 * 1024;
 
 /// Such as `a + b + c`.
 const OPERATORS_MAX: usize = 200;
-/// `a OR b OR c`, of which a shallow tree is made.
+/// Chains such as `a OR b OR c`, which are converted to a balanced tree.
 const CONDITIONS_MAX: usize = 2000;
 /// `SELECT … UNION SELECT …`
 const SETS_MAX: usize = 200;
 
-/// Between two brackets.
+/// The counts within one pair of brackets.
 #[derive(Default)]
 struct Level {
     operators: usize,
@@ -28,7 +28,7 @@ struct Level {
     sets: usize,
 }
 
-/// Looks at the words of a statement, before there is any tree.
+/// Checks chain lengths on the tokens, before a tree is built.
 pub(crate) fn refuse_long(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
     let (mut level, mut outer) = (Level::default(), Vec::new());
     for token in tokens {
@@ -95,7 +95,7 @@ fn is_operator(token: &Token) -> bool {
     )
 }
 
-/// Makes `a OR b OR c OR d` `(a OR b) OR (c OR d)`, and the same of AND.
+/// Rewrites `a OR b OR c OR d` as `(a OR b) OR (c OR d)`, and likewise for AND.
 pub(crate) struct Balance;
 
 impl Pass for Balance {
@@ -108,7 +108,7 @@ impl Pass for Balance {
     }
 }
 
-/// What stands left of each other in a tree that was balanced is no more than this.
+/// The maximum depth of the left edge of a balanced tree.
 const DEPTH: usize = 16;
 
 fn balance(expr: &mut Expr, op: &BinaryOperator) {

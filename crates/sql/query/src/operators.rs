@@ -1,4 +1,4 @@
-//! Operators that PostgreSQL has and DataFusion lacks or means otherwise.
+//! PostgreSQL operators that DataFusion lacks or implements differently.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ pub(crate) fn register(state: &mut SessionState) {
     state.register_expr_planner(Arc::new(planner)).expect("a state takes planners of expressions");
 }
 
-/// The functions that operators over JSON, lists, intervals and decimals are.
+/// The functions that implement operators on JSON, lists, intervals and decimals.
 #[derive(Debug)]
 struct Operators {
     get: Arc<ScalarUDF>,
@@ -116,7 +116,7 @@ fn is_bytea(expr: &Expr, schema: &DFSchema) -> bool {
     matches!(type_of(expr, schema), Some(DataType::Binary | DataType::LargeBinary | DataType::BinaryView))
 }
 
-/// A text beside a `bytea` is the text of one.
+/// A string combined with a `bytea` is parsed as `bytea`.
 fn read_bytea(expr: &mut Expr) {
     if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = expr
         && let Some(bytes) = bytea_of_text(text)
@@ -134,7 +134,7 @@ fn is_scaled(interval: &Expr, factor: &Expr, schema: &DFSchema) -> bool {
         && type_of(factor, schema).is_some_and(|kind| kind.is_numeric())
 }
 
-/// Digits behind the point of both together, if these are two decimals, or one and a whole number.
+/// The sum of both scales, if the operands are two decimals or a decimal and an integer.
 fn scales(left: &Expr, right: &Expr, schema: &DFSchema) -> Option<i8> {
     match (type_of(left, schema)?, type_of(right, schema)?) {
         (DataType::Decimal128(_, left), DataType::Decimal128(_, right)) => Some(left.saturating_add(right)),

@@ -21,14 +21,14 @@ use datafusion::scalar::ScalarValue;
 use crate::sqlstate::{nearest, to_sql_error};
 use crate::{Named, QueryContext, STACK_BYTES, SqlError, ast};
 
-/// Views in views in views; deeper is a circle or nobody's intention.
+/// Maximum nesting of views. Deeper nesting indicates a cycle or a mistake.
 const VIEW_DEPTH_MAX: usize = 32;
 
-/// Views in views that are planned on one stack.
+/// The number of nested views planned on one thread's stack.
 const VIEWS_A_STACK: usize = 4;
 
 thread_local! {
-    /// How many views the plan that is being made on this thread stands in.
+    /// The view nesting depth of the plan being built on this thread.
     static VIEW_DEPTH: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -125,7 +125,7 @@ impl<'a> Provider<'a> {
     }
 }
 
-/// The planner goes down once more for every view in a view, and a thread's stack has an end.
+/// Plans on a new stack, because the planner recurses for each nested view.
 fn on_own_stack<T: Send>(plan: impl FnOnce() -> Result<T, SqlError> + Send) -> Result<T, SqlError> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("plan".to_owned()).stack_size(STACK_BYTES);
@@ -164,7 +164,7 @@ impl ContextProvider for Provider<'_> {
                 ),
             ));
         };
-        // One row of its value.
+        // A single row with the function's value.
         let plan = LogicalPlanBuilder::empty(true).project([function.call(args).alias(name)])?.build()?;
         Ok(provider_as_source(Arc::new(ViewTable::new(plan, None))))
     }

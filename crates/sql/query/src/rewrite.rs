@@ -1,4 +1,4 @@
-//! What is changed in a query's syntax tree before it is planned, so that it means what it means in PostgreSQL.
+//! Rewrites a query's syntax tree before planning to give it PostgreSQL's semantics.
 
 mod casts;
 mod from;
@@ -24,7 +24,8 @@ pub(crate) use literals::with_seconds;
 pub use parameters::cast_parameters;
 pub use result_names::{column_names, output_name};
 
-/// `may_repeat`: a column beside a wildcard may have the name of one that the wildcard stands for. Nothing can refer to it then.
+/// `may_repeat` allows a column to have the same name as one expanded from a wildcard. That column cannot be
+/// referenced.
 pub(crate) fn rewrite(query: &mut Query, may_repeat: bool) -> Result<(), SqlError> {
     let _ = walk(query, &mut operator_chains::Balance);
     match walk(query, &mut Rewriter { may_repeat, elements: HashSet::new(), typed: 0 }) {
@@ -35,17 +36,17 @@ pub(crate) fn rewrite(query: &mut Query, may_repeat: bool) -> Result<(), SqlErro
 
 struct Rewriter {
     may_repeat: bool,
-    /// Names of what JSON's elements are in FROM, whose only column has that name too.
+    /// Aliases of JSON element functions in FROM. Each alias also names the function's only column.
     elements: HashSet<String>,
-    /// How many casts and arrays stand around an expression.
+    /// The number of casts and arrays that enclose the current expression.
     typed: usize,
 }
 
-/// Relations that a query may read.
+/// Maximum number of relations per query.
 const RELATIONS_MAX: usize = 1000;
 
-/// How many relations a query reads. What stands in WITH is planned each time it is referred to, so that a short text may have a plan
-/// without end.
+/// Counts the relations that a query reads. A WITH query is planned once per reference, so a short text can produce an
+/// exponentially large plan.
 fn relations(query: &mut Query) -> usize {
     let mut known: HashMap<String, usize> = HashMap::new();
     let count = |query: &mut Query, known: &HashMap<String, usize>| {
@@ -66,14 +67,15 @@ fn relations(query: &mut Query) -> usize {
     reads
 }
 
-/// Casts and arrays in one another. The type of each is found anew for all those around it, which takes ever longer.
+/// Maximum nesting of casts and arrays. Each level derives all inner types again, so planning time grows quickly.
 const TYPED_MAX: usize = 32;
 
 fn is_typed(expr: &Expr) -> bool {
     matches!(expr, Expr::Cast { .. } | Expr::Array(_))
 }
 
-/// Makes `x IN (SELECT …)` and `EXISTS (…)` scalar subqueries, which may stand anywhere. Those of subqueries are left alone.
+/// Converts `x IN (SELECT …)` and `EXISTS (…)` to scalar subqueries, which are allowed anywhere. Does not descend into
+/// subqueries.
 struct Values {
     depth: usize,
 }
@@ -179,7 +181,7 @@ impl Pass for Rewriter {
                     *column = table.clone();
                 }
             }
-            // Texts are ordered by their bytes, whatever is asked for.
+            // Text is sorted in byte order regardless of the collation.
             Expr::Collate { expr: inner, .. } => *expr = std::mem::replace(inner, Expr::value(Value::Null)),
             Expr::BinaryOp { op, right, .. } => {
                 plain_operator(op);

@@ -1,4 +1,4 @@
-//! What a session can set that changes what a query means.
+//! Session settings that affect query semantics.
 
 /// Settings of a session that planning depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -7,7 +7,7 @@ pub struct QuerySettings {
     pub time_zone: String,
     /// How many threads one query may use.
     pub partitions: usize,
-    /// Rows of one batch.
+    /// Rows per batch.
     pub batch_rows: usize,
     pub user: String,
     pub database: String,

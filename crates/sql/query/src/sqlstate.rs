@@ -39,7 +39,7 @@ fn from_datafusion(error: &DataFusionError) -> SqlError {
             .with_hint("make it smaller (a filter, a LIMIT, fewer groups), or keep the result as a materialized view"),
         DataFusionError::Plan(message) => from_plan(&strip(message)),
         DataFusionError::Execution(message) => from_execution(&strip(message)),
-        // It goes on about where to report that.
+        // The rest of the message explains how to report a DataFusion bug.
         DataFusionError::Internal(message) => {
             let what = message.split("This issue was likely caused").next().unwrap_or_default();
             SqlError::internal(strip(what).trim().trim_end_matches('.'))
@@ -74,7 +74,7 @@ fn from_schema(error: &SchemaError) -> SqlError {
     }
 }
 
-/// The name in `names` that is one or two slips away from `name`.
+/// The name in `names` within one or two edits of `name`.
 pub(crate) fn nearest<'a>(name: &str, names: &[&'a str]) -> Option<&'a str> {
     let close = |other: &&&str| {
         other.eq_ignore_ascii_case(name)
@@ -187,7 +187,7 @@ fn from_execution(message: &str) -> SqlError {
     SqlError::new("22000", message)
 }
 
-/// Without the prefixes by which DataFusion says of what kind its error is, and without a backtrace.
+/// Removes DataFusion's error kind prefixes and any backtrace.
 fn strip(message: &str) -> String {
     const PREFIXES: [&str; 9] = [
         "Error during planning: ",

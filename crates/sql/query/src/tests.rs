@@ -1,4 +1,4 @@
-//! What queries mean: answers as PostgreSQL gives them, written as it writes them.
+//! Query semantics: results must match PostgreSQL's values and output format.
 
 mod answers;
 mod correlated;
@@ -64,7 +64,7 @@ fn context(time_zone: &str) -> QueryContext {
     QueryContext::with_settings(Arc::new(names), settings, Arc::new(RuntimeEnv::default()), Extras::default())
 }
 
-/// The answer's rows as texts, `NULL` for what is null; columns by `|`.
+/// The result rows as text, with `NULL` for nulls and `|` between columns.
 fn rows_in(context: &QueryContext, query: &str) -> Result<Vec<String>, SqlError> {
     let plan = context.optimized(query)?;
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");

@@ -9,7 +9,7 @@ use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, ExactNumberInfo, TimezoneInfo};
 pub use daybook_value::PG_TYPE_KEY;
 
-/// `numeric` without precision and scale: what arithmetic over money and measures needs, in 128 bits.
+/// The type of unconstrained `numeric`: 128 bits, with enough digits for money and measurements.
 const NUMERIC: DataType = DataType::Decimal128(38, 10);
 
 /// A field of JSON text.
@@ -27,7 +27,7 @@ pub(crate) fn marked(name: &str, data_type: DataType, pg_type: &str) -> Field {
     Field::new(name, data_type, true).with_metadata(metadata)
 }
 
-/// Types that DataFusion's planner doesn't know or takes for others than PostgreSQL does.
+/// Types that DataFusion's planner lacks or interprets differently from PostgreSQL.
 #[derive(Debug)]
 pub(crate) struct PostgresTypes {
     time_zone: Arc<str>,
@@ -35,7 +35,7 @@ pub(crate) struct PostgresTypes {
 }
 
 impl PostgresTypes {
-    /// `others` are asked first.
+    /// `others` is consulted first.
     pub(crate) fn new(time_zone: &str, others: Option<Arc<dyn TypePlanner>>) -> Self {
         Self { time_zone: time_zone.into(), others }
     }

@@ -1,4 +1,4 @@
-//! Refuses what an incrementally kept answer can't contain: functions whose value isn't decided by their arguments.
+//! Refuses functions whose value is not determined by their arguments, because they cannot be maintained incrementally.
 
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};

@@ -1,7 +1,7 @@
-//! Avro's binary encoding, written out as JSON, from which columns are read like from any other.
+//! Converts Avro's binary encoding to JSON, from which columns are then read.
 //!
-//! The table's schema is the writer's: fields are found by name, and logical types become the texts that columns understand. Values may
-//! begin with the five bytes that name a schema in a registry; they are passed over.
+//! The table's schema is used as the writer schema. Fields are found by name, and logical types become strings that
+//! columns can parse. A five-byte schema registry prefix is skipped if present.
 
 mod schema;
 mod write;
@@ -10,7 +10,7 @@ use daybook_text::SqlError;
 use schema::Schema;
 use write::Writer;
 
-/// A byte 0 and four bytes of a schema's number.
+/// A zero byte and a four-byte schema id.
 const REGISTRY_PREFIX_BYTES: usize = 5;
 
 #[derive(Debug)]
@@ -25,7 +25,7 @@ impl Avro {
         Ok(Self { schema })
     }
 
-    /// The value as JSON; the error says what it is not.
+    /// Converts the value to JSON. The error describes the mismatch with the schema.
     pub fn to_json(&self, value: &[u8]) -> Result<String, String> {
         if value.first() == Some(&0)
             && let Some(rest) = value.get(REGISTRY_PREFIX_BYTES..)

@@ -1,4 +1,4 @@
-//! Columns as they grow, one value after the other.
+//! Column builders that append one value at a time.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use daybook_value::write_json_string;
 use crate::json::{self, Kind, Slot};
 use crate::value;
 
-/// What is shown of a value that doesn't fit.
+/// Maximum characters of an invalid value shown in an error.
 const SHOWN_CHARACTERS_MAX: usize = 80;
 
-/// One value on its way into a column.
+/// One value to append to a column.
 #[derive(Clone, Debug)]
 pub(crate) enum Cell<'a> {
     Null,
     Bool(bool),
-    /// In digits.
+    /// A number in text form.
     Number(&'a str),
     Text(Cow<'a, str>),
     /// An object or array: its slot in a JSON text.
@@ -43,7 +43,7 @@ pub(crate) enum Cell<'a> {
 pub(crate) type Misfit = String;
 
 impl<'a> Cell<'a> {
-    /// What a slot of `text` holds.
+    /// The value in a slot of `text`.
     pub fn of(text: &'a str, slot: Slot) -> Self {
         match slot.kind {
             Kind::Missing | Kind::Null => Self::Null,
@@ -60,7 +60,7 @@ impl<'a> Cell<'a> {
         matches!(self, Self::Null)
     }
 
-    /// What a text column takes of it.
+    /// The value for a text column.
     fn text(&self) -> Option<Cow<'_, str>> {
         Some(match self {
             Self::Null => return None,
@@ -74,7 +74,7 @@ impl<'a> Cell<'a> {
         })
     }
 
-    /// Digits, of a number or in a text.
+    /// The numeric text of a number or a string.
     fn digits(&self) -> Option<Cow<'_, str>> {
         match self {
             Self::Number(_) | Self::Integer(_) | Self::Millis(_) | Self::Micros(_) => self.text(),
@@ -98,7 +98,7 @@ impl<'a> Cell<'a> {
     }
 }
 
-/// A column that grows.
+/// A column builder.
 #[derive(Debug)]
 pub(crate) enum Builder {
     Bool(BooleanBuilder),
@@ -116,7 +116,7 @@ pub(crate) enum Builder {
     Bytea(BinaryBuilder),
     Date(Date32Builder),
     Time(Time64MicrosecondBuilder),
-    /// With a zone, texts that name none are UTC; without, what a text's clock shows is taken.
+    /// With a time zone, text without an offset is UTC. Without one, the local time in the text is used.
     Timestamp(TimestampMicrosecondBuilder, bool),
     Interval(IntervalMonthDayNanoBuilder),
     List(Box<Lists>),
@@ -219,7 +219,7 @@ impl Builder {
             }
             Self::Text(builder) => {
                 let text = cell.text().ok_or_else(|| misfit("UTF-8 string"))?;
-                // PostgreSQL's texts can't hold it, nor can its wire protocol carry it.
+                // Neither PostgreSQL's text type nor its wire protocol allows a NUL character.
                 if text.contains('\0') {
                     return Err("text cannot contain the character U+0000".to_owned());
                 }
@@ -317,7 +317,7 @@ impl Builder {
         }
     }
 
-    /// The last value, if it is a moment: microseconds since 1970.
+    /// The last value in microseconds since 1970, if it is a timestamp.
     pub fn last_micros(&self) -> Option<i64> {
         match self {
             Self::Timestamp(builder, _) => {
@@ -331,7 +331,7 @@ impl Builder {
         }
     }
 
-    /// The column, and a new one begins.
+    /// Returns the column and resets the builder.
     pub fn finish(&mut self) -> Result<ArrayRef, ArrowError> {
         Ok(match self {
             Self::Bool(builder) => Arc::new(builder.finish()),
@@ -398,7 +398,7 @@ fn quoted(text: &str) -> String {
     out
 }
 
-/// In ISO 8601, or in PostgreSQL's words.
+/// Parses an interval in ISO 8601 or PostgreSQL format.
 fn interval(text: &str) -> Option<IntervalMonthDayNano> {
     let iso = value::iso_interval(text).map(|(months, days, nanos)| IntervalMonthDayNano::new(months, days, nanos));
     iso.or_else(|| parse_interval_month_day_nano(&interval_in_words(text)).ok())

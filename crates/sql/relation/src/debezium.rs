@@ -1,4 +1,4 @@
-//! Changes as Debezium writes them: the row before, the row after, and what happened; with or without Connect's schema around.
+//! Debezium change events: the old row, the new row and the operation, with or without a Kafka Connect schema wrapper.
 //!
 //! With a schema, types are known that JSON can't show (Connect's decimals, microseconds). Without one, numbers are read as in other
 //! tables: milliseconds for a timestamp, days for a date, digits for a decimal.
@@ -7,45 +7,45 @@ use crate::columns::{Cell, Misfit};
 use crate::json::{self, Kind, Slot, Wanted};
 use crate::path::{JsonPath, Step};
 
-/// Besides columns: the operation, whether there is a row before and after, and the schema.
+/// The slots besides the columns: the operation, the presence of the old and new row, and the schema.
 const OPERATION: usize = 0;
 const BEFORE: usize = 1;
 const AFTER: usize = 2;
 const SCHEMA: usize = 3;
 const OTHERS: usize = 4;
 
-/// In the place of a large value that an update didn't change.
+/// The placeholder for a large value that an update did not change.
 const UNAVAILABLE: &str = "__debezium_unavailable_value";
 
 #[derive(Debug)]
 pub(crate) struct Debezium {
     /// How many columns are read from the value. Their slots after the change come first, then those before it.
     columns: usize,
-    /// The field of the row in which each column stands, if it stands in one.
+    /// The row field that holds each column, if any.
     fields: Vec<Option<String>>,
-    /// The schema that was last seen, and what it says of each column.
+    /// The last schema seen, and its semantic type for each column.
     schema: String,
     types: Vec<Option<Semantic>>,
 }
 
-/// What became of the row, and where its columns' slots begin.
+/// The operation on a row, and the index of its first column slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     Nothing,
     Put {
         first: usize,
-        /// The row was there before.
+        /// Whether the row already existed.
         is_update: bool,
     },
-    /// All rows are gone.
+    /// All rows are deleted.
     Clear,
-    /// `None`: it doesn't say what the row was.
+    /// `None` if the event does not contain the old row.
     Delete {
         first: Option<usize>,
     },
 }
 
-/// What Connect's and Debezium's semantic types mean.
+/// The semantic types of Kafka Connect and Debezium.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Semantic {
     Decimal { scale: i64 },
@@ -55,7 +55,7 @@ enum Semantic {
 }
 
 impl Debezium {
-    /// Wants the columns' paths before and after.
+    /// Registers the column paths for both the old and the new row.
     pub fn new(paths: &[JsonPath], wanted: &mut Wanted) -> Self {
         let columns = paths.len();
         let mut add = |path: JsonPath, slot: usize| {
@@ -100,18 +100,18 @@ impl Debezium {
         }
     }
 
-    /// Whether an update doesn't tell a value because it is large and didn't change: then it is missing, or Debezium's word for that.
+    /// Whether an update omits a large unchanged value: it is missing or replaced by Debezium's placeholder.
     pub fn is_untold(text: &str, slot: Slot) -> bool {
         match slot.kind {
             Kind::Missing => true,
             Kind::Plain => slot.of(text) == UNAVAILABLE,
-            // An array says it by its only item.
+            // An array has the placeholder as its only element.
             Kind::Array => slot.of(text).trim_matches(['[', ']', ' ', '"']) == UNAVAILABLE,
             _ => false,
         }
     }
 
-    /// Looks into the schema that stands around the change, if it isn't the one seen last.
+    /// Parses the event's schema if it differs from the last one.
     pub fn learn_schema(&mut self, text: &str, slots: &[Slot]) {
         let slot = slots[2 * self.columns + SCHEMA];
         let schema = if slot.kind == Kind::Object { slot.of(text) } else { "" };
@@ -121,7 +121,7 @@ impl Debezium {
         }
     }
 
-    /// A column's cell, by what the schema says of it.
+    /// A column's cell, interpreted according to the schema.
     pub fn cell<'t>(&self, column: usize, text: &'t str, slot: Slot) -> Cell<'t> {
         let plain = Cell::of(text, slot);
         let Some(semantic) = self.types[column] else { return plain };
@@ -142,7 +142,7 @@ impl Debezium {
     }
 }
 
-/// What a Connect schema says of a field of the row: `fields[field = "after"].fields[field = name]`.
+/// The semantic type of a row field in a Connect schema: `fields[field = "after"].fields[field = name]`.
 fn semantic(schema: &str, name: &str) -> Option<Semantic> {
     let schema: serde_json::Value = serde_json::from_str(schema).ok()?;
     let field = |of: &serde_json::Value, name: &str| {
@@ -172,7 +172,7 @@ fn variable_decimal(object: &str) -> Option<String> {
     decimal(slots[1].of(object), slots[0].of(object).parse().ok()?)
 }
 
-/// The digits of a decimal: base64 of a big-endian number in two's complement, and where its point stands.
+/// The text of a decimal, given its scale and its base64-encoded big-endian two's complement value.
 fn decimal(base64: &str, scale: i64) -> Option<String> {
     let bytes = crate::value::bytes(base64)?;
     crate::value::digits(&bytes).map(|digits| format!("{digits}e{}", -scale))

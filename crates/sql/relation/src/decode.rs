@@ -1,4 +1,4 @@
-//! Records to rows.
+//! Decodes records into rows.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,13 @@ use crate::relation::RelationError;
 use crate::table::TableDecoder;
 
 const FORMAT_VERSION: u8 = 1;
-/// What is kept of the value of a record that was rejected.
+/// Maximum bytes retained from the value of a rejected record.
 const REJECTED_BYTES_MAX: usize = 1024;
-/// A reason may quote what it found.
+/// Limits a rejection reason, which may quote input.
 const REASON_BYTES_MAX: usize = 512;
 
-/// Makes rows from records, partition by partition in the order in which they become visible. What it remembers of them is its
-/// state, which whoever goes on later must keep.
+/// Decodes records into rows, per partition in the order in which they become visible. The decoder has state, which the
+/// caller must store in order to resume later.
 #[derive(Debug)]
 pub struct Decoder(Kind);
 
@@ -33,34 +33,34 @@ enum Kind {
     Events(Box<EventsDecoder>),
 }
 
-/// What records said.
+/// The result of decoding records.
 #[derive(Clone, Debug)]
 pub struct Decoded {
     /// Rows with all columns of the relation.
     pub rows: RecordBatch,
-    /// Where each row's record stands.
+    /// The offset of each row's record.
     pub offsets: Vec<Offset>,
-    /// For a keyed relation what became of its keys, in the order of the records; `None` for one to which each record adds a row.
+    /// The key changes of a keyed relation, in record order. `None` for an append-only relation.
     pub changes: Option<Vec<Change>>,
     pub rejected: Vec<Rejected>,
 }
 
-/// What becomes of a key.
+/// A change to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Tells one key of the relation from all others. A key belongs to a partition, so this names the partition too.
+    /// Identifies the key within the relation. Includes the partition, because keys are scoped to a partition.
     pub key: Bytes,
-    /// Its row from now on, an index into `Decoded::rows`; `None`: it is deleted.
+    /// The index of the new row in `Decoded::rows`, or `None` for a deletion.
     pub row: Option<usize>,
-    /// A change that is seen later and has a lower offset was superseded before it was seen, and is to be ignored.
+    /// A change that arrives later with a lower offset is already superseded and must be ignored.
     pub offset: Offset,
-    /// Columns that the change didn't tell, because they stay what they were in the key's last row.
+    /// Columns omitted from the change, which keep their values from the key's previous row.
     pub kept: Vec<usize>,
-    /// `key` is how the keys begin that are all deleted.
+    /// If set, `key` is a prefix and all keys with that prefix are deleted.
     pub clears: bool,
 }
 
-/// A record that doesn't fit.
+/// A record that does not match the table definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejected {
     pub partition: PartitionId,
@@ -89,7 +89,7 @@ impl Decoder {
         }
     }
 
-    /// What it remembers, for [`Self::restore`].
+    /// Encodes the decoder's state for [`Self::restore`].
     pub fn encode(&self) -> Bytes {
         let remembered = match &self.0 {
             Kind::Table(table) => table.remembered(),
@@ -116,13 +116,13 @@ impl Decoder {
     }
 }
 
-/// One number a partition: the latest event time seen, or the position reached.
+/// One number per partition: the latest event time seen, or the position reached.
 pub(crate) type Remembered = BTreeMap<PartitionId, i64>;
 
 impl Rejected {
     pub(crate) fn new(record: &Record, partition: PartitionId, mut reason: String) -> Self {
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
-        // Copied: the value is a slice of what was read, which must not be held for so little.
+        // Copy the bytes, so that a small slice does not keep the whole read buffer alive.
         let first = |value: &Bytes| Bytes::copy_from_slice(&value[..value.len().min(REJECTED_BYTES_MAX)]);
         Self {
             partition,

@@ -1,4 +1,4 @@
-//! What `CREATE TABLE … FROM TOPIC` says.
+//! The parsed form of `CREATE TABLE … FROM TOPIC`.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub struct TableDefinition {
     pub name: String,
     pub topic: String,
     pub columns: Vec<Column>,
-    /// The columns that identify a row, if said; indexes into `columns`.
+    /// The primary key, if declared, as indexes into `columns`.
     pub primary_key: Vec<usize>,
     pub format: Format,
     pub envelope: Envelope,
@@ -26,13 +26,13 @@ pub struct TableDefinition {
 pub struct Column {
     pub name: String,
     pub data_type: DataType,
-    /// PostgreSQL's type where Arrow's says too little.
+    /// The PostgreSQL type, if the Arrow type does not determine it.
     pub pg_type: Option<&'static str>,
     pub nullable: bool,
     pub place: Place,
 }
 
-/// Where in a record a column's value stands.
+/// The part of a record that a column is read from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     /// In the value, at the path. A whole value that isn't structured (`TEXT`, `BYTES`) is at the empty path.
@@ -45,7 +45,7 @@ pub enum Place {
     Offset,
 }
 
-/// How values are written.
+/// The encoding of record values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Format {
     Json,
@@ -53,7 +53,7 @@ pub enum Format {
     Text,
     /// The whole value is bytes.
     Bytes,
-    /// Avro's binary encoding by this schema, with or without the 5 bytes that name a schema in a registry.
+    /// Avro's binary encoding with this schema. The five-byte schema registry prefix is optional.
     Avro {
         schema: String,
     },
@@ -64,14 +64,14 @@ pub enum Format {
     },
 }
 
-/// What a record says of the table.
+/// How a record changes the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Envelope {
-    /// One row more.
+    /// Each record adds a row.
     Append,
-    /// The row of its key, from now on; without a value, that there is none.
+    /// Each record replaces the row of its key. A record without a value deletes it.
     Upsert,
-    /// A change as Debezium writes it, of the row of its key.
+    /// Each record is a Debezium change event for the row of its key.
     Debezium,
 }
 

@@ -1,6 +1,6 @@
-//! The records of event topics as events: what they say, and where they stand in their streams and in the store.
+//! Decodes the records of event topics as events, with their stream versions and global positions.
 //!
-//! What was recorded stays: a deleted or truncated stream's events are here until a scavenge removes them.
+//! The events of a deleted or truncated stream remain visible here until a scavenge removes them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::definition::PG_TYPE_KEY;
 use crate::json;
 use crate::relation::RelationError;
 
-/// Places looked up in the index at a time.
+/// Index entries read per lookup.
 const BLOCK: usize = 4096;
 
 pub(crate) fn schema() -> SchemaRef {
@@ -54,7 +54,7 @@ fn tag_field() -> Field {
 pub(crate) struct EventsDecoder {
     shard: ShardHandle,
     schema: SchemaRef,
-    /// For each partition the position after its last event that was decoded: where those that follow are looked for.
+    /// For each partition, the position after its last decoded event. The next lookup starts there.
     next: BTreeMap<PartitionId, Position>,
 }
 
@@ -88,7 +88,7 @@ impl EventsDecoder {
         Ok(Decoded { rows, offsets, changes: None, rejected })
     }
 
-    /// Where the records stand in the store. Their positions ascend with their offsets, so one walk finds them all.
+    /// Finds the records' positions in the store. Positions increase with offsets, so one pass finds them all.
     fn places(&mut self, records: &[Record], partition: PartitionId) -> Result<Places, RelationError> {
         let mut found = vec![None; records.len()];
         let mut at = 0;
@@ -103,7 +103,7 @@ impl EventsDecoder {
                     continue;
                 }
                 if located.offset > last {
-                    // The rest of the records have no place: they weren't taken into the index.
+                    // The remaining records were not indexed and have no position.
                     break 'walk;
                 }
                 while records.get(at).is_some_and(|record| record.offset < located.offset) {
@@ -178,7 +178,7 @@ impl EventColumns {
     }
 }
 
-/// Bytes as JSON: what is JSON as such, other text as a string, anything else as a string of base64.
+/// Converts bytes to JSON: valid JSON stays JSON, other text becomes a string, and binary data becomes a base64 string.
 fn as_json(bytes: &[u8]) -> String {
     let text = match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
@@ -194,7 +194,7 @@ fn as_json(bytes: &[u8]) -> String {
     )
 }
 
-/// The part of a stream's name before the first `-`; a metadata stream has its stream's.
+/// The part of a stream name before the first `-`. A metadata stream has the category of the stream it describes.
 fn category(stream: &str) -> &str {
     let base = stream.strip_prefix(METADATA_PREFIX).filter(|base| !base.is_empty()).unwrap_or(stream);
     base.split_once('-').map_or(base, |(category, _)| category)

@@ -1,15 +1,16 @@
-//! JSON read in one pass: what columns need is noted where it stands, the rest is checked and passed over.
+//! A single-pass JSON scanner. It records the locations of the values that columns need, and validates and skips the
+//! rest.
 //!
-//! No tree of values is made and no number is converted here, so that none loses digits.
+//! It builds no tree and converts no numbers, so no digits are lost.
 
 use daybook_value::Json;
 
 use crate::path::{JsonPath, Step};
 
-/// Deeper values are refused, so that none of ours overflows the stack.
+/// Maximum nesting depth, to prevent stack overflow.
 const DEPTH_MAX: usize = 128;
 
-/// What of a value is wanted: for each path the slots that it fills.
+/// The paths to extract, each with the slots that it fills.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Wanted {
     slots: Vec<usize>,
@@ -18,13 +19,13 @@ pub(crate) struct Wanted {
 }
 
 impl Wanted {
-    /// Whether all that is wanted are fields, so that only an object can have it.
+    /// Whether all paths start with a field, so that the value must be an object.
     pub fn is_of_object(&self) -> bool {
         self.slots.is_empty() && self.elements.is_empty() && !self.fields.is_empty()
     }
 }
 
-/// What was found at a path: its kind, and where in the text it stands. Strings are without their quotes.
+/// The kind and byte range of the value found at a path. The range of a string excludes its quotes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Slot {
     pub kind: Kind,
@@ -40,7 +41,7 @@ pub(crate) enum Kind {
     True,
     False,
     Number,
-    /// As it stands in the text; no escapes in it.
+    /// A string without escapes.
     Plain,
     /// A string with escapes in it.
     Escaped,
@@ -48,7 +49,7 @@ pub(crate) enum Kind {
     Array,
 }
 
-/// The text is no JSON from this byte on.
+/// The byte at which the text stops being valid JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub at: usize,
@@ -161,7 +162,7 @@ pub(crate) fn unescaped(raw: &str) -> String {
     out
 }
 
-/// The character that an escape stands for, and the escape's length. It was checked before.
+/// The character for an escape sequence, and the sequence's length. The sequence is already validated.
 fn escape(text: &str) -> (char, usize) {
     let character = match text.as_bytes().get(1) {
         Some(b'n') => '\n',
@@ -285,7 +286,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Passes over a string, and tells whether it has no escapes.
+    /// Skips a string. Returns true if it has no escapes.
     fn string(&mut self) -> Result<bool, Fault> {
         self.at += 1;
         let mut is_plain = true;

@@ -1,9 +1,11 @@
-//! Records of the log as typed rows: tables over topics, events, and what does not fit.
+//! Log records as typed rows: tables over topics, events and rejected records.
 //!
-//! A [`Relation`] says what its rows are; a [`Decoder`] makes them from records; [`RelationTable`] scans one as of a cut, for queries
-//! that are run once. Both ways give the same rows, because both decode by the same code, in the order of the log.
+//! A [`Relation`] defines rows, a [`Decoder`] builds them from records, and [`RelationTable`] scans a relation as of a
+//! cut for batch queries. Incremental and batch reads give the same rows, because both use the same decoder in log
+//! order.
 //!
-//! A record that doesn't fit is rejected with its reason and stops nothing. Whether it fits never depends on which columns are asked for.
+//! A record that does not match the definition is rejected with a reason, and decoding continues. Rejection never
+//! depends on which columns are requested.
 
 mod avro;
 mod columns;

@@ -25,7 +25,7 @@ use crate::path::JsonPath;
 const COLUMNS_MAX: usize = 1600;
 
 impl TableDefinition {
-    /// Reads a statement that begins with `CREATE TABLE`, and checks what it says.
+    /// Parses and validates a `CREATE TABLE` statement.
     pub fn parse(sql: &str) -> Result<Self, SqlError> {
         let tokens = tokenize(sql)?;
         let mut cursor = TokenCursor::new(sql, &tokens);
@@ -64,7 +64,7 @@ impl TableDefinition {
     }
 }
 
-/// What stands in the parentheses.
+/// The parenthesized list of columns and constraints.
 #[derive(Default)]
 struct Body {
     columns: Vec<(Column, usize)>,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Where something stands in a JSON value. The empty path is the value itself.
+/// A location in a JSON value. The empty path is the value itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct JsonPath {
     pub steps: Vec<Step>,
@@ -59,7 +59,7 @@ fn step(rest: &str) -> Option<(Step, &str)> {
     (!name.is_empty()).then(|| (Step::Field(name.to_owned()), rest))
 }
 
-/// A quoted name, in which a backslash takes the next character as it is.
+/// A quoted name, in which a backslash escapes the next character.
 fn quoted(rest: &str) -> Option<(String, &str)> {
     let mut characters = rest.char_indices();
     let (_, quote) = characters.next()?;

@@ -1,7 +1,7 @@
-//! Protocol Buffers' binary encoding, written out as JSON, from which columns are read like from any other.
+//! Converts the Protocol Buffers binary encoding to JSON, from which columns are then read.
 //!
-//! Fields have the names that the `.proto` text gives them. Values may begin with what a schema registry's serializer puts before
-//! them: a byte 0, four bytes of a schema's number, and the message's place in its file.
+//! Field names come from the `.proto` text. A value may have a schema registry prefix: a zero byte, a four-byte schema
+//! id and the message's index in its file.
 
 mod parse;
 mod schema;
@@ -13,7 +13,7 @@ use daybook_text::SqlError;
 use schema::{MessageId, Schema};
 use wire::Wire;
 
-/// A byte 0 and four bytes of a schema's number.
+/// A zero byte and a four-byte schema id.
 const REGISTRY_PREFIX_BYTES: usize = 5;
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl Protobuf {
         Ok(Self { schema, message })
     }
 
-    /// The value as JSON; the error says what it is not.
+    /// Converts the value to JSON. The error describes the mismatch with the schema.
     pub fn to_json(&self, value: &[u8]) -> Result<String, String> {
         // No message begins with a byte 0: no field has the number 0.
         let bytes = if value.first() == Some(&0) { without_prefix(value).unwrap_or(value) } else { value };

@@ -1,4 +1,4 @@
-//! What can be read as rows.
+//! Relations: the objects that can be read as rows.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub enum Relation {
     },
 }
 
-/// Names a relation; the same for two that have the same rows.
+/// Identifies a relation. Relations with the same rows have the same id.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RelationId(pub Arc<str>);
 
@@ -79,7 +79,7 @@ impl Relation {
         }
     }
 
-    /// Whether its rows are the last ones of each key, so that a record changes or deletes a row; else each record adds one.
+    /// Whether the relation holds the last row of each key. Otherwise each record adds a row.
     pub fn is_keyed(&self) -> bool {
         matches!(self, Self::Table { definition, .. } if definition.is_keyed())
     }
@@ -92,7 +92,7 @@ impl Relation {
         }
     }
 
-    /// The topics it is made of, as they are now.
+    /// The topics that the relation currently reads.
     pub fn topics(&self, catalog: &Catalog) -> Result<Vec<TopicId>, RelationError> {
         let find =
             |name: &str| catalog.topic(name).ok_or_else(|| RelationError::UnknownTopic { topic: name.to_owned() });
@@ -111,7 +111,7 @@ impl Relation {
         }
     }
 
-    /// What makes its rows from records. The reader is asked where events stand.
+    /// Creates the relation's decoder, which looks up event positions in the shard.
     pub fn decoder(&self, shard: &ShardHandle) -> Result<Decoder, RelationError> {
         match self {
             Self::Table { definition, schema } => Ok(Decoder::table(definition, Arc::clone(schema))?),

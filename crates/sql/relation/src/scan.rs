@@ -21,7 +21,7 @@ use crate::decode::Decoder;
 use crate::relation::{Relation, RelationError, RelationId};
 use crate::upsert::LastRows;
 
-/// Batches that wait for whoever asks for them.
+/// Batches buffered ahead of the consumer.
 const BATCHES_AHEAD: usize = 2;
 
 /// A relation as of a cut.
@@ -33,7 +33,7 @@ pub struct RelationTable {
 }
 
 impl RelationTable {
-    /// The cut must say what the relation's topics are.
+    /// The cut must cover the relation's topics.
     pub fn new(relation: Arc<Relation>, shard: ShardHandle, cut: Cut) -> Self {
         Self { relation, shard, cut }
     }
@@ -117,7 +117,7 @@ struct Scan {
     relation: Arc<Relation>,
     shard: ShardHandle,
     partitions: Vec<(PartitionId, PartitionCut)>,
-    /// Of the columns asked for.
+    /// The schema of the requested columns.
     schema: SchemaRef,
     projection: Option<Vec<usize>>,
     limit: Option<usize>,
@@ -153,7 +153,7 @@ impl Scan {
         Ok(())
     }
 
-    /// Tells whether more is wanted.
+    /// Returns whether the consumer wants more rows.
     fn send_rows(
         &self,
         decoder: &mut Decoder,

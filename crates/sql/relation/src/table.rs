@@ -1,4 +1,4 @@
-//! Records of a table's topic to its rows.
+//! Decodes the records of a table's topic into rows.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(crate) struct TableDecoder {
     columns: Vec<Growing>,
     payload: Payload,
     envelope: Enveloped,
-    /// What columns want of a value, of a key, and where it was found.
+    /// The paths to extract from values and keys, and the slots that they fill.
     value: Wanted,
     value_slots: Vec<Slot>,
     key: Wanted,
@@ -64,7 +64,7 @@ enum Enveloped {
     Debezium { debezium: Box<Debezium>, keys: Keys },
 }
 
-/// What tells one row's key from another's where envelopes leave that open.
+/// How rows are keyed when the envelope does not determine it.
 #[derive(Debug)]
 enum Keys {
     OfRecord,
@@ -75,7 +75,7 @@ enum Keys {
     },
 }
 
-/// What has been made of the records so far.
+/// The output for the records decoded so far.
 #[derive(Default)]
 struct Output {
     /// For each row that was built, whether it stays.
@@ -86,7 +86,7 @@ struct Output {
     rejected: Vec<Rejected>,
 }
 
-/// A change whose key may have to be made of the columns of a row that was built.
+/// A change whose key may have to be derived from the columns of a built row.
 struct PendingChange {
     key: KeyFrom,
     row: Option<usize>,
@@ -201,7 +201,7 @@ impl TableDecoder {
     fn take_debezium(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Misfit> {
         let of_record = record.key.as_ref().map(|key| named(partition, key));
         if record.value.is_none() {
-            // It follows a deletion, for the sake of compaction.
+            // A tombstone follows a delete event so that compaction can remove the key.
             if let Some(key) = of_record {
                 output.change(KeyFrom::Record(key), None, record.offset);
             }
@@ -253,7 +253,7 @@ impl TableDecoder {
         columns.filter(|(_, column)| is_untold(column)).map(|(index, _)| index).collect()
     }
 
-    /// The value as JSON, scanned; or nothing where the format takes it whole, or there is none.
+    /// Converts the value to JSON and scans it. Returns `None` if the value is missing or the format is unstructured.
     fn read_value<'r>(&mut self, record: &'r Record) -> Result<Option<Cow<'r, str>>, Misfit> {
         self.value_slots.fill(Slot::default());
         let Some(value) = &record.value else { return Ok(None) };
@@ -277,7 +277,7 @@ impl TableDecoder {
             .map_err(|fault| format!("the key is not valid JSON at byte {}", fault.at))
     }
 
-    /// A row that stays, unless it doesn't fit or is late.
+    /// Builds a row and keeps it unless it is invalid or late.
     fn push(
         &mut self,
         record: &Record,
@@ -297,7 +297,7 @@ impl TableDecoder {
         Ok(())
     }
 
-    /// Appends one value to every column, with null for those that don't fit, and tells the first of these.
+    /// Appends one value to every column, using null for invalid values. Returns the first error.
     fn build(&mut self, record: &Record, partition: PartitionId, text: Option<&str>, first: usize) -> Option<Misfit> {
         let mut misfit = None;
         let typed = match &self.envelope {
@@ -326,7 +326,7 @@ impl TableDecoder {
                 Source::Offset => Cell::Integer(record.offset.0),
             };
             let pushed = match cell {
-                // Debezium writes JSON as a text of it.
+                // Debezium encodes a JSON value as a string.
                 Cell::Text(text) if typed.is_some() && column.builder.is_json() && json::whole(&text).is_some() => {
                     column.builder.push(&Cell::Bytes(text.as_bytes()))
                 }
@@ -353,7 +353,7 @@ impl TableDecoder {
         let Output { keep, kept, offsets, changes, rejected } = output;
         let arrays = self.columns.iter_mut().map(|column| column.builder.finish()).collect::<Result<Vec<_>, _>>()?;
         let options = RecordBatchOptions::new().with_row_count(Some(keep.len()));
-        // The schema says which columns can't be null, and what is to go may be: so it is put on afterwards.
+        // Rows that will be dropped may have nulls in NOT NULL columns, so the real schema is applied after filtering.
         let lenient = Arc::new(nullable(&self.schema));
         let built = RecordBatch::try_new_with_options(lenient, arrays, &options)?;
         let changes = match &mut self.envelope {
@@ -428,7 +428,7 @@ fn resolve(changes: Vec<PendingChange>, of_row: impl Fn(usize) -> Option<Bytes>)
     changes.into_iter().filter_map(resolved).collect()
 }
 
-/// A key with its partition before it.
+/// Prefixes a key with its partition.
 fn named(partition: PartitionId, key: &[u8]) -> Bytes {
     let mut named = BytesMut::with_capacity(4 + key.len());
     named.put_i32(partition.index.0);

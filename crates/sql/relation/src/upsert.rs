@@ -1,6 +1,6 @@
 //! The last row of each key, gathered batch by batch.
 //!
-//! Memory is proportional to the rows that are left: what was superseded goes when it is more than half.
+//! Memory use is proportional to the live rows: superseded rows are removed once they are more than half of all rows.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use datafusion::arrow::error::ArrowError;
 
 use crate::decode::Change;
 
-/// So few superseded rows aren't worth the work of removing them.
+/// Below this number, superseded rows are not worth removing.
 const SUPERSEDED_MIN: usize = 65_536;
 
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ struct Batch {
 }
 
 impl LastRows {
-    /// Takes in what records said, in the order of their offsets.
+    /// Applies decoded changes in offset order.
     pub fn add(&mut self, rows: RecordBatch, changes: Vec<Change>) -> Result<(), ArrowError> {
         let batch = self.batches.len();
         self.batches.push(Batch { is_last: vec![true; rows.num_rows()], rows });
@@ -47,7 +47,7 @@ impl LastRows {
             let mut place = row.map(|row| (batch, row));
             if let (Some(row), Some(last), false) = (row, self.places.get(&key).copied(), kept.is_empty()) {
                 let merged = merge(&self.batches[batch].rows, row, &self.batches[last.0].rows, last.1, &kept)?;
-                // A row of its own, which stands for the one that came.
+                // A merged row replaces the incoming one.
                 self.batches[batch].is_last[row] = false;
                 self.superseded += 1;
                 self.batches.push(Batch { is_last: vec![true], rows: merged });
@@ -72,7 +72,7 @@ impl LastRows {
         Ok(())
     }
 
-    /// The rows that are left.
+    /// The live rows.
     pub fn finish(self) -> impl Iterator<Item = Result<RecordBatch, ArrowError>> {
         self.batches
             .into_iter()
@@ -104,7 +104,7 @@ impl LastRows {
     }
 }
 
-/// A row with some columns of the row before it.
+/// Builds a row that keeps some columns of its previous version.
 fn merge(
     rows: &RecordBatch,
     row: usize,

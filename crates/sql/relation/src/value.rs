@@ -1,4 +1,4 @@
-//! Texts and numbers as values of SQL's types. Numbers are read from their digits, so that none is rounded on the way.
+//! Parses text into SQL values. Numbers are parsed from their digits, without intermediate rounding.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE};
@@ -9,7 +9,7 @@ const MICROS_A_SECOND: i64 = 1_000_000;
 const SECONDS_A_DAY: i64 = 86_400;
 /// More digits than a decimal holds, so nothing is lost by stopping there.
 const EXPONENT_MAX: i64 = 1_000;
-/// PostgreSQL's last year.
+/// The last year that PostgreSQL supports.
 const YEAR_MAX: i64 = 294_276;
 
 /// A number in digits: `digits × 10^-scale`.
@@ -99,7 +99,7 @@ pub(crate) fn float(text: &str) -> Option<f64> {
         "nan" => Some(f64::NAN),
         "infinity" | "inf" => Some(f64::INFINITY),
         "-infinity" | "-inf" => Some(f64::NEG_INFINITY),
-        // What is too large for a float is no float, rather than infinity.
+        // A value too large for a float is invalid, not infinity.
         _ => text.parse().ok().filter(|value: &f64| value.is_finite()),
     }
 }
@@ -109,7 +109,7 @@ pub(crate) fn decimal128(text: &str, precision: u8, scale: i8) -> Option<i128> {
     short_decimal(text, precision, scale).or_else(|| long_decimal(text, precision, scale))
 }
 
-/// What most decimals are: so few digits that they fit a word, none of them to be rounded, without an exponent.
+/// Fast path for typical decimals: the digits fit in a machine word, need no rounding and have no exponent.
 fn short_decimal(text: &str, precision: u8, scale: i8) -> Option<i128> {
     const DIGITS_MAX: usize = 18;
     let unsigned = text.strip_prefix('-').unwrap_or(text);
@@ -155,7 +155,7 @@ pub(crate) fn decimal256(text: &str, precision: u8, scale: i8) -> Option<i256> {
     Some(if is_negative { value.wrapping_neg() } else { value })
 }
 
-/// A boolean in PostgreSQL's words.
+/// Parses a boolean in any spelling that PostgreSQL accepts.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "t" | "true" | "y" | "yes" | "on" | "1" => Some(true),
@@ -164,7 +164,7 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Days since 1970 of `2024-02-29`; a time after it is passed over.
+/// Parses a date such as `2024-02-29` into days since 1970. Ignores a trailing time.
 pub(crate) fn date(text: &str) -> Option<i32> {
     let mut reader = TimeReader::new(text);
     let days = reader.date()?;
@@ -177,7 +177,7 @@ pub(crate) fn date(text: &str) -> Option<i32> {
     i32::try_from(days).ok()
 }
 
-/// Microseconds of the day of `13:30:00.5`.
+/// Parses a time such as `13:30:00.5` into microseconds since midnight.
 pub(crate) fn time(text: &str) -> Option<i64> {
     let mut reader = TimeReader::new(text);
     let micros = reader.time()?;
@@ -185,7 +185,7 @@ pub(crate) fn time(text: &str) -> Option<i64> {
     Some(micros)
 }
 
-/// A moment in ISO 8601: what its clock shows in microseconds since 1970, and its distance from UTC if it tells that.
+/// Parses an ISO 8601 timestamp into its local time in microseconds since 1970 and its UTC offset, if given.
 pub(crate) fn timestamp(text: &str) -> Option<(i64, Option<i64>)> {
     let mut reader = TimeReader::new(text);
     let days = reader.date()?;
@@ -326,7 +326,7 @@ impl<'t> TimeReader<'t> {
             .then_some((hour * 3600 + minute * 60 + second) * MICROS_A_SECOND + micros)
     }
 
-    /// Seconds east of UTC. Nothing is an answer too.
+    /// The offset in seconds east of UTC, or `Some(None)` if there is no offset.
     fn zone(&mut self) -> Option<Option<i64>> {
         self.take(b' ');
         if self.is_at_end() {

@@ -1,7 +1,7 @@
 //! Event time: which rows are late.
 //!
-//! A row is late if its time lies before the latest time that its partition has shown, by more than the delay. Rows of no time are
-//! never late. The order is that in which the partition's records become visible.
+//! A row is late if its time is more than the delay before the latest time seen in its partition. Rows with a null time
+//! are never late. Rows are processed in the order in which the partition's records become visible.
 
 use daybook_types::PartitionId;
 
@@ -20,7 +20,7 @@ impl Late {
         Self { column: watermark.column, delay_us: watermark.delay_us, latest: Remembered::new() }
     }
 
-    /// Takes in a row's time and tells whether the row is late.
+    /// Records a row's time and returns whether the row is late.
     pub fn is_late(&mut self, partition: PartitionId, micros: i64) -> bool {
         let latest = self.latest.entry(partition).or_insert(micros);
         *latest = micros.max(*latest);

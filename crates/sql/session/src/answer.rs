@@ -1,26 +1,27 @@
-//! What a statement is answered with.
+//! The results of statements.
 
 use std::fmt;
 
 use datafusion::arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::execution::SendableRecordBatchStream;
 
-/// The answer to one statement.
+/// The result of one statement.
 pub enum Answer {
-    /// Rows, and then an end.
+    /// A finite stream of rows.
     Rows { schema: SchemaRef, rows: SendableRecordBatchStream, tag: RowsTag },
-    /// Changes of a result, without an end. The first columns are `daybook_lsn` (bigint), `daybook_diff` (bigint) and
-    /// `daybook_progress` (boolean: nothing but progress, the other columns are null); the result's own follow.
+    /// An unbounded stream of changes. The first columns are `daybook_lsn` (bigint), `daybook_diff` (bigint) and
+    /// `daybook_progress` (boolean; if true, the row only reports progress and the other columns are null). The query's
+    /// columns follow.
     Changes { schema: SchemaRef, rows: SendableRecordBatchStream },
     /// Rows for `COPY … TO STDOUT`.
     CopyOut { schema: SchemaRef, rows: SendableRecordBatchStream, format: CopyFormat },
-    /// No rows. `notice` is something to say that is no error.
+    /// No rows. `notice` is an informational message.
     Done { tag: String, notice: Option<String> },
-    /// Nothing stood there but spaces and comments.
+    /// The statement contained only whitespace and comments.
     Empty,
 }
 
-/// What kind of statement the rows are of; the completion tag begins with it.
+/// The kind of statement that produced the rows, which starts the completion tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowsTag {
     Select,
@@ -52,7 +53,7 @@ pub enum CopyFormat {
     },
 }
 
-/// What is known of a statement before it is executed.
+/// The description of a statement, available before execution.
 #[derive(Clone, Debug)]
 pub struct Described {
     pub parameters: Vec<FieldRef>,
@@ -60,13 +61,13 @@ pub struct Described {
     pub schema: Option<SchemaRef>,
 }
 
-/// Where a session stands between BEGIN and its end.
+/// The transaction status of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionState {
     Idle,
     /// Every statement reads at the same LSN.
     Open,
-    /// A statement failed; only an end is accepted.
+    /// A statement failed. Only statements that end or roll back the transaction are accepted.
     Failed,
 }
 

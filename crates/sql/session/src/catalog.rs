@@ -1,4 +1,4 @@
-//! Relations that say how the server is: `daybook.*`, `information_schema.*`, `pg_catalog.*`.
+//! System catalogs: `daybook.*`, `information_schema.*` and `pg_catalog.*`.
 
 mod consumer_groups;
 mod definitions;
@@ -34,7 +34,7 @@ pub(crate) const DAYBOOK: [&str; 9] = [
     "views",
 ];
 
-/// The relation of that name in a schema of the system's.
+/// Looks up a relation in a system schema.
 pub(crate) fn table(names: &SessionNames, schema: &str, name: &str) -> Result<Option<Named>, SqlError> {
     let found = match schema {
         "daybook" => daybook_table(names, name)?,

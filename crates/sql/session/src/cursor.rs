@@ -1,4 +1,4 @@
-//! Cursors: rows that a session takes a few at a time, also of changes that never end.
+//! Cursors, which fetch rows incrementally from a query or an unbounded subscription.
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -14,17 +14,17 @@ use crate::session::Session;
 use crate::statement::{Count, CursorStatement, Kind};
 use crate::{Answer, RowsTag, Statement, TransactionState};
 
-/// Cursors of one session.
+/// Maximum cursors per session.
 const CURSORS_MAX: usize = 1000;
 
-/// Rows that FETCH ALL takes from a cursor over changes, which has no end.
+/// Maximum rows that FETCH ALL returns from a subscription cursor.
 const CHANGES_MAX: usize = 100_000;
 
 /// An open cursor.
 pub(crate) struct Cursor {
     schema: SchemaRef,
     rows: SendableRecordBatchStream,
-    /// What was read and not taken yet.
+    /// Rows that were read but not yet fetched.
     rest: Option<RecordBatch>,
     hold: bool,
     is_endless: bool,
@@ -40,7 +40,7 @@ impl Cursor {
         self.hold
     }
 
-    /// At most `max` rows; of endless ones what is there at `deadline`, or before that once anything is there.
+    /// Takes at most `max` rows. For a subscription, returns as soon as any rows are available, or at `deadline`.
     async fn take(&mut self, max: usize, deadline: Instant) -> Result<Vec<RecordBatch>, SqlError> {
         let (mut taken, mut count) = (Vec::new(), 0);
         while count < max {
@@ -74,7 +74,7 @@ impl std::fmt::Debug for Cursor {
 }
 
 impl Session {
-    /// What the rows of an open cursor look like.
+    /// The schema of an open cursor.
     pub fn cursor_schema(&self, name: &str) -> Option<SchemaRef> {
         self.cursors.get(name).map(Cursor::schema)
     }
@@ -137,7 +137,7 @@ impl Session {
         let cursor = self.cursors.get_mut(name).ok_or_else(|| unknown(name))?;
         let schema = cursor.schema();
         if count == Count::All && !cursor.is_endless && !moves_only {
-            // The rest is handed on as it comes; the cursor stands at its end.
+            // Stream the remaining rows and leave the cursor at its end.
             let empty = Box::pin(RecordBatchStreamAdapter::new(cursor.schema(), futures::stream::empty()));
             let rest = futures::stream::iter(cursor.rest.take().map(Ok));
             let rows = rest.chain(std::mem::replace(&mut cursor.rows, empty));

@@ -1,4 +1,4 @@
-//! What is wrong with a definition, as SQL says it.
+//! Converts definition errors to SQL errors.
 
 use daybook_command::{DefinitionRefusal, ProposeError};
 use daybook_query::SqlError;

@@ -1,4 +1,4 @@
-//! The engine of a node: what its sessions share.
+//! A node's SQL engine: the state shared by its sessions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,22 +17,22 @@ use parking_lot::Mutex;
 
 use crate::Session;
 
-/// What the engine works with.
+/// The engine's dependencies.
 #[derive(Clone)]
 pub struct SqlParts {
     pub shard: ShardHandle,
     pub views: Views,
-    /// Whoever runs the sources, if anybody does.
+    /// The service that runs sources, if any.
     pub sources: Option<Arc<dyn SourceControl>>,
     pub options: SqlOptions,
 }
 
-/// Bounds of the engine.
+/// Limits of the engine.
 #[derive(Clone, Debug)]
 pub struct SqlOptions {
     /// Memory that all queries together may use for sorting, grouping and joining.
     pub memory_bytes_max: usize,
-    /// The longest text of one message.
+    /// The maximum size of the query text in one message.
     pub statement_bytes_max: usize,
     /// How long a statement waits for its token before it fails, unless the session says otherwise.
     pub wait_max: Duration,
@@ -57,7 +57,7 @@ pub struct Sql {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// What all sessions look at.
+/// State shared by all sessions.
 pub(crate) struct Shared {
     pub shard: ShardHandle,
     pub views: Views,

@@ -1,4 +1,4 @@
-//! Describing and running statements, by what they ask for.
+//! Describes and executes statements according to their kind.
 
 mod define;
 mod explain;
@@ -111,7 +111,7 @@ impl Session {
     }
 }
 
-/// Statements that a session prepares by SQL.
+/// Maximum statements per session prepared with SQL PREPARE.
 const PREPARED_MAX: usize = 10_000;
 
 pub(crate) fn done(tag: &str) -> Answer {

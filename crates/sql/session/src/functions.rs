@@ -1,4 +1,4 @@
-//! Functions of a session: its settings, who it is, and what clients' queries over the catalogs call.
+//! Session functions: settings, identity, and the functions that clients call in catalog queries.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,17 +19,17 @@ use crate::catalog::pg::{Oids, pg_type, type_name, type_oid};
 use crate::catalog::{RelationInfo, relations};
 use crate::names::SessionNames;
 
-/// What a function answers.
+/// The kind of result that a function returns.
 #[derive(Clone)]
 enum Kind {
     Value(ScalarValue),
     Setting(BTreeMap<String, String>),
-    /// Its second argument, as `set_config` answers. It sets nothing: SET does.
+    /// Returns its second argument, like `set_config`. It does not change the setting; use SET for that.
     Second,
     FormatType,
-    /// A relation's number by its name, or its name by its number.
+    /// Converts between a relation's name and OID.
     Relation(Arc<SessionNames>),
-    /// A type's number by its name, or its name by its number.
+    /// Converts between a type's name and OID.
     Type,
     /// The name of its argument's type.
     TypeOf,
@@ -80,7 +80,7 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
     functions
 }
 
-/// Functions that have nothing to say.
+/// Compatibility functions that have no information to return.
 const NO_TEXT: &[(&str, &[usize])] = &[
     ("obj_description", &[1, 2]),
     ("col_description", &[2]),
@@ -129,7 +129,7 @@ fn function(name: &'static str, arguments: &[usize], returns: DataType, kind: Ki
 struct SessionFunction {
     name: &'static str,
     signature: Signature,
-    /// Null: a number for a name, and a name for a number.
+    /// Null means that the type depends on the argument: an OID for a name, and a name for an OID.
     returns: DataType,
     kind: Kind,
 }
@@ -274,7 +274,7 @@ impl ScalarUDFImpl for SessionFunction {
     }
 }
 
-/// `column` counts from 1; 0: all of it.
+/// `column` starts at 1; 0 requests the whole definition.
 fn key_definition(relation: &RelationInfo, is_index: bool, column: usize) -> String {
     let names: Vec<_> = relation.key.iter().map(|at| relation.columns.field(*at).name().as_str()).collect();
     match (column.checked_sub(1), is_index) {
@@ -331,7 +331,7 @@ fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayR
         let found = relations.iter().find(|relation| relation.schema_name == schema && relation.name == name);
         match found {
             Some(relation) => Ok(Some(oids.get(relation))),
-            // The catalogs' own relations have numbers that nothing here refers to.
+            // The OIDs of the catalog relations themselves are never referenced.
             None if name.starts_with("pg_") || !must => Ok(if must { Some(0) } else { None }),
             None => Err(external(SqlError::unknown_relation(text))),
         }

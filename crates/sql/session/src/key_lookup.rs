@@ -1,7 +1,7 @@
-//! A view's rows by their whole key, and what is asked of them, worked out at once.
+//! A fast path for queries that look up a view's rows by their full key.
 //!
-//! A physical plan holds the position that is read, so each statement needs one of its own, and making it takes many times as long as
-//! such an answer does.
+//! A physical plan contains the read position, so each statement needs its own. Building one takes much longer than the
+//! lookup itself.
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use datafusion::physical_expr::create_physical_expr;
 
 use crate::relations::ViewScan;
 
-/// The rows of `plan` if it asks for one key of one view and no more than columns made of its rows. `None` as well where anything
-/// fails: the physical plan will tell how.
+/// Returns the rows of `plan` if it only looks up one key of one view and projects the result. Also returns `None` on
+/// any failure, which the physical plan then reports.
 pub(crate) fn rows(plan: &LogicalPlan, session: &SessionState) -> Option<RecordBatch> {
     match plan {
         LogicalPlan::TableScan(scan) => found(scan),

@@ -1,7 +1,7 @@
 //! The SQL engine: statements, sessions, the catalog as relations.
 //!
-//! `Sql` is the engine of a node; every connection has a `Session`. A session parses a text into statements, describes and
-//! executes them, and answers with rows, with changes that go on, or with a tag. It knows no wire: doors encode what it answers.
+//! `Sql` is a node's engine, and each connection has a `Session`. A session parses text into statements, describes and
+//! executes them, and returns rows, a stream of changes or a tag. Protocol crates encode the results.
 
 mod answer;
 mod catalog;

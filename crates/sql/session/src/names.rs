@@ -1,4 +1,4 @@
-//! What the names in a session's queries stand for.
+//! Name resolution for a session's queries.
 
 use std::sync::Arc;
 
@@ -15,26 +15,26 @@ use crate::read_at::ReadAt;
 use crate::relations::{TopicScan, ViewScan};
 use crate::settings::Settings;
 
-/// Resolves names, and notes what was asked for: one is made for every plan.
+/// Resolves names and records which ones were used. Created once per plan.
 #[derive(Debug)]
 pub(crate) struct SessionNames {
     pub shared: Arc<Shared>,
     pub definitions: Arc<Definitions>,
     pub at: Arc<ReadAt>,
     pub settings: Arc<Settings>,
-    /// Materialized views stand for their queries, not for what they keep.
+    /// Whether materialized views resolve to their queries instead of their stored results.
     from_log: bool,
     uses: Mutex<Uses>,
 }
 
-/// What a plan reads.
+/// The inputs of a plan.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Uses {
-    /// Names of the definitions it names itself.
+    /// The definitions that the plan refers to directly.
     pub definitions: Vec<String>,
     pub views: Vec<(String, ViewHandle)>,
     pub topics: bool,
-    /// Relations that say how things are now, of which an answer can't be kept.
+    /// Whether the plan reads system relations, which show current state and cannot be maintained.
     pub system: bool,
 }
 
@@ -48,7 +48,7 @@ impl SessionNames {
         Self { from_log: true, ..self }
     }
 
-    /// The same names with what is defined now.
+    /// The same resolver with the current definitions.
     pub fn now(&self) -> Self {
         let definitions = self.shared.shard.definitions();
         Self::new(Arc::clone(&self.shared), definitions, Arc::clone(&self.at), Arc::clone(&self.settings))

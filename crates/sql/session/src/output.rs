@@ -1,4 +1,4 @@
-//! Rows as they leave the engine: with the names clients expect, in types that PostgreSQL has, and in time.
+//! Prepares rows for clients: applies column names, PostgreSQL types and the statement timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use futures::StreamExt;
 
 use crate::statement_timeout;
 
-/// The schema that clients see for a plan's.
+/// Converts a plan's schema to the schema that clients see.
 pub(crate) fn schema(planned: &Schema) -> SchemaRef {
     let field = |field: &Arc<Field>| {
         let data_type = data_type(field.data_type());
@@ -23,7 +23,7 @@ pub(crate) fn schema(planned: &Schema) -> SchemaRef {
     Arc::new(Schema::new(planned.fields().iter().map(field).collect::<Vec<_>>()))
 }
 
-/// The type that PostgreSQL has for one that only Arrow has.
+/// Maps an Arrow-only type to one with a PostgreSQL equivalent.
 fn data_type(from: &DataType) -> DataType {
     match from {
         DataType::Int8 | DataType::UInt8 => DataType::Int16,
@@ -84,7 +84,7 @@ pub(crate) fn one(batch: RecordBatch) -> (SchemaRef, SendableRecordBatchStream) 
     (Arc::clone(&schema), Box::pin(RecordBatchStreamAdapter::new(schema, rows)))
 }
 
-/// A batch of texts: for answers made of words.
+/// Builds a batch of text columns.
 pub(crate) fn texts(columns: &[(&str, Vec<Option<String>>)]) -> RecordBatch {
     use datafusion::arrow::array::{ArrayRef, StringArray};
     let fields: Vec<_> = columns.iter().map(|(name, _)| Field::new(*name, DataType::Utf8, true)).collect();

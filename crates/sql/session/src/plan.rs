@@ -1,4 +1,4 @@
-//! A query's plan, kept as long as it holds.
+//! Plans queries and caches the plans while they are valid.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,21 +20,21 @@ use crate::names::{SessionNames, Uses};
 use crate::output;
 use crate::statement::{Kind, QueryStatement};
 
-/// As many as the protocol can count.
+/// The protocol's limit on the number of parameters.
 const PARAMETERS_MAX: usize = 65_535;
 
-/// Plans a session keeps.
+/// Maximum cached plans per session.
 const PLANS_MAX: usize = 256;
 
 /// An optimized plan that may have parameters.
 #[derive(Clone, Debug)]
 pub(crate) struct Planned {
     pub plan: LogicalPlan,
-    /// What clients are told of its rows.
+    /// The schema reported to clients.
     pub schema: SchemaRef,
     pub parameters: Vec<FieldRef>,
     pub uses: Uses,
-    /// Whether it holds for a later execution too.
+    /// Whether the plan can be reused.
     pub keep: bool,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Plans {
 
 #[derive(Debug)]
 struct Kept {
-    /// Holds the statement, so that its address stays its own.
+    /// Keeps the statement alive, so that its address is not reused.
     _statement: Arc<Kind>,
     given: Vec<Option<DataType>>,
     definitions: Arc<Definitions>,
@@ -107,7 +107,7 @@ fn address(statement: &Arc<Kind>) -> usize {
     Arc::as_ptr(statement).addr()
 }
 
-/// Plans `query`; `given` are the types of parameters as far as the client says.
+/// Plans `query`. `given` holds the parameter types that the client specified.
 pub(crate) fn plan(
     context: &QueryContext,
     names: &Arc<SessionNames>,
@@ -124,7 +124,7 @@ pub(crate) fn plan(
     let mut parsed = (*query.query).clone();
     fill(&mut parsed);
     let known = known(&context, &query.query, &given);
-    // What can't be planned over relations that never have rows needs no plan.
+    // If planning fails for a query over always-empty relations, return an empty result.
     let without_rows = |error: SqlError| match nothing(&query.query) {
         Some(select) => context.plan(&select),
         None => Err(locate(error)),
@@ -132,7 +132,7 @@ pub(crate) fn plan(
     let plan = context.plan_query(parsed.clone(), &known).or_else(without_rows)?;
     let (plan, parameters) = match types(&plan, known)? {
         (parameters, true) => (plan, parameters),
-        // Some were left open: they are texts, as PostgreSQL has it, and may be so where others now follow.
+        // Unresolved parameters default to text, as in PostgreSQL. Plan again, because other types may depend on them.
         (parameters, false) => {
             let known: Vec<_> = parameters.iter().cloned().map(Some).collect();
             (context.plan_query(parsed, &known).map_err(locate)?, parameters)
@@ -153,7 +153,7 @@ pub(crate) fn plan(
     Ok(Planned { plan, schema, parameters, uses, keep })
 }
 
-/// The columns as they were planned, with the types that they have once those of all branches are known.
+/// The planned columns with their final types, after coercion across all branches.
 fn with_types(planned: &Schema, optimized: &Schema) -> Schema {
     let typed = planned.fields().iter().zip(optimized.fields()).map(|(planned, optimized)| match planned.data_type() {
         kind if kind == optimized.data_type() => Arc::clone(planned),
@@ -162,7 +162,7 @@ fn with_types(planned: &Schema, optimized: &Schema) -> Schema {
     Schema::new(typed.collect::<Vec<_>>())
 }
 
-/// What is known of parameters before the query is planned: what the client says, and what they are cast to.
+/// The parameter types known before planning, from the client and from casts.
 fn known(context: &QueryContext, query: &Query, given: &[Option<DataType>]) -> Vec<Option<FieldRef>> {
     let mut known: Vec<_> =
         given.iter().map(|kind| kind.clone().map(|kind| Arc::new(Field::new("", kind, true)))).collect();
@@ -170,7 +170,7 @@ fn known(context: &QueryContext, query: &Query, given: &[Option<DataType>]) -> V
         if (1..=PARAMETERS_MAX).contains(&number) {
             known.resize(known.len().max(number), None);
             if known[number - 1].is_none() {
-                // A type that isn't known is told when the cast itself is planned.
+                // An unknown type is reported when the cast itself is planned.
                 known[number - 1] = context.field_of(&sql_type).ok();
             }
         }
@@ -178,7 +178,7 @@ fn known(context: &QueryContext, query: &Query, given: &[Option<DataType>]) -> V
     known
 }
 
-/// A parameter that stands as the whole of AS OF has the type that belongs there.
+/// Assigns the required type to a parameter that is the entire AS OF value.
 fn give_position(as_of: Option<&AsOf>, given: &mut Vec<Option<DataType>>) {
     let Some(as_of) = as_of else { return };
     let Some(number) = as_of.expression().strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) else {
@@ -224,7 +224,7 @@ fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldR
     Ok((types.into_iter().map(settled).collect(), all_known))
 }
 
-/// What parameters are that stand as the array of `x = ANY($1)`: arrays of what `x` is.
+/// Infers the parameter in `x = ANY($1)` as an array of the type of `x`.
 fn arrays(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
     let mut found = Vec::new();
     visit_plan_expressions(plan, &mut |node, expr| {

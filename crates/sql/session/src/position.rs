@@ -1,4 +1,4 @@
-//! Which LSN a statement reads at, and waiting until it can.
+//! Chooses the LSN that a statement reads at and waits until it is readable.
 
 use std::time::Duration;
 
@@ -11,19 +11,19 @@ use tokio::time::Instant;
 use crate::names::Uses;
 use crate::relations::snapshot_error;
 
-/// Where a statement asks to be.
+/// The position that a statement requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// Everything up to this, or later.
+    /// This LSN or a later one.
     AtLeast(Lsn),
-    /// What views have at once.
+    /// The position that views can serve without waiting.
     AtHand,
     Exactly(Lsn),
     /// The state at this time.
     Time(TimestampMs),
 }
 
-/// Until when a statement may wait.
+/// A statement's deadline for waiting.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
     pub deadline: Instant,
@@ -57,8 +57,8 @@ pub(crate) fn token_lsn(shard: &ShardHandle, token: &str) -> Result<Lsn, SqlErro
     Ok(token.lsn)
 }
 
-/// The position for a statement that reads `uses`. `attempt` counts from 0: the first takes the LSN that all views have at once,
-/// later ones the latest that any has, because what lies between can be gone.
+/// Chooses the position for a statement that reads `uses`. Attempt 0 uses the LSN that all views have already reached.
+/// Later attempts use the highest LSN of any view, because the LSNs in between may be unavailable.
 pub(crate) async fn find(
     shard: &ShardHandle,
     uses: &Uses,
@@ -99,7 +99,7 @@ fn common(uses: &Uses, latest: bool) -> Lsn {
 fn at(shard: &ShardHandle, uses: &Uses, lsn: Lsn) -> Result<Cut, SqlError> {
     match shard.cut_at(lsn) {
         Some(cut) => Ok(cut),
-        // Views answer for themselves.
+        // Views check their own history.
         None if !uses.topics => Ok(Cut::new(lsn, TimestampMs::NONE, Default::default())),
         None => Err(gone(&format!("LSN {lsn}"), shard)),
     }
@@ -112,7 +112,7 @@ fn gone(what: &str, shard: &ShardHandle) -> SqlError {
         .with_hint("use an LSN in this range")
 }
 
-/// Waits until the log and every view have come to `lsn`.
+/// Waits until the log and every view have reached `lsn`.
 pub(crate) async fn reach(shard: &ShardHandle, uses: &Uses, lsn: Lsn, patience: Patience) -> Result<(), SqlError> {
     if tokio::time::timeout_at(patience.deadline, shard.wait_applied(lsn)).await.is_err() {
         let applied = shard.applied();

@@ -15,7 +15,7 @@ impl ReadAt {
         *self.cut.lock() = Some(cut);
     }
 
-    /// What the statement's tables show.
+    /// The cut at which the statement reads tables.
     pub fn cut(&self) -> Cut {
         self.cut.lock().clone().unwrap_or_else(Cut::empty)
     }

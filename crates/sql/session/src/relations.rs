@@ -1,4 +1,5 @@
-//! Tables over topics, events and materialized views as what a plan scans. They hold no position: a scan reads at the session's.
+//! Table providers for tables over topics, events and materialized views. They store no position; each scan uses the
+//! session's.
 
 use std::sync::Arc;
 
@@ -70,12 +71,12 @@ pub(crate) struct ViewScan {
 }
 
 impl ViewScan {
-    /// The rows of the key that the filters fix, if they fix all of it.
+    /// Looks up the rows if the filters specify the full key.
     pub fn lookup(&self, filters: &[Expr]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
         self.key(filters).map_or(Ok(None), |key| self.view.lookup(self.at.lsn(), &key))
     }
 
-    /// The key that the filters fix, if they fix all of it.
+    /// The key, if the filters specify all its columns.
     fn key(&self, filters: &[Expr]) -> Option<Vec<ScalarValue>> {
         let schema = self.view.schema();
         let columns = self.view.key()?;
@@ -88,7 +89,7 @@ impl ViewScan {
     }
 }
 
-/// The value that the filter says a column has.
+/// The value that the filter requires the column to equal.
 fn fixed(filter: &Expr, name: &str) -> Option<ScalarValue> {
     let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = filter else { return None };
     match (&**left, &**right) {
@@ -138,7 +139,7 @@ struct ViewRows {
     schema: SchemaRef,
     view: ViewHandle,
     at: Lsn,
-    /// Opened when the statement was planned, so that what can't be read is known then.
+    /// Opened during planning, so that an unavailable position is detected then.
     first: Mutex<Option<Snapshot>>,
 }
 
@@ -170,7 +171,7 @@ impl PartitionStream for ViewRows {
     }
 }
 
-/// Codes of our own (class DB): they tell the engine to look for another position.
+/// Internal SQLSTATE codes (class DB) that make the engine try another position.
 pub(crate) const NOT_YET: &str = "DB001";
 pub(crate) const PASSED: &str = "DB002";
 

@@ -18,7 +18,7 @@ use crate::settings::Settings;
 use crate::statement::Kind;
 use crate::{Answer, Described, SqlError, Statement, TransactionState};
 
-/// What one connection has set, prepared and opened.
+/// The settings, prepared statements and cursors of one connection.
 pub struct Session {
     pub(crate) shared: Arc<Shared>,
     pub(crate) user: String,
@@ -31,15 +31,15 @@ pub struct Session {
     pub(crate) prepared: BTreeMap<String, Statement>,
     pub(crate) cursors: BTreeMap<String, Cursor>,
     pub(crate) transaction: Transaction,
-    /// As of which the last answer held.
+    /// The LSN of the last result.
     pub(crate) last_lsn: Option<Lsn>,
 }
 
-/// Between BEGIN and its end.
+/// An open transaction.
 #[derive(Debug)]
 pub(crate) struct Transaction {
     pub state: TransactionState,
-    /// What every statement reads, from the first that read anything on.
+    /// The cut that all statements read, fixed by the first read.
     pub snapshot: Option<Cut>,
     /// Settings as they were before SET LOCAL.
     pub outer_settings: Option<Settings>,
@@ -82,13 +82,13 @@ impl Session {
         Statement::split(text)
     }
 
-    /// The types of a statement's parameters, as far as `given` or inferred, and what its rows look like.
+    /// Returns a statement's parameter types, from `given` or inferred, and its result schema.
     pub async fn describe(&mut self, statement: &Statement, given: &[Option<DataType>]) -> Result<Described, SqlError> {
         let described = self.describe_kind(&statement.kind, given).await;
         described.map_err(|error| error.moved_by(statement.offset))
     }
 
-    /// Runs a statement. An error inside of a transaction makes it a failed one.
+    /// Runs a statement. An error inside a transaction marks the transaction as failed.
     pub async fn execute(&mut self, statement: &Statement, parameters: Vec<ScalarValue>) -> Result<Answer, SqlError> {
         let ends = matches!(&*statement.kind, Kind::Transaction(end) if end.ends()) || statement.is_empty();
         if self.transaction.state == TransactionState::Failed && !ends {
@@ -105,14 +105,15 @@ impl Session {
         })
     }
 
-    /// Tells the session that an answer's rows failed after it was given.
+    /// Notifies the session that a row stream failed after it was returned.
     pub fn fail(&mut self) {
         if self.transaction.state == TransactionState::Open {
             self.transaction.state = TransactionState::Failed;
         }
     }
 
-    /// Settings whose change the client must be told of, as name and value; each change once. The first call tells all.
+    /// Returns the names and values of changed settings to report to the client, each change once. The first call
+    /// returns all reported settings.
     pub fn parameter_status(&mut self) -> Vec<(String, String)> {
         self.settings.take_changes()
     }
@@ -121,17 +122,17 @@ impl Session {
         self.transaction.state
     }
 
-    /// The session's time zone: in it timestamps with time zone are written as text.
+    /// The session time zone, used to format `timestamptz` values as text.
     pub fn time_zone(&self) -> &str {
         self.settings.time_zone()
     }
 
-    /// The number by which the session is known to clients.
+    /// The process id reported to clients.
     pub fn process(&self) -> i32 {
         self.process
     }
 
-    /// Plans the session's queries, as its settings are.
+    /// The planning context for the current settings.
     pub(crate) fn context(&mut self) -> QueryContext {
         if let Some(context) = &self.context {
             return context.clone();
@@ -144,7 +145,7 @@ impl Session {
         self.context.insert(context).clone()
     }
 
-    /// What names stand for, for one plan.
+    /// Creates the name resolver for one plan.
     pub(crate) fn names(&self) -> SessionNames {
         let definitions = self.shared.shard.definitions();
         let settings = Arc::new(self.settings.clone());

@@ -1,4 +1,4 @@
-//! What a session can set, with defaults, and what of it clients must be told.
+//! Session settings, their defaults, and which of them are reported to clients.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,13 +6,13 @@ use std::time::Duration;
 use datafusion::arrow::array::timezone::Tz;
 use daybook_query::{QuerySettings, SqlError};
 
-/// A setting: its name, its default, what it is for, and who may change it.
+/// A setting's name, default, description and allowed values.
 struct Row {
     name: &'static str,
     default: &'static str,
     about: &'static str,
     kind: Kind,
-    /// Clients are told its value and every change of it.
+    /// Whether the value and its changes are reported to clients.
     reported: bool,
 }
 
@@ -27,9 +27,9 @@ enum Kind {
         max: i64,
     },
     Zone,
-    /// One of these; the first letter's case doesn't matter.
+    /// One of these values, ignoring case.
     OneOf(&'static [&'static str]),
-    /// It says what is so and can't be set.
+    /// Read-only.
     Fixed,
 }
 
@@ -136,10 +136,10 @@ const ROWS: &[Row] = &[
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     values: BTreeMap<&'static str, String>,
-    /// What holds after RESET.
+    /// The values that RESET restores.
     initial: BTreeMap<&'static str, String>,
     told: BTreeMap<&'static str, String>,
-    /// Something may differ from what clients were told.
+    /// Whether there may be changes not yet reported to the client.
     is_untold: bool,
 }
 
@@ -152,7 +152,7 @@ impl Settings {
         Self { values: initial.clone(), initial, told: BTreeMap::new(), is_untold: true }
     }
 
-    /// Sets `name`; `None`: to what it was at first.
+    /// Sets `name`. `None` restores the initial value.
     pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), SqlError> {
         let row = find(name)?;
         if row.kind == Kind::Fixed {
@@ -177,12 +177,12 @@ impl Settings {
         Ok(self.values.get(row.name).map_or("", String::as_str))
     }
 
-    /// Every setting: its name as it is written, its value, what it is for.
+    /// The display name, value and description of every setting.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str, &'static str)> {
         ROWS.iter().map(|row| (row.name, self.values.get(row.name).map_or("", String::as_str), row.about))
     }
 
-    /// Reported settings that changed since they were last told.
+    /// The settings that changed since they were last reported.
     pub fn take_changes(&mut self) -> Vec<(String, String)> {
         let mut changes = Vec::new();
         if !std::mem::take(&mut self.is_untold) {
@@ -206,7 +206,7 @@ impl Settings {
         self.milliseconds("daybook.wait_ms")
     }
 
-    /// `None`: as long as it takes.
+    /// `None` means no timeout.
     pub fn statement_timeout(&self) -> Option<Duration> {
         Some(self.milliseconds("statement_timeout")).filter(|timeout| !timeout.is_zero())
     }
@@ -223,7 +223,7 @@ impl Settings {
         self.values.get("daybook.token").map_or("", String::as_str)
     }
 
-    /// What planning depends on.
+    /// The settings that affect planning.
     pub fn query(&self, user: &str, database: &str) -> QuerySettings {
         QuerySettings {
             time_zone: self.time_zone().to_owned(),
@@ -304,7 +304,7 @@ fn zone(text: &str) -> Option<String> {
     if text.parse::<Tz>().is_ok() {
         return Some(text.to_owned());
     }
-    // Zones' names in another case: Europe/berlin.
+    // Accept zone names with different letter case, such as Europe/berlin.
     let titled: String = text
         .split('/')
         .map(|part| {
@@ -319,7 +319,7 @@ fn zone(text: &str) -> Option<String> {
 }
 
 impl Settings {
-    /// Values as they were, still knowing what clients were told.
+    /// Restores earlier values, but keeps the record of which values were reported.
     pub fn return_to(&mut self, outer: Self) {
         self.values = outer.values;
         self.is_untold = true;

@@ -1,4 +1,4 @@
-//! A text as statements: what each asks for, before anything is looked up.
+//! Parses text into statements, without resolving names.
 
 mod copy;
 mod cursor;
@@ -27,19 +27,19 @@ pub(crate) use source::TableOfSource;
 pub(crate) use subscribe::{Subscribe, SubscribeOptions};
 pub(crate) use transaction::TransactionStatement;
 
-/// Statements of one text.
+/// Maximum statements per query text.
 const STATEMENTS_MAX: usize = 10_000;
 
 /// One statement of a text. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Statement {
     pub(crate) text: Arc<str>,
-    /// Characters of the whole text before it.
+    /// The character offset of the statement in the query text.
     pub(crate) offset: usize,
     pub(crate) kind: Arc<Kind>,
 }
 
-/// What a statement asks for.
+/// The kind and contents of a statement.
 #[derive(Debug)]
 pub(crate) enum Kind {
     Empty,
@@ -68,14 +68,14 @@ pub(crate) enum Kind {
         name: String,
         arguments: Option<QueryStatement>,
     },
-    /// Accepted because clients send it; it changes nothing here.
+    /// Accepted for client compatibility; has no effect.
     Nothing {
         tag: &'static str,
     },
 }
 
 impl Statement {
-    /// The statements of `text`. An error in one of them is an error of all.
+    /// Parses the statements of `text`. Fails if any of them is invalid.
     pub(crate) fn split(text: &str) -> Result<Vec<Self>, SqlError> {
         let words = tokenize(text)?;
         let mut statements = Vec::new();
@@ -94,7 +94,7 @@ impl Statement {
         Ok(statements)
     }
 
-    /// The statement whose words are `part` of the text's.
+    /// Parses one statement from `part`, a slice of the tokens of `text`.
     fn of(text: &str, part: &[SpannedToken]) -> Result<Self, SqlError> {
         let start = part.first().map_or(0, |word| word.start);
         let end = part.last().map_or(0, |word| word.end);
@@ -113,12 +113,12 @@ impl Statement {
         &self.text
     }
 
-    /// How many characters of the text it was parsed from stand before it.
+    /// The character offset of the statement in the query text.
     pub fn offset(&self) -> usize {
         self.offset
     }
 
-    /// Whether there is nothing in it.
+    /// Whether the statement is empty.
     pub fn is_empty(&self) -> bool {
         matches!(*self.kind, Kind::Empty)
     }
@@ -127,7 +127,7 @@ impl Statement {
 fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     let Some(first) = words.peek() else { return Ok(Kind::Empty) };
     let Token::Word(word) = &first.token else {
-        // A parenthesized SELECT, or something that sqlparser explains.
+        // A parenthesized SELECT, or an error that sqlparser will report.
         return Ok(Kind::Query(QueryStatement::parse(words)?));
     };
     match word.value.to_ascii_uppercase().as_str() {
@@ -203,7 +203,7 @@ fn explain(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
             match name.as_str() {
                 "analyze" => analyze = on,
                 "verbose" => verbose = on,
-                // Others say what PostgreSQL should print besides.
+                // The other options only select additional output in PostgreSQL.
                 _ => {}
             }
         }
@@ -240,7 +240,7 @@ fn prepare(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     words.expect("PREPARE")?;
     let name = words.identifier()?;
     if words.peek().is_some_and(|word| word.token == Token::LParen) {
-        // Types are inferred from where the parameters stand.
+        // Parameter types are inferred from context.
         words.parenthesized()?;
     }
     words.expect("AS")?;

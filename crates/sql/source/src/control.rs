@@ -1,4 +1,4 @@
-//! What the SQL door asks of whoever runs the sources.
+//! The interface between the SQL engine and the service that runs sources.
 
 use async_trait::async_trait;
 
@@ -8,23 +8,24 @@ use crate::{SourceDefinition, SourceStatus, SqlError, TableName};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceColumn {
     pub name: String,
-    /// A type of our SQL.
+    /// The column's type in Daybook SQL.
     pub sql_type: String,
     pub is_key: bool,
 }
 
 #[async_trait]
 pub trait SourceControl: Send + Sync {
-    /// Whether a source can work as it is defined; returns what to mind about it. Nothing is made. `is_new`: what it would make in its
-    /// database must not be there.
+    /// Checks that a source can work as defined and returns warnings. Creates nothing. With `is_new`, the objects it
+    /// would create upstream must not exist yet.
     async fn examine(&self, source: &SourceDefinition, is_new: bool) -> Result<Vec<String>, SqlError>;
 
-    /// The columns of a table of its database, as our SQL has them. The table's topic is there afterwards.
+    /// Returns the columns of an upstream table with their Daybook SQL types. Also ensures that the table's topic
+    /// exists.
     async fn columns(&self, source: &SourceDefinition, table: &TableName) -> Result<Vec<SourceColumn>, SqlError>;
 
-    /// Removes what a source that is no longer defined had made in its database, and says what that was.
+    /// Removes the upstream objects of a dropped source and returns their descriptions.
     async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError>;
 
-    /// `None`: it isn't known yet, or no longer.
+    /// Returns `None` if the source is not known yet or has been removed.
     fn status(&self, name: &str) -> Option<SourceStatus>;
 }

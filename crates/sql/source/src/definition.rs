@@ -1,4 +1,4 @@
-//! A source as it was defined, every option with a value.
+//! A source definition with all options resolved.
 
 use std::fmt::Write;
 
@@ -12,27 +12,27 @@ use crate::{ColumnName, SqlError, TableName, TableSelection};
 const PG_NAME_BYTES_MAX: usize = 63;
 const SECRETS: [&str; 1] = ["connection"];
 
-/// A PostgreSQL database whose changes are taken into the log.
+/// A PostgreSQL database whose changes are captured into the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceDefinition {
     pub name: String,
-    /// As libpq has it: a URI or `key=value` pairs.
+    /// A libpq connection string: a URI or `key=value` pairs.
     pub connection: String,
-    /// The environment variable that holds the password, so that it doesn't stand in the log.
+    /// The environment variable that holds the password, so that it is not stored in the log.
     pub password_env: Option<String>,
     /// Empty: only the outbox.
     pub tables: Vec<TableSelection>,
-    /// Columns whose values are not taken, only whether there was one.
+    /// Columns whose values are masked. Only the presence of a value is captured.
     pub mask: Vec<ColumnName>,
     pub outbox: Option<Outbox>,
     /// The prefix of `pg_logical_emit_message` whose messages are events, written like rows of an outbox.
     pub outbox_messages: Option<String>,
-    /// What a table's topic is called: `{source}`, `{schema}` and `{table}` stand for themselves.
+    /// The topic name template, with the placeholders `{source}`, `{schema}` and `{table}`.
     pub topic: String,
-    /// Partitions of topics that are made for it.
+    /// The partition count of topics created for the source.
     pub partitions: u32,
     pub publication: String,
-    /// The publication is ours: made, kept up and dropped with the source.
+    /// Whether the publication is created, updated and dropped with the source.
     pub owns_publication: bool,
     pub slot: String,
     /// The slot outlives a failover of the database (PostgreSQL 17 and later).
@@ -40,17 +40,17 @@ pub struct SourceDefinition {
     pub snapshot: SnapshotMode,
     pub snapshot_workers: u32,
     pub snapshot_chunk_rows: u32,
-    /// Between two signs of life in the database's log; 0: none are given.
+    /// The interval between heartbeats written to the upstream WAL; 0 disables them.
     pub heartbeat_interval_ms: u64,
-    /// From how many bytes of retained log on the source warns.
+    /// The size of retained WAL at which the source warns.
     pub wal_retained_warning_bytes: u64,
-    /// After a delete, a record without value, so that compaction lets go of the key.
+    /// Whether a tombstone follows each delete, so that compaction can remove the key.
     pub tombstones: bool,
-    /// Each record carries its schema, as Kafka Connect's JSON converter has it with `schemas.enable`.
+    /// Whether each record includes its schema, like Kafka Connect's JSON converter with `schemas.enable`.
     pub schemas: bool,
     pub skip: SkippedOperations,
     pub paused: bool,
-    /// Tables whose rows were asked for again, once for each time.
+    /// Tables to copy again, with one entry per request.
     pub copied_again: Vec<TableName>,
     options: Options,
 }
@@ -68,16 +68,16 @@ pub struct Outbox {
     pub headers: String,
 }
 
-/// What is taken of the rows that are there already.
+/// Whether existing rows are copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotMode {
-    /// All of them, before the changes.
+    /// Copy all existing rows before the changes.
     Initial,
     /// Changes only.
     Never,
 }
 
-/// Changes that are not taken.
+/// Operations that are not captured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SkippedOperations {
     pub insert: bool,
@@ -87,7 +87,7 @@ pub struct SkippedOperations {
 }
 
 impl SourceDefinition {
-    /// Of options by name, as the configuration file gives them. What isn't given has its default.
+    /// Builds a definition from named options, as in the configuration file. Missing options take their defaults.
     pub fn from_options<'a>(name: &str, given: impl IntoIterator<Item = (&'a str, String)>) -> Result<Self, SqlError> {
         let mut options = Options::default();
         for (option, value) in given {
@@ -148,22 +148,22 @@ impl SourceDefinition {
         })
     }
 
-    /// The statement that makes it, which `SourceStatement::parse` reads.
+    /// The CREATE SOURCE statement, which `SourceStatement::parse` can read back.
     pub fn text(&self) -> String {
         self.written(|_, value| value.to_owned())
     }
 
-    /// The same for people: without what is secret.
+    /// The statement for display, with secrets hidden.
     pub fn shown(&self) -> String {
         self.written(shown_option)
     }
 
-    /// Whether it takes the rows of a table as records. An outbox's are events.
+    /// Whether the table's rows are captured as records. Outbox rows become events instead.
     pub fn takes(&self, table: &TableName) -> bool {
         self.selection(table).is_some() && self.outbox.as_ref().is_none_or(|outbox| outbox.table != *table)
     }
 
-    /// What it says of a table: the most exact selection that has it.
+    /// The most specific selection that matches the table.
     pub fn selection(&self, table: &TableName) -> Option<&TableSelection> {
         let exact = self.tables.iter().find(|selection| selection.name().as_ref() == Some(table));
         exact.or_else(|| self.tables.iter().find(|selection| selection.takes(table)))
@@ -175,18 +175,19 @@ impl SourceDefinition {
         legal_topic(&topic.replace("{schema}", &table.schema).replace("{table}", &table.table))
     }
 
-    /// The topic that tells how its tables look. No stream's category has a dash, so no event topic is called like it.
+    /// The topic that describes the source's tables. Stream categories contain no dash, so the name cannot conflict
+    /// with an event topic.
     pub fn description_topic(&self) -> String {
         legal_topic(&format!("{}-tables", self.name))
     }
 
-    /// The same with other tables.
+    /// Returns a copy with other tables.
     pub(crate) fn with_tables(&self, tables: &[TableSelection]) -> Result<Self, SqlError> {
         let listed: Vec<_> = tables.iter().map(TableSelection::to_string).collect();
         self.with("tables", Some(listed.join(", ")))
     }
 
-    /// The same with another value of an option, or with its default.
+    /// Returns a copy with an option changed, or reset to its default.
     pub(crate) fn with(&self, option: &str, value: Option<String>) -> Result<Self, SqlError> {
         let mut options = self.options.clone();
         match value {
@@ -208,7 +209,7 @@ impl SourceDefinition {
     }
 }
 
-/// An option's value for people: without what is secret.
+/// An option's value for display, with secrets hidden.
 pub fn shown_option(name: &str, value: &str) -> String {
     if SECRETS.contains(&name) { without_password(value) } else { value.to_owned() }
 }
@@ -255,7 +256,7 @@ fn skipped(text: &str) -> Result<SkippedOperations, SqlError> {
     Ok(skip)
 }
 
-/// A slot's name may have small letters, digits and underscores only.
+/// A slot name may contain only lowercase letters, digits and underscores.
 fn slot(name: String) -> Result<String, SqlError> {
     let is_legal = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
     if name.len() > PG_NAME_BYTES_MAX || !is_legal {
@@ -271,7 +272,7 @@ fn pg_name(source: &str) -> String {
     format!("daybook_{source}").chars().map(legal).take(PG_NAME_BYTES_MAX).collect()
 }
 
-/// A connection string whose password, in a URI or as `password=`, is stars.
+/// Replaces the password in a URI or a `password=` pair with asterisks.
 fn without_password(connection: &str) -> String {
     const STARS: &str = "****";
     let hidden = match connection.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?))) {

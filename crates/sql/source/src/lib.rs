@@ -1,4 +1,4 @@
-//! What a source is: the statement that makes one, its options, and which tables it takes.
+//! Source definitions: statements, options and table selection.
 //!
 //! Pure: no connection is made here. A definition is kept in the log as the text that `SourceDefinition::text` writes, and read back from it.
 

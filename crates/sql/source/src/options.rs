@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use crate::SqlError;
 
-/// Every option, as `CREATE SOURCE` and the configuration file know it.
+/// All option names for `CREATE SOURCE` and the configuration file.
 pub(crate) const NAMES: &[&str] = &[
     "connection",
     "password_env",

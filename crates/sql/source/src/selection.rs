@@ -1,4 +1,4 @@
-//! Which tables of a database, which of their columns, which of their rows.
+//! Selection of the tables, columns and rows to capture.
 //!
 //! ```text
 //! orders                          the table public.orders
@@ -15,7 +15,7 @@ use daybook_text::{Token, TokenCursor, quoted, tokenize};
 
 use crate::SqlError;
 
-/// A table by its full name, as the database has it.
+/// The schema-qualified name of an upstream table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TableName {
     pub schema: String,
@@ -29,16 +29,16 @@ pub struct ColumnName {
     pub column: String,
 }
 
-/// Tables that a source takes.
+/// Tables that a source captures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableSelection {
     /// `None`: of every schema. Then `table` is `None` too.
     pub schema: Option<String>,
     /// `None`: every table of the schema.
     pub table: Option<String>,
-    /// Only these columns, if any are named. Only where a table is.
+    /// If not empty, only these columns are captured. Requires `table`.
     pub columns: Vec<String>,
-    /// Only rows of which this expression is true. Only where a table is named.
+    /// Only rows that satisfy this expression are captured. Requires `table`.
     pub filter: Option<String>,
 }
 
@@ -126,7 +126,7 @@ impl TableSelection {
     }
 }
 
-/// A text as a list of what `read` reads.
+/// Parses a list, using `read` for each item.
 pub(crate) fn list<T>(
     text: &str,
     read: impl Fn(&mut TokenCursor<'_>) -> Result<T, SqlError>,
@@ -143,7 +143,7 @@ pub(crate) fn list<T>(
     Ok(items)
 }
 
-/// As SQL has it, in quotes where they are needed.
+/// Formats the name as SQL, with quotes where needed.
 impl fmt::Display for TableName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", quoted(&self.schema), quoted(&self.table))

@@ -22,12 +22,12 @@ pub enum SourceStatement {
     Drop { name: String, if_exists: bool },
 }
 
-/// What changes of a source.
+/// A change to a source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Alteration {
     AddTable(TableSelection),
     DropTable(TableName),
-    /// Its rows are told again.
+    /// Copy the table's rows again.
     CopyTable(TableName),
     Set(Vec<(String, String)>),
     Pause,
@@ -35,7 +35,7 @@ pub enum Alteration {
 }
 
 impl SourceStatement {
-    /// Reads one statement. Places in errors are characters of `text`.
+    /// Parses one statement. Error positions are character offsets in `text`.
     pub fn parse(text: &str) -> Result<Self, SqlError> {
         let tokens = tokenize(text)?;
         // Inside a statement, an invalid option is reported as a syntax error.
@@ -60,7 +60,7 @@ impl SourceStatement {
 }
 
 impl SourceDefinition {
-    /// Reads what `text` wrote.
+    /// Parses the output of the `text` method.
     pub fn parse(text: &str) -> Result<Self, SqlError> {
         match SourceStatement::parse(text)? {
             SourceStatement::Create { definition, .. } => Ok(*definition),
@@ -152,7 +152,7 @@ fn alteration(cursor: &mut TokenCursor<'_>) -> Result<Alteration, SqlError> {
     }
 }
 
-/// Names, values, and where they stand.
+/// Returns the name, value and position of each option.
 fn read_options(cursor: &mut TokenCursor<'_>) -> Result<Vec<(String, String, usize)>, SqlError> {
     let mut options = Vec::new();
     cursor.expect_token(&Token::LParen)?;

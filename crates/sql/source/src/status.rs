@@ -1,4 +1,4 @@
-//! What a source that is at work says of itself.
+//! The status of a running source.
 
 use crate::TableName;
 
@@ -6,16 +6,16 @@ use crate::TableName;
 pub enum SourceState {
     #[default]
     Connecting,
-    /// Rows that were there before are still being copied; changes go on beside it.
+    /// Existing rows are being copied while changes are captured.
     Copying,
     Streaming,
     Paused,
-    /// It tries again by itself.
+    /// The source retries automatically.
     Retrying {
         reason: String,
         remedy: Option<String>,
     },
-    /// Going on would lose changes, or they are lost already. Somebody must decide.
+    /// Changes are lost, or would be lost by continuing. An operator must act.
     Stopped {
         reason: String,
         remedy: Option<String>,
@@ -26,11 +26,11 @@ pub enum SourceState {
 pub struct SourceStatus {
     pub state: SourceState,
     pub tables: Vec<SourceTable>,
-    /// Everything committed before this place in the database's log is taken.
+    /// Everything committed before this upstream WAL position has been captured.
     pub lsn: u64,
-    /// Where the database's log ended when it was last looked at.
+    /// The end of the upstream WAL at the last check.
     pub server_lsn: u64,
-    /// Bytes of its log that the database keeps for the source.
+    /// Bytes of WAL that the database retains for the source.
     pub wal_retained_bytes: u64,
     /// Each names a cause and a remedy.
     pub warnings: Vec<String>,
@@ -47,7 +47,7 @@ pub struct SourceTable {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyingRows {
     pub copied: u64,
-    /// As the database estimates; at least those that are copied.
+    /// The database's row estimate, but at least the number already copied.
     pub of_about: u64,
 }
 
@@ -70,7 +70,7 @@ impl SourceState {
         }
     }
 
-    /// Why it isn't at work, and what to do.
+    /// Why the source is not running, and the remedy.
     pub fn reason(&self) -> Option<(&str, Option<&str>)> {
         match self {
             Self::Retrying { reason, remedy } | Self::Stopped { reason, remedy } => Some((reason, remedy.as_deref())),
@@ -80,7 +80,7 @@ impl SourceState {
 }
 
 impl SourceStatus {
-    /// Of all tables together, while rows are being copied.
+    /// The total progress of all tables while rows are being copied.
     pub fn copying(&self) -> Option<CopyingRows> {
         let tables = self.tables.iter().filter_map(|table| table.copying);
         tables.reduce(|all, one| CopyingRows { copied: all.copied + one.copied, of_about: all.of_about + one.of_about })

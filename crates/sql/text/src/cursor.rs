@@ -9,7 +9,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::{SpannedToken, SqlError, is_keyword};
 
-/// A parser's place in the words of one statement.
+/// A cursor over the tokens of one statement.
 #[derive(Clone, Debug)]
 pub struct TokenCursor<'a> {
     pub text: &'a str,
@@ -50,7 +50,7 @@ impl<'a> TokenCursor<'a> {
         self.text[..self.byte()].chars().count() + 1
     }
 
-    /// What stands from here to the end.
+    /// The remaining text.
     pub fn rest(&self) -> &'a str {
         &self.text[self.byte()..]
     }
@@ -59,13 +59,13 @@ impl<'a> TokenCursor<'a> {
         &self.words[self.at.min(self.words.len())..]
     }
 
-    /// Whether the next words are these, in any case, unquoted.
+    /// Whether the next tokens are these unquoted keywords, ignoring case.
     pub fn sees(&self, keywords: &[&str]) -> bool {
         keywords.len() <= self.remaining().len()
             && self.remaining().iter().zip(keywords).all(|(word, keyword)| is_keyword(&word.token, keyword))
     }
 
-    /// Takes the next words if they are these.
+    /// Consumes the next tokens if they are these keywords.
     pub fn accept(&mut self, keywords: &[&str]) -> bool {
         let sees = self.sees(keywords);
         if sees {
@@ -113,7 +113,7 @@ impl<'a> TokenCursor<'a> {
         }
     }
 
-    /// A name of a relation of the schema `public`, which may be named in front of it.
+    /// A relation name, optionally qualified with the schema `public`.
     pub fn relation_name(&mut self) -> Result<String, SqlError> {
         let start = self.byte();
         let mut parts = vec![self.identifier()?];
@@ -131,7 +131,7 @@ impl<'a> TokenCursor<'a> {
         }
     }
 
-    /// A name with dots in it, as of a setting.
+    /// A dotted name, such as a setting name.
     pub fn dotted(&mut self) -> Result<String, SqlError> {
         let mut name = self.identifier()?;
         while self.accept_token(&Token::Period) {
@@ -141,7 +141,7 @@ impl<'a> TokenCursor<'a> {
         Ok(name)
     }
 
-    /// The text in parentheses that comes next, without them, and the byte it begins at.
+    /// Returns the text inside the next parentheses and its byte offset.
     pub fn parenthesized(&mut self) -> Result<(&'a str, usize), SqlError> {
         let open = self.byte();
         self.expect_token(&Token::LParen)?;

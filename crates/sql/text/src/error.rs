@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-/// What went wrong with a statement.
+/// The error of a SQL statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SqlError {
     pub sqlstate: &'static str,
     pub message: String,
     pub detail: Option<String>,
     pub hint: Option<String>,
-    /// The character of the text it is about, counted from 1.
+    /// The character position of the error in the text, starting at 1.
     pub position: Option<usize>,
 }
 
@@ -72,7 +72,7 @@ impl SqlError {
         self
     }
 
-    /// Says where in `text` it is, by a byte offset, unless that is known already.
+    /// Sets the position from a byte offset in `text`, unless it is already set.
     #[must_use]
     pub fn at_byte(mut self, text: &str, byte: usize) -> Self {
         let before = text.get(..byte).unwrap_or(text);
@@ -94,7 +94,7 @@ impl SqlError {
         }
     }
 
-    /// Moves the position by what stands before the statement in the whole text.
+    /// Shifts the position by the number of characters before the statement.
     #[must_use]
     pub fn moved_by(mut self, characters: usize) -> Self {
         self.position = self.position.map(|position| position + characters);

@@ -5,7 +5,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, TokenizerError};
 
 use crate::SqlError;
 
-/// A token and where it stands.
+/// A token and its position.
 #[derive(Clone, Debug)]
 pub struct SpannedToken {
     pub token: Token,

@@ -43,7 +43,7 @@ fn range(lists: &ListArray, row: usize) -> std::ops::Range<usize> {
     offsets[row] as usize..offsets[row + 1] as usize
 }
 
-/// In quotes only where the text could be taken for something else.
+/// Quotes the element only if it would otherwise be ambiguous.
 fn put_quoted(out: &mut BytesMut, text: &[u8]) {
     let is_special = |byte: &u8| matches!(byte, b'{' | b'}' | b'"' | b',' | b'\\' | b' ' | b'\t'..=b'\r');
     if !text.is_empty() && !text.eq_ignore_ascii_case(b"null") && !text.iter().any(is_special) {
@@ -98,7 +98,7 @@ pub(crate) fn write_array_binary(
     Ok(())
 }
 
-/// Collects the elements of all dimensions in order; answers the cells they are in.
+/// Collects the elements of all dimensions in order. Returns the cells that contain them.
 fn gather<'a>(
     lists: &ListArray,
     items: &'a Cells,

@@ -10,7 +10,7 @@ use crate::number::Digits;
 use crate::row_json::write_json;
 use crate::{Cells, EncodeError, Zone};
 
-/// The version that a jsonb begins with.
+/// The version byte at the start of a binary `jsonb` value.
 const JSONB_LAYOUT: u8 = 1;
 
 /// Writes a cell that isn't NULL.
@@ -57,7 +57,7 @@ pub fn write_binary(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -
     Ok(())
 }
 
-/// A length, and then what it is of.
+/// Writes a value with a length prefix.
 pub fn put_sized(
     out: &mut BytesMut,
     write: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,
@@ -65,7 +65,7 @@ pub fn put_sized(
     put_length(out, 0, write)
 }
 
-/// A length that counts itself, as messages have it.
+/// Writes a length prefix that includes itself, as in message headers.
 pub fn put_counted(
     out: &mut BytesMut,
     write: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,

@@ -3,7 +3,7 @@
 //! chrono ends at year 262,142, but PostgreSQL accepts later dates and timestamps. The conversions use Howard Hinnant's
 //! `days_from_civil` and `civil_from_days` algorithms, in which a year begins in March so that the leap day comes last.
 
-/// From the first of March of the year 0, where the calendar's cycle of 400 years is taken to begin.
+/// Days from March 1 of year 0, the start of the 400-year calendar cycle.
 const DAYS_TO_1970: i64 = 719_468;
 
 /// The number of days in a month.

@@ -1,4 +1,4 @@
-//! A column of a batch, brought to one of a few types and downcast once.
+//! A batch column, converted to one of a few types and downcast once.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use postgres_types::Type;
 
 use crate::{EncodeError, type_of_field};
 
-/// A column, and what PostgreSQL calls its type.
+/// A column, tagged with its PostgreSQL type.
 #[derive(Debug)]
 pub enum Cells {
-    /// Nothing but NULL.
+    /// All values are NULL.
     Null,
     Bool(BooleanArray),
     Int2(Int16Array),
@@ -138,7 +138,7 @@ fn uuid(array: &ArrayRef) -> Result<Cells, EncodeError> {
     })
 }
 
-/// Moments, whatever zone the column names: that is the session's to say.
+/// Timestamps, ignoring the column's time zone: the session's time zone applies.
 fn timestamps(array: &ArrayRef) -> Result<TimestampMicrosecondArray, EncodeError> {
     let zone = match array.data_type() {
         DataType::Timestamp(_, zone) => zone.clone(),

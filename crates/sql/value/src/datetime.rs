@@ -7,7 +7,7 @@ use bytes::{BufMut, BytesMut};
 use crate::calendar::civil;
 use crate::{EncodeError, Zone};
 
-/// Days and microseconds from 1970-01-01 to 2000-01-01, where PostgreSQL's binary values begin.
+/// Days and microseconds from 1970-01-01 to 2000-01-01, the epoch of PostgreSQL's binary format.
 const PG_EPOCH_DAYS: i32 = 10_957;
 const PG_EPOCH_MICROS: i64 = PG_EPOCH_DAYS as i64 * MICROS_PER_DAY;
 const MICROS_PER_DAY: i64 = 86_400_000_000;
@@ -24,7 +24,7 @@ pub(crate) fn write_date(out: &mut BytesMut, days: i32) {
     }
 }
 
-/// `T` between date and time is JSON's way; PostgreSQL has a blank.
+/// `between` separates date and time: `T` in JSON, a space in PostgreSQL's format.
 pub(crate) fn write_timestamp(out: &mut BytesMut, micros: i64, zone: Option<Zone>, between: u8) {
     if let Some(text) = infinity(micros, i64::MIN, i64::MAX) {
         out.put_slice(text);
@@ -48,7 +48,7 @@ pub(crate) fn write_time(out: &mut BytesMut, micros: i64) {
     write_fraction(out, micros % MICROS_PER_SECOND);
 }
 
-/// Microseconds behind a point, without zeros at the end; nothing when there are none.
+/// Writes fractional seconds without trailing zeros, or nothing if the fraction is zero.
 pub(crate) fn write_fraction(out: &mut BytesMut, micros: i64) {
     if micros != 0 {
         let digits = format!("{micros:06}");
@@ -57,7 +57,7 @@ pub(crate) fn write_fraction(out: &mut BytesMut, micros: i64) {
     }
 }
 
-/// Minutes and seconds of an offset only where it has any, unless `with_minutes`.
+/// Omits the offset's minutes and seconds if they are zero; `with_minutes` forces the minutes.
 fn write_offset(out: &mut BytesMut, offset: i64, with_minutes: bool) {
     let (sign, seconds) = if offset < 0 { ('-', -offset) } else { ('+', offset) };
     print(out, format_args!("{sign}{:02}", seconds / 3600));
@@ -89,7 +89,7 @@ pub(crate) fn pg_micros(micros: i64) -> Result<i64, EncodeError> {
     }
 }
 
-/// The other way round: what a parameter's binary value says. `None`: out of Arrow's range.
+/// The inverse conversion, for binary parameters. Returns `None` outside Arrow's range.
 pub fn days_of_pg(days: i32) -> Option<i32> {
     if matches!(days, i32::MIN | i32::MAX) { Some(days) } else { days.checked_add(PG_EPOCH_DAYS) }
 }

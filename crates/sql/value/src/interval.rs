@@ -10,7 +10,7 @@ use crate::datetime::write_fraction;
 pub(crate) const NANOS_PER_MICRO: i64 = 1000;
 const MICROS_PER_SECOND: u64 = 1_000_000;
 
-/// Each part has its own sign; a positive one after a negative one says so.
+/// Each part has its own sign. A positive part after a negative one gets an explicit `+`.
 pub(crate) fn write_interval(out: &mut BytesMut, value: IntervalMonthDayNano) {
     let micros = value.nanoseconds / NANOS_PER_MICRO;
     let parts = [(value.months / 12, "year"), (value.months % 12, "mon"), (value.days, "day")];

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 
 pub use write::write_json_string;
 
-/// Values in values; deeper would need more stack than there is.
+/// Maximum nesting depth, to prevent stack overflow.
 const NESTING_MAX: usize = 128;
 
 /// A value, borrowing from its text.
@@ -25,7 +25,7 @@ pub enum Json<'a> {
 }
 
 impl<'a> Json<'a> {
-    /// `None`: the text is no JSON.
+    /// Returns `None` if the text is not valid JSON.
     pub fn parse(text: &'a str) -> Option<Self> {
         Self::parse_with(text, |string| serde_json::from_str(string).ok())
     }
@@ -68,7 +68,7 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// What stands at the end of a path of keys and indexes.
+    /// Follows one step of a path: a key or an index.
     pub fn step(&self, step: &str) -> Option<&Self> {
         match self {
             Self::Array(_) => self.element(step.parse().ok()?),
@@ -85,7 +85,8 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// PostgreSQL's `||`: the fields of two objects, where the other's count, or the elements of two arrays; what is neither is an array of itself.
+    /// PostgreSQL's `||`: merges two objects (`other` wins) or concatenates two arrays. Other values are treated as
+    /// one-element arrays.
     pub fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Object(mut fields), Self::Object(others)) => {
@@ -132,7 +133,8 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// PostgreSQL's `@>`: the other's structure stands in this one; at the top an array contains a bare element too.
+    /// PostgreSQL's `@>`: whether this value contains `other`. At the top level, an array also contains its scalar
+    /// elements.
     pub fn contains(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Array(items), other) if !matches!(other, Self::Array(_) | Self::Object(_)) => {

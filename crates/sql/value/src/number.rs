@@ -2,10 +2,10 @@
 
 use bytes::{BufMut, BytesMut};
 
-/// PostgreSQL writes a float with an exponent from this power of ten on.
+/// PostgreSQL uses exponent notation for floats at or above this power of ten.
 const FLOAT8_EXPONENT: i32 = 15;
 const FLOAT4_EXPONENT: i32 = 6;
-/// Below that one it does too.
+/// It also uses exponent notation below this power of ten.
 const SMALL_EXPONENT: i32 = -4;
 /// Decimal digits in one digit of the binary numeric.
 const GROUP: usize = 4;
@@ -34,7 +34,7 @@ fn write_special(out: &mut BytesMut, value: f64) -> bool {
     true
 }
 
-/// `shortest` are the fewest digits that read back as the same number, as Rust writes them: `-1.25e-7`.
+/// `shortest` is the shortest representation that round-trips, in Rust's notation: `-1.25e-7`.
 fn write_shortest(out: &mut BytesMut, shortest: &str, exponent_from: i32) {
     let (mantissa, exponent) = shortest.split_once('e').unwrap_or((shortest, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
@@ -71,7 +71,7 @@ fn write_shortest(out: &mut BytesMut, shortest: &str, exponent_from: i32) {
     }
 }
 
-/// The digits of a decimal: its sign, and its digits without point, of which the last `scale` are behind it.
+/// The sign and digits of a decimal. The last `scale` digits are the fraction.
 #[derive(Debug)]
 pub(crate) struct Digits {
     is_negative: bool,
@@ -117,7 +117,7 @@ impl Digits {
         }
     }
 
-    /// Number of base-10000 digits, weight of the first, sign, digits behind the point, the digits.
+    /// Layout: number of base-10000 digits, weight of the first, sign, scale, digits.
     pub(crate) fn write_binary(&self, out: &mut BytesMut) {
         let (whole, fraction) = self.digits.split_at(self.digits.len() - self.scale);
         let groups_before = whole.len().div_ceil(GROUP);
@@ -140,13 +140,13 @@ impl Digits {
     }
 }
 
-/// A group whose last digits are zero when there are fewer than `width`.
+/// The value of a digit group, padded on the right with zeros to `width`.
 fn group_of(digits: &[u8], width: usize) -> u16 {
     let value = digits.iter().fold(0, |value, digit| value * 10 + u16::from(digit - b'0'));
     value * 10u16.pow((width - digits.len()) as u32)
 }
 
-/// The text of PostgreSQL's binary numeric; `None` if it is none.
+/// Converts PostgreSQL's binary numeric to text. Returns `None` if it is malformed.
 pub fn decimal_text(binary: &[u8]) -> Option<String> {
     let word = |at: usize| Some(u16::from_be_bytes(binary.get(at..at + 2)?.try_into().ok()?));
     let (count, weight, sign, scale) = (usize::from(word(0)?), word(2)? as i16, word(4)?, usize::from(word(6)?));

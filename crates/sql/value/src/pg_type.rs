@@ -1,14 +1,14 @@
-//! Which PostgreSQL type a column is, and which Arrow type a parameter of a PostgreSQL type is.
+//! Maps columns to PostgreSQL types, and PostgreSQL parameter types to Arrow types.
 
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 use postgres_types::{Kind, Type};
 
-/// Where a field's metadata says more than its Arrow type.
+/// The field metadata key that refines the Arrow type.
 pub const PG_TYPE_KEY: &str = "pg_type";
 
-/// Types that Arrow has no own type for, by the name under which a field's metadata has them.
+/// Looks up a type with no Arrow equivalent by its name in the field metadata.
 fn marked_type(name: &str) -> Option<Type> {
     Some(match name {
         "uuid" => Type::UUID,
@@ -116,7 +116,7 @@ fn array_of(element: &Type) -> Type {
     }
 }
 
-/// The Arrow type under which a parameter of a PostgreSQL type is handed to the engine. `None`: the engine shall infer it.
+/// The Arrow type for a parameter of this PostgreSQL type. `None` lets the engine infer it.
 pub fn data_type_of(pg_type: &Type, time_zone: &str) -> Option<DataType> {
     Some(match *pg_type {
         Type::BOOL => DataType::Boolean,
@@ -144,7 +144,7 @@ pub fn data_type_of(pg_type: &Type, time_zone: &str) -> Option<DataType> {
     })
 }
 
-/// Bytes of a value, or -1 where they vary; what `pg_type.typlen` says.
+/// The size in bytes, or -1 if variable, as in `pg_type.typlen`.
 pub fn type_size(pg_type: &Type) -> i16 {
     match *pg_type {
         Type::BOOL | Type::CHAR => 1,

@@ -56,8 +56,8 @@ impl JsonRows {
     }
 }
 
-/// Numbers are numbers with all their digits, but for those JSON doesn't have; json stays what it is; all else is text, moments
-/// with a `T` between date and time.
+/// Numbers that JSON can represent keep all their digits, and JSON values are unchanged. Other values become strings;
+/// timestamps have a `T` between date and time.
 pub fn write_json(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> Result<(), EncodeError> {
     if cells.is_null(row) {
         out.put_slice(b"null");
@@ -129,7 +129,7 @@ fn write_sequence(
     Ok(())
 }
 
-/// Text that claims to be JSON stays as it is if it is, and becomes a string otherwise.
+/// Writes valid JSON unchanged, and any other text as a JSON string.
 fn write_raw_json(out: &mut BytesMut, text: &str) {
     match serde_json::from_str::<serde::de::IgnoredAny>(text) {
         Ok(_) => out.put_slice(text.trim().as_bytes()),

@@ -41,7 +41,7 @@ pub fn write_text(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> 
     Ok(())
 }
 
-/// In its usual form.
+/// Formats a UUID in its standard form.
 pub fn uuid_text(bytes: &[u8]) -> String {
     let mut out = BytesMut::with_capacity(36);
     write_uuid(&mut out, bytes);

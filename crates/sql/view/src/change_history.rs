@@ -1,4 +1,4 @@
-//! The changes a view has made lately: for reads as of an earlier LSN, and for whoever follows it.
+//! A view's recent changes, used for reads at earlier LSNs and for subscriptions.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,16 +8,16 @@ use daybook_types::{Lsn, TimestampMs};
 
 use crate::Retain;
 
-/// What an entry takes besides its rows, about.
+/// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
 
-/// What a step changed.
+/// The changes of one step.
 #[derive(Clone, Debug)]
 pub struct Change {
     pub lsn: Lsn,
     /// When its entry was proposed.
     pub time: TimestampMs,
-    /// The LSN after which the step began. Between it and `lsn` the view can't be told if the step is a leap.
+    /// The LSN after which the step began. If the step skipped changes, the view is unreadable between this and `lsn`.
     pub after: Lsn,
     pub is_leap: bool,
     pub batch: ZBatch,
@@ -26,18 +26,18 @@ pub struct Change {
 /// Past changes, oldest first, without a gap.
 #[derive(Debug)]
 pub(crate) struct Window {
-    /// The view can be told back to here.
+    /// The oldest readable LSN.
     oldest: Lsn,
     changes: VecDeque<Arc<Change>>,
     bytes: usize,
     retain: Retain,
-    /// The LSNs of changes that are on disk; those at the front may be no more in `changes`.
+    /// The LSNs of the changes on disk. The oldest may already have been removed from `changes`.
     stored: VecDeque<Lsn>,
-    /// What came since the last checkpoint takes, some of which may be gone already.
+    /// The size of the changes added since the last checkpoint, including any already removed.
     dirty_bytes: usize,
 }
 
-/// Why there is no way back to an LSN.
+/// Why an earlier LSN is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gone {
     Before { oldest: Lsn },
@@ -45,7 +45,7 @@ pub(crate) enum Gone {
 }
 
 impl Window {
-    /// As it was stored, with the last change at or before `lsn`.
+    /// Restores a stored window whose last change is at or before `lsn`.
     pub fn stored(changes: Vec<Arc<Change>>, lsn: Lsn, retain: Retain) -> Self {
         let oldest = changes.first().map_or(lsn, |first| first.after);
         let bytes = changes.iter().map(|change| bytes_of(change)).sum();
@@ -59,13 +59,13 @@ impl Window {
         self.changes.iter().filter(move |change| last.is_none_or(|last| change.lsn > last))
     }
 
-    /// Changes on disk that are out of bounds by now.
+    /// Changes on disk that now exceed the retention limits.
     pub fn stored_and_gone(&self) -> impl Iterator<Item = Lsn> {
         let first = self.changes.front().map(|change| change.lsn);
         self.stored.iter().copied().filter(move |lsn| first.is_none_or(|first| *lsn < first))
     }
 
-    /// What the two above named is done.
+    /// Records that new changes were written and expired ones were deleted.
     pub fn committed(&mut self) {
         self.stored = self.changes.iter().map(|change| change.lsn).collect();
         self.dirty_bytes = 0;
@@ -79,7 +79,7 @@ impl Window {
         self.oldest
     }
 
-    /// Nothing before `lsn` can be told any more.
+    /// Discards the history before `lsn`.
     pub fn restart(&mut self, lsn: Lsn) {
         self.changes.clear();
         (self.bytes, self.dirty_bytes) = (0, 0);
@@ -93,7 +93,7 @@ impl Window {
         self.trim(TimestampMs::NONE);
     }
 
-    /// Lets go of what is out of bounds; by age too if `now` is known.
+    /// Removes changes that exceed the retention limits. The age limit applies only if `now` is known.
     pub fn trim(&mut self, now: TimestampMs) {
         while let Some(first) = self.changes.front() {
             let age_ms = now.0.saturating_sub(first.time.0);

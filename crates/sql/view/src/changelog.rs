@@ -1,9 +1,9 @@
-//! A view's changes as records of a compacted topic: the last record of each key says what its row is, one without a value that there
-//! is none.
+//! Writes a view's changes to a compacted topic. The last record of a key holds its row; a tombstone means that it has
+//! none.
 //!
-//! Exactly once: what a step changes goes out as one proposal, hence as one entry, whole or not at all; and it bears the position it
-//! brings the view to. A runner that opens an older checkpoint finds the topic's last position, goes there without writing, since
-//! what lies between was written, and writes from there on. See docs/decisions.
+//! Changes are written exactly once. Each step is one proposal, and so one atomic entry, which includes the view's new
+//! position. A runner that opens an older checkpoint reads the topic's last position, advances to it without writing,
+//! and writes from there. See docs/decisions.
 //!
 //! Only the leader writes. Without leadership the view stays current in memory but writes no checkpoint, because a checkpoint
 //! must never be ahead of the topic. In the next term the view is opened from its checkpoint again.
@@ -22,19 +22,19 @@ use crate::position::Position;
 use crate::runner::{RunError, Runner};
 use crate::step::{Goal, Live, cannot_encode, state_failed};
 
-/// On every record: the LSN as of which it holds; none while the view is between two.
+/// On every record: the LSN at which it is valid. Absent while the view is between LSNs.
 const LSN_HEADER: &[u8] = b"daybook-lsn";
-/// On records whose row stands in the view more than once: how often.
+/// The multiplicity of a row that occurs more than once in the view.
 const COUNT_HEADER: &[u8] = b"daybook-count";
-/// On the first record of each batch: which view wrote it, and where it brings the view.
+/// On the first record of each batch: the view that wrote it, and the view's new position.
 const VIEW_HEADER: &[u8] = b"daybook-view";
 const HEADER_VERSION: u8 = 1;
 
-/// How many of a partition's last offsets are searched for a position, one try after the other.
+/// How many trailing offsets of a partition each successive attempt searches for a position.
 const SEARCHED: [i64; 4] = [1, 100, 10_000, i64::MAX];
 const READ_BYTES: usize = 1024 * 1024;
 
-/// The topic, and how much of the changes is in it.
+/// The changelog topic and how far it has been written.
 pub(crate) struct Changelog {
     /// Fenced to the term in which the topic was searched.
     shard: ShardHandle,
@@ -44,11 +44,11 @@ pub(crate) struct Changelog {
     version: Lsn,
     /// Entries written.
     emitted: u64,
-    /// The last one that is in the topic, if it is ahead of the checkpoint.
+    /// The last entry in the topic, if it is ahead of the checkpoint.
     ahead: Option<Emitted>,
 }
 
-/// What an entry says of its view.
+/// The view progress recorded in a changelog entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Emitted {
     version: Lsn,
@@ -70,7 +70,7 @@ impl Service for ChangelogService {
 }
 
 impl Changelog {
-    /// Makes the topic if it is missing, and finds what is in it.
+    /// Creates the topic if needed and finds its last position.
     ///
     /// Returns `None` if this node does not lead.
     pub fn open(runner: &Runner, name: &str, partitions: i32, emitted: u64) -> Result<Option<Self>, RunError> {
@@ -130,7 +130,7 @@ impl Emitted {
 }
 
 impl Live<'_> {
-    /// Goes to where the topic has come to already, without writing.
+    /// Advances the view to the topic's position without writing.
     pub fn resume_changelog(&mut self) -> Result<(), RunError> {
         let Some(ahead) = self.changelog.as_mut().and_then(|changelog| changelog.ahead.take()) else { return Ok(()) };
         tracing::info!(view = %self.runner.shared.name, from = %self.position.lsn, to = %ahead.position.lsn,
@@ -203,7 +203,7 @@ impl Live<'_> {
         }
     }
 
-    /// What became of each key that `changes` touch.
+    /// The current row of each key that `changes` affect.
     fn last_rows(&self, changes: &ZBatch) -> Result<Vec<LastRow>, RunError> {
         let codec = &self.codec;
         let all: Vec<usize> = (0..codec.schema().fields().len()).collect();
@@ -223,7 +223,7 @@ impl Live<'_> {
             let standing = kept.result.get(&place).map_err(state_failed)?;
             let own = standing.iter().find(|(row, _)| **row == *encoded.row(index));
             if own.is_none() && !standing.is_empty() {
-                // The row that stands there now comes by itself.
+                // The replacement row is handled in its own iteration.
                 continue;
             }
             let count = own.map_or(0, |(_, count)| *count);
@@ -238,7 +238,7 @@ impl Live<'_> {
 struct LastRow {
     key: String,
     value: String,
-    /// How often the row stands there; 0: it is gone.
+    /// The row's multiplicity; 0 means deleted.
     count: i64,
 }
 
@@ -268,8 +268,8 @@ fn check_appended(
     Ok(())
 }
 
-/// The topic. The command also stands behind everything that was ever proposed before it, so that what is found in the topic
-/// afterwards is all there will be.
+/// Creates the topic if needed. The command is also a barrier: it is applied after all earlier proposals, so none of
+/// them can reach the topic later.
 ///
 /// Returns `None` if the term has ended.
 fn make_topic(shard: &ShardHandle, name: &str, partitions: i32) -> Result<Option<TopicId>, RunError> {
@@ -301,7 +301,7 @@ fn make_topic(shard: &ShardHandle, name: &str, partitions: i32) -> Result<Option
     }
 }
 
-/// The last thing that this version of the view has written to a partition.
+/// The last entry that this version of the view wrote to a partition.
 fn last_emitted(runner: &Runner, partition: PartitionId, version: Lsn) -> Result<Option<Emitted>, RunError> {
     let Some(ends) = runner.shard.partition(partition) else { return Ok(None) };
     for searched in SEARCHED {

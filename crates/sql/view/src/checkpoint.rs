@@ -1,6 +1,6 @@
-//! What of a view is on disk, and how it gets there: state, result, window and the position they are of in one atomic batch.
+//! View checkpoints. Operator state, result, change window and position are written in one atomic batch.
 //!
-//! The format is drawn in `docs/formats/views.md`. All of it can be built anew from the log; what can't be read is.
+//! The format is described in `docs/formats/views.md`. Unreadable state is rebuilt from the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const DECODER: &str = "decoder ";
 
 const FORMAT_VERSION: u8 = 1;
 
-/// What a checkpoint says besides where it is.
+/// Checkpoint metadata other than the position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Progress {
     is_exact: bool,
@@ -49,7 +49,7 @@ struct Progress {
     time: TimestampMs,
 }
 
-/// What was found.
+/// The metadata loaded from a checkpoint.
 struct Found {
     position: Position,
     progress: Progress,
@@ -58,7 +58,7 @@ struct Found {
 }
 
 impl<'a> Live<'a> {
-    /// Opens what was kept, or begins with nothing.
+    /// Opens the stored state, or starts empty.
     pub fn open(runner: &'a Runner) -> Result<Self, RunError> {
         let tables = open_tables(runner)?;
         let meta = tables.table(META).map_err(state_failed)?;
@@ -198,7 +198,7 @@ impl<'a> Live<'a> {
         Ok(())
     }
 
-    /// What is looked after now and then.
+    /// Periodic maintenance.
     pub fn tick(&mut self) {
         self.ticked = Instant::now();
         let shared = &self.runner.shared;
@@ -220,7 +220,7 @@ fn open_tables(runner: &Runner) -> Result<Tables, RunError> {
     })
 }
 
-/// `None`: nothing has been kept yet. State of something else is an error that says to begin anew.
+/// Returns `None` if nothing is stored yet. Incompatible state gives an error that requests a rebuild.
 fn read_meta(runner: &Runner, meta: &Table) -> Result<Option<Found>, RunError> {
     let Some(fingerprint) = meta.get(FINGERPRINT).map_err(lost)? else { return Ok(None) };
     if fingerprint != runner.compiled.fingerprint().as_bytes() {
@@ -239,7 +239,7 @@ fn read_meta(runner: &Runner, meta: &Table) -> Result<Option<Found>, RunError> {
     Ok(Some(Found { position, progress, topics, rejected: rejected.ok_or_else(malformed)? }))
 }
 
-/// Before any state: a checkpoint that never came leaves state of nothing, which is no state.
+/// Written before any state. A fingerprint without a checkpoint counts as no state.
 fn write_fingerprint(runner: &Runner, tables: &Tables, meta: &Table) -> Result<(), RunError> {
     let mut batch = TablesBatch::default();
     batch.put(meta, FINGERPRINT, runner.compiled.fingerprint()).map_err(state_failed)?;

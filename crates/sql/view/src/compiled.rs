@@ -1,4 +1,4 @@
-//! A view's query as something that can be kept up: its plan, its inputs, its dataflow.
+//! A view's query compiled for maintenance: its plan, inputs and dataflow.
 
 use std::sync::Arc;
 
@@ -13,20 +13,20 @@ use daybook_shards::Definitions;
 
 use crate::names::{DefinedNames, Input};
 
-/// Of everything below: state that another version left is not used.
+/// The version of all stored view state. State from another version is not used.
 const STATE_VERSION: u32 = 1;
 
 /// A planned query.
 pub(crate) struct Compiled {
     plan: LogicalPlan,
     context: QueryContext,
-    /// What it reads, by source id.
+    /// The input relations, indexed by source id.
     pub inputs: Vec<Arc<Relation>>,
-    /// The definitions it is made of, directly or not.
+    /// The definitions that the query depends on, directly or indirectly.
     pub uses: Vec<String>,
 }
 
-/// What is known of a result before there is one.
+/// The schema and key of a result.
 pub(crate) struct Shape {
     pub schema: SchemaRef,
     /// The columns that identify a row, if known.
@@ -35,7 +35,7 @@ pub(crate) struct Shape {
 }
 
 impl Compiled {
-    /// Plans a SELECT over what is defined. Refuses what can't be kept up, naming it.
+    /// Plans a SELECT over the definitions. The error names any part that cannot be maintained.
     pub fn plan(select: &str, definitions: Arc<Definitions>) -> Result<Self, SqlError> {
         let names = Arc::new(DefinedNames::new(definitions));
         let context = QueryContext::new(Arc::clone(&names) as Arc<dyn daybook_query::Names>);
@@ -44,13 +44,13 @@ impl Compiled {
         Ok(Self { plan, context, inputs, uses })
     }
 
-    /// The result's columns, and those that identify a row. Refuses what can't be kept up, naming it.
+    /// The result's columns and key. The error names any part that cannot be maintained.
     pub fn shape(&self) -> Result<Shape, SqlError> {
         let dataflow = self.dataflow(StateTables::in_memory()).map_err(refused)?;
         Ok(Shape { schema: output_schema(&dataflow), key: dataflow.key(), operators: dataflow.operators() })
     }
 
-    /// Makes the dataflow, which goes on from the state in `tables`.
+    /// Creates the dataflow, resuming from the state in `tables`.
     pub fn dataflow(&self, tables: StateTables) -> Result<Dataflow, CompileError> {
         let source = |scan: &TableScan| {
             let relation = Input::of(scan)?;
@@ -61,7 +61,7 @@ impl Compiled {
         compile(&self.plan, self.context.state(), &source, tables)
     }
 
-    /// Equal for two that keep the same state. What was kept under another is of no use.
+    /// Identifies the state layout. State stored under another fingerprint is unusable.
     pub fn fingerprint(&self) -> String {
         let inputs: Vec<_> = self.inputs.iter().map(|input| format!("{input:?}")).collect();
         let plan = self.plan.display_indent_schema();
@@ -74,7 +74,7 @@ impl Compiled {
     }
 }
 
-/// Why a query can't be kept up, as an SQL error.
+/// Converts a compile error to a SQL error.
 pub(crate) fn refused(error: CompileError) -> SqlError {
     match error {
         CompileError::Plan(error) => to_sql_error(error),

@@ -1,4 +1,4 @@
-//! What `CREATE MATERIALIZED VIEW` says, as far as it concerns how the view is kept.
+//! The maintenance options of `CREATE MATERIALIZED VIEW`.
 
 use daybook_query::{CreateView, SqlError};
 
@@ -13,14 +13,14 @@ const TOPIC_PARTITIONS_MAX: i32 = 1000;
 pub struct ViewDefinition {
     pub name: String,
     pub select: String,
-    /// What is kept of its past.
+    /// How much history is retained.
     pub retain: Retain,
-    /// The topic its changes are written to, and how many partitions it has if it is made for it.
+    /// The changelog topic, and its partition count if it has to be created.
     pub topic: Option<(String, i32)>,
 }
 
 impl ViewDefinition {
-    /// The view that the text of a whole statement creates. `retain` is for what the text doesn't say.
+    /// Parses a complete statement. `retain` supplies the default limits.
     pub fn parse(text: &str, retain: Retain) -> Result<Self, SqlError> {
         Self::of(&CreateView::parse(text)?, retain)
     }

@@ -1,4 +1,4 @@
-//! What can go wrong with views.
+//! View errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,12 +16,12 @@ pub enum ViewsError {
 /// Why a view can't be read as of an LSN.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum SnapshotError {
-    /// It gets there by itself.
+    /// The view has not reached the LSN yet, but will.
     #[error("view \"{view}\" is at LSN {lsn}, not yet at {wanted} ({state})")]
     NotYet { view: String, wanted: Lsn, lsn: Lsn, state: String },
     #[error("view \"{view}\" keeps its changes back to LSN {oldest}, not to {wanted}")]
     TooOld { view: String, wanted: Lsn, oldest: Lsn },
-    /// It was behind and took many entries in one step.
+    /// The view was behind and skipped the LSN by processing many entries in one step.
     #[error(
         "view \"{view}\" was behind and skipped from LSN {before} to {after} in one step; it can be read as of these \
          LSNs, but not as of {wanted}"

@@ -1,4 +1,4 @@
-//! What others have of a view.
+//! The handle through which other components read a view.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub struct ViewHandle {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// A view nobody has defined, for as long as this lives: it is built from the log, kept up, and removed in the end.
+/// A view without a definition. It is built from the log, maintained while this value lives, and removed on drop.
 pub struct TemporaryView {
     pub(crate) handle: ViewHandle,
 }
@@ -45,12 +45,12 @@ impl ViewHandle {
         self.shared.key.clone()
     }
 
-    /// As of which the view can be read, and its changes. They also wake when the view stalls.
+    /// Watches the latest readable LSN. Receivers also wake when the view stalls.
     pub fn lsn(&self) -> watch::Receiver<Lsn> {
         self.shared.lsn.subscribe()
     }
 
-    /// Waits until the view can be read as of `lsn`, at most for `wait_max`. A view that is stalled is not waited for.
+    /// Waits up to `wait_max` until the view is readable at `lsn`. Fails immediately if the view is stalled.
     pub async fn wait(&self, lsn: Lsn, wait_max: Duration) -> Result<(), SnapshotError> {
         let mut seen = self.lsn();
         let reached = async {
@@ -74,17 +74,18 @@ impl ViewHandle {
         self.scan(at)?.collect()
     }
 
-    /// The rows as of exactly `at`, batch by batch. Later changes of the view don't change what it gives. Blocks where rows lie on disk.
+    /// The rows as of exactly `at`, in batches, unaffected by later changes. Blocks while reading from disk.
     pub fn scan(&self, at: Lsn) -> Result<Snapshot, SnapshotError> {
         self.shared.snapshot(Some(at))
     }
 
-    /// The rows whose key has these values, as of exactly `at`, found without a scan. `None`: the view has no key of so many columns.
+    /// Looks up the rows with this key as of exactly `at`, without a scan. Returns `None` if the view has no key with
+    /// that number of columns.
     pub fn lookup(&self, at: Lsn, key: &[ScalarValue]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
         self.shared.lookup(at, key)
     }
 
-    /// Follows the changes after `from`. Those that are no longer kept are an error of the subscription's first `next`.
+    /// Subscribes to the changes after `from`. If they are no longer retained, the first `next` fails.
     pub fn subscribe(&self, from: Lsn) -> Subscription {
         Subscription::new(Arc::clone(&self.shared), from)
     }
@@ -96,7 +97,7 @@ impl ViewHandle {
         Ok((snapshot, subscription))
     }
 
-    /// The latest records that didn't fit, oldest first.
+    /// The most recently rejected records, oldest first.
     pub fn rejected(&self) -> Vec<RejectedRecord> {
         self.shared.rejected.lock().latest()
     }
@@ -132,11 +133,11 @@ impl ViewHandle {
         let mut checkpoints = self.shared.checkpoints.subscribe();
         self.shared.wants_checkpoint.store(true, Ordering::Release);
         self.shared.stop.send_modify(|_| {});
-        // An error means that the view is gone, and with it what could be kept.
+        // An error means that the view has ended and there is nothing left to store.
         let _ = checkpoints.changed().await;
     }
 
-    /// Whether the view was told to end.
+    /// Whether the view was asked to stop.
     pub fn is_stopping(&self) -> bool {
         *self.shared.stop.borrow() != Stop::Not
     }

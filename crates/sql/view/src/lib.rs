@@ -1,12 +1,12 @@
-//! Materialized views: kept up with the log, read at an LSN, followed.
+//! Materialized views: incremental maintenance, reads at an LSN and subscriptions.
 //!
 //! [`Views`] runs every materialized view that is defined, each on a thread of its own, so that no view slows an append or another
 //! view. A view goes from cut to cut of the log ([`daybook_shards::Cut`]): it reads what became visible, decodes it
 //! ([`daybook_relation`]), steps its dataflow ([`daybook_dataflow`]) and keeps the result as rows with their multiplicity. A
 //! [`ViewHandle`] reads the result as of an LSN and follows its changes.
 //!
-//! Invariants: what is read as of an LSN is what the query gives as a batch over the log at that LSN; state, result and the cut they
-//! are of reach the disk in one batch; what can't be kept right stops in a named state and answers nothing.
+//! Invariants: a read at an LSN equals the batch query over the log at that LSN. State, result and their cut are
+//! written to disk in one batch. A view that cannot stay correct stops in a named state and refuses reads.
 
 mod change_history;
 mod changelog;

@@ -1,4 +1,4 @@
-//! How views are doing, for the operator.
+//! View metrics.
 
 use metrics::{Counter, Gauge, counter, gauge};
 
@@ -35,7 +35,7 @@ impl Gauges {
         self.stalled.set(f64::from(matches!(status.state, ViewState::Stalled { .. })));
     }
 
-    /// The view is no more.
+    /// Clears the metrics of a removed view.
     pub fn clear(&self) {
         for gauge in [&self.lag_records, &self.lag_seconds, &self.state_bytes, &self.rows, &self.stalled] {
             gauge.set(0.0);

@@ -1,4 +1,4 @@
-//! What the names in a view's query stand for: what is defined, and nothing of the session.
+//! Name resolution for view queries, based on definitions only and independent of any session.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,7 +17,7 @@ use daybook_relation::{Relation, RelationId, TableDefinition};
 use daybook_shards::{DefinitionKind, Definitions};
 use parking_lot::Mutex;
 
-/// The definitions at one moment as names, and which of them were asked for.
+/// Resolves names against a snapshot of the definitions and records which ones were used.
 #[derive(Debug)]
 pub struct DefinedNames {
     definitions: Arc<Definitions>,
@@ -41,7 +41,7 @@ impl DefinedNames {
         Self { definitions, asked: Mutex::default() }
     }
 
-    /// The definitions that were asked for so far, also those that others are made of.
+    /// The definitions used so far, including indirect dependencies.
     pub fn used(&self) -> Vec<String> {
         self.asked.lock().definitions.iter().cloned().collect()
     }
@@ -94,7 +94,7 @@ impl Names for DefinedNames {
 }
 
 impl Input {
-    /// The relation that a scan in a plan is of.
+    /// The relation that a scan reads.
     pub fn of(scan: &TableScan) -> Option<Arc<Relation>> {
         let provider = source_as_provider(&scan.source).ok()?;
         let input = provider.downcast_ref::<Self>()?;

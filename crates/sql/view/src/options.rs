@@ -1,4 +1,4 @@
-//! How views are to be kept.
+//! Options for view maintenance.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,26 +7,28 @@ use daybook_world::{Clock, RealClock};
 
 use crate::Retain;
 
-/// Bounds of every view.
+/// Limits that apply to each view.
 #[derive(Clone, Debug)]
 pub struct ViewOptions {
-    /// Memory that a view's operators take before what is also on disk is dropped from it; its result may take as much again.
+    /// The memory limit for a view's operators, above which stored state is evicted. The result has a separate limit of
+    /// the same size.
     pub memory_bytes_max: usize,
     /// A view's state is made durable this often if it changed.
     pub checkpoint_interval: Duration,
-    /// Changed state that waits in memory; above it a checkpoint is taken at once.
+    /// The size of uncommitted state that triggers an immediate checkpoint.
     pub dirty_bytes_max: usize,
-    /// The same for a view that is up to date: it stands still while it writes a checkpoint, so that must be small.
+    /// The same limit for a live view. It must be small, because the view pauses during a checkpoint.
     pub live_dirty_bytes_max: usize,
-    /// LSNs with changes a view may be behind and still take each as a step of its own. Further behind it leaps to the end.
+    /// The maximum backlog, in LSNs with changes, that is processed one LSN per step. Beyond it, the view skips to the
+    /// latest position.
     pub steps_behind_max: usize,
-    /// Records that are read before the operators take them.
+    /// Records read per chunk before the operators run.
     pub chunk_records: usize,
-    /// What is kept of past changes where a view's own `retain` doesn't say.
+    /// The default history limits for views that do not set `retain`.
     pub retain: Retain,
     /// The latest rejected records that are kept for each view.
     pub rejected_max: usize,
-    /// Pause before a view tries again what failed for a reason that may pass; ten times as long if somebody must help.
+    /// The pause before retrying a temporary failure. It is ten times longer if an operator must act.
     pub retry_pause: Duration,
     pub clock: Arc<dyn Clock>,
 }

@@ -1,8 +1,8 @@
 //! How far a view has read its inputs.
 //!
-//! Mostly that is a cut of the log at one LSN. While a view reads much at once, it is in between: then each partition has a cut of its
-//! own, up to the record that was read last, and the whole is the log at no LSN. Both go on in the same way: what is visible at the
-//! next cut and wasn't yet.
+//! Usually the position is a cut of the log at one LSN. During a large read it is intermediate: each partition has its
+//! own cut, up to the last record read, and together they match no LSN. In both cases the view continues with the
+//! records that are newly visible at the next cut.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// The last LSN at which the position was one of the log.
+    /// The last LSN at which the position was an exact cut of the log.
     pub lsn: Lsn,
     pub time: TimestampMs,
     pub partitions: BTreeMap<PartitionId, PartitionCut>,

@@ -1,4 +1,4 @@
-//! Records of a view's tables that didn't fit, and those that came too late: counted, and the latest kept.
+//! Counts a view's invalid and late input records and keeps the most recent ones.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ pub struct RejectedRecord {
     pub value: Option<Bytes>,
 }
 
-/// How many there were, and the latest of them, oldest first.
+/// The number of rejected records and the most recent ones, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct RejectedRecords {
     total: u64,

@@ -1,33 +1,33 @@
-//! The result of a view: rows and how often each stands there.
+//! A view's result: rows with their multiplicities.
 //!
-//! Rows stand at places (`RowCodec`). What changed since the last checkpoint is in memory; the rest is there too while it fits, and
-//! else in the table only, to be read when wanted.
+//! Rows are stored under storage keys, called places (see `RowCodec`). Changes since the last checkpoint are in memory.
+//! Other rows stay in memory while they fit, and are otherwise read from the table on demand.
 
 use daybook_kv::{Table, TablesBatch, TablesError};
 use hashbrown::HashMap;
 
 use crate::row_codec::EncodedRows;
 
-/// What an entry takes besides its bytes, about.
+/// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
-/// In place of a row's length: the row is the place itself.
+/// A special row length: the row's bytes equal its storage key.
 const SAME: u32 = u32::MAX;
 
-/// Rows at one place, each with how often it stands there. Never zero.
+/// The rows under one storage key, each with a nonzero multiplicity.
 pub(crate) type Rows = Vec<(Box<[u8]>, i64)>;
 
 pub(crate) struct ResultRows {
     entries: HashMap<Box<[u8]>, Entry>,
-    /// Whether memory holds everything, so that the table needn't be asked.
+    /// Whether all rows are in memory, so that the table need not be read.
     is_complete: bool,
     table: Table,
-    /// Rows, each as often as it stands there.
+    /// The number of rows, including duplicates.
     count: i64,
-    /// What is in memory takes.
+    /// The size of the entries in memory.
     bytes: usize,
-    /// What everything would take.
+    /// The size that all entries would have in memory.
     total_bytes: u64,
-    /// Places whose entries are dirty.
+    /// The storage keys of dirty entries.
     dirty: Vec<Box<[u8]>>,
     dirty_bytes: usize,
     bytes_max: usize,
@@ -39,7 +39,8 @@ struct Entry {
 }
 
 impl ResultRows {
-    /// As it was committed to `table`, with `count` rows. It is read into memory if it takes at most half of `bytes_max`.
+    /// Opens the committed result of `count` rows in `table`. Loads it into memory if it needs at most half of
+    /// `bytes_max`.
     pub fn open(table: Table, count: i64, stored_bytes: u64, bytes_max: usize) -> Result<Self, TablesError> {
         let mut result = Self {
             entries: HashMap::new(),
@@ -73,7 +74,7 @@ impl ResultRows {
         self.bytes
     }
 
-    /// What everything would take in memory.
+    /// The size that all entries would have in memory.
     pub fn total_bytes(&self) -> u64 {
         self.total_bytes
     }
@@ -91,7 +92,7 @@ impl ResultRows {
         Ok(())
     }
 
-    /// The rows at a place.
+    /// The rows under a storage key.
     pub fn get(&self, place: &[u8]) -> Result<Rows, TablesError> {
         match self.entries.get(place) {
             Some(entry) => Ok(entry.rows.clone()),
@@ -100,13 +101,14 @@ impl ResultRows {
         }
     }
 
-    /// Looks at everything in memory that the table doesn't have, or not so.
+    /// Visits the entries in memory that are missing or different in the table.
     pub fn for_each_in_memory(&self, mut look: impl FnMut(&[u8], &Rows)) {
         let is_wanted = |entry: &Entry| self.is_complete || entry.is_dirty;
         self.entries.iter().filter(|(_, entry)| is_wanted(entry)).for_each(|(place, entry)| look(place, &entry.rows));
     }
 
-    /// What else there is, as of now: nothing if memory holds everything. Places that memory has are to be passed over.
+    /// A snapshot of the stored entries, or nothing if all entries are in memory. The caller must skip keys that are
+    /// also in memory.
     pub fn stored_rest(
         &self,
     ) -> Option<impl Iterator<Item = Result<(bytes::Bytes, Rows), TablesError>> + Send + use<>> {
@@ -119,7 +121,7 @@ impl ResultRows {
         (!self.is_complete).then(|| self.table.scan(&[]).map(rows))
     }
 
-    /// Puts what changed since the last commit into `batch`.
+    /// Writes the changes since the last commit to `batch`.
     pub fn commit_into(&self, batch: &mut TablesBatch) -> Result<(), TablesError> {
         for (place, entry) in self.dirty.iter().filter_map(|place| self.entries.get_key_value(place)) {
             if entry.rows.is_empty() {
@@ -131,7 +133,7 @@ impl ResultRows {
         Ok(())
     }
 
-    /// What `commit_into` named is in the table. Lets go of memory that isn't needed.
+    /// Call after the batch from `commit_into` is committed. Frees memory that is no longer needed.
     pub fn committed(&mut self) {
         self.dirty_bytes = 0;
         let dirty = std::mem::take(&mut self.dirty);
@@ -203,7 +205,7 @@ fn encode_rows(place: &[u8], rows: &Rows) -> Vec<u8> {
     out
 }
 
-/// What it can't read it leaves out; the store checks its bytes.
+/// Omits undecodable data; the store itself verifies its bytes.
 fn decode_rows(place: &[u8], mut value: &[u8]) -> Rows {
     let mut rows = Rows::new();
     while let Some((length, rest)) = value.split_first_chunk::<4>() {

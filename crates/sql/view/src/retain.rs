@@ -1,4 +1,4 @@
-//! How much of its past a view keeps: `WITH (retain = '10 minutes')`.
+//! History retention of a view: `WITH (retain = '10 minutes')`.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ impl Default for Retain {
 }
 
 impl Retain {
-    /// Reads bounds such as `1 hour`, `500 changes` or `64 MB`, one or several with commas between. Those not named are `self`'s.
+    /// Parses comma-separated limits such as `1 hour`, `500 changes` or `64 MB`. Unspecified limits are taken from
+    /// `self`.
     pub fn parse(self, text: &str) -> Result<Self, String> {
         let mut retain = self;
         for bound in text.split(',') {

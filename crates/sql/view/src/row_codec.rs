@@ -8,13 +8,14 @@ use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, Rows, SortField};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// A longer place is cut and gets a hash of the whole.
+/// A longer storage key is truncated and gets a hash of the full value.
 const PLACE_BYTES_MAX: usize = 1024;
 
-/// Encodes rows of one schema, and finds the place at which a row is kept: its key's bytes if the result has a key, else its own.
+/// Encodes rows of one schema and computes their storage keys (places): the encoded key if the result has one,
+/// otherwise the encoded row.
 pub(crate) struct RowCodec {
     schema: SchemaRef,
-    /// None: there are no columns; a row is no bytes.
+    /// `None` if there are no columns; each row is then empty.
     rows: Option<RowConverter>,
     key: Option<Key>,
 }
@@ -25,7 +26,7 @@ struct Key {
     converter: Option<RowConverter>,
 }
 
-/// Encoded rows and their places.
+/// Encoded rows and their storage keys.
 pub(crate) struct EncodedRows {
     rows: Option<Rows>,
     keys: Option<Option<Rows>>,
@@ -60,7 +61,7 @@ impl RowCodec {
         Ok(EncodedRows { rows, keys })
     }
 
-    /// The place of the rows whose key has these values, one of each of its columns. `None`: the result has no key.
+    /// The storage key for these values, one per key column. Returns `None` if the result has no key.
     pub fn place_of_key(&self, values: &[ArrayRef]) -> Option<Result<Vec<u8>, ArrowError>> {
         let key = self.key.as_ref()?;
         let Some(converter) = &key.converter else { return Some(Ok(Vec::new())) };
@@ -88,7 +89,7 @@ impl EncodedRows {
         self.rows.as_ref().map_or(&[], |rows| rows.row(index).data())
     }
 
-    /// Where the row is kept. Rows of different places are different.
+    /// The row's storage key. Rows with different storage keys are different.
     pub fn place(&self, index: usize) -> Vec<u8> {
         match &self.keys {
             Some(Some(keys)) => place_of(keys.row(index).data()),
@@ -98,7 +99,7 @@ impl EncodedRows {
     }
 }
 
-/// Short enough for a key of a table.
+/// Shortens `identity` to fit in a table key.
 fn place_of(identity: &[u8]) -> Vec<u8> {
     if identity.len() <= PLACE_BYTES_MAX {
         return identity.to_vec();

@@ -1,4 +1,4 @@
-//! The thread of one view: opens what was kept, follows the log, ends.
+//! The thread of one view: opens stored state, follows the log and shuts down.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -20,21 +20,21 @@ use crate::shared::{Shared, Stop};
 use crate::status::ViewState;
 use crate::step::Live;
 
-/// How often a view looks after its window and what is said of it.
+/// How often a view trims its change window and updates its status.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
-/// How many times as long as after other failures a view waits that somebody must help.
+/// The multiplier of the retry pause when an operator must act.
 const HINDERED_PAUSES: u32 = 10;
-/// How often a view may begin anew from the beginning of its topics because these changed under its reading.
+/// Maximum rebuilds caused by topics changing while the view reads them.
 const STARTS_MAX: usize = 10;
-/// A view wakes at most this often when there is nothing in it for it.
+/// The minimum interval between wakeups while the view has no new input.
 const IDLE_PAUSE: Duration = Duration::from_millis(1);
 
-/// What a view is run with.
+/// The context in which a view runs.
 pub(crate) struct Runner {
     pub shared: Arc<Shared>,
     pub compiled: Compiled,
     pub definition: ViewDefinition,
-    /// Tells this definition from an earlier or later one of the same name.
+    /// Distinguishes this definition from earlier and later ones with the same name.
     pub version: Lsn,
     pub shard: ShardHandle,
     pub changelog_writer: ServiceHandle<ShardHandle>,
@@ -42,35 +42,35 @@ pub(crate) struct Runner {
     pub options: ViewOptions,
 }
 
-/// Why a view stops going on.
+/// Why a view stopped processing.
 #[derive(Debug, Error)]
 pub(crate) enum RunError {
-    /// For good; the reason says what to do.
+    /// A permanent failure. The reason includes the remedy.
     #[error("{0}")]
     Stalled(String),
-    /// What was kept is of no use: from the beginning again.
+    /// The stored state is unusable; rebuild from the beginning.
     #[error("{0}")]
     StartOver(String),
-    /// What is in memory is of no use: from the last checkpoint again.
+    /// The state in memory is unusable; reopen the last checkpoint.
     #[error("{0}")]
     OpenAgain(String),
-    /// A disk, say, does not do what it should: the same, until that is mended.
+    /// An external failure, such as a disk error. Retry from the last checkpoint until it is fixed.
     #[error("{0}")]
     Hindered(String),
     /// This node leads again. The view continues from its checkpoint to write the changes that its changelog topic lacks.
     #[error("a new term has begun")]
     NewTerm,
-    /// It was told to.
+    /// A stop was requested.
     #[error("stopped")]
     Stopped,
 }
 
 impl Runner {
-    /// Runs until it is told to stop, or stalls.
+    /// Runs until a stop is requested or the view stalls.
     pub fn run(self) {
         let name = &self.shared.name;
         let ended = catch_unwind(AssertUnwindSafe(|| self.work()));
-        // Handles may live on; they need nothing of it, and it keeps the tables open.
+        // Handles may outlive the runner. Drop the result, which would keep the tables open.
         *self.shared.kept.write() = None;
         let reason = match ended {
             Ok(Ok(()) | Err(RunError::Stopped)) => {
@@ -94,7 +94,7 @@ impl Runner {
         let mut starts = 0;
         loop {
             let ended = Live::open(self).and_then(|mut live| self.follow(&mut live));
-            // What readers see of the result reads the tables that are about to be opened again.
+            // The result visible to readers uses the tables that are about to be reopened.
             match ended {
                 Err(RunError::StartOver(reason)) if starts < STARTS_MAX => {
                     starts += 1;
@@ -159,7 +159,7 @@ impl Runner {
         }
     }
 
-    /// Removes what was kept.
+    /// Removes the stored state.
     fn forget(&self) -> Result<(), RunError> {
         *self.shared.kept.write() = None;
         match std::fs::remove_dir_all(&self.dir) {
@@ -171,7 +171,7 @@ impl Runner {
         }
     }
 
-    /// Shows `state` for a while. True: it is to stop.
+    /// Reports `state` and pauses. Returns true if a stop was requested.
     fn rest(&self, state: ViewState, pause: Duration) -> bool {
         *self.shared.kept.write() = None;
         self.shared.set_state(state);
@@ -187,7 +187,7 @@ impl Runner {
         TimestampMs(self.shared.clock.now_ms())
     }
 
-    /// Whether nobody has defined the view.
+    /// Whether the view has no stored definition.
     pub fn is_temporary(&self) -> bool {
         self.version == Lsn(0)
     }

@@ -1,4 +1,4 @@
-//! What a view's runner shows to those who read the view.
+//! State shared between a view's runner and its readers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,58 +19,58 @@ use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
 use crate::status::ViewState;
 
-/// One view, between its runner, which writes, and any number of readers.
+/// One view's state, written by its runner and read by any number of readers.
 pub(crate) struct Shared {
     pub name: String,
     pub schema: SchemaRef,
     pub key: Option<Vec<usize>>,
     /// The topic its changes are written to.
     pub topic: Option<String>,
-    /// `None` until the runner has opened what was kept.
+    /// `None` until the runner has opened the stored state.
     pub kept: RwLock<Option<Kept>>,
     pub rejected: Mutex<RejectedRecords>,
     pub about: Mutex<About>,
     pub state: Mutex<ViewState>,
-    /// As of which the view can be read. Whoever waits is also woken when the state changes.
+    /// The latest readable LSN. Waiters also wake when the view's state changes.
     pub lsn: watch::Sender<Lsn>,
     pub stop: watch::Sender<Stop>,
-    /// Whether somebody waits for a checkpoint.
+    /// Whether a caller is waiting for a checkpoint.
     pub wants_checkpoint: AtomicBool,
-    /// Checkpoints made. Nobody waits for more once the view has ended.
+    /// The number of checkpoints written. Waiting ends when the view ends.
     pub checkpoints: watch::Sender<u64>,
     pub shard: ShardHandle,
     pub clock: Arc<dyn Clock>,
 }
 
-/// What the runner is told.
+/// A stop request to the runner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// Go on.
+    /// Keep running.
     Not,
-    /// Keep everything and end.
+    /// Store all state and stop.
     Close,
-    /// End as if the power went.
+    /// Stop as in a power failure.
     Abandon,
-    /// End and remove what was kept.
+    /// Stop and remove the stored state.
     Drop,
 }
 
-/// The result and its past. Changed under the lock by whole steps.
+/// The result and its history, updated under the lock one whole step at a time.
 pub(crate) struct Kept {
     pub codec: Arc<RowCodec>,
     pub result: ResultRows,
     pub window: Window,
-    /// The result is as of this LSN; not the case while `is_exact` doesn't hold.
+    /// The LSN of the result. Only valid while `is_exact` is true.
     pub lsn: Lsn,
     /// Whether the result is as of one LSN, and not somewhere between two.
     pub is_exact: bool,
 }
 
-/// For the status.
+/// Data for the view's status.
 #[derive(Debug, Default)]
 pub(crate) struct About {
     pub topics: Vec<TopicId>,
-    /// Names of topics that were read, for when they are gone.
+    /// The names of input topics, kept for messages after a topic is deleted.
     pub names: BTreeMap<TopicId, String>,
     /// How far its inputs have been read, by partition: the offset after the last one.
     pub ends: BTreeMap<PartitionId, i64>,
@@ -82,11 +82,11 @@ pub(crate) struct About {
 impl Shared {
     pub fn set_state(&self, state: ViewState) {
         *self.state.lock() = state;
-        // Wakes who waits for an LSN that may never come now.
+        // Wake the callers waiting for an LSN that may now never be reached.
         self.lsn.send_modify(|_| {});
     }
 
-    /// Why the view can't be read as of `wanted`, which it can't. `kept` is what it has.
+    /// Builds the error that explains why the view is not readable at `wanted`.
     pub fn refusal(&self, wanted: Lsn) -> SnapshotError {
         let view = self.name.clone();
         match &*self.state.lock() {
@@ -108,7 +108,7 @@ impl Shared {
         }
     }
 
-    /// Whether the view answers nothing, whatever it has.
+    /// Whether the view refuses all reads.
     pub fn is_stopped(&self) -> bool {
         matches!(*self.state.lock(), ViewState::Stalled { .. } | ViewState::Dropped | ViewState::Closed)
     }

@@ -1,4 +1,4 @@
-//! The rows of a view as of one LSN: those it has now, without what was changed after.
+//! A view's rows at one LSN: the current rows with later changes undone.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use crate::result::Rows;
 use crate::row_codec::RowCodec;
 use crate::shared::{Kept, Shared};
 
-/// Rows of one batch.
+/// Rows per batch.
 const BATCH_ROWS: usize = 8192;
 
-/// Batches of rows, in no order. Blocks where they lie on disk.
+/// Unordered batches of rows. Blocks while reading from disk.
 pub struct Snapshot {
     view: Arc<Shared>,
     codec: Arc<RowCodec>,
@@ -26,15 +26,15 @@ pub struct Snapshot {
     rows: Pieces,
 }
 
-/// Rows still to be given, from memory and then from the table.
+/// The remaining rows, first from memory and then from the table.
 struct Pieces {
-    /// Rows from memory, one after the other, and how often each stands there.
+    /// Concatenated rows from memory, with their multiplicities.
     bytes: Vec<u8>,
     ends: Vec<(usize, i64)>,
     next: usize,
-    /// The rest, and the places that memory has.
+    /// The stored entries, and the storage keys to skip because they are in memory.
     rest: Option<(Rest, HashSet<Box<[u8]>>)>,
-    /// By row: by how much its count grew after the LSN that was asked for.
+    /// Each row's change in multiplicity after the requested LSN.
     later: HashMap<Box<[u8]>, i64>,
 }
 
@@ -87,7 +87,7 @@ impl Shared {
         codec.place_of_key(&values).transpose().map_err(|error| self.unreadable(error))
     }
 
-    /// By row: by how much its count grew after `at`; of the rows at `place` only, if given.
+    /// Each row's change in multiplicity after `at`, restricted to `place` if given.
     fn later(&self, kept: &Kept, at: Lsn, place: Option<&[u8]>) -> Result<HashMap<Box<[u8]>, i64>, SnapshotError> {
         let mut later: HashMap<Box<[u8]>, i64> = HashMap::new();
         for change in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
@@ -154,7 +154,7 @@ impl Pieces {
         }
     }
 
-    /// Ranges of `bytes`, each row as often as it stands there.
+    /// Ranges in `bytes`, repeated according to each row's multiplicity.
     fn take_rows(&mut self) -> Vec<(usize, usize)> {
         let mut taken = Vec::new();
         while taken.len() < BATCH_ROWS && self.next < self.ends.len() {
@@ -162,7 +162,7 @@ impl Pieces {
             let (end, weight) = self.ends[self.next];
             let grown = if self.later.is_empty() { 0 } else { self.later.remove(&self.bytes[start..end]).unwrap_or(0) };
             let count = usize::try_from(weight - grown).unwrap_or(0);
-            // A row may stand there very often: what is too much for this batch is left for the next ones.
+            // Copies of a row that exceed this batch are left for later batches.
             let fits = count.min(BATCH_ROWS - taken.len());
             taken.extend(std::iter::repeat_n((start, end), fits));
             if fits < count {
@@ -174,7 +174,7 @@ impl Pieces {
         taken
     }
 
-    /// Brings more rows to memory: from the table, then those that are there no more. False: there are none.
+    /// Loads more rows: first from the table, then rows that have since been deleted. Returns false at the end.
     fn refill(&mut self) -> Result<bool, PieceError> {
         (self.next, self.bytes, self.ends) = (0, Vec::new(), Vec::new());
         if let Some((mut rest, in_memory)) = self.rest.take() {
@@ -189,7 +189,7 @@ impl Pieces {
                 }
             }
         }
-        // What is left of the changes is of rows that are in neither, but only once all of these were looked at.
+        // The remaining changes are deleted rows, but only after all rows in memory and in the table have been visited.
         if !self.ends.is_empty() {
             return Ok(true);
         }

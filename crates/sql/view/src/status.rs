@@ -1,4 +1,4 @@
-//! How a view is doing, for people.
+//! View status for display.
 
 use std::fmt;
 
@@ -8,15 +8,15 @@ use daybook_types::{Lsn, TimestampMs};
 /// What a view is doing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ViewState {
-    /// Opening what it has kept.
+    /// Opening the stored state.
     Opening,
     /// Reading its inputs from their beginning.
     Backfilling { done: u64, of: u64 },
-    /// Far behind, taking what came meanwhile in chunks. In between it can't be read.
+    /// Processing a large backlog in chunks. The view is unreadable until it finishes.
     CatchingUp { done: u64, of: u64 },
     /// Up to date, or a few steps behind.
     Live,
-    /// Stopped, for this reason, which says what to do.
+    /// Stopped. The reason includes the remedy.
     Stalled { reason: String },
     /// Closed with the server.
     Closed,
@@ -24,31 +24,31 @@ pub enum ViewState {
     Dropped,
 }
 
-/// A view at one moment.
+/// A snapshot of a view's status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewStatus {
     pub name: String,
     pub state: ViewState,
-    /// As of which the view can be read; 0 before it has been backfilled.
+    /// The latest readable LSN; 0 until the backfill completes.
     pub lsn: Lsn,
     /// The oldest LSN as of which it can be read.
     pub oldest: Lsn,
-    /// Records of its inputs that are not in it yet, about.
+    /// The approximate number of unprocessed input records.
     pub lag_records: u64,
-    /// Age of what it shows while there is something it doesn't show yet.
+    /// The age of the view's contents while it has unprocessed input.
     pub lag_ms: u64,
-    /// Rows of the result, each as often as it stands there.
+    /// The number of result rows, including duplicates.
     pub rows: u64,
-    /// Bytes of state on disk, about.
+    /// The approximate size of the state on disk.
     pub state_bytes: u64,
-    /// Bytes of the result in memory, about.
+    /// The approximate size of the result in memory.
     pub memory_bytes: u64,
     pub rejected: u64,
     /// The LSN and the time of the last checkpoint.
     pub checkpoint: Option<(Lsn, TimestampMs)>,
     /// The topic its changes are written to.
     pub topic: Option<String>,
-    /// The one that gives the result first, each before its inputs.
+    /// The operators, starting with the output. Each is listed before its inputs.
     pub operators: Vec<OperatorStatus>,
 }
 

@@ -1,4 +1,5 @@
-//! From cut to cut: reads what became visible, decodes it, steps the dataflow, shows the change.
+//! Advances a view from cut to cut: reads and decodes newly visible records, steps the dataflow and publishes the
+//! change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::row_codec::RowCodec;
 use crate::runner::{RunError, Runner, TICK};
 use crate::status::ViewState;
 
-/// Changes of one step that are gathered in memory. A step that makes more is shown in parts, in between which the view can't be read.
+/// Maximum changes buffered per step. A larger step is applied in parts, and the view is unreadable between them.
 const CHANGES_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A view that is open.
@@ -34,15 +35,15 @@ pub(crate) struct Live<'a> {
     pub codec: Arc<RowCodec>,
     pub inputs: Vec<InputRelation>,
     pub catalog: Arc<Catalog>,
-    /// What the inputs are made of, ascending; and which inputs each topic is read for.
+    /// The input topics in ascending order, each with the inputs that read it.
     pub topics: BTreeMap<TopicId, Vec<usize>>,
-    /// What the dataflow and the result have taken in.
+    /// The position that the dataflow and the result have processed.
     pub position: Position,
-    /// Whether that is the log at `position.lsn`.
+    /// Whether the position is exactly the log's cut at `position.lsn`.
     pub is_exact: bool,
-    /// Whether it ever was: then somebody may have read it.
+    /// Whether the position was ever exact, in which case clients may have read the view.
     pub was_exact: bool,
-    /// Whether the dataflow has made a step since it was without state.
+    /// Whether the dataflow has run a step since its state was empty.
     pub has_stepped: bool,
     pub changelog: Option<Changelog>,
     /// The view has a changelog topic, but this node may not write it.
@@ -57,30 +58,30 @@ pub(crate) struct InputRelation {
     pub decoder: Decoder,
 }
 
-/// Where a step goes to.
+/// The target of a step.
 #[derive(Clone, Copy)]
 pub(crate) struct Goal<'c> {
     pub cut: &'c Cut,
-    /// Whether the cut is one of the log.
+    /// Whether the cut is an exact cut of the log.
     pub is_exact: bool,
-    /// Whether LSNs at which inputs changed lie between.
+    /// Whether the step skips LSNs at which inputs changed.
     pub is_leap: bool,
 }
 
-/// What was read and isn't shown yet.
+/// Input that was read but is not published yet.
 #[derive(Default)]
 struct Step {
     inputs: Vec<(SourceId, Input)>,
     records: usize,
     changes: Vec<ZBatch>,
     changes_bytes: usize,
-    /// For the progress: records to read and read.
+    /// Progress counters: records read and records in total.
     done: u64,
     of: u64,
 }
 
 impl Live<'_> {
-    /// Goes on to where the log is. False: there was nothing to do.
+    /// Advances to the log's current position. Returns false if there was nothing to do.
     pub fn pass(&mut self) -> Result<bool, RunError> {
         let applied = self.runner.shard.applied();
         self.find_topics()?;
@@ -113,7 +114,7 @@ impl Live<'_> {
         }
     }
 
-    /// Takes in everything that is visible at the goal and wasn't yet.
+    /// Processes all records that are newly visible at the goal.
     pub fn advance(&mut self, goal: Goal<'_>) -> Result<(), RunError> {
         let mut step = Step::default();
         let changed: Vec<(PartitionId, PartitionCut, PartitionCut)> = goal
@@ -157,7 +158,7 @@ impl Live<'_> {
                 continue;
             }
             self.step_dataflow(step)?;
-            // Before that, some of what is visible at the goal lies behind and some ahead: no position says so.
+            // Below that offset, read and unread records are interleaved, which a position cannot represent.
             if next >= from.end {
                 self.position.read_up_to(partition, next, to);
                 self.note_ends(std::iter::once((partition, next)));
@@ -177,7 +178,7 @@ impl Live<'_> {
         Ok(())
     }
 
-    /// What was taken in since the last checkpoint is kept if it can be.
+    /// Stores the progress since the last checkpoint, if possible.
     fn stop_in_between(&mut self) -> RunError {
         let is_closing = *self.runner.shared.stop.borrow() == crate::shared::Stop::Close;
         if is_closing
@@ -229,7 +230,7 @@ impl Live<'_> {
         Ok(())
     }
 
-    /// The step is whole: from now on the view is read as of its goal.
+    /// Completes the step and makes the view readable at its goal.
     fn show_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
         let (before, lsn) = (self.position.lsn, goal.cut.lsn.max(self.position.lsn));
         self.position.lsn = lsn;
@@ -253,7 +254,7 @@ impl Live<'_> {
             }
             (kept.lsn, kept.is_exact) = (lsn, true);
         }
-        // Before the position is told: who waited for that finds a view that is live, and says so.
+        // Set the state before publishing the position, so that waiters see a live view.
         if *self.runner.shared.state.lock() != ViewState::Live {
             *self.runner.shared.state.lock() = ViewState::Live;
             self.tick();
@@ -262,7 +263,7 @@ impl Live<'_> {
         self.emit(&change.batch, true)
     }
 
-    /// A part of a step: until the step is whole, the view can't be read.
+    /// Applies part of a step. The view is unreadable until the step completes.
     fn show_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         let batch = concat(std::mem::take(&mut step.changes), &self.codec).map_err(cannot_encode)?;
         step.changes_bytes = 0;
@@ -286,7 +287,7 @@ impl Live<'_> {
         self.emit(&batch, false)
     }
 
-    /// Up to `lsn` there is nothing more of the view's inputs.
+    /// Publishes `lsn` when the inputs have no new records up to it.
     fn show_nothing_new(&mut self, lsn: Lsn) {
         if lsn <= self.position.lsn || !self.is_exact {
             return;
@@ -298,7 +299,7 @@ impl Live<'_> {
         self.runner.shared.lsn.send_replace(lsn);
     }
 
-    /// Finds out what the inputs are made of. What has been read must still be there.
+    /// Resolves the input topics. Topics that were already read must still exist.
     pub fn find_topics(&mut self) -> Result<(), RunError> {
         let catalog = self.runner.shard.catalog();
         if Arc::ptr_eq(&catalog, &self.catalog) && !self.topics.is_empty() {
@@ -329,11 +330,11 @@ impl Live<'_> {
         Ok(())
     }
 
-    /// How many records there are to be read, about, and how many of them have been.
+    /// Estimates the total number of records and the number already read.
     fn measure(&self, to: &Cut, step: &mut Step) {
         for (partition, cut) in to.partitions() {
             let read = self.position.partition(partition).end;
-            // What a view that is behind has to catch up with, or all that a new one has to read.
+            // The backlog of an existing view, or all input of a new one.
             let start = if self.is_exact {
                 read
             } else {
@@ -350,10 +351,10 @@ impl Live<'_> {
         about.ends.extend(ends.map(|(partition, end)| (partition, end.0)));
     }
 
-    /// What it means that records can't be read: to begin anew if nobody has relied on what there is, else to stop.
+    /// Handles unreadable records: rebuilds the view if no client can have read it, and otherwise stalls it.
     fn unreadable(&self, error: VisibleError) -> RunError {
         match error {
-            // A later cut will do.
+            // Retry with a later cut.
             VisibleError::Compacted { .. } => RunError::OpenAgain(error.to_string()),
             VisibleError::Trimmed { .. } | VisibleError::DeletionsGone { .. } if !self.was_exact => {
                 RunError::StartOver(error.to_string())
@@ -408,7 +409,7 @@ fn with_schema(rows: &RecordBatch, codec: &RowCodec) -> Result<RecordBatch, Arro
     RecordBatch::try_new_with_options(Arc::clone(codec.schema()), rows.columns().to_vec(), &options)
 }
 
-/// Several changes as one, in which no row stands twice.
+/// Merges changes into one batch without duplicate rows.
 fn concat(mut changes: Vec<ZBatch>, codec: &RowCodec) -> Result<ZBatch, ArrowError> {
     match changes.len() {
         0 => Ok(ZBatch::empty(Arc::clone(codec.schema()))),

@@ -1,7 +1,7 @@
-//! Following a view: its changes, one after the other, and how far it is.
+//! Subscriptions to a view's changes and progress.
 //!
-//! A subscription has no queue: it goes along the view's window of past changes. One that is too slow finds the window gone on, and
-//! says so. It holds up nothing.
+//! A subscription has no queue; it reads the view's window of recent changes. A slow subscription gets an error once
+//! the window has moved past it, and never blocks the view.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,38 +21,37 @@ pub struct Subscription {
     view: Arc<Shared>,
     /// Every change up to here was taken.
     at: Lsn,
-    /// How far it was when that was said last.
+    /// The last progress reported.
     told: Option<Lsn>,
-    /// To be said after what was taken.
+    /// The progress to report after the buffered changes.
     due: Option<Lsn>,
     from: Lsn,
     taken: VecDeque<Arc<Change>>,
     lsn: watch::Receiver<Lsn>,
 }
 
-/// What a subscription gives.
+/// An item of a subscription.
 #[derive(Clone, Debug)]
 pub enum SubscriptionEvent {
-    /// All that one step changed.
+    /// All changes of one step.
     Change(Arc<Change>),
     /// There were no other changes up to this LSN.
     Progress(Lsn),
 }
 
 impl Subscription {
-    /// From after `from` on.
+    /// Starts after `from`.
     pub(crate) fn new(view: Arc<Shared>, from: Lsn) -> Self {
         let lsn = view.lsn.subscribe();
         Self { view, at: from, told: None, due: None, from, taken: VecDeque::new(), lsn }
     }
 
-    /// The last progress that was given: a subscription from there on goes on without a gap.
+    /// The last progress reported. A new subscription from this LSN continues without a gap.
     pub fn at(&self) -> Lsn {
         self.told.unwrap_or(self.from)
     }
 
-    /// The next change, or how far the view is if there was none. Waits as long as there is nothing new. May be dropped while it
-    /// waits.
+    /// Waits for the next change, or for progress if nothing changed. Cancel safe.
     pub async fn next(&mut self) -> Result<SubscriptionEvent, SubscriptionError> {
         loop {
             if let Some(change) = self.taken.pop_front() {
@@ -72,14 +71,14 @@ impl Subscription {
         }
     }
 
-    /// Takes what is new. False: nothing is.
+    /// Fetches new changes. Returns false if there is nothing new.
     fn take(&mut self) -> Result<bool, SubscriptionError> {
         let kept = self.view.kept.read();
         if self.view.is_stopped() {
             return Err(self.view.refusal(self.at).into());
         }
         let Some(kept) = kept.as_ref().filter(|kept| kept.is_exact) else { return Ok(false) };
-        // It was opened again from an older checkpoint and is on its way.
+        // The view was reopened from an older checkpoint and is catching up.
         if kept.lsn < self.at {
             return Ok(false);
         }

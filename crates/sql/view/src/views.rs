@@ -1,4 +1,4 @@
-//! All views of a shard: runs those that are defined, ends those that are no more.
+//! The views of a shard: starts defined views and stops dropped ones.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ use crate::runner::{Runner, TICK};
 use crate::shared::{About, Shared, Stop};
 use crate::status::ViewState;
 
-/// Views nobody has defined stand below this directory, which begins empty.
+/// The directory of temporary views, emptied at startup.
 const TEMPORARY: &str = "temporary";
 
 /// The views of a shard. Clones are cheap.
@@ -48,7 +48,7 @@ struct Inner {
     follower: Mutex<Option<tokio::task::JoinHandle<()>>>,
 }
 
-/// What runs, and what it was made of.
+/// The running views and the definitions that they were started from.
 #[derive(Default)]
 struct Set {
     definitions: Option<Arc<Definitions>>,
@@ -66,21 +66,21 @@ struct Running {
     dir: PathBuf,
 }
 
-/// A view that can be kept up.
+/// A view that can be maintained.
 #[derive(Clone, Debug)]
 pub struct Checked {
     pub schema: SchemaRef,
     /// The columns that identify a row, if known.
     pub key: Option<Vec<usize>>,
-    /// The definitions it is made of, directly or not.
+    /// The definitions that the query depends on, directly or indirectly.
     pub uses: Vec<String>,
-    /// The one that gives the result first, each before its inputs.
+    /// The operators, starting with the output. Each is listed before its inputs.
     pub operators: Vec<OperatorStatus>,
 }
 
 impl Views {
-    /// Runs what is defined, and from now on follows what becomes defined. State is kept in `dir`. When this returns, every view that
-    /// is defined can be asked for.
+    /// Starts all defined views and watches for definition changes. State is stored in `dir`. On return, every defined
+    /// view has a handle.
     pub async fn start(shard: ShardHandle, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
         let mut services = Services::new(shard.clone());
         let inner = Arc::new(Inner {
@@ -105,7 +105,8 @@ impl Views {
         Ok(Self { inner })
     }
 
-    /// Plans a view without running it. What can't be kept up is refused, with its name and its place in the text of the SELECT.
+    /// Plans a view without running it. The error names any part that cannot be maintained and gives its position in
+    /// the SELECT.
     pub fn check(&self, create: &CreateView) -> Result<Checked, SqlError> {
         let view = ViewDefinition::of(create, self.inner.options.retain)?;
         let definitions = self.inner.shard.definitions();
@@ -136,7 +137,7 @@ impl Views {
         running.views.values().map(|running| ViewHandle { shared: Arc::clone(&running.shared) }).collect()
     }
 
-    /// Runs a SELECT as a view until the answer is dropped. It is built from the log first.
+    /// Runs a SELECT as a view until the returned value is dropped. The view is first built from the log.
     pub fn temporary(&self, select: &str) -> Result<TemporaryView, SqlError> {
         let compiled = Compiled::plan(select, self.inner.shard.definitions())?;
         let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
@@ -160,12 +161,12 @@ impl Views {
         Ok(TemporaryView { handle: ViewHandle { shared } })
     }
 
-    /// Keeps what every view has come to, and ends all.
+    /// Checkpoints and stops all views.
     pub async fn close(self) {
         self.end(Stop::Close).await;
     }
 
-    /// Ends all as a power cut would: what is not in a checkpoint has to be made again. For tests.
+    /// Stops all views as in a power failure, losing progress since the last checkpoint. For tests.
     pub async fn abandon(self) {
         self.end(Stop::Abandon).await;
     }
@@ -211,7 +212,7 @@ fn check_topic(topic: &str, inputs: &[TopicId], catalog: &Catalog) -> Result<(),
     Err(SqlError::invalid_parameter(refused).with_hint("write its changes to another topic"))
 }
 
-/// Follows what is defined, and tells now and then how the views are doing.
+/// Watches the definitions and periodically reports view status.
 async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definitions>>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -232,7 +233,7 @@ async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definit
 }
 
 impl Drop for Inner {
-    /// Nobody waits for it, so what isn't kept in time is made again.
+    /// Does not wait for the views. State that is not stored in time is recomputed.
     fn drop(&mut self) {
         for running in self.running.get_mut().views.values() {
             running.shared.stop.send_replace(Stop::Close);
@@ -261,7 +262,7 @@ impl Inner {
         std::fs::create_dir_all(&self.dir).map_err(fail("make", &self.dir))
     }
 
-    /// State of views that were dropped while this process wasn't there.
+    /// Removes the state of views that were dropped while this process was not running.
     fn remove_strangers(&self) -> Result<(), ViewsError> {
         let fail = |source| ViewsError::Io { verb: "list", path: self.dir.clone(), source };
         let running = self.running.lock();
@@ -275,7 +276,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Starts and ends views so that those run that are defined now.
+    /// Starts and stops views to match the current definitions.
     fn follow_definitions(&self) {
         let mut set = self.running.lock();
         let definitions = self.shard.definitions();
@@ -387,7 +388,7 @@ impl Inner {
     }
 }
 
-/// Ends a view that is defined no more and removes its state, on a thread of its own.
+/// Stops a dropped view and removes its state, on a separate thread.
 fn end(running: Running) -> Option<JoinHandle<()>> {
     running.shared.stop.send_replace(Stop::Drop);
     running.shared.set_state(ViewState::Dropped);
@@ -408,7 +409,8 @@ fn remove_dir(dir: &Path) {
     }
 }
 
-/// The last change of a definition or of one it is made of: tells its state from that of an earlier meaning.
+/// The LSN of the last change to a definition or its dependencies. Distinguishes its state from that of earlier
+/// versions.
 fn version(definition: &Definition, definitions: &Definitions) -> Lsn {
     let mut version = definition.altered;
     let (mut ahead, mut seen) = (definition.uses.clone(), std::collections::BTreeSet::new());

@@ -1,4 +1,4 @@
-//! Definitions: changed in a copy if a reader holds them, and whoever waits for changes is woken by what really changed.
+//! Applies changes to definitions. They are copied on write, and watchers are woken only by actual changes.
 
 use std::sync::Arc;
 

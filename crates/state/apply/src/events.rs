@@ -1,4 +1,4 @@
-//! Events: appended on conditions, and posted into the index of streams.
+//! Applies conditional event appends and updates the stream index.
 
 use daybook_catalog::{TimestampKind, Topic};
 use daybook_command::{AppendEvents, EventsAppended, EventsRefusal, IndexRecords};
@@ -13,8 +13,8 @@ use daybook_types::{Offset, TimestampMs};
 use crate::posted::leader_epoch;
 use crate::state::ShardState;
 
-/// Whether the records of a batch are events: not where a transaction was aborted, or is told to have ended. None is open in a topic
-/// that becomes an event topic, nor can one begin.
+/// Whether the records of a batch are events; aborted records and transaction markers are not. No transaction is open
+/// when a topic becomes an event topic, and none can begin afterwards.
 fn counts(partition: &Partition, header: &BatchHeader) -> bool {
     let is_aborted = || partition.log().fate(header.producer_id, header.base_offset) == Fate::Aborted;
     !(header.is_control() || header.is_transactional() && is_aborted())
@@ -61,7 +61,7 @@ impl ShardState {
             let (Some(topic), Some(partition)) = (topic, self.partitions.get_mut(&id)) else {
                 return Ok(Err(EventsRefusal::UnknownPartition { partition: id }));
             };
-            // Batches without a producer's sequence are never refused, and that they can be read was seen above.
+            // Batches without a producer sequence are never refused, and they were parsed above.
             let Ok((appended, _)) = partition.append(&batch.batch, circumstances(at, time, &topic)) else {
                 return Ok(Err(EventsRefusal::DamagedBatch));
             };
@@ -71,7 +71,7 @@ impl ShardState {
             begin = end;
         }
         let first = self.streams.post(&posted)?;
-        // All of it is there now.
+        // The append is complete now.
         for batch in &append.batches {
             if let Some(partition) = self.partitions.get(&batch.partition) {
                 partition.log().wake();
@@ -96,7 +96,7 @@ impl ShardState {
         }
     }
 
-    /// A record that can't be read has no place in the index; whoever proposed it has said so.
+    /// Unreadable records are not indexed; the proposer has already reported them.
     pub(crate) fn index_records(&mut self, index: &IndexRecords) -> Result<(), KvError> {
         let id = index.partition;
         if self.streams.pending(id.topic, id.index) != Some(index.from) || index.to <= index.from {

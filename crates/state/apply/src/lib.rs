@@ -1,4 +1,4 @@
-//! Apply: one committed entry after the other changes the state, and nothing else does.
+//! Apply: committed entries change the state in order, and nothing else changes it.
 //!
 //! Deterministic: given the same entries from the same state, every member decides alike. No clock, no randomness, no
 //! disk, no order of a hash map influences it. `digest` is how that is tested.

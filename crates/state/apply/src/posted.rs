@@ -1,4 +1,4 @@
-//! What readers see of a shard's state.
+//! The part of a shard's state that readers share.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -82,7 +82,7 @@ impl Posted {
         self.groups.read().unstable(group)
     }
 
-    /// Looks at the transactional ids. Apply waits while `look` runs: keep it short.
+    /// Calls `look` with the transactional ids. Apply is blocked meanwhile, so keep it short.
     pub fn look_at_transactions<T>(&self, look: impl FnOnce(&Transactions) -> T) -> T {
         look(&self.transactions.read())
     }
@@ -92,22 +92,22 @@ impl Posted {
         &self.streams
     }
 
-    /// Every persistent subscription, by name, as its engine put it.
+    /// Every persistent subscription by name, as its engine stored it.
     pub fn subscriptions(&self) -> Vec<(String, Bytes)> {
         self.subscriptions.read().all().map(|(name, body)| (name.to_owned(), body.clone())).collect()
     }
 
-    /// What a share group has kept of a partition.
+    /// The stored state of a share group for one partition.
     pub fn share_partition(&self, group: &GroupId, partition: PartitionId) -> Option<SharePartitionState> {
         self.share_groups.read().partition(group, partition).cloned()
     }
 
-    /// What a share group has kept, by partition.
+    /// The stored state of a share group, by partition.
     pub fn share_group(&self, group: &GroupId) -> Option<SharePartitions> {
         self.share_groups.read().group(group).cloned()
     }
 
-    /// Every share group that has kept something.
+    /// Every share group with stored state.
     pub fn share_groups(&self) -> Vec<GroupId> {
         self.share_groups.read().groups().map(|(group, _)| group.clone()).collect()
     }
@@ -122,22 +122,22 @@ impl Posted {
         self.group_configs.read().groups().map(|(group, _)| group.clone()).collect()
     }
 
-    /// What is defined in SQL, and its changes.
+    /// Watches the SQL definitions.
     pub fn definitions(&self) -> watch::Receiver<Arc<Definitions>> {
         self.definitions.subscribe()
     }
 
-    /// How far a source has come; before its first step if it has taken none.
+    /// The progress of a source; step 0 if it has none yet.
     pub fn source_progress(&self, source: &str) -> Progress {
         self.sources.read().get(source).cloned().unwrap_or_default()
     }
 
-    /// Looks at the last steps of the log. Apply waits while `look` runs: keep it short.
+    /// Calls `look` with the recent steps of the log. Apply is blocked meanwhile, so keep it short.
     pub fn look_at_steps<T>(&self, look: impl FnOnce(&Steps) -> T) -> T {
         look(&self.steps.read())
     }
 
-    /// The last entry applied, and its changes.
+    /// Watches the LSN of the last applied entry.
     pub fn applied(&self) -> watch::Receiver<Lsn> {
         self.applied.subscribe()
     }
@@ -161,7 +161,7 @@ impl Posted {
     }
 }
 
-/// A term as Kafka's leader epoch, which has 31 bits: two thousand million elections.
+/// Converts a term to Kafka's leader epoch, whose 31 bits allow two billion elections.
 pub(crate) fn leader_epoch(term: Term) -> LeaderEpoch {
     LeaderEpoch(i32::try_from(term.0).unwrap_or(i32::MAX))
 }

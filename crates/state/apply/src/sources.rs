@@ -8,7 +8,7 @@ use daybook_types::TimestampMs;
 use crate::state::ShardState;
 
 impl ShardState {
-    /// Everything that could refuse a record is looked at first: after that nothing but a stream can refuse, and only its own events.
+    /// All checks that could refuse a record run first. After that, only a stream can refuse, and only its own events.
     pub(crate) fn advance_source(
         &mut self,
         at: EntryId,
@@ -24,7 +24,7 @@ impl ShardState {
             return Ok(Err(refusal.into()));
         }
         for append in &advance.batches {
-            // Without a producer's sequence, a batch that the door made is never refused.
+            // A batch built by the server has no producer sequence, so it is never refused.
             if let Err(refusal) = self.append(at, time, append)? {
                 tracing::error!(source = advance.source, %refusal, "a source's records were refused");
             }

@@ -1,4 +1,4 @@
-//! The writer: one match, committed command → the states.
+//! Dispatches each committed command to the state it changes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -33,27 +33,27 @@ pub struct ShardState {
     rules_max: RulesVersion,
 }
 
-/// What is counted over the whole shard.
+/// Shard-wide counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counters {
     pub next_producer_id: i64,
 }
 
-/// What the next checkpoint must look at.
+/// The state changed since the last checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Changed {
     pub topics: BTreeSet<TopicId>,
-    /// What isn't a topic and has other configs.
+    /// Non-topic resources whose configs changed.
     pub configs: BTreeSet<ConfigResource>,
     pub partitions: BTreeSet<PartitionId>,
-    /// Deleted, with what a checkpoint may hold for them.
+    /// Deleted partitions, with the keys that a checkpoint may hold for them.
     pub removed: BTreeMap<PartitionId, Removed>,
     pub definitions: BTreeSet<String>,
-    /// The partitions whose ends or transactions the entry at hand changed; some more than once.
+    /// Partitions whose ends or transactions the current entry changed; may contain duplicates.
     pub step: Vec<PartitionId>,
 }
 
-/// What a checkpoint may hold of a partition that was deleted.
+/// The keys that a checkpoint may hold for a deleted partition.
 #[derive(Debug)]
 pub(crate) struct Removed {
     pub producers: Vec<ProducerId>,
@@ -109,7 +109,7 @@ impl ShardState {
         }
     }
 
-    /// What readers share.
+    /// The state shared with readers.
     pub fn posted(&self) -> Arc<Posted> {
         Arc::clone(&self.posted)
     }
@@ -216,7 +216,7 @@ impl ShardState {
         })
     }
 
-    /// Remembers how the entry left the partitions that it changed.
+    /// Records the new cuts of the partitions that the entry changed.
     fn note_step(&mut self, lsn: Lsn, time: TimestampMs) {
         self.changed.step.sort_unstable();
         self.changed.step.dedup();
@@ -260,7 +260,7 @@ impl ShardState {
         match partition.append(&append.batch, circumstances) {
             Ok((appended, _)) => {
                 self.changed.append(id);
-                // Where the index is being built, what comes later waits for what came before.
+                // While the index is being built, new records are indexed after the earlier ones.
                 if self.streams.pending(id.topic, id.index).is_none() {
                     let base = appended.base_offset;
                     self.streams.post(&[PostedBatch { topic: id.topic, partition: id.index, base, facts: &facts }])?;

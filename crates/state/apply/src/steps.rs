@@ -1,15 +1,15 @@
-//! The last steps of the log: which partitions each entry changed, and how far they were after it.
+//! The recent steps of the log: which partitions each entry changed, and their ends afterwards.
 //!
-//! For whoever reads the state as of an LSN, and all partitions at the same one. Nothing is kept a record; an entry costs a few
-//! words for each partition it changed. Bounded: the oldest steps are forgotten. Not part of the state: after a restart it begins
-//! with the checkpoint.
+//! Used to read all partitions as of one LSN. Nothing is stored per record; an entry costs a few words per changed
+//! partition. The oldest steps are dropped to bound memory. This is not replicated state: after a restart, the history
+//! begins at the checkpoint.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use daybook_partition::PartitionCut;
 use daybook_types::{Lsn, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
-/// Entries that are remembered: seconds of the heaviest load, days of little.
+/// Maximum entries in the history: seconds under the heaviest load, days under light load.
 pub const STEPS_MAX: usize = 131_072;
 /// Changes of partitions that are remembered over all steps.
 const CHANGES_MAX: usize = 262_144;
@@ -17,7 +17,7 @@ const CHANGES_MAX: usize = 262_144;
 /// Partitions at one LSN.
 pub type Cuts = BTreeMap<PartitionId, PartitionCut>;
 
-/// How an entry left the partitions that it changed.
+/// The new cuts of the partitions that an entry changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepChanges {
     pub lsn: Lsn,
@@ -25,10 +25,10 @@ pub struct StepChanges {
     pub partitions: Vec<(PartitionId, PartitionCut)>,
 }
 
-/// What is remembered.
+/// The retained history.
 #[derive(Debug)]
 pub struct Steps {
-    /// The oldest LSN as of which partitions can be told.
+    /// The oldest LSN for which cuts are available.
     from: Lsn,
     /// The time of the last entry that changed a partition at or before `from`; none if that isn't known.
     from_time: TimestampMs,
@@ -46,21 +46,21 @@ pub struct Steps {
 struct Step {
     lsn: Lsn,
     time: TimestampMs,
-    /// How many of `changed` are its own.
+    /// Number of items in `changed` that belong to this step.
     changes: u32,
 }
 
 /// A partition's cuts.
 #[derive(Debug, Default)]
 struct History {
-    /// At `Steps::from`; none: it wasn't there yet.
+    /// The cut at `Steps::from`; `None` if the partition did not exist yet.
     before: Option<PartitionCut>,
-    /// After it, by the LSNs that changed them.
+    /// Later cuts, by LSN.
     after: VecDeque<(Lsn, PartitionCut)>,
 }
 
 impl Steps {
-    /// Knows nothing before `from`, at which `partitions` are as told.
+    /// Starts the history at `from` with the given cuts.
     pub(crate) fn new(from: Lsn, partitions: impl Iterator<Item = (PartitionId, PartitionCut)>) -> Self {
         let history = |cut| History { before: Some(cut), after: VecDeque::new() };
         Self {
@@ -80,7 +80,7 @@ impl Steps {
         self
     }
 
-    /// Notes how an entry left the partitions that it changed, each named once.
+    /// Records the new cuts of the partitions that an entry changed. Each partition must appear once.
     pub(crate) fn note(
         &mut self,
         lsn: Lsn,
@@ -102,12 +102,12 @@ impl Steps {
         }
     }
 
-    /// The partition is gone: from now on no cut has it, not even an earlier one.
+    /// Removes a deleted partition from all cuts, including earlier ones.
     pub(crate) fn forget(&mut self, partition: PartitionId) {
         self.partitions.remove(&partition);
     }
 
-    /// The oldest and the latest LSN as of which partitions can be told.
+    /// The oldest and the latest LSN for which cuts are available.
     pub fn range(&self) -> (Lsn, Lsn) {
         (self.from, self.to)
     }
@@ -132,7 +132,7 @@ impl Steps {
         Some(cuts)
     }
 
-    /// What changed in `topics` after `after`, one for every LSN at which something did, ascending, `max` at most.
+    /// Changes to `topics` after `after`, one item per LSN in ascending order, at most `max`.
     pub fn changes_after(&self, after: Lsn, topics: &[TopicId], max: usize) -> Vec<StepChanges> {
         let mut found: BTreeMap<Lsn, Vec<(PartitionId, PartitionCut)>> = BTreeMap::new();
         for (id, history) in topics.iter().flat_map(|topic| self.of_topic(*topic)) {
@@ -161,7 +161,7 @@ impl Steps {
 
     /// The latest LSN whose entries were all proposed at `time` or before. `None` if that is no longer known.
     pub fn lsn_at_time(&self, time: TimestampMs) -> Option<Lsn> {
-        // Clocks may have gone back: what comes after a later entry is later.
+        // The clock may have moved backwards, so stop at the first entry that is later than `time`.
         match self.steps.iter().position(|step| step.time > time) {
             None => Some(self.to),
             Some(0) if self.from_time == TimestampMs::NONE || self.from_time > time => None,
@@ -178,7 +178,7 @@ impl Steps {
         let Some(step) = self.steps.pop_front() else { return };
         (self.from, self.from_time) = (step.lsn, step.time);
         for id in self.changed.drain(..step.changes as usize) {
-            // A partition that was deleted has no history, or that of a later life.
+            // A deleted partition has no history, or that of a recreated partition.
             let Some(history) = self.partitions.get_mut(&id) else { continue };
             while history.after.front().is_some_and(|(lsn, _)| *lsn <= step.lsn) {
                 history.before = history.after.pop_front().map(|(_, cut)| cut);

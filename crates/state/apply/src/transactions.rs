@@ -139,7 +139,8 @@ impl ShardState {
         Ok(())
     }
 
-    /// Markers into all partitions, offsets into all groups, seen at one moment; then whoever waits is woken.
+    /// Writes markers to all partitions and offsets to all groups, makes them visible atomically, then wakes waiting
+    /// readers.
     fn end_if(&mut self, at: EntryId, time: TimestampMs, ending: Option<Ending>) {
         let Some(Ending { producer, epoch, commits, partitions, groups }) = ending else { return };
         let mut ends = Vec::with_capacity(partitions.len());
@@ -150,7 +151,7 @@ impl ShardState {
             ends.push(partition.end_transaction(producer, epoch, commits, circumstances(at, time, &topic)));
             self.changed.append(*id);
         }
-        // Held until the partitions are shown, and they until all of them are.
+        // Held until the markers are visible in all partitions.
         let mut of_groups = self.posted.groups.write();
         of_groups.end_transaction(producer, &groups, commits);
         show(&ends);
@@ -160,7 +161,7 @@ impl ShardState {
         }
     }
 
-    /// Events must not be seen before they are committed, and the index of streams has no place for what isn't.
+    /// Events must not be visible before they are committed, and the stream index cannot hold uncommitted events.
     fn check_may_join(&self, partition: PartitionId) -> Result<(), TransactionRefusal> {
         match self.posted.catalog.read().topic_by_id(partition.topic) {
             Some(topic) if topic.settings.streams => Err(TransactionRefusal::EventTopic { partition }),

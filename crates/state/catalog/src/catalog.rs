@@ -11,15 +11,16 @@ use daybook_types::{TopicId, TopicName};
 use crate::dynamic_configs::DynamicConfigs;
 use crate::{Topic, TopicSettings};
 
-/// Topics by name and by id, and the configs of everything else. Cheap to clone a little at a time: topics are shared.
+/// Topics by name and by id, and the configs of other resources. Clones share the topics.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     by_name: BTreeMap<TopicName, Arc<Topic>>,
     by_id: HashMap<TopicId, Arc<Topic>>,
-    /// How often a topic came, went or grew since the shard was opened. Neither kept nor part of any decision of apply.
+    /// How often a topic was created, deleted or extended since the shard was opened. Not persisted, and not used by
+    /// apply.
     changes: u64,
     dynamic_configs: Arc<DynamicConfigs>,
-    /// What topics have that don't say otherwise, by the names of a broker's configs.
+    /// Defaults for topics, by broker config name.
     topic_defaults: Arc<BTreeMap<String, String>>,
 }
 
@@ -37,7 +38,7 @@ impl Catalog {
         self.by_name.values()
     }
 
-    /// Equal as long as no topic comes, goes or grows: for those who look again and again.
+    /// Changes only when a topic is created, deleted or extended. For callers that poll.
     pub fn changes(&self) -> u64 {
         self.changes
     }
@@ -47,18 +48,19 @@ impl Catalog {
         &self.dynamic_configs
     }
 
-    /// Puts a topic as a checkpoint kept it.
+    /// Restores a topic from a checkpoint.
     pub fn restore(&mut self, topic: Topic) {
         self.put(topic);
     }
 
-    /// Puts the configs of what isn't a topic as a checkpoint kept them; before the topics, whose defaults are among them.
+    /// Restores non-topic configs from a checkpoint. Call before restoring topics, because these include topic
+    /// defaults.
     pub fn restore_configs(&mut self, configs: DynamicConfigs) {
         self.topic_defaults = Arc::new(configs.of_all_brokers());
         self.dynamic_configs = Arc::new(configs);
     }
 
-    /// Changes the configs of what isn't a topic. What topics have by default may change with it, at once for all of them.
+    /// Changes the configs of a non-topic resource. Changed topic defaults apply to all topics immediately.
     pub fn alter_other_configs(&mut self, command: &AlterConfigs) -> Result<(), ConfigsRefusal> {
         Arc::make_mut(&mut self.dynamic_configs).alter(command)?;
         let defaults = self.dynamic_configs.of_all_brokers();
@@ -88,7 +90,7 @@ impl Catalog {
         Ok(topic)
     }
 
-    /// A topic that is part of an open transaction can't become an event topic: what isn't committed must not be indexed.
+    /// A topic in an open transaction cannot become an event topic, because uncommitted records must not be indexed.
     pub fn alter_configs(
         &mut self,
         command: &AlterTopicConfigs,

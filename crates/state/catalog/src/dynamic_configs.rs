@@ -1,5 +1,5 @@
-//! The configs of what is neither a topic nor a group: brokers, subscriptions of client metrics, and the quotas of clients. What a name or a
-//! value means, only those who set and read it know, but for what brokers are told about all topics.
+//! The configs of brokers, client metrics subscriptions and client quotas. They are opaque here, except for the broker
+//! configs that set topic defaults.
 //!
 //! Invariant: a resource is here exactly as long as it has a config.
 
@@ -12,7 +12,7 @@ use daybook_command::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind
 use crate::topic::{read_configs, write_configs};
 
 const FORMAT_VERSION: u8 = 1;
-/// Quotas are as many as somebody configures; this keeps a runaway script from filling memory.
+/// Keeps a faulty script from filling memory with quotas.
 const RESOURCES_MAX: usize = 100_000;
 const CONFIGS_PER_RESOURCE_MAX: usize = 1_000;
 
@@ -64,8 +64,8 @@ impl DynamicConfigs {
         Ok(())
     }
 
-    /// What brokers were told: that of single ones over that of all. State is the same on every member, so it can't know which of
-    /// them it is on; where several brokers were told different things, the last by name has its way.
+    /// The merged broker configs; per-broker values override cluster-wide ones. State must be identical on every
+    /// member, so it cannot depend on the local broker. If brokers have different values, the last by name wins.
     pub(crate) fn of_all_brokers(&self) -> BTreeMap<String, String> {
         // The empty name, which stands for all brokers, sorts before every other.
         self.of_kind(ResourceKind::Broker)
@@ -74,13 +74,13 @@ impl DynamicConfigs {
             .collect()
     }
 
-    /// As a checkpoint keeps it; none if the resource has no config.
+    /// Encodes the configs for a checkpoint; `None` if the resource has none.
     pub fn encode(&self, resource: &ConfigResource) -> Option<Bytes> {
         let configs = self.resources.get(resource)?;
         Some(daybook_codec::encode(FORMAT_VERSION, |out| write_configs(out, configs)))
     }
 
-    /// Takes what [`Self::encode`] made.
+    /// Restores the output of [`Self::encode`].
     pub fn restore(&mut self, resource: ConfigResource, bytes: Bytes) -> Result<(), DecodeError> {
         let configs = daybook_codec::decode(bytes, FORMAT_VERSION, read_configs)?;
         if configs.is_empty() {

@@ -1,4 +1,4 @@
-//! Topics and their configs: what exists, under which name and id; and the configs of what isn't a topic. Pure; changed only by commands.
+//! Topics with their names, ids and configs, and the configs of other resources. Pure; changed only by commands.
 //!
 //! Invariants: a name and an id each belong to at most one topic; a topic's partition count only grows.
 

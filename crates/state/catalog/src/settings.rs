@@ -1,10 +1,10 @@
-//! A topic's configs as the values the log works with.
+//! A topic's configs as typed values.
 
 use std::collections::BTreeMap;
 
 use crate::topic_config::definition;
 
-/// Whose clock a record's timestamp is.
+/// The source of a record's timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampKind {
     /// The producer's.
@@ -13,7 +13,7 @@ pub enum TimestampKind {
     LogAppendTime,
 }
 
-/// Which limits of retention a topic has of its own, rather than by default.
+/// Which retention limits are set on the topic itself rather than inherited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RetentionIsOwn {
     pub ms: bool,
@@ -40,19 +40,19 @@ pub struct TopicSettings {
     pub retention_bytes: i64,
     /// Whether they were set for this topic itself.
     pub retention_is_own: RetentionIsOwn,
-    /// How long a tombstone stays after it was first compacted over.
+    /// How long a tombstone is kept after its first compaction.
     pub delete_retention_ms: i64,
     pub min_compaction_lag_ms: i64,
     pub max_compaction_lag_ms: i64,
-    /// Share of bytes never compacted from which on it is worth it.
+    /// Minimum fraction of uncompacted bytes that triggers compaction.
     pub min_cleanable_dirty_ratio: f64,
     /// Every key is a stream.
     pub streams: bool,
 }
 
 impl TopicSettings {
-    /// A topic's own `configs` over what brokers were told, `of_brokers`, by their names for it. Values were checked when they were
-    /// set; one that can't be read all the same counts as not set.
+    /// Applies a topic's `configs` over the defaults in `of_brokers`, which use broker config names. Values were
+    /// validated when set; one that still cannot be parsed counts as unset.
     pub fn of(configs: &BTreeMap<String, String>, of_brokers: &BTreeMap<String, String>) -> Self {
         let set = |name: &str| {
             let of_broker = || definition(name).and_then(|definition| of_brokers.get(definition.synonym));
@@ -94,22 +94,24 @@ impl TopicSettings {
             min_compaction_lag_ms: number("min.compaction.lag.ms"),
             max_compaction_lag_ms: number("max.compaction.lag.ms"),
             min_cleanable_dirty_ratio: fraction("min.cleanable.dirty.ratio"),
-            // A topic's own alone: the index of streams is looked after when a topic is changed.
+            // Not inherited from brokers, because the stream index is updated only when the topic itself changes.
             streams: configs.get("daybook.streams").is_some_and(|value| value.trim().eq_ignore_ascii_case("true")),
         }
     }
 
-    /// Whether only the latest record of each key is kept. What an event topic keeps is its streams' affair.
+    /// Whether only the latest record of each key is kept. In an event topic, the stream settings decide instead.
     pub fn is_compacted(&self) -> bool {
         self.cleanup_compact && !self.streams
     }
 
-    /// The age at which a segment is closed: a record that must not wait longer for its compaction must not wait for its segment either.
+    /// The age at which a segment is closed. Also bounded by the maximum compaction lag, since only closed segments are
+    /// compacted.
     pub fn segment_ms_max(&self) -> i64 {
         if self.is_compacted() { self.segment_ms.min(self.max_compaction_lag_ms) } else { self.segment_ms }
     }
 
-    /// The age at which records go, if they do by age. An event topic is a store: there it takes a limit of its own, not a default.
+    /// The age at which records are deleted, if any. An event topic is a store, so only a limit set on the topic itself
+    /// applies.
     pub fn retention_ms_limit(&self) -> Option<i64> {
         let applies = self.cleanup_delete && (!self.streams || self.retention_is_own.ms);
         Some(self.retention_ms).filter(|limit| applies && *limit >= 0)

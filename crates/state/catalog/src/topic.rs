@@ -1,4 +1,4 @@
-//! One topic, and how a checkpoint keeps it.
+//! A topic and its checkpoint encoding.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct Topic {
     pub partitions: i32,
     /// Only what differs from the defaults.
     pub configs: BTreeMap<String, String>,
-    /// What the configs amount to, with what brokers were told for all topics.
+    /// The effective settings, including defaults from broker configs.
     pub settings: TopicSettings,
 }
 

@@ -19,14 +19,14 @@ pub enum ConfigKind {
 #[derive(Clone, Copy, Debug)]
 pub enum Accepts {
     Boolean,
-    /// Whole numbers from the first to the last, both legal.
+    /// Integers in an inclusive range.
     Whole(i64, i64),
-    /// Fractions from the first to the last, both legal.
+    /// Fractions in an inclusive range.
     Fraction(f64, f64),
     OneOf(&'static [&'static str]),
     /// A comma-separated list of these, perhaps empty.
     SomeOf(&'static [&'static str]),
-    /// -1, or whole numbers from the first to the last.
+    /// -1, or integers in an inclusive range.
     WholeOrNone(i64, i64),
     /// `*`, or a list of `partition:broker`.
     Replicas,
@@ -44,7 +44,7 @@ pub struct Definition {
     /// The broker config that Kafka names as this one's default.
     pub synonym: &'static str,
     pub documentation: &'static str,
-    /// Whether this node acts on it; else it is kept and shown.
+    /// Whether the config has an effect; otherwise it is only stored and reported.
     pub has_effect: bool,
 }
 
@@ -73,7 +73,7 @@ pub fn check(name: &str, value: &str) -> Result<(), ConfigRefusal> {
     check_value(definition, value)
 }
 
-/// Whether a topic's configs go together.
+/// Checks that a topic's configs are consistent with each other.
 pub fn check_together(configs: &BTreeMap<String, String>) -> Result<(), ConfigRefusal> {
     let number = |name: &str| {
         let default = definition(name).map_or("", |definition| definition.default);

@@ -1,14 +1,14 @@
-//! The configs of groups, of whatever kind: by name, what was set. What a config means, its user knows.
+//! The configs of groups of any type. Their values are not interpreted here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_command::{AlterGroupConfigs, GroupConfigsRefusal};
 use daybook_types::GroupId;
 
-/// The most groups that have configs.
+/// Maximum number of groups with configs.
 const GROUPS_MAX: usize = 10_000;
 
-/// What was set for one group.
+/// The configs set for one group.
 pub type ConfigsOfGroup = BTreeMap<String, String>;
 
 /// Invariant: no group with nothing set.
@@ -28,7 +28,7 @@ impl GroupConfigs {
         self.groups.iter()
     }
 
-    /// As a checkpoint kept it.
+    /// Restores a value from a checkpoint.
     pub fn restore(&mut self, group: GroupId, configs: ConfigsOfGroup) {
         self.groups.insert(group, configs);
     }

@@ -7,7 +7,7 @@ use daybook_types::{GroupId, PartitionId, TimestampMs, TopicId};
 
 use crate::pending::Pending;
 
-/// What one group has committed.
+/// The committed offsets of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupOffsets {
     /// `consumer`, `connect`, …; empty while only commits without membership came.
@@ -22,7 +22,7 @@ pub struct Groups {
     pub(crate) pending: Pending,
 }
 
-/// An offset that a checkpoint has yet to keep, or to drop (`None`).
+/// An offset for the next checkpoint to store, or to delete (`None`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub group: GroupId,
@@ -41,14 +41,14 @@ impl Groups {
         self.groups.iter()
     }
 
-    /// Puts an offset as a checkpoint kept it.
+    /// Restores an offset from a checkpoint.
     pub fn restore(&mut self, group: GroupId, partition: PartitionId, offset: CommittedOffset, protocol_type: String) {
         let group = self.groups.entry(group).or_default();
         group.protocol_type = protocol_type;
         group.offsets.insert(partition, offset);
     }
 
-    /// Keeps the offsets of partitions that `exists`; one of a topic deleted meanwhile is dropped.
+    /// Stores the offsets of partitions for which `exists` is true; offsets of deleted topics are dropped.
     pub fn commit(&mut self, command: &CommitOffsets, time: TimestampMs, exists: impl Fn(PartitionId) -> bool) {
         for asked in command.offsets.iter().filter(|asked| exists(asked.partition)) {
             self.pending.supersede(&command.group, asked.partition, None);
@@ -82,7 +82,7 @@ impl Groups {
         Ok(())
     }
 
-    /// The topic is deleted: what was committed for it goes too.
+    /// Removes the committed offsets of a deleted topic.
     pub fn forget_topic(&mut self, topic: TopicId) {
         self.drop_offsets(|_, partition| partition.topic == topic);
         self.pending.forget_topic(topic);

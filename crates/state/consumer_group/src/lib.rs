@@ -1,4 +1,5 @@
-//! What consumer groups have committed, and the configs of groups of any kind. Membership is not here: it is soft state of the group coordinator.
+//! Committed offsets of consumer groups, and the configs of groups of any type. Membership is soft state of the group
+//! coordinator.
 //!
 //! Share groups and persistent subscriptions store their progress here as well.
 //!

@@ -1,7 +1,7 @@
 //! Offsets that open transactions will commit (KIP-98, KIP-447).
 //!
-//! While one waits, what is committed for its partition is unstable: nobody knows yet where the group goes on. At the end of the
-//! transaction it counts, unless something was committed for the same partition after it was written.
+//! While an offset is pending, the committed offset of its partition is unstable. The pending offset takes effect when
+//! the transaction commits, unless another offset was committed for the partition after it was written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +17,11 @@ pub struct PendingOffset {
     pub protocol_type: String,
     /// The entry that wrote it.
     pub written_at: Lsn,
-    /// Something was committed after it was written: it is not to count.
+    /// A later commit replaced this offset, so it must not take effect.
     pub superseded: bool,
 }
 
-/// A pending offset that a checkpoint has yet to keep, or to drop (`None`).
+/// A pending offset for the next checkpoint to store, or to delete (`None`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingChange {
     pub group: GroupId,
@@ -56,7 +56,7 @@ impl Groups {
         }
     }
 
-    /// The transaction ended: what it wrote for these groups counts, or is forgotten.
+    /// Commits or discards the transaction's pending offsets for these groups.
     pub fn end_transaction(&mut self, producer: ProducerId, groups: &BTreeSet<GroupId>, commits: bool) {
         for group in groups {
             for (partition, pending) in self.pending.take(group, producer) {
@@ -81,7 +81,7 @@ impl Groups {
         })
     }
 
-    /// Puts a pending offset as a checkpoint kept it.
+    /// Restores a pending offset from a checkpoint.
     pub fn restore_pending(
         &mut self,
         group: GroupId,
@@ -119,8 +119,8 @@ impl Pending {
         taken
     }
 
-    /// Something is committed for the partition now: what was written before doesn't count any more. `before`: only what was
-    /// written earlier than that.
+    /// Marks the partition's pending offsets as superseded by a new commit. With `before`, only those written before
+    /// that LSN.
     pub(crate) fn supersede(&mut self, group: &GroupId, partition: PartitionId, before: Option<Lsn>) {
         let Some(pending) = self.groups.get_mut(group) else { return };
         let of_partition = (partition, ProducerId(i64::MIN))..=(partition, ProducerId(i64::MAX));
@@ -144,7 +144,7 @@ impl Pending {
         self.drop_where(|_, partition, _| partition.topic == topic, |_, _| {}, None);
     }
 
-    /// `only`: looks at that group alone.
+    /// `only` restricts the search to one group.
     fn drop_where(
         &mut self,
         goes: impl Fn(&GroupId, PartitionId, ProducerId) -> bool,

@@ -1,7 +1,8 @@
-//! What share groups (KIP-932) have kept: how far each has come in each partition, and what of its window was settled or
-//! delivered before. Members, sessions and acquisition locks are not here: they are soft state of the engine.
+//! The durable state of share groups (KIP-932): the start offset in each partition, and which later records were
+//! settled or delivered. Members, sessions and acquisition locks are soft state of the engine.
 //!
-//! Invariants: a group exists while it has kept at least one partition; within one state epoch a start offset never falls.
+//! Invariants: a group exists while it has state for at least one partition; within one state epoch a start offset
+//! never decreases.
 
 pub(crate) mod stored;
 
@@ -10,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use daybook_command::{DeleteShareState, PutSharePartition, SharePartitionState, ShareRefusal};
 use daybook_types::{GroupId, PartitionId, TopicId};
 
-/// What one group has kept, by partition.
+/// The stored state of one group, by partition.
 pub type SharePartitions = BTreeMap<PartitionId, SharePartitionState>;
 
 #[derive(Debug, Default)]
@@ -19,7 +20,7 @@ pub struct ShareGroups {
     changed: BTreeSet<(GroupId, PartitionId)>,
 }
 
-/// A state that a checkpoint has yet to keep, or to drop (`None`).
+/// A state for the next checkpoint to store, or to delete (`None`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareChange {
     pub group: GroupId,
@@ -41,12 +42,12 @@ impl ShareGroups {
         self.groups.iter()
     }
 
-    /// As a checkpoint kept it.
+    /// Restores a value from a checkpoint.
     pub fn restore(&mut self, group: GroupId, partition: PartitionId, state: SharePartitionState) {
         self.groups.entry(group).or_default().insert(partition, state);
     }
 
-    /// Keeps a state, unless another one than the writer thinks is kept.
+    /// Stores a state if the current state epoch is the one the writer expects.
     pub fn put(&mut self, put: &PutSharePartition, exists: impl Fn(PartitionId) -> bool) -> Result<(), ShareRefusal> {
         let PutSharePartition { group, partition, only_if, state } = put;
         if !exists(*partition) {
@@ -75,7 +76,7 @@ impl ShareGroups {
         Ok(())
     }
 
-    /// The topic is deleted: what was kept for it goes too.
+    /// Removes the state of a deleted topic.
     pub fn forget_topic(&mut self, topic: TopicId) {
         self.drop_states(|_, partition| partition.topic == topic);
     }

@@ -1,4 +1,4 @@
-//! How a checkpoint keeps a committed offset, one that waits for the end of its transaction, and a group's configs.
+//! The checkpoint encoding of committed offsets, pending offsets and group configs.
 
 use bytes::Bytes;
 use daybook_codec::DecodeError;
@@ -44,7 +44,7 @@ pub fn decode_configs(bytes: Bytes) -> Result<ConfigsOfGroup, DecodeError> {
     })
 }
 
-/// A pending offset: when it was written and whether it still counts, then as a committed one.
+/// Encodes a pending offset: its LSN, whether it is superseded, then the fields of a committed offset.
 pub fn encode_pending(pending: &PendingOffset) -> Bytes {
     daybook_codec::encode(FORMAT_VERSION, |out| {
         out.u64(pending.written_at.0);

@@ -1,4 +1,4 @@
-//! Persistent subscriptions: their names, and what their engine wants kept of each. What it means, only the engine knows.
+//! Persistent subscriptions: their names, and data that only their engine interprets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ impl Subscriptions {
             (SubscriptionMustBe::Known, false) => return Err(SubscriptionRefusal::Unknown),
             _ => {}
         }
-        // Copied: the body is a slice of an entry, which must not be held for so little.
+        // Copy the body, so that a small slice does not keep the whole entry in memory.
         self.bodies.insert(put.name.clone(), Bytes::copy_from_slice(&put.body));
         self.changed.insert(put.name.clone());
         Ok(())
@@ -32,7 +32,7 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// As a checkpoint kept it.
+    /// Restores a value from a checkpoint.
     pub fn restore(&mut self, name: String, body: Bytes) {
         self.bodies.insert(name, body);
     }

@@ -14,9 +14,9 @@ pub struct Definition {
     pub name: String,
     /// The statement that made it.
     pub text: String,
-    /// Names of the definitions it is made of.
+    /// Names of the definitions it depends on.
     pub uses: Vec<String>,
-    /// The entry that made it. With the name it tells one definition from a later one of the same name.
+    /// The entry that created the definition. Distinguishes it from a later one with the same name.
     pub created: Lsn,
     pub created_at: TimestampMs,
     /// The entry that last changed its text; `created` if none did.

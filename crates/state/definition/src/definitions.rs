@@ -1,4 +1,4 @@
-//! All definitions, and what may become of them.
+//! All definitions and the operations on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use daybook_types::{Lsn, TimestampMs};
 
 use crate::Definition;
 
-/// Far more than anyone looks through; each is a text in memory.
+/// Far above practical use; each definition is held in memory.
 pub const DEFINITIONS_MAX: usize = 10_000;
 
 /// Definitions by name.
@@ -32,7 +32,7 @@ impl Definitions {
         self.all().filter(move |definition| definition.kind == kind)
     }
 
-    /// Those that are made of `name` directly.
+    /// The definitions that depend directly on `name`.
     pub fn users<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Definition>> {
         self.all().filter(move |definition| definition.uses.iter().any(|used| used == name))
     }
@@ -70,7 +70,7 @@ impl Definitions {
         Ok(())
     }
 
-    /// Returns the names of all that went, ascending.
+    /// Returns the names of all dropped definitions, in ascending order.
     pub fn drop(&mut self, drop: &DropDefinition) -> Result<Vec<String>, DefinitionRefusal> {
         let DropDefinition { kind, name, cascade } = drop;
         self.find(*kind, name)?;
@@ -83,7 +83,7 @@ impl Definitions {
         Ok(gone.into_iter().collect())
     }
 
-    /// As a checkpoint kept it.
+    /// Restores a value from a checkpoint.
     pub fn restore(&mut self, definition: Definition) {
         self.by_name.insert(definition.name.clone(), Arc::new(definition));
     }
@@ -105,7 +105,7 @@ impl Definitions {
         }
     }
 
-    /// Everything that is made of `name`, directly or not.
+    /// The definitions that depend on `name`, directly or indirectly.
     fn dependents(&self, name: &str) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
         let mut ahead = vec![name.to_owned()];

@@ -1,8 +1,8 @@
-//! What people have defined in SQL: tables and views, each as the text that made it. What a text means, only the SQL engine knows.
+//! SQL definitions, each stored as the statement that created it. Only the SQL engine interprets the text.
 //!
 //! The progress of a source is stored here as well, for as long as the source is defined.
 //!
-//! Invariants: a name is taken once; what a definition uses exists; nothing is made of itself, however indirectly.
+//! Invariants: names are unique, every dependency exists, and dependencies have no cycles.
 
 mod definition;
 mod definitions;

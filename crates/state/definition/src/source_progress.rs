@@ -1,6 +1,7 @@
-//! How far each source has come: its steps by number, and with the last one what its engine wants kept. What that means, only the engine knows.
+//! The progress of each source: its last step number, and data that only its engine interprets.
 //!
-//! Invariant: steps are taken in order, each once. That makes a source's records exactly-once: they stand in the command of their step.
+//! Invariant: steps are applied in order, each once. A step's command contains its records, so they are written exactly
+//! once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use daybook_command::AdvanceRefusal;
 
 const FORMAT_VERSION: u8 = 1;
 
-/// Where a source stands.
+/// The progress of a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// 0: before the first.
@@ -39,9 +40,9 @@ impl SourceProgress {
         Ok(())
     }
 
-    /// Takes the step that was checked.
+    /// Applies a step that was checked.
     pub fn advance(&mut self, source: &str, step: u64, body: &Bytes) {
-        // Copied: the body is a slice of an entry, which must not be held for so little.
+        // Copy the body, so that a small slice does not keep the whole entry in memory.
         let progress = Progress { step, body: Bytes::copy_from_slice(body) };
         self.by_name.insert(source.to_owned(), progress);
         self.changed.insert(source.to_owned());
@@ -53,7 +54,7 @@ impl SourceProgress {
         }
     }
 
-    /// As a checkpoint kept it.
+    /// Restores a value from a checkpoint.
     pub fn restore(&mut self, source: String, progress: Progress) {
         self.by_name.insert(source, progress);
     }

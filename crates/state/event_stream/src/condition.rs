@@ -1,7 +1,7 @@
-//! Which events match a query of types and tags: by the positions that the index keeps for each term.
+//! Finds the events that match a query of types and tags, using the indexed positions of each term.
 //!
-//! A term is a 64-bit hash of a type or a tag. Two that share one are taken for one: an append's condition may then be refused without
-//! need, which is legal and as unlikely as it is; reads look at the event itself.
+//! A term is a 64-bit hash of a type or tag. A hash collision can cause an unnecessary refusal of a conditional append,
+//! which is allowed and very unlikely. Reads check the event itself.
 
 use daybook_command::{AppendCondition, TermQuery};
 use daybook_kv::KvError;
@@ -25,7 +25,7 @@ pub(crate) fn tag_term(tag: &[u8]) -> u64 {
     xxh3_64_with_seed(tag, TAG_SEED)
 }
 
-/// Term of the id of an event of no stream.
+/// The term for the id of an event without a stream.
 pub(crate) fn id_term(id: u64) -> u64 {
     xxh3_64_with_seed(&id.to_le_bytes(), ID_SEED)
 }
@@ -81,7 +81,7 @@ impl StreamIndex {
         Ok(found)
     }
 
-    /// Position of an event of no stream by its id's hash.
+    /// Finds an event without a stream by the hash of its id.
     pub fn position_of_id(&self, id: u64) -> Result<Option<Position>, KvError> {
         let end = *self.end.borrow();
         Ok(self.term_positions(id_term(id), end, Order::Descending, 1)?.first().copied())
@@ -137,7 +137,7 @@ impl<'a> Cursor<'a> {
         if self.head.is_some_and(|head| !is_before(head)) {
             return Ok(self.head);
         }
-        // What the block has left may all lie before; then the index is asked anew.
+        // If the rest of the block is before the target, query the index again.
         if self.block.as_slice().last().is_none_or(|last| is_before(*last)) {
             self.block = Vec::new().into_iter();
             self.next = self.next.map(|next| if is_before(next) { to } else { next });
@@ -155,7 +155,7 @@ struct Matches<'a> {
     tags: Vec<Cursor<'a>>,
     types: Vec<Cursor<'a>>,
     order: Order,
-    /// Where the search goes on; `None`: it is over.
+    /// Where the search continues; `None` if it has finished.
     at: Option<Position>,
     /// For an item that matches everything.
     end: Position,
@@ -213,7 +213,7 @@ impl<'a> Matches<'a> {
         }
     }
 
-    /// Whether every tag stands at `at`.
+    /// Whether the event at `at` has every tag.
     fn agrees(&mut self, at: Position) -> Result<bool, KvError> {
         for cursor in &mut self.tags {
             if cursor.seek(at)? != Some(at) {

@@ -1,4 +1,5 @@
-//! May these events be appended to this stream? A pure function of the stream, what is expected of it, and the events' ids.
+//! Decides whether events may be appended to a stream. A pure function of the stream, the expected version and the
+//! event ids.
 //!
 //! The rules are written down in `docs/event-store.md`.
 
@@ -7,7 +8,7 @@ use daybook_types::StreamVersion;
 
 use crate::stored::Stream;
 
-/// Events at a stream's end among which a repeated append is looked for where the expectation names no version.
+/// Number of recent events searched for a repeated append when no exact version is expected.
 pub const IDEMPOTENCE_WINDOW: u64 = 512;
 
 /// What to do with an append to one stream.
@@ -15,14 +16,14 @@ pub const IDEMPOTENCE_WINDOW: u64 = 512;
 pub(crate) enum Verdict {
     /// Append; the first event gets this version.
     Take(StreamVersion),
-    /// All of it is there, from this version on.
+    /// All events already exist, starting at this version.
     Repeated(StreamVersion),
     PartlyRepeated,
     Conflict(ActualVersion),
     Tombstoned,
 }
 
-/// Where a repeat of the append would stand.
+/// Where the events would be if the append is a retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Repeat {
     /// From this version on.
@@ -31,8 +32,8 @@ enum Repeat {
     Anywhere,
 }
 
-/// `ids` are those of the events for this stream; none: it is only checked. `stored_ids` gives those of the stream's events with
-/// versions in a range, in their order.
+/// `ids` are the ids of the new events for this stream, and empty if it is only checked. `stored_ids` returns the ids
+/// of existing events in a version range, in order.
 pub(crate) fn judge<E>(
     stream: Option<&Stream>,
     expected: ExpectedVersion,
@@ -49,7 +50,7 @@ pub(crate) fn judge<E>(
     if ids.is_empty() {
         return Ok(if fits { Verdict::Take(next) } else { Verdict::Conflict(actual) });
     }
-    // What was deleted since can't be repeated: the same ids are new events.
+    // After a deletion, the same ids count as new events.
     let is_written = matches!(actual, ActualVersion::At(_));
     let repeat = match expected {
         ExpectedVersion::Any | ExpectedVersion::Exists => Some(Repeat::Anywhere),
@@ -72,7 +73,7 @@ pub(crate) fn judge<E>(
     })
 }
 
-/// Whether an append that expects this of a stream may be new. Nothing is appended to a stream that ended for ever.
+/// Whether the stream's state satisfies the expectation. A permanently deleted stream never does.
 pub(crate) fn fits(expected: ExpectedVersion, actual: ActualVersion) -> bool {
     match (expected, actual) {
         (_, ActualVersion::Tombstoned) => false,

@@ -1,4 +1,4 @@
-//! What was posted between two checkpoints: the part of the index that memory has, and how it is written down.
+//! The in-memory part of the index, with the events since the previous checkpoint, and its encoding.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use daybook_kv::{Op, Space};
@@ -9,7 +9,7 @@ use crate::stored::{Place, Stream, StreamId, put_place, put_signed, put_varint};
 use crate::topics::TopicNumber;
 
 pub(crate) const CHUNK_FORMAT_VERSION: u8 = 1;
-/// Values stay shorter than a page, which the store's engine survives torn.
+/// Values stay shorter than a page, so that the storage engine can recover from a torn write.
 const CHUNK_BYTES_MAX: usize = 3500;
 /// Bytes that one more item may take in a chunk.
 const ITEM_BYTES_MAX: usize = 40;
@@ -24,7 +24,7 @@ pub(crate) struct Run {
     pub count: u64,
 }
 
-/// A stream that was touched, and its events since then.
+/// A stream changed in this generation, and its new events.
 #[derive(Clone, Debug)]
 pub(crate) struct Touched {
     pub stream: Stream,
@@ -63,7 +63,7 @@ impl Generation {
         self.topics.get(&topic)?.get(name)
     }
 
-    /// Notes where the next event stands.
+    /// Records the location of the next event.
     pub fn push(
         &mut self,
         topic: TopicNumber,
@@ -98,7 +98,7 @@ impl Generation {
         ops
     }
 
-    /// Chunks of runs, cut where they grow long; each event with its version.
+    /// Writes the runs in chunks of bounded size, with the version of each event.
     fn write_positions(&self, ops: &mut Vec<Op>) {
         let mut chunk = Chunk::default();
         let mut before = None;
@@ -115,7 +115,7 @@ impl Generation {
                 }
                 let offset = Offset(run.offset.0 + done as i64);
                 let first = (position.0 - self.from.0) as usize;
-                // As many as surely fit; the count stands before them.
+                // The count precedes the versions, so take only as many as are certain to fit.
                 let fits = chunk.room() / VERSION_BYTES_MAX;
                 let count = (run.count - done).min(fits.max(1) as u64);
                 let out = &mut chunk.bytes;
@@ -171,7 +171,7 @@ fn write_term(term: u64, positions: &[Position], ops: &mut Vec<Op>) {
     chunk.close(Space::Terms, ops);
 }
 
-/// A value under way.
+/// A value being built.
 #[derive(Default)]
 struct Chunk {
     key: Bytes,

@@ -12,11 +12,11 @@ use crate::generation::{Generation, Touched, stream_key};
 use crate::stored::Stream;
 use crate::topics::{EventTopic, EventTopics, TopicNumber};
 
-/// An event's place in the store, seen from its position.
+/// The location of an event, looked up by position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Located {
     pub position: Position,
-    /// `None`: its topic is gone or no event topic any more.
+    /// `None` if the topic was deleted or is no longer an event topic.
     pub topic: Option<TopicId>,
     pub partition: PartitionIndex,
     pub offset: Offset,
@@ -46,7 +46,7 @@ pub struct StreamIndex {
 
 #[derive(Debug)]
 pub(crate) struct Memory {
-    /// What checkpoints are writing, oldest first.
+    /// The generations that checkpoints are writing, oldest first.
     pub frozen: Vec<Arc<Generation>>,
     pub active: Generation,
 }
@@ -80,12 +80,12 @@ impl StreamIndex {
         }
     }
 
-    /// Position after the last event, and its changes.
+    /// Watches the position after the last event.
     pub fn end(&self) -> watch::Receiver<Position> {
         self.end.subscribe()
     }
 
-    /// Whether the index of some topic is being built, and its changes.
+    /// Watches whether the index of any topic is being built.
     pub fn building(&self) -> watch::Receiver<bool> {
         self.building.subscribe()
     }
@@ -106,7 +106,7 @@ impl StreamIndex {
         self.topics.read().all().map(|(id, topic)| (id, topic.clone())).collect()
     }
 
-    /// Whether a stream was touched so lately that looking at its end needs no disk.
+    /// Whether the stream changed recently enough that its end can be read without disk access.
     pub fn is_in_memory(&self, topic: TopicId, name: &[u8]) -> bool {
         let Some(number) = self.topics.read().get(topic).map(|topic| topic.number) else { return true };
         self.memory.read().latest(number, name).is_some()
@@ -117,7 +117,7 @@ impl StreamIndex {
         self.memory.read().from()
     }
 
-    /// A stream by name; `None` if it was never written nor described, or its topic has no index.
+    /// A stream by name; `None` if it never had events or metadata, or its topic has no index.
     pub fn stream(&self, topic: TopicId, name: &[u8]) -> Result<Option<Stream>, KvError> {
         match self.topics.read().get(topic).map(|topic| topic.number) {
             Some(number) => self.stream_of(number, name),

@@ -1,11 +1,12 @@
-//! The index of streams: which streams there are, where their events stand, the order of all events, and who has which type and tag.
+//! The stream index: the streams, the locations of their events, the global event order, and the events of each type
+//! and tag.
 //!
-//! Two halves. `EventStreams` is apply's own: it decides what is appended and posts it. `StreamIndex` is shared with readers. What was
-//! posted since the last checkpoint lives in memory (a [`generation`]); everything older in the index store, where a stream costs a
-//! few keys and nothing in memory.
+//! `EventStreams` belongs to apply: it decides appends and indexes their events. `StreamIndex` is shared with readers.
+//! Events since the last checkpoint are indexed in memory (a [`generation`]). Older ones are in the index store, where
+//! a stream costs a few keys and no memory.
 //!
-//! Invariants: versions of a stream and positions of the store are given without gaps in the order of apply; an event's places never
-//! change; a reader finds every event either in memory or in the store, because a generation is let go only after its checkpoint.
+//! Invariants: versions and positions are assigned without gaps in apply order; an event's location never changes;
+//! every event is in memory or in the store, because a generation is released only after its checkpoint.
 
 mod condition;
 mod decide;

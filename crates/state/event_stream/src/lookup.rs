@@ -1,7 +1,7 @@
-//! Looking things up: the events of a stream, of the store, of a term; from memory and from the index store as one.
+//! Lookups of events by stream, position or term, combining memory and the index store.
 //!
-//! Memory is looked at first, under its lock, and tells where it begins; what is older is read from the store afterwards. A generation
-//! that is let go in between is in the store by then.
+//! Memory is read first, under its lock, together with its first position. Older events are then read from the store. A
+//! generation released in between is already in the store.
 
 use daybook_codec::DecodeError;
 use daybook_kv::{KvError, Space, Store};
@@ -22,7 +22,7 @@ pub enum Order {
 }
 
 impl StreamIndex {
-    /// Where the events of a stream with versions from `from` up to `to` stand, ascending.
+    /// The locations of a stream's events with versions from `from` up to `to`, in ascending order.
     pub fn places(
         &self,
         topic: TopicId,
@@ -120,7 +120,7 @@ impl StreamIndex {
         Ok(found)
     }
 
-    /// Where the events of the store stand: from `from` on, ascending; or below it, descending.
+    /// The locations of events by position: ascending from `from`, or descending below it.
     pub fn located(&self, from: Position, order: Order, limit: ReadLimit) -> Result<Vec<Located>, KvError> {
         let mut found = Vec::new();
         let memory_from = {
@@ -163,7 +163,7 @@ impl StreamIndex {
         match order {
             Order::Ascending => {
                 let found = self.stored_ascending(from, memory_from, limit)?;
-                // Positions in the store have no gaps, so this is not reached; were it, the reader must still go on.
+                // Unreachable, because stored positions have no gaps. Even so, the reader must make progress.
                 if found.is_empty() { self.located(memory_from, order, limit) } else { Ok(found) }
             }
             Order::Descending => {
@@ -363,7 +363,7 @@ fn located(
     Located { position, topic, partition: run.partition, offset, version: version(position) }
 }
 
-/// The last key from `from` up to and not including `to`: that of the chunk in which something stands.
+/// The last key in `from..to`, which identifies the chunk that contains the target.
 fn chunk_at(kv: &Store, space: Space, from: &[u8], to: &[u8]) -> Result<Option<bytes::Bytes>, KvError> {
     Ok(kv.range(space, from, to).next_back().transpose()?.map(|(key, _)| key))
 }

@@ -1,4 +1,5 @@
-//! A stream, the place of an event, and both as bytes. Layouts and keys are disk format (`docs/formats/events.md`).
+//! Streams, event locations and their encodings. Layouts and keys are part of the disk format
+//! (`docs/formats/events.md`).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_codec::DecodeError;
@@ -12,7 +13,7 @@ const STREAM_FORMAT_VERSION: u8 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StreamId(pub u64);
 
-/// Where an event stands.
+/// The location of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     pub partition: PartitionIndex,
@@ -22,13 +23,13 @@ pub struct Place {
     pub id: u64,
 }
 
-/// What is known of a stream without its events.
+/// The state of a stream, without its events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stream {
     pub id: StreamId,
     /// Version of the next event.
     pub next: StreamVersion,
-    /// Version of the first event since the stream was last written after a deletion.
+    /// Version of the first event since the stream was created or last recreated.
     pub born: StreamVersion,
     pub settings: StreamSettings,
     pub is_tombstoned: bool,
@@ -57,7 +58,7 @@ impl Stream {
         }
     }
 
-    /// First version that may be read: that of the next event if there is none. Age is not looked at.
+    /// The first readable version, or the next version if there is none. Ignores the maximum age.
     pub fn first(&self) -> StreamVersion {
         self.born.max(self.settings.first_kept(self.next)).min(self.next)
     }
@@ -106,7 +107,7 @@ impl Stream {
 }
 
 impl Place {
-    /// From which the first place of a run counts.
+    /// The base from which the first location of a run is delta-encoded.
     pub(crate) const ORIGIN: Self =
         Self { partition: PartitionIndex(0), offset: Offset(0), position: Position(0), id: 0 };
 }
@@ -119,7 +120,7 @@ pub(crate) fn read_format(from: &mut &[u8], known: u8) -> Result<(), DecodeError
     }
 }
 
-/// A place as its distance from the one before: later ones have larger offsets and positions.
+/// Encodes a location as a delta from the previous one; offsets and positions increase.
 pub(crate) fn put_place(out: &mut BytesMut, place: &Place, before: &Place) {
     put_varint(out, u64::from(place.partition.0.unsigned_abs()));
     put_signed(out, place.offset.0 - before.offset.0);
@@ -155,7 +156,7 @@ pub(crate) fn varint(from: &mut &[u8]) -> Result<u64, DecodeError> {
     Err(DecodeError::Malformed)
 }
 
-/// Zigzag, for what may go back.
+/// Zigzag encoding, for deltas that may be negative.
 pub(crate) fn put_signed(out: &mut BytesMut, value: i64) {
     put_varint(out, ((value << 1) ^ (value >> 63)) as u64);
 }

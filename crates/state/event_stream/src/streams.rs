@@ -43,11 +43,11 @@ struct Counters {
     next_position: Position,
     next_stream: u64,
     next_topic: u32,
-    /// Chains everything posted, in order: equal chains mean equal indexes.
+    /// Hash chain over all indexed events in order: equal chains mean equal indexes.
     contents: u64,
 }
 
-/// A batch that the log took.
+/// A batch that was appended to the log.
 #[derive(Clone, Copy, Debug)]
 pub struct PostedBatch<'a> {
     pub topic: TopicId,
@@ -83,17 +83,17 @@ impl RestoreError {
 #[derive(Debug)]
 pub enum Decision {
     Take(Decided),
-    /// It was done before, with this answer.
+    /// The append is a retry; this is the original answer.
     Repeat(EventsAppended),
     Refuse(EventsRefusal),
 }
 
-/// An append that may be done.
+/// An accepted append.
 #[derive(Debug)]
 pub struct Decided {
     /// Version of the first event of each stream that is written.
     firsts: Vec<Option<StreamVersion>>,
-    /// Number in the command of the last event of each stream.
+    /// Index in the command of each stream's last event.
     lasts: Vec<usize>,
     counts: Vec<u64>,
 }
@@ -129,7 +129,7 @@ impl EventStreams {
         &self.index
     }
 
-    /// Chain of all that was posted and the counters, for the digest.
+    /// The hash chain of all indexed events, and the counters, for the digest.
     pub fn digest(&self) -> [u64; 4] {
         let Counters { next_position, next_stream, next_topic, contents } = self.counters;
         [next_position.0, next_stream, next_topic.into(), contents]
@@ -159,7 +159,7 @@ impl EventStreams {
         self.index.topic(id)
     }
 
-    /// Where the index of a partition stands, if it is being built.
+    /// The next offset to index, if the partition's index is being built.
     pub fn pending(&self, id: TopicId, partition: PartitionIndex) -> Option<Offset> {
         self.index.topics.read().get(id)?.pending.get(&partition).copied()
     }
@@ -183,7 +183,7 @@ impl EventStreams {
         let mut lasts = vec![0; streams];
         for (number, (_, fact)) in facts.iter().enumerate() {
             let Some(name) = &fact.stream else { continue };
-            // Few streams stand in one append, so a search is quicker than a map.
+            // An append has few streams, so a linear search is faster than a map.
             let Some(stream) = append.streams.iter().position(|stream| stream.name == *name) else {
                 return Ok(Decision::Refuse(EventsRefusal::DamagedBatch));
             };
@@ -261,7 +261,7 @@ impl EventStreams {
         Ok(Decision::Take(Decided { firsts, lasts, counts }))
     }
 
-    /// Events of no stream that all are in the log, one after the other: the position of the last.
+    /// If all these events without a stream already exist consecutively, returns the position of the last.
     fn repeated_without_stream(&self, facts: &[(i64, Facts)]) -> Result<Option<Position>, KvError> {
         let Some((_, first)) = facts.first() else { return Ok(None) };
         if first.id == 0 || facts.iter().any(|(_, fact)| fact.stream.is_some()) {
@@ -276,7 +276,7 @@ impl EventStreams {
         Ok(Some(begin.plus(facts.len() as u64 - 1)))
     }
 
-    /// What became of an append that was posted from `first` on.
+    /// The answer to an append whose events were indexed from position `first`.
     pub fn appended(decided: &Decided, first: Position, events: usize) -> EventsAppended {
         let span = |stream: usize| {
             let first_version = decided.firsts[stream]?;
@@ -289,7 +289,7 @@ impl EventStreams {
         EventsAppended { spans, last_position, repeated: false }
     }
 
-    /// Checks what Kafka's producers expect of streams, record by record. A topic without an index has none.
+    /// Checks the expected versions set by Kafka producers, record by record. A topic without an index has none.
     pub fn check_expectations(
         &self,
         topic: TopicId,
@@ -323,8 +323,7 @@ impl EventStreams {
         Ok(Ok(()))
     }
 
-    /// Posts batches of records, all at once: no reader sees some of them without the others. Those of topics without an index are
-    /// left out. Returns the position of the first record.
+    /// Indexes batches atomically, skipping those of topics without an index. Returns the position of the first record.
     pub fn post(&mut self, batches: &[PostedBatch<'_>]) -> Result<Position, KvError> {
         let first = self.counters.next_position;
         let index = Arc::clone(&self.index);
@@ -399,7 +398,7 @@ impl EventStreams {
         name: &[u8],
     ) -> Result<&'a mut Touched, KvError> {
         let Memory { frozen, active } = memory;
-        // One look-up for what is mostly there: this is the dearest part of posting an event.
+        // Use a single lookup in the common case: this is the most expensive part of indexing an event.
         let slot = match active.topics.entry(topic).or_default().entry_ref(name) {
             EntryRef::Occupied(touched) => return Ok(touched.into_mut()),
             EntryRef::Vacant(slot) => slot,
@@ -425,7 +424,7 @@ impl EventStreams {
         }
     }
 
-    /// Everything posted since the last call, to be written down by a checkpoint.
+    /// Takes everything indexed since the last call, for a checkpoint to write.
     pub fn freeze(&mut self) -> FrozenIndex {
         for number in std::mem::take(&mut *self.index.swept.lock()) {
             self.dropped.remove(&number);
@@ -455,7 +454,7 @@ impl EventStreams {
     }
 }
 
-/// A part of the index on its way to the index store.
+/// A part of the index that is being written to the index store.
 #[derive(Clone, Debug)]
 pub struct FrozenIndex {
     index: Arc<StreamIndex>,
@@ -481,14 +480,14 @@ impl FrozenIndex {
         Ok(ops)
     }
 
-    /// The index store has it: readers find it there.
+    /// Releases the memory once the index store has the data.
     pub fn let_go(self) {
         let Some(generation) = self.generation else { return };
         self.index.memory.write().frozen.retain(|frozen| !Arc::ptr_eq(frozen, &generation));
     }
 }
 
-/// Removes a part of the keys of a dropped topic; none is left if it adds nothing.
+/// Removes some keys of a dropped topic. Adds nothing to `ops` when no keys are left.
 fn sweep(kv: &Store, topic: TopicNumber, ops: &mut Vec<Op>) -> Result<(), KvError> {
     let most = ops.len() + SWEPT_KEYS_MAX;
     for item in kv.scan(Space::Streams, &topic.0.to_be_bytes()) {

@@ -1,4 +1,4 @@
-//! Which topics are event topics, and how far the index of each is.
+//! The event topics and their indexing progress.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use daybook_types::{Offset, PartitionIndex, TopicId};
 
 const FORMAT_VERSION: u8 = 1;
 
-/// Number of an event topic in its shard; never reused, so a topic whose index was dropped and built anew has another one.
+/// Number of an event topic in its shard. Never reused, so a rebuilt index has a new number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicNumber(pub u32);
 

@@ -1,5 +1,5 @@
-//! Which transactions were aborted in a partition: kept for as long as its log has them, because readers of committed records
-//! leave out what they wrote.
+//! The aborted transactions of a partition. They are kept as long as their records, so that read-committed readers can
+//! skip those.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,12 +10,12 @@ use daybook_types::{Offset, ProducerId};
 
 const FORMAT_VERSION: u8 = 1;
 
-/// A transaction of one producer in one partition that was aborted: records of that producer within the offsets don't count.
+/// An aborted transaction in one partition. The producer's records within this offset range are aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
     pub producer: ProducerId,
     pub first_offset: Offset,
-    /// Where its marker stands.
+    /// Offset of the marker.
     pub last_offset: Offset,
     /// The last stable offset after it: every transaction that ended later began there or after it.
     pub(crate) stable: Offset,
@@ -41,8 +41,8 @@ impl AbortedIndex {
         self.list.iter()
     }
 
-    /// Those with records or a marker in `offsets`: what a reader must know of who reads just these, the producer's later records
-    /// being another transaction's.
+    /// The transactions with records or a marker in `offsets`. A reader of that range needs exactly these, since a
+    /// producer's later records belong to another transaction.
     pub fn overlapping(&self, offsets: Range<Offset>) -> Vec<AbortedTransaction> {
         let mut found = Vec::new();
         for aborted in self.list.range(self.ending_at(offsets.start)..) {
@@ -62,7 +62,7 @@ impl AbortedIndex {
             if aborted.producer == producer && aborted.first_offset <= offset {
                 return Some(aborted);
             }
-            // What ended later began later still.
+            // Transactions that ended later began after this offset.
             if aborted.stable > offset {
                 return None;
             }
@@ -74,7 +74,7 @@ impl AbortedIndex {
         self.list.push_back(aborted);
     }
 
-    /// The markers of those that ended before `start`, which go.
+    /// Removes the transactions that ended before `start`, and returns their marker offsets.
     pub(crate) fn forget_below(&mut self, start: Offset) -> Vec<Offset> {
         let gone = self.ending_at(start);
         self.list.drain(..gone).map(|aborted| aborted.last_offset).collect()

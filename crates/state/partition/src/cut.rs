@@ -1,4 +1,4 @@
-//! How far a partition is at one LSN: what is in it, and which of its transactions aren't decided yet.
+//! A partition at one LSN: its end offset and its open transactions.
 
 use daybook_types::{Offset, ProducerId};
 
@@ -14,7 +14,7 @@ pub struct PartitionCut {
 }
 
 impl Partition {
-    /// How far it is now.
+    /// The current cut.
     pub fn cut(&self) -> PartitionCut {
         PartitionCut {
             end: self.log.look(|tail| tail.end),
@@ -29,7 +29,7 @@ impl PartitionCut {
         self.end == Offset(0) && self.open.is_empty()
     }
 
-    /// Whether a record of a transaction of `producer` at `offset`, below `end`, isn't decided yet.
+    /// Whether the transaction of `producer` that contains `offset` (below `end`) is still open.
     pub fn is_open(&self, producer: ProducerId, offset: Offset) -> bool {
         self.open.iter().any(|(open, first)| *open == producer && *first <= offset)
     }

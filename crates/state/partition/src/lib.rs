@@ -1,7 +1,8 @@
 //! One partition: its end, what its producers sent last, and the batches no segment file holds yet.
 //!
-//! Two halves. `Partition` is apply's own: it decides whether a batch is taken and which offset it gets. `PartitionLog` is
-//! shared with readers: the start, the end and the tail in memory. Pure but for waking those who wait for new records.
+//! `Partition` belongs to apply: it decides whether a batch is accepted and assigns its offsets. `PartitionLog` is
+//! shared with readers: the start, the end and the in-memory tail. The only side effect is waking readers that wait for
+//! records.
 //!
 //! Invariants: offsets are given without gaps, in the order of apply; the tail begins where the files end; a batch in the
 //! tail never changes; the last stable offset is where the oldest open transaction begins, or the end, and never goes back.

@@ -19,12 +19,12 @@ use crate::producer::ProducerWindow;
 pub struct PartitionLog {
     pub id: PartitionId,
     tail: RwLock<Tail>,
-    /// What each producer sent last. Here because administrators may ask for it; apply alone changes it.
+    /// The latest batches of each producer. Shared because administrators can query them; only apply changes them.
     pub(crate) producers: Mutex<BTreeMap<ProducerId, ProducerWindow>>,
     waiting: Mutex<Vec<Weak<Notify>>>,
 }
 
-/// What a partition holds, and the batches that only memory has.
+/// The offset range of a partition, and the batches that are only in memory.
 #[derive(Debug)]
 pub struct Tail {
     /// First offset that may be read.
@@ -44,7 +44,7 @@ pub struct Tail {
     pub aborted: AbortedIndex,
 }
 
-/// What became of a record of a transaction.
+/// The outcome of the transaction that a record belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     Committed,
@@ -53,7 +53,7 @@ pub enum Fate {
     Open,
 }
 
-/// A batch as it was sent, and what the log gave it.
+/// A batch as it was sent, with the values that the log assigned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TailBatch {
     pub base_offset: Offset,
@@ -64,7 +64,7 @@ pub struct TailBatch {
     pub bytes: Bytes,
 }
 
-/// Resolves when a partition that was looked at changes.
+/// Resolves when a watched partition changes.
 #[derive(Debug)]
 pub struct Appearance {
     notify: Arc<Notify>,
@@ -82,7 +82,7 @@ impl PartitionLog {
         Arc::new(Self { id, tail: RwLock::new(tail), producers: Mutex::new(producers), waiting: Mutex::default() })
     }
 
-    /// Looks at the tail. Apply waits while `look` runs: keep it short.
+    /// Calls `look` with the tail. Apply is blocked meanwhile, so keep it short.
     pub fn look<T>(&self, look: impl FnOnce(&Tail) -> T) -> T {
         look(&self.tail.read())
     }
@@ -91,7 +91,7 @@ impl PartitionLog {
     pub fn watch(&self, appearance: &Appearance) {
         let mut waiting = self.waiting.lock();
         if waiting.len() == waiting.capacity() {
-            // Before the list grows, those go who no longer wait.
+            // Remove dropped waiters before the list grows.
             waiting.retain(|notify| notify.strong_count() > 0);
         }
         waiting.push(Arc::downgrade(&appearance.notify));
@@ -116,9 +116,9 @@ impl PartitionLog {
         self.look(|tail| if tail.aborted.is_empty() { Vec::new() } else { tail.aborted.overlapping(offsets) })
     }
 
-    /// What became of a transactional record of `producer` at `offset`, from the partition's start on. What removes records by
-    /// rewriting files asks this: aborted ones may go, open ones may neither go nor displace others. Everything below `Tail::stable`
-    /// is decided. A record that isn't transactional is nobody's to ask about.
+    /// The outcome of `producer`'s transactional record at `offset`, which must not be below the partition's start.
+    /// Used by rewrites: aborted records may be removed, and open ones may neither be removed nor supersede others.
+    /// Everything below `Tail::stable` is decided. Do not call this for non-transactional records.
     pub fn fate(&self, producer: ProducerId, offset: Offset) -> Fate {
         self.look(|tail| {
             if tail.aborted.of_record(producer, offset).is_some() {
@@ -149,12 +149,12 @@ impl PartitionLog {
         self.hold().push(batch, stable);
     }
 
-    /// Nobody looks while it is held.
+    /// Blocks readers while the guard is held.
     pub(crate) fn hold(&self) -> RwLockWriteGuard<'_, Tail> {
         self.tail.write()
     }
 
-    /// The end, unless the log is held.
+    /// The end offset, unless the log is locked.
     #[cfg(test)]
     pub(crate) fn try_end(&self) -> Option<Offset> {
         self.tail.try_read().map(|tail| tail.end)
@@ -170,8 +170,8 @@ impl PartitionLog {
         self.tail.write().compaction = bounds;
     }
 
-    /// Wakes all who wait: there are new records, or the partition is gone. Called when everything that is posted of the records is
-    /// there, so that nobody looks too early and then waits for the next ones.
+    /// Wakes all waiters after an append or the partition's deletion. Call only once all state derived from the records
+    /// is updated; otherwise a reader could miss them and wait for the next append.
     pub fn wake(&self) {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         for notify in waiting.iter().filter_map(Weak::upgrade) {
@@ -181,7 +181,7 @@ impl PartitionLog {
 }
 
 impl Tail {
-    /// Puts a batch at the end, with which it is stable up to `stable`.
+    /// Appends a batch and sets the last stable offset to `stable`.
     pub(crate) fn push(&mut self, batch: TailBatch, stable: Offset) {
         self.end = batch.next_offset;
         self.stable = stable.max(self.start);

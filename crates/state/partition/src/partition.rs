@@ -22,24 +22,24 @@ pub struct Partition {
     pub(crate) log: Arc<PartitionLog>,
     /// The open transactions, by their first offsets.
     pub(crate) open: BTreeSet<(Offset, ProducerId)>,
-    /// Chains what identifies each batch, in order: equal chains mean equal contents.
+    /// Hash chain over the batches in order: equal chains mean equal contents.
     contents: u64,
     compaction: Compaction,
     pub(crate) changed: Changes,
 }
 
-/// What a checkpoint has yet to keep.
+/// Changes not yet written to a checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub partition: bool,
     compaction: bool,
-    /// The start moved: files may go.
+    /// The start advanced, so files may be removed.
     is_trimmed: bool,
     pub producers: BTreeSet<ProducerId>,
     pub aborted: BTreeMap<Offset, Option<Bytes>>,
 }
 
-/// What a checkpoint keeps of a partition that changed.
+/// The checkpoint data of a changed partition.
 #[derive(Debug)]
 pub struct PartitionChanges {
     pub stored: StoredPartition,
@@ -49,11 +49,11 @@ pub struct PartitionChanges {
     pub aborted: Vec<(Offset, Option<Bytes>)>,
     /// [`Compaction::encode`], if that changed.
     pub compaction: Option<Bytes>,
-    /// Whether its start moved, so that files may go.
+    /// Whether the start advanced, so that files may be removed.
     pub is_trimmed: bool,
 }
 
-/// What apply knows when it appends, apart from the batch.
+/// The inputs of an append other than the batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Circumstances {
     pub leader_epoch: LeaderEpoch,
@@ -72,7 +72,7 @@ impl Partition {
         partition
     }
 
-    /// The partition as a checkpoint kept it; all its records are in files.
+    /// Restores the partition from a checkpoint; all its records are in files.
     pub fn restore(
         id: PartitionId,
         stored: StoredPartition,
@@ -100,8 +100,8 @@ impl Partition {
         &self.log
     }
 
-    /// Appends a batch, or says why not; a repeated batch is answered as the first time. Returns how many records came. Whoever waits for
-    /// them is woken by `PartitionLog::wake`, which is the caller's to do.
+    /// Appends or refuses a batch; a retry gets the original answer. Also returns the number of new records. The caller
+    /// must then call `PartitionLog::wake`.
     pub fn append(&mut self, batch: &Bytes, at: Circumstances) -> Result<(Appended, u64), AppendRefusal> {
         let header = BatchHeader::read(batch).map_err(|_| AppendRefusal::DamagedBatch)?;
         if header.is_transactional() {
@@ -132,7 +132,7 @@ impl Partition {
             log_append_time: if at.log_append_time { at.time } else { TimestampMs::NONE },
             start_offset: start,
         };
-        // The CRC covers all but what the log itself sets; with an append time it is that time that tells.
+        // The CRC covers everything except the fields that the log sets. With log append time, include that time too.
         let told = if at.log_append_time { u64::from(header.crc) ^ at.time.0 as u64 } else { u64::from(header.crc) };
         if header.has_producer_id() {
             self.remember(header, &answer, at);
@@ -142,7 +142,7 @@ impl Partition {
         Ok((answer, (next_offset.0 - base_offset.0) as u64))
     }
 
-    /// The offsets of a batch, first and after the last, were it appended now.
+    /// The base offset and next offset that the batch would get if appended now.
     pub(crate) fn next_offsets(&self, header: &BatchHeader) -> (Offset, Offset) {
         let end = self.log.look(|tail| tail.end);
         let count = i64::from(header.last_offset_delta.unsigned_abs()) + 1;
@@ -155,7 +155,7 @@ impl Partition {
         self.log.push(batch, stable);
     }
 
-    /// Makes a batch part of what the partition has become; where it is stable with it.
+    /// Adds a batch to the hash chain and returns the resulting last stable offset.
     pub(crate) fn count_in(&mut self, batch: &TailBatch, told: u64) -> Offset {
         let identity = [
             batch.base_offset.0 as u64,
@@ -171,7 +171,7 @@ impl Partition {
         stable(&self.open, batch.next_offset)
     }
 
-    /// The first answer, if a batch repeats one of its producer's; or why it can't be taken.
+    /// Returns the original answer if the batch is a retry, or a refusal if it cannot be accepted.
     pub fn repeated(&self, batch: &Bytes) -> Result<Option<Appended>, AppendRefusal> {
         self.repeated_by(&BatchHeader::read(batch).map_err(|_| AppendRefusal::DamagedBatch)?)
     }
@@ -190,8 +190,8 @@ impl Partition {
         }
     }
 
-    /// Moves the start to `to`, or to the end; never back. Returns where it is then. Readers that wait are woken: what they wait for may
-    /// be out of range now.
+    /// Advances the start to `to`, or to the end, and returns the new start. Wakes waiting readers, whose offsets may
+    /// now be out of range.
     pub fn trim(&mut self, to: Option<Offset>) -> Result<Offset, TrimRefusal> {
         let (start, end) = self.log.look(|tail| (tail.start, tail.end));
         let to = to.unwrap_or(end);
@@ -217,7 +217,7 @@ impl Partition {
         grace_ms: i64,
     ) -> Result<CompactionBounds, CompactionRefusal> {
         let to = compacted.to;
-        // What isn't decided yet may neither go nor displace anything.
+        // Records of open transactions may neither be removed nor supersede others.
         let end = self.log.look(|tail| tail.stable);
         if to > end || to < Offset(0) {
             return Err(CompactionRefusal::OutOfRange { partition: self.log.id, asked: to, end });
@@ -229,8 +229,8 @@ impl Partition {
             self.changed.compaction = true;
             self.log.show_compaction(self.compaction.bounds);
         }
-        // What they wrote is gone, and every reader has had the time to pass their markers, which may go now: with their marker gone, the
-        // producer's next records would be taken for theirs.
+        // These transactions' records are removed, and readers have had time to pass their markers, which may now be
+        // removed too. Without the marker, the producer's next records would be mistaken for aborted ones.
         self.forget_aborted_below(self.compaction.bounds.tombstones_below.min(compacted.done_to));
         Ok(self.compaction.bounds)
     }
@@ -239,12 +239,12 @@ impl Partition {
         &self.compaction
     }
 
-    /// The partition is deleted: wakes whoever waits for its records.
+    /// Wakes waiting readers when the partition is deleted.
     pub fn close(&self) {
         self.log.wake();
     }
 
-    /// What must be kept to restore this partition, if it changed since the last call.
+    /// The data to checkpoint, if the partition changed since the last call.
     pub fn take_changes(&mut self) -> Option<PartitionChanges> {
         if !self.changed.partition {
             return None;
@@ -287,7 +287,8 @@ impl Partition {
     }
 }
 
-/// A tenth at once, so that it isn't done at each append. Who has a transaction open stays.
+/// Evicts a tenth of the producers at once, so that this does not run on every append. Those with an open transaction
+/// are kept.
 fn forget_the_silent(producers: &mut BTreeMap<ProducerId, ProducerWindow>, changed: &mut BTreeSet<ProducerId>) {
     let silent = producers.iter().filter(|(_, window)| window.open_from().is_none());
     let mut by_silence: Vec<(TimestampMs, ProducerId)> = silent.map(|(id, window)| (window.last_time, *id)).collect();
@@ -298,12 +299,12 @@ fn forget_the_silent(producers: &mut BTreeMap<ProducerId, ProducerWindow>, chang
     }
 }
 
-/// Up to where everything is decided.
+/// The last stable offset.
 pub(crate) fn stable(open: &BTreeSet<(Offset, ProducerId)>, end: Offset) -> Offset {
     open.first().map_or(end, |(first, _)| *first)
 }
 
-/// One step of a hash chain (the finaliser of SplitMix64). Tells equal from different; keeps nobody out.
+/// One step of a hash chain (the finaliser of SplitMix64). Detects differences, but is not cryptographic.
 fn chain(seed: u64, word: u64) -> u64 {
     let mut mixed = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ word;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

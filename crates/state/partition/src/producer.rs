@@ -1,4 +1,4 @@
-//! What an idempotent producer sent last, so that a repeat is known and a gap refused.
+//! The latest batches of an idempotent producer, used to detect retries and refuse sequence gaps.
 //!
 //! The rules are Kafka's (KIP-98; `ProducerAppendInfo` and `ProducerStateEntry` in Apache Kafka).
 
@@ -10,9 +10,9 @@ use daybook_command::{AppendRefusal, Appended};
 use daybook_record::{BatchHeader, NO_SEQUENCE, sequence_plus};
 use daybook_types::{Offset, ProducerEpoch, TimestampMs};
 
-/// Producers a partition remembers. Beyond it those that were silent longest are forgotten: ids are never reused, so a
-/// forgotten producer that returns is only unknown, and its next batch is taken as Kafka takes it. One that has a transaction open
-/// is not forgotten; of those there are as many as transactional ids at most.
+/// Maximum producers tracked per partition; beyond it, those idle longest are evicted. Ids are never reused, so an
+/// evicted producer that returns is simply unknown, and its next batch is accepted as in Kafka. Producers with an open
+/// transaction are never evicted; the number of transactional ids bounds them.
 pub const PRODUCERS_MAX: usize = 10_000;
 
 /// Batches remembered, as many as a producer may have in flight.
@@ -21,7 +21,7 @@ const BATCHES_REMEMBERED: usize = 5;
 const FORMAT_VERSION: u8 = 3;
 /// Until this version each batch had 8 bytes more, before its time.
 const POSITIONS_UNTIL: u8 = 1;
-/// From this version on it says where an open transaction begins.
+/// From this version on, the first offset of an open transaction is stored.
 const TRANSACTIONS_FROM: u8 = 3;
 
 /// The last batches of one producer in one partition.
@@ -44,11 +44,11 @@ struct SentBatch {
     log_append_time: TimestampMs,
 }
 
-/// What the window says of a batch.
+/// The result of checking a batch against the window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Take,
-    /// It is here already, with this answer.
+    /// The batch is a retry; this is the original answer.
     Repeat(Appended),
 }
 
@@ -81,7 +81,7 @@ impl ProducerWindow {
         }
         let last = match self.batches.back() {
             Some(last) if epoch == self.epoch => last,
-            // A new epoch begins its numbers anew; a marker may have begun it.
+            // Sequences restart in a new epoch, which a marker may have started.
             last => {
                 let last = last.map_or(NO_SEQUENCE, |last| last.last_sequence);
                 return if sequence == 0 {
@@ -129,7 +129,7 @@ impl ProducerWindow {
         self.last_time = time;
     }
 
-    /// A marker ends what is open, and what it ended. One of a later epoch begins that.
+    /// Ends the open transaction, if any, and returns its first offset. A marker with a later epoch starts that epoch.
     pub(crate) fn end_transaction(&mut self, epoch: ProducerEpoch, time: TimestampMs) -> Option<Offset> {
         if epoch.0 > self.epoch {
             self.epoch = epoch.0;

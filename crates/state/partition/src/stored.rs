@@ -1,4 +1,4 @@
-//! How a checkpoint keeps a partition.
+//! The checkpoint encoding of a partition.
 
 use bytes::Bytes;
 use daybook_codec::DecodeError;
@@ -6,7 +6,7 @@ use daybook_types::{Offset, TimestampMs};
 
 const FORMAT_VERSION: u8 = 1;
 
-/// A partition as a checkpoint keeps it, producers apart.
+/// A partition as stored in a checkpoint, without its producers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredPartition {
     pub start: Offset,

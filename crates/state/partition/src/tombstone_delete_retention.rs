@@ -1,8 +1,8 @@
-//! How far a partition is to be compacted, and since when: what decides which tombstones may go.
+//! The compaction bounds and pass times of a partition, which determine when tombstones may be removed.
 //!
-//! A tombstone stays for a time after the first compaction that passed over it, so that a reader who saw the value before learns that
-//! it went. Apache Kafka notes that time in each batch (KIP-534). Here it follows from the log, which says when each compaction was
-//! decided: batches stay as they are, and every member comes to the same answer.
+//! A tombstone is kept for a grace period after its first compaction, so that a reader that saw the value also sees the
+//! deletion. Apache Kafka stores that time in each batch (KIP-534). Here it is derived from the compaction entries in
+//! the log, so batches are unchanged and every member gets the same result.
 
 use bytes::Bytes;
 use daybook_codec::DecodeError;
@@ -10,20 +10,20 @@ use daybook_command::CompactionBounds;
 use daybook_types::{Offset, TimestampMs};
 
 const FORMAT_VERSION: u8 = 1;
-/// A time of grace is told by so many steps: passes that are closer together count as one, at the time of the later one.
+/// The grace period is tracked in this many steps. Passes closer together are merged, using the later time.
 const STEPS: i64 = 16;
-/// More than steps only if the topic's time of grace was shortened; then the earliest two are taken for one.
+/// Passes exceed the number of steps only if the grace period was shortened. At this limit the earliest two are merged.
 const PASSES_MAX: usize = 2 * STEPS as usize;
 
-/// What apply keeps of a partition's compactions.
+/// The compaction state of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Compaction {
     pub bounds: CompactionBounds,
-    /// Whose time of grace is not over; by offset and by time.
+    /// Passes still in their grace period, ordered by offset and time.
     passes: Vec<Pass>,
 }
 
-/// One compaction, or several that were soon after another.
+/// One compaction, or several in quick succession.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pass {
     to: Offset,
@@ -37,7 +37,7 @@ impl Compaction {
     /// A compaction up to `to` was decided at `time`. `grace_ms` is the topic's `delete.retention.ms`.
     pub(crate) fn pass(&mut self, to: Offset, time: TimestampMs, grace_ms: i64) {
         let over = |pass: &Pass| time.0.saturating_sub(pass.time.0) >= grace_ms;
-        // Times ascend, so those that are over stand in front.
+        // Times ascend, so expired passes come first.
         let gone = self.passes.partition_point(over);
         if let Some(last) = self.passes.drain(..gone).next_back() {
             self.bounds.tombstones_below = last.to;

@@ -21,11 +21,10 @@ pub struct UnseenEnd {
     aborted: Option<AbortedTransaction>,
 }
 
-/// Shows the ends of a transaction, each of another partition, at one moment: whoever looks at one partition and then at another
-/// sees it ended in both or, in the first at least, in none. Whoever waits is woken by `PartitionLog::wake`, which is the
-/// caller's to do.
+/// Makes the ends of a transaction, each in a different partition, visible atomically. A reader that sees the end in
+/// one partition then sees it in all others. The caller must then call `PartitionLog::wake`.
 pub fn show(ends: &[UnseenEnd]) {
-    // Nobody else holds more than one, so nobody waits for ever.
+    // No other code holds more than one of these locks, so this cannot deadlock.
     let mut held: Vec<_> = ends.iter().map(|end| end.log.hold()).collect();
     for (tail, end) in held.iter_mut().zip(ends) {
         tail.push(end.marker.clone(), end.stable);
@@ -36,7 +35,7 @@ pub fn show(ends: &[UnseenEnd]) {
 }
 
 impl Partition {
-    /// Appends a batch of an open transaction; that it is open, and the producer's, is the caller's to know.
+    /// Appends a transactional batch. The caller must check that the transaction is open and belongs to the producer.
     pub fn append_in_transaction(
         &mut self,
         batch: &Bytes,
@@ -49,8 +48,8 @@ impl Partition {
         self.append_checked(batch, &header, at)
     }
 
-    /// Ends the producer's transaction here by a marker, whether it wrote anything or not. Readers see it when it is shown, which must
-    /// be before anything else happens to the partition.
+    /// Ends the producer's transaction with a marker, even if it wrote nothing here. The caller must make the marker
+    /// visible before any other change to the partition.
     pub fn end_transaction(
         &mut self,
         producer: ProducerId,

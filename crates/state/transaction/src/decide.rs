@@ -1,4 +1,4 @@
-//! Each step of a transaction: whether it may be taken, and what it makes of the state.
+//! Validates each step of a transaction and applies it to the state.
 
 use daybook_command::{
     AddToTransaction, EndTransaction, InitProducer, ProducerIdAllocated, TransactionRefusal, TransactionalProducer,
@@ -8,7 +8,7 @@ use daybook_types::{GroupId, PartitionId, ProducerEpoch, ProducerId, TimestampMs
 use crate::transactional::is_exhausted;
 use crate::{Ending, GROUPS_MAX, Open, Phase, TRANSACTIONAL_IDS_MAX, Transactional, Transactions};
 
-/// Gives producer ids never given before.
+/// Allocates unique producer ids.
 pub trait ProducerIds {
     fn allocate(&mut self) -> ProducerId;
 }
@@ -20,7 +20,7 @@ impl<F: FnMut() -> ProducerId> ProducerIds for F {
 }
 
 impl Transactions {
-    /// Gives a transactional id to whoever asks, and fences whoever had it. An open transaction ends, aborted.
+    /// Assigns a transactional id to the requesting producer and fences the previous one. Aborts any open transaction.
     pub fn init(
         &mut self,
         init: &InitProducer,
@@ -55,7 +55,7 @@ impl Transactions {
                 if producer == before.producer && epoch == before.epoch {
                     next.take_epoch(epoch, &mut ids);
                 } else if epoch == before.previous_epoch && ending.is_none() {
-                    // It asks again: the answer of the first time got lost.
+                    // A retry: the first response was lost.
                     next.phase = Phase::Empty;
                 } else {
                     return Err(TransactionRefusal::Fenced { epoch, current: before.epoch });
@@ -65,7 +65,7 @@ impl Transactions {
         Ok((self.put_and_tell(id, next), ending))
     }
 
-    /// Whether the producer may write to the partition in a transaction. With `joins` it may to any.
+    /// Checks that the producer may write to the partition in its transaction. With `joins`, any partition is allowed.
     pub fn admit(
         &mut self,
         producer: &TransactionalProducer,
@@ -86,7 +86,7 @@ impl Transactions {
         }
     }
 
-    /// Whether the producer may commit offsets of the group in a transaction. With `joins` it may of any.
+    /// Checks that the producer may commit the group's offsets in its transaction. With `joins`, any group is allowed.
     pub fn admit_group(
         &mut self,
         producer: &TransactionalProducer,
@@ -140,7 +140,7 @@ impl Transactions {
         self.put(id.clone(), next);
     }
 
-    /// Ends the producer's transaction as it asks, or tells again what an end told before.
+    /// Commits or aborts the producer's transaction. A retry gets the original answer.
     pub fn end(
         &mut self,
         end: &EndTransaction,
@@ -156,7 +156,7 @@ impl Transactions {
         }
     }
 
-    /// Aborts a transaction that is still open and whose time is over at `time`. The producer is fenced.
+    /// Aborts an open transaction that has timed out at `time`, and fences the producer.
     pub fn time_out(
         &mut self,
         producer: &TransactionalProducer,
@@ -174,7 +174,7 @@ impl Transactions {
             .ok_or(TransactionRefusal::InvalidState { state: "not open", wish })
     }
 
-    /// Aborts the transaction of which a partition's records of this producer are part, and fences it. `None` if there is none.
+    /// Aborts the producer's transaction that includes the partition, and fences the producer. `None` if there is none.
     pub fn abort_hanging(&mut self, partition: PartitionId, producer: ProducerId, time: TimestampMs) -> Option<Ending> {
         if !self.involves(producer, partition) {
             return None;
@@ -183,7 +183,7 @@ impl Transactions {
         self.fence(&id, time)
     }
 
-    /// Forgets a transactional id that nobody used for `unused_ms`.
+    /// Removes a transactional id that was unused for `unused_ms`.
     pub fn forget_unused(
         &mut self,
         id: &TransactionalId,
@@ -209,7 +209,7 @@ impl Transactions {
         Some(ending)
     }
 
-    /// The state of the one who speaks, if it still is who it says.
+    /// The state of the transactional id, if the producer's id and epoch are still current.
     fn current(&self, producer: &TransactionalProducer) -> Result<&Transactional, TransactionRefusal> {
         let transactional_id = &producer.transactional_id;
         let unknown = || TransactionRefusal::UnknownId { transactional_id: transactional_id.clone() };
@@ -230,7 +230,7 @@ impl Transactions {
     }
 }
 
-/// The state after an end, with what is to be done; nothing if it was ended that way before.
+/// The state after an end and the work to do; `None` for a retry.
 type Ended = Result<Option<(Transactional, Option<Ending>)>, TransactionRefusal>;
 
 impl Transactional {
@@ -238,7 +238,7 @@ impl Transactional {
         ProducerIdAllocated { id: self.producer, epoch: self.epoch }
     }
 
-    /// The epoch stays, so an end is told from its repetition by the state alone.
+    /// The epoch does not change, so only the state distinguishes an end from its retry.
     fn end_plainly(&self, end: &EndTransaction, time: TimestampMs) -> Ended {
         if end.producer.id != self.producer {
             return Err(self.not(&end.producer));
@@ -256,8 +256,9 @@ impl Transactional {
         }
     }
 
-    /// The epoch grows, so an end with the one before is a repetition, and one with the current one is of what came after. What
-    /// came after may be nothing: an abort of nothing still bumps, because a batch may be on its way (KIP-890).
+    /// The epoch increases, so an end with the previous epoch is a retry, and one with the current epoch ends the next
+    /// transaction. Aborting an empty transaction still increases the epoch, because a batch may be in flight
+    /// (KIP-890).
     fn end_with_bump(&self, end: &EndTransaction, time: TimestampMs, mut ids: impl ProducerIds) -> Ended {
         let TransactionalProducer { id, epoch, .. } = end.producer;
         let is_repeated_rotation =
@@ -287,13 +288,13 @@ impl Transactional {
         Ok(Some((next, ending)))
     }
 
-    /// Ends what is open, aborted, with markers of the next epoch. The phase is the caller's to set.
+    /// Aborts the open transaction with markers of the next epoch. The caller must set the phase.
     fn abort_open(&mut self) -> Option<Ending> {
         let open = self.open()?;
         Some(self.ending(open, self.epoch.next(), false))
     }
 
-    /// A new epoch, of a new producer id if this one's are used up.
+    /// Starts a new epoch, with a new producer id if the epochs are exhausted.
     fn take_epoch(&mut self, previous: ProducerEpoch, ids: &mut impl ProducerIds) {
         self.phase = Phase::Empty;
         if self.is_exhausted() {

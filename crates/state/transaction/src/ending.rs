@@ -1,10 +1,10 @@
-//! What the end of a transaction asks of partitions and groups.
+//! The changes to partitions and groups when a transaction ends.
 
 use std::collections::BTreeSet;
 
 use daybook_types::{GroupId, PartitionId, ProducerEpoch, ProducerId};
 
-/// To be done in the apply that ended the transaction, or it would be half ended.
+/// Must be carried out in the same apply that ended the transaction, so that the end is atomic.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ending {

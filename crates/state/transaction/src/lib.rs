@@ -1,9 +1,10 @@
-//! Transactional ids: whose each is, and the transaction it has open.
+//! Transactional ids, each with its producer and open transaction.
 //!
-//! Decides every step of a transaction: who may begin, add, write and end, and who is fenced. What ending means (markers in
-//! partitions, offsets of groups) is handed to the caller as an [`Ending`], to be done in the same apply: there is no state
-//! between open and ended, so nothing has to be finished after a restart. The rules are Apache Kafka 4.x's
-//! (`TransactionCoordinator`, `TransactionMetadata`; KIP-98, KIP-360, KIP-890) without the steps that several logs would need.
+//! Decides which producer may begin, extend, write in and end a transaction, and which is fenced. The effects of an end
+//! (partition markers, group offsets) are returned as an [`Ending`], which the caller carries out in the same apply.
+//! There is no intermediate state, so nothing needs completing after a restart. The rules are those of Apache Kafka 4.x
+//! (`TransactionCoordinator`, `TransactionMetadata`; KIP-98, KIP-360, KIP-890), without the steps that multiple logs
+//! require.
 //!
 //! Invariants: a producer id belongs to one transactional id at most; `open` holds exactly the open transactions.
 

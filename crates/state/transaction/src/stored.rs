@@ -1,4 +1,4 @@
-//! How a checkpoint keeps a transactional id.
+//! The checkpoint encoding of a transactional id.
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader};

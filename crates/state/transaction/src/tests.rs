@@ -1,4 +1,4 @@
-//! The rules as a table of small stories; what is encoded comes back; a random history against what must always hold.
+//! Tests of individual rules, encoding round trips, and invariants under random histories.
 
 mod random;
 mod rules;

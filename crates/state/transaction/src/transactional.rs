@@ -1,4 +1,4 @@
-//! What is kept of one transactional id.
+//! The state of one transactional id.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +9,9 @@ use daybook_types::{GroupId, PartitionId, ProducerEpoch, ProducerId, TimestampMs
 pub struct Transactional {
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,
-    /// Whose id it had before its epochs ran out; `NONE` if they never did.
+    /// The producer id used before its epochs were exhausted; `NONE` if they never were.
     pub(crate) previous_producer: ProducerId,
-    /// The epoch before the current one, where the one who has it may ask again for the current one (KIP-360).
+    /// The previous epoch, if its holder may retry the request for the current one (KIP-360).
     pub(crate) previous_epoch: ProducerEpoch,
     pub timeout_ms: i32,
     pub phase: Phase,
@@ -45,12 +45,12 @@ impl Transactional {
         }
     }
 
-    /// From when on the open transaction may be aborted without its producer.
+    /// The time at which the open transaction times out.
     pub fn deadline(&self) -> Option<TimestampMs> {
         self.open().map(|open| TimestampMs(open.started.0.saturating_add(self.timeout_ms.into())))
     }
 
-    /// The last epochs are for markers, as in Kafka: a producer's own ends two before the largest number.
+    /// As in Kafka, the highest epochs are reserved for markers, so a producer's epochs end before the maximum.
     pub(crate) fn is_exhausted(&self) -> bool {
         is_exhausted(self.epoch)
     }
@@ -61,7 +61,7 @@ pub(crate) fn is_exhausted(epoch: ProducerEpoch) -> bool {
 }
 
 impl Phase {
-    /// Kafka's word for it.
+    /// The name that Kafka uses.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Empty => "Empty",

@@ -1,4 +1,4 @@
-//! All transactional ids of a shard, and what is looked up by them.
+//! All transactional ids of a shard, with secondary indexes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -9,7 +9,7 @@ use daybook_types::{PartitionId, ProducerId, TimestampMs, TopicId, Transactional
 
 use crate::Transactional;
 
-/// Transactional ids kept at once. Those unused are forgotten in time.
+/// Maximum number of transactional ids. Unused ids expire.
 pub const TRANSACTIONAL_IDS_MAX: usize = 1_000_000;
 /// Groups whose offsets one transaction commits.
 pub const GROUPS_MAX: usize = 10_000;
@@ -58,7 +58,8 @@ impl Transactions {
         found.and_then(Transactional::open).is_some_and(|open| open.partitions.contains(&partition))
     }
 
-    /// What there is to propose at `now`: an abort for each transaction whose time is over, `count_max` at most. Apply decides.
+    /// Aborts to propose for up to `count_max` transactions that have timed out at `now`. Apply makes the final
+    /// decision.
     pub fn timed_out(&self, now: TimestampMs, count_max: usize) -> Vec<SweepTransaction> {
         let due = self.open.iter().take_while(|(deadline, _)| *deadline <= now).take(count_max);
         due.filter_map(|(_, id)| {
@@ -70,8 +71,8 @@ impl Transactions {
         .collect()
     }
 
-    /// Transactional ids after `after` that weren't used for `unused_ms` before `now`, and how far it was looked: all of them if
-    /// `None`. Looks at `count_max` at most, so that nobody waits long.
+    /// Scans up to `count_max` transactional ids after `after`, to keep the lock short. Returns those unused for
+    /// `unused_ms` before `now`, and where the scan stopped (`None` at the end).
     pub fn unused(
         &self,
         now: TimestampMs,
@@ -93,7 +94,7 @@ impl Transactions {
         (found, None)
     }
 
-    /// Puts a transactional id as a checkpoint kept it.
+    /// Restores a transactional id from a checkpoint.
     pub fn restore(&mut self, id: TransactionalId, transactional: Transactional) {
         self.put(id.clone(), transactional);
         self.changed.remove(&id);
@@ -109,7 +110,7 @@ impl Transactions {
         changed.into_iter().map(kept).collect()
     }
 
-    /// The one place where anything is changed, so that what is looked up by stays true.
+    /// All updates go through this function, which keeps the secondary indexes consistent.
     pub(crate) fn put(&mut self, id: TransactionalId, transactional: Transactional) {
         self.remove(&id);
         if let Some(deadline) = transactional.deadline() {

@@ -21,14 +21,14 @@ fn apply(bencher: Bencher<'_, '_>) {
     bencher.counter(ItemsCount::new(PARTITIONS as usize)).bench_local(|| {
         lsn = lsn.next();
         if lsn.0.is_multiple_of(512) {
-            // As a checkpoint does, or memory fills; its cost is spread over the entries.
+            // Release the content as a checkpoint would, to bound memory. The cost is spread over the entries.
             state.take_checkpoint().on_published.into_iter().for_each(|notify| notify());
         }
         state.apply(EntryId { term: Term(1), lsn }, &entry)
     });
 }
 
-/// A checkpoint of so many batches a partition, from the word to stop until the thread has ended.
+/// A checkpoint of `rounds` batches per partition, measured from the stop request until the thread ends.
 #[divan::bench(args = [16, 256], sample_count = 10)]
 fn checkpoint(bencher: Bencher<'_, '_>, rounds: usize) {
     bencher
@@ -45,7 +45,7 @@ fn checkpoint(bencher: Bencher<'_, '_>, rounds: usize) {
         });
 }
 
-/// A start on a log that no checkpoint holds, until all of it is applied.
+/// Startup without a checkpoint, until the whole log is applied.
 #[divan::bench(args = [16, 256], sample_count = 10)]
 fn recovery(bencher: Bencher<'_, '_>, rounds: usize) {
     let dir = TempDir::new().expect("a temporary directory can be made");
@@ -71,7 +71,7 @@ fn fetch_hot(bencher: Bencher<'_, '_>) {
     running.stop();
 }
 
-/// Finding a mebibyte of records in a segment file: what goes to the socket by sendfile then.
+/// Locating 1 MiB of records in a segment file, which sendfile would then send.
 #[divan::bench]
 fn fetch_cold(bencher: Bencher<'_, '_>) {
     let dir = TempDir::new().expect("a temporary directory can be made");

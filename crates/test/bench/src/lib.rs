@@ -1,6 +1,7 @@
-//! What the micro-benchmarks of a whole shard are made of: a shard on a temporary directory, and batches to append.
+//! Fixtures for shard benchmarks: a shard in a temporary directory, and batches to append.
 //!
-//! The benchmarks of single parts stand beside them: `daybook-wal`, `daybook-segment`, `daybook-record`, `daybook-kv`.
+//! Benchmarks of single components are in their own crates: `daybook-wal`, `daybook-segment`, `daybook-record`,
+//! `daybook-kv`.
 
 use std::fs;
 use std::io;
@@ -110,7 +111,7 @@ impl Running {
         });
     }
 
-    /// Stops in good order, with a last checkpoint.
+    /// Stops cleanly, with a final checkpoint.
     pub fn stop(self) {
         self.runtime.block_on(self.log.stop());
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// What a client wants appended. Sent again, it is the same request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
-    /// A stream stands here at most once.
+    /// Each stream may appear at most once.
     pub streams: Vec<StreamPart>,
     /// Events of no stream, after those of streams.
     pub loose: u32,

@@ -1,4 +1,4 @@
-//! `bench all`: producing and consuming in every combination asked for, then latency and single writes.
+//! `bench all`: produce and consume in every requested combination, then latency and single writes.
 
 use crate::bench::arguments::{AllBench, ConsumeBench, LatencyBench, Load, Span, SyncBench};
 use crate::bench::lanes::Ground;
@@ -7,7 +7,7 @@ use crate::bench::report::Report;
 use crate::bench::{consume, latency, produce, single};
 use crate::session::Session;
 
-/// What a few seconds write is read in a fraction of one.
+/// Several passes, because data written in a few seconds is read in less than one.
 const HOT_PASSES: u16 = 5;
 
 pub async fn run(session: &Session, bench: &AllBench) -> anyhow::Result<Vec<Report>> {

@@ -1,4 +1,4 @@
-//! The knobs of the bench.
+//! Benchmark options.
 
 use std::path::PathBuf;
 
@@ -21,15 +21,15 @@ pub enum BenchCommand {
     Produce(ProduceBench),
     /// Throughput of consumers, hot or cold.
     Consume(ConsumeBench),
-    /// From the moment a record was meant to be sent until a consumer has it, at a fixed rate.
+    /// Time from a record's scheduled send time until a consumer receives it, at a fixed rate.
     Latency(LatencyBench),
     /// One writer, one record at a time.
     Sync(SyncBench),
     /// Bare append and fdatasync on a preallocated file, for comparison with `sync`.
     Disk(DiskBench),
-    /// The event store: appends on a condition, filling with many streams, reading streams.
+    /// The event store: conditional appends, loading many streams, reading streams.
     Events(EventsBench),
-    /// Every combination that is usually asked for.
+    /// Run all common combinations.
     All(AllBench),
 }
 
@@ -47,7 +47,7 @@ impl BenchCommand {
     }
 }
 
-/// What the load looks like.
+/// Workload parameters.
 #[derive(Clone, Debug, Args)]
 pub struct Load {
     /// Bytes of a record's value; it has no key.
@@ -66,19 +66,19 @@ pub struct Load {
     /// Bytes of a batch; Kafka's own default for producers.
     #[arg(long, default_value = "16KiB", value_parser = values::byte_size)]
     pub batch_bytes: u64,
-    /// Produce requests of a connection that wait for their answer; Kafka's own default.
+    /// Maximum unanswered produce requests per connection; the default is Kafka's.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub in_flight: u16,
-    /// Topic to use and keep; unless given, one is made and deleted.
+    /// Topic to use and keep; by default, a temporary topic is created.
     #[arg(long)]
     pub topic: Option<String>,
-    /// Config of the topic that is made; may be repeated.
+    /// Config of the created topic; may be repeated.
     #[arg(long = "config", value_name = "KEY=VALUE")]
     pub configs: Vec<values::Pair>,
-    /// Keep the topic that was made.
+    /// Keep the created topic.
     #[arg(long)]
     pub keep_topic: bool,
-    /// Process of the server: its CPU time and resident memory are reported too.
+    /// Process ID of the server, to report its CPU time and resident memory.
     #[arg(long)]
     pub pid: Option<u32>,
     /// Threads of this client.
@@ -86,13 +86,13 @@ pub struct Load {
     pub threads: usize,
 }
 
-/// How long.
+/// Duration of a run.
 #[derive(Clone, Debug, Args)]
 pub struct Span {
     /// Seconds that are measured.
     #[arg(long, default_value_t = 10.0, value_parser = positive)]
     pub seconds: f64,
-    /// Seconds before, under the same load.
+    /// Seconds of warm-up under the same load.
     #[arg(long, default_value_t = 2.0, value_parser = not_negative)]
     pub warmup_seconds: f64,
 }
@@ -103,10 +103,10 @@ pub struct ProduceBench {
     pub load: Load,
     #[command(flatten)]
     pub span: Span,
-    /// Write so many records instead of for a time; then there is no warm-up.
+    /// Write this many records instead of running for a fixed time; disables the warm-up.
     #[arg(long, conflicts_with_all = ["seconds", "warmup_seconds"])]
     pub records: Option<u64>,
-    /// Records a second in all; as many as possible unless given.
+    /// Total records per second; unlimited by default.
     #[arg(long, value_parser = positive)]
     pub rate: Option<f64>,
 }
@@ -115,22 +115,22 @@ pub struct ProduceBench {
 pub struct ConsumeBench {
     #[command(flatten)]
     pub load: Load,
-    /// Records to write before, where no topic is given; else 512 MiB of them.
+    /// Records to write first if no topic is given; by default, 512 MiB of records.
     #[arg(long)]
     pub records: Option<u64>,
-    /// Before reading, write out and drop from the page cache every file under this directory: the server's data.
+    /// Data directory of the server; its files are flushed and dropped from the page cache before reading.
     #[arg(long, value_name = "DIR")]
     pub cold: Option<PathBuf>,
-    /// Most bytes of an answer; the default of Kafka's own consumer.
+    /// Maximum bytes per fetch response; the default is that of Kafka's consumer.
     #[arg(long, default_value = "50MiB", value_parser = values::byte_size)]
     pub fetch_bytes: u64,
-    /// Most bytes of a partition in an answer; the default of Kafka's own consumer.
+    /// Maximum bytes per partition in a fetch response; the default is that of Kafka's consumer.
     #[arg(long, default_value = "1MiB", value_parser = values::byte_size)]
     pub partition_fetch_bytes: u64,
     /// Check the CRC of every batch, as most clients do.
     #[arg(long)]
     pub check_crc: bool,
-    /// Read everything so many times over.
+    /// Read everything this many times.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..), conflicts_with = "cold")]
     pub passes: u16,
 }
@@ -141,10 +141,10 @@ pub struct LatencyBench {
     pub load: Load,
     #[command(flatten)]
     pub span: Span,
-    /// Records a second in all.
+    /// Total records per second.
     #[arg(long, default_value_t = 5000.0, value_parser = positive)]
     pub rate: f64,
-    /// Wait so long for more records before a batch is sent.
+    /// Milliseconds to wait for more records before sending a batch.
     #[arg(long, default_value_t = 0.0, value_parser = not_negative)]
     pub linger_ms: f64,
 }
@@ -164,10 +164,10 @@ pub struct EventsBench {
     /// Bytes of an event's data.
     #[arg(long, global = true, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub event_bytes: u32,
-    /// Topic to use; made as an event topic if there is none, and kept.
+    /// Topic to use and keep; created as an event topic if it does not exist.
     #[arg(long, global = true, default_value = "bench")]
     pub topic: String,
-    /// Process of the server.
+    /// Process ID of the server.
     #[arg(long, global = true)]
     pub pid: Option<u32>,
     /// Threads of this client.
@@ -177,44 +177,44 @@ pub struct EventsBench {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum EventsCommand {
-    /// Each writer appends to streams of its own, one after the other, each append on the exact version it knows.
+    /// Each writer appends to its own streams in turn, with an exact expected version.
     Append {
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10_000))]
         writers: u16,
-        /// Connections that the writers share; one each unless given.
+        /// Connections that the writers share; by default, one per writer.
         #[arg(long, value_parser = clap::value_parser!(u16).range(1..=10_000))]
         connections: Option<u16>,
-        /// Streams of a writer.
+        /// Streams per writer.
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         streams: u32,
-        /// Events of an append.
+        /// Events per append.
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
         events: u32,
         #[command(flatten)]
         span: Span,
     },
-    /// Writes events of many streams, in great batches and without conditions.
+    /// Write events to many streams, in large batches and without conditions.
     Fill {
         #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
         streams: u64,
-        /// Events of each stream, one round after the other.
+        /// Events per stream, written in rounds.
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
         events: u32,
-        /// Events of a batch. Each event is read with the batch it came in, so this is what reading streams depends on.
+        /// Events per batch. An event is read together with its batch, so this affects the speed of stream reads.
         #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
         batch_events: u32,
-        /// Make a plain topic instead, to see what the index costs.
+        /// Create a plain topic instead, to measure the cost of the index.
         #[arg(long)]
         plain: bool,
     },
     /// Reads whole streams at random over HTTP.
     Read {
-        /// So many streams were filled.
+        /// Number of streams that were filled.
         #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
         streams: u64,
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1_000))]
         readers: u16,
-        /// Events that each of them must have.
+        /// Events that each stream must have.
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
         events: u32,
         /// HTTP address of the server, HOST:PORT.
@@ -227,7 +227,7 @@ pub enum EventsCommand {
 
 #[derive(Clone, Debug, Args)]
 pub struct DiskBench {
-    /// Directory on the file system to measure; the file made in it is deleted.
+    /// Directory on the file system to measure; the test file is deleted afterwards.
     #[arg(long, default_value = ".")]
     pub dir: PathBuf,
     /// Bytes of an append.
@@ -260,16 +260,16 @@ pub struct AllBench {
     pub compression: Compression,
     #[arg(long, default_value = "16KiB", value_parser = values::byte_size)]
     pub batch_bytes: u64,
-    /// Records a second of the latency run.
+    /// Records per second in the latency run.
     #[arg(long, default_value_t = 5000.0, value_parser = positive)]
     pub rate: f64,
-    /// Also read cold, dropping every file under this directory from the page cache: the server's data.
+    /// Data directory of the server; adds cold reads, with its files dropped from the page cache.
     #[arg(long, value_name = "DIR")]
     pub cold: Option<PathBuf>,
-    /// Config of the topics that are made; may be repeated.
+    /// Config of the created topics; may be repeated.
     #[arg(long = "config", value_name = "KEY=VALUE")]
     pub configs: Vec<values::Pair>,
-    /// Process of the server.
+    /// Process ID of the server.
     #[arg(long)]
     pub pid: Option<u32>,
     /// Threads of this client.

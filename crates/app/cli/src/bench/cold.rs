@@ -1,4 +1,4 @@
-//! Makes a server's data cold: written out and dropped from the page cache.
+//! Flushes a server's data and drops it from the page cache.
 
 use std::fs::File;
 use std::path::Path;
@@ -6,10 +6,10 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use rustix::fs::{Advice, fadvise};
 
-/// Deepest directory below the one given that is looked into.
+/// Maximum depth of subdirectories to visit.
 const DEPTH_MAX: usize = 8;
 
-/// Every file under `dir`. Pages that some process has mapped stay.
+/// Drops every file under `dir` from the page cache, except pages that a process has mapped.
 pub fn drop_cached(dir: &Path) -> anyhow::Result<()> {
     drop_below(dir, DEPTH_MAX)
 }
@@ -22,7 +22,7 @@ fn drop_below(dir: &Path, depth: usize) -> anyhow::Result<()> {
         let path = entry.with_context(|| format!("listing {}", dir.display()))?.path();
         let kind = match std::fs::symlink_metadata(&path) {
             Ok(metadata) => metadata.file_type(),
-            // The server runs, and may delete.
+            // The running server may have deleted the file.
             Err(_) => continue,
         };
         if kind.is_dir() {

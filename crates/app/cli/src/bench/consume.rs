@@ -1,4 +1,4 @@
-//! `bench consume`: how many records a second a server hands out.
+//! `bench consume`: how many records per second a server delivers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use crate::commands::consume::positions;
 use crate::progress::{Progress, Unit};
 use crate::session::Session;
 
-/// Bytes of values that are written first where nothing else was said.
+/// Default number of value bytes to write before reading.
 const FILL_BYTES: u64 = 512 * 1024 * 1024;
 
 pub async fn run(session: &Session, bench: &ConsumeBench) -> anyhow::Result<Report> {
@@ -36,7 +36,7 @@ async fn fill_and_measure(session: &Session, bench: &ConsumeBench, ground: &mut 
     measure(session, bench, ground).await
 }
 
-/// Reads all that is in the topic.
+/// Reads the whole topic.
 pub async fn measure(session: &Session, bench: &ConsumeBench, ground: &mut Ground) -> anyhow::Result<Report> {
     let mut first = Some(ranges(ground, bench.load.connections).await?);
     if let Some(dir) = &bench.cold {
@@ -65,7 +65,8 @@ pub(crate) struct Range {
     pub to: Offset,
 }
 
-/// For each connection and leader what it reads: connections that share a partition read a part of it each.
+/// Returns the ranges to read for each connection and leader. Connections that share a partition each read a part of
+/// it.
 async fn ranges(ground: &mut Ground, connections: u16) -> anyhow::Result<Vec<(Lane, Vec<Range>)>> {
     let name = ground.topic.name.clone();
     let all: Vec<_> = ground.topic.partitions.iter().map(|p| TopicPartition::new(&name, p.partition)).collect();
@@ -91,7 +92,7 @@ async fn ranges(ground: &mut Ground, connections: u16) -> anyhow::Result<Vec<(La
     Ok(with_ranges.collect())
 }
 
-/// Part `place` of `count` equal ones.
+/// Splits the offsets into `count` equal ranges and returns the one at index `place`.
 pub(crate) fn part(partition: PartitionIndex, start: Offset, end: Offset, place: usize, count: usize) -> Range {
     let length = i128::from(end.0) - i128::from(start.0);
     let at = |place: usize| Offset(start.0 + (length * place as i128 / count as i128) as i64);
@@ -147,7 +148,7 @@ struct Reader {
     topic: String,
     topic_id: TopicId,
     lane: Lane,
-    /// What is still to be read.
+    /// The remaining data to read.
     ranges: Vec<Range>,
     limits: FetchLimits,
     is_crc_checked: bool,
@@ -166,7 +167,7 @@ impl Reader {
             for partition in &fetched {
                 self.take(partition)?;
             }
-            // The next answer is on its way while this one is looked at.
+            // Send the next request before processing this response.
             self.ask().await?;
             if self.is_crc_checked {
                 fetched.iter().try_for_each(|partition| check_crcs(&partition.records))?;
@@ -190,7 +191,7 @@ impl Reader {
         Ok(self.lane.wire.send_fetch(self.limits, &positions).await?)
     }
 
-    /// Counts by the headers of batches alone.
+    /// Counts records using only the batch headers.
     fn take(&mut self, fetched: &FetchedPartition) -> anyhow::Result<()> {
         if fetched.code != KafkaCode::NONE {
             bail!("partition {} cannot be read: {}", fetched.partition, fetched.code);
@@ -213,7 +214,7 @@ impl Reader {
         if range.from >= range.to {
             self.ranges.remove(at);
         } else if !fetched.records.is_empty() {
-            // Last to be asked for next, so that each gets its turn where an answer holds only some.
+            // Request this partition last next time, so that all get a turn when a response holds only some.
             self.ranges[at..].rotate_left(1);
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! `bench disk`: what the disk gives to whoever appends and syncs, with nothing else in between.
+//! `bench disk`: raw append and sync performance of the disk.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -15,7 +15,7 @@ use crate::bench::report::{Latencies, Quantiles};
 use crate::output::{Column, Table, print_json};
 use crate::session::Session;
 
-/// Size of the file; when it is full, appending starts over at its front.
+/// Size of the file; when it is full, writing restarts at the beginning.
 const FILE_BYTES: u64 = 64 * 1024 * 1024;
 
 #[derive(Serialize)]
@@ -23,7 +23,7 @@ struct DiskReport {
     bench: &'static str,
     dir: PathBuf,
     record_bytes: u32,
-    /// Blocks reserved and never written: a sync also has to note that they now are.
+    /// Blocks reserved but never written: a sync must also update their metadata.
     preallocated: Rate,
     /// Blocks written before, as in a log file that is recycled.
     recycled: Rate,
@@ -38,7 +38,7 @@ struct Rate {
 pub fn run(session: &Session, bench: &DiskBench) -> anyhow::Result<()> {
     let path = bench.dir.join(format!("daybook-bench-disk-{}", std::process::id()));
     let result = measure_both(bench, &path);
-    // Whether measured or failed.
+    // Remove the file even if the measurement failed.
     let removed = std::fs::remove_file(&path).with_context(|| format!("removing {}", path.display()));
     let report = result?;
     removed?;

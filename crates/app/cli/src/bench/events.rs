@@ -1,4 +1,4 @@
-//! `bench events`: the event store through its leanest doors, conditional produce and HTTP.
+//! `bench events`: measures the event store through its cheapest protocols, conditional produce and HTTP.
 
 mod append;
 mod fill;
@@ -30,7 +30,7 @@ pub async fn run(session: &Session, bench: &EventsBench) -> anyhow::Result<Repor
     }
 }
 
-/// The topic, made if there is none.
+/// Returns the topic, creating it if necessary.
 async fn topic(cluster: &mut Cluster, name: &str, with_streams: bool) -> anyhow::Result<TopicView> {
     if let Ok(topic) = cluster.topic(name, false).await {
         return Ok(topic);
@@ -40,7 +40,7 @@ async fn topic(cluster: &mut Cluster, name: &str, with_streams: bool) -> anyhow:
     wait_until_led(cluster, name).await
 }
 
-/// Builds events whose data is random, so that nothing on the way can compress it.
+/// Builds events with random, incompressible data.
 struct Events {
     data: Vec<u8>,
     next_id: u64,
@@ -78,7 +78,7 @@ fn batch() -> BatchBuilder {
     BatchBuilder::new(Compression::None)
 }
 
-/// What the report says of the load.
+/// Describes the workload for the report.
 fn load(bench: &EventsBench, connections: u16, events: u32, batch_bytes: usize) -> Load {
     Load {
         record_bytes: bench.event_bytes,

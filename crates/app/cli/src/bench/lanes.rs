@@ -9,7 +9,7 @@ use crate::bench::arguments::Load;
 use crate::commands::topic::wait_until_led;
 use crate::session::Session;
 
-/// A topic, made for a run unless one was named.
+/// The topic of a run; created for the run unless the user specified one.
 #[derive(Debug)]
 pub struct Ground {
     pub cluster: Cluster,
@@ -42,7 +42,7 @@ impl Ground {
         self.is_ours
     }
 
-    /// Cleans up, whether the run went well or not.
+    /// Cleans up, whether or not the run succeeded.
     pub async fn close<T>(mut self, result: anyhow::Result<T>) -> anyhow::Result<T> {
         if !self.is_ours || self.is_kept {
             return result;
@@ -53,8 +53,8 @@ impl Ground {
         Ok(value)
     }
 
-    /// Connection `n` takes every `count`-th partition from the `n`-th on; with more connections than partitions,
-    /// several take the same. Where those of a connection have several leaders, it is one to each.
+    /// Connection `n` takes every `count`-th partition, starting at `n`. With more connections than partitions, several
+    /// share a partition. If a connection's partitions have several leaders, one connection is opened per leader.
     pub async fn lanes(&mut self, count: u16) -> anyhow::Result<Vec<Lane>> {
         let all: Vec<_> = self.topic.partitions.iter().map(|p| p.partition).collect();
         let mut lanes = Vec::new();
@@ -73,10 +73,10 @@ impl Ground {
     }
 }
 
-/// A connection and the partitions it is for; never none.
+/// A connection and its partitions (at least one).
 #[derive(Debug)]
 pub struct Lane {
-    /// Number of the connection as the person counts them.
+    /// Index among the connections that the user requested.
     pub share: usize,
     pub wire: Wire,
     pub partitions: Vec<PartitionIndex>,

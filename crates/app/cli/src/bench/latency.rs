@@ -1,7 +1,7 @@
 //! `bench latency`: how long a record takes, at a fixed rate.
 //!
-//! Each record has a moment at which it is meant to be sent, and carries it in its value; every latency counts from
-//! there. When the server stalls, the records that were due meanwhile are late by as much, and the figures say so.
+//! Each record carries its scheduled send time in its value, and latency is measured from that time. When the server
+//! stalls, the results therefore include the delay of all records that were due during the stall.
 
 mod reader;
 mod writer;
@@ -25,17 +25,17 @@ use crate::bench::process::Watch;
 use crate::bench::report::{Counted, Latencies, Report};
 use crate::session::Session;
 
-/// How long readers wait for what was acknowledged.
+/// How long readers wait for acknowledged records.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time for connections and tasks to stand before the first record is due.
+/// Time for connections and tasks to start before the first record is due.
 const LEAD: Duration = Duration::from_millis(100);
 
-/// When what is due.
+/// The scheduled send times of records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Schedule {
     /// When the first record is due.
     pub start: Instant,
-    /// Records a second of one connection.
+    /// Records per second per connection.
     pub rate: f64,
     pub warmup: Duration,
     pub measured: Duration,
@@ -47,7 +47,7 @@ impl Schedule {
         Duration::from_secs_f64(number as f64 / self.rate)
     }
 
-    /// How many records of a connection are due at a time after `start`: the first is at once.
+    /// How many records of a connection are due by `at` after `start`. The first is due immediately.
     pub fn due_count(&self, at: Duration) -> u64 {
         ((at.as_secs_f64() * self.rate) as u64 + 1).min(self.total())
     }
@@ -99,7 +99,7 @@ async fn measure(session: &Session, bench: &LatencyBench, ground: &mut Ground) -
         wakers.push(waker.clone());
         writing.spawn(LatencyWriter::new(&ground.topic, lane, bench, schedule, waker).run());
     }
-    // Where records wait for each other, waking for each would change nothing.
+    // When records are batched, there is no need to wake for each record.
     let step = Duration::from_secs_f64((1.0 / bench.rate).max(bench.linger_ms / 8000.0));
     let pacer = Pacer::start(schedule.start, step, wakers)?;
     let mut answered = Latencies::new();
@@ -123,24 +123,24 @@ async fn measure(session: &Session, bench: &LatencyBench, ground: &mut Ground) -
     Ok(Report::new("latency", session, load, &counted, usage))
 }
 
-/// Records that readers have, and when to stop reading.
+/// Counts received records and signals when to stop reading.
 #[derive(Debug, Default)]
 pub(crate) struct Arrivals {
     pub count: AtomicU64,
-    /// Told after each answer.
+    /// Notified after each response.
     pub counted: Notify,
     pub is_over: AtomicBool,
 }
 
 impl Arrivals {
-    /// Waits until so many are there, or it takes too long; then tells readers to stop.
+    /// Waits until `total` records have arrived or the timeout expires, then stops the readers.
     async fn wait_for(&self, total: u64) {
         let arrive = async {
             while self.count.load(Ordering::Relaxed) < total {
                 self.counted.notified().await;
             }
         };
-        // What is missing then is told by the count.
+        // After a timeout, the count shows how many records are missing.
         let _ = tokio::time::timeout(ARRIVAL_TIMEOUT, arrive).await;
         self.is_over.store(true, Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
 //! Wakes writers when records are due.
 //!
-//! The runtime's own timers have millisecond steps, which at thousands of records a second would be most of the
-//! latency measured; a thread that sleeps is exact to some 50 microseconds.
+//! The runtime's timers have millisecond resolution, which would dominate the measured latency at thousands of records
+//! per second. A sleeping thread is accurate to about 50 microseconds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// Shortest time between two wakings, so that the client doesn't take the CPU it measures.
+/// Minimum time between wake-ups, so that the client does not take CPU time from the server.
 const STEP_MIN: Duration = Duration::from_micros(200);
 
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl Pacer {
             while !seen.load(Ordering::Relaxed) {
                 std::thread::sleep(next.saturating_duration_since(Instant::now()));
                 writers.iter().for_each(|writer| writer.notify_one());
-                // Late is late: the writers know what is due, so steps missed needn't be made up.
+                // Skip missed steps: the writers know which records are due.
                 next = (next + step).max(Instant::now());
             }
         };
@@ -43,7 +43,7 @@ impl Drop for Pacer {
     fn drop(&mut self) {
         self.is_over.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // It can't have panicked, and here is nobody to tell.
+            // The thread cannot panic, and there is no caller to report to.
             let _ = thread.join();
         }
     }

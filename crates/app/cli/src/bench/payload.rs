@@ -1,4 +1,4 @@
-//! The batches that are sent, built before the clock runs.
+//! The batches to send, built before timing starts.
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -7,17 +7,17 @@ use daybook_types::TimestampMs;
 
 use crate::bench::arguments::Load;
 
-/// Some batches of the same number of records, sent over and over.
+/// Batches with the same number of records, sent repeatedly.
 #[derive(Clone, Debug)]
 pub struct Pool {
     pub batches: Vec<Bytes>,
     pub records_per_batch: u32,
 }
 
-/// Enough different ones that a codec can't know them.
+/// Enough distinct batches that a codec cannot benefit from repetition.
 const BATCHES: usize = 16;
 
-/// Bytes that a record has besides its value, about: lengths, deltas, an absent key.
+/// Approximate overhead per record: lengths, deltas and a null key.
 const RECORD_BYTES_AROUND: u64 = 8;
 
 impl Pool {
@@ -52,7 +52,7 @@ pub fn now() -> TimestampMs {
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// Letters as Kafka's own bench makes them: from A to Z, without a pattern (xorshift).
+/// Random letters from A to Z (xorshift), as in Kafka's benchmark.
 struct Letters {
     state: u64,
 }

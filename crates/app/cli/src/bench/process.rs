@@ -1,4 +1,4 @@
-//! What processes use, from `/proc`.
+//! Resource usage of processes, from `/proc`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
-/// User and system time so far, to the system's clock tick (a hundredth of a second as a rule).
+/// User and system time so far, at the resolution of the clock tick (usually 10 ms).
 pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
@@ -50,7 +50,7 @@ struct ServerWatch {
     sampler: JoinHandle<u64>,
 }
 
-/// What was used meanwhile.
+/// Resources used during the run.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     pub client_cpu_seconds: f64,

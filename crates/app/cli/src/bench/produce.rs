@@ -1,4 +1,4 @@
-//! `bench produce`: how many records a second a server takes.
+//! `bench produce`: how many records per second a server accepts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -38,16 +38,16 @@ async fn measure(session: &Session, bench: &ProduceBench, ground: &mut Ground) -
     Ok(Report::new("produce", session, &bench.load, &counted, watch.stop()?))
 }
 
-/// What each connection does.
+/// The work of each connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// From when on answers count.
+    /// Time before responses are counted.
     warmup: Duration,
-    /// How long after that they do; `None` until all is written.
+    /// How long responses are counted after the warm-up; `None` means until everything is written.
     measured: Option<Duration>,
-    /// Records of a connection, where a number was asked for.
+    /// Records per connection, if a count was requested.
     records: Option<u64>,
-    /// Records a second of a connection.
+    /// Records per second per connection.
     rate: Option<f64>,
 }
 
@@ -92,7 +92,7 @@ pub async fn drive(ground: &mut Ground, load: &Load, plan: Plan) -> anyhow::Resu
         tasks.spawn(writer.run());
     }
     drop(sender);
-    // Until every writer has let go of its sender.
+    // Runs until every writer has dropped its sender.
     while let Some(count) = counts.recv().await {
         progress.advance(count);
     }
@@ -127,7 +127,7 @@ struct Writer {
     /// Batches.
     sent: u64,
     sent_records: u64,
-    /// When each request was sent that isn't answered, and its records.
+    /// Send time and record count of each unanswered request.
     flights: VecDeque<(Instant, u64)>,
     measured: u64,
     last_answer: Instant,
@@ -148,7 +148,7 @@ impl Writer {
             self.send(self.acks).await?;
             if self.acks == Acks::None {
                 self.count(self.started.elapsed(), self.request_records());
-                // Nothing is awaited here that would let other connections of this thread have their turn.
+                // Nothing else here yields to the other connections of this thread.
                 tokio::task::yield_now().await;
             }
             while self.flights.len() >= self.in_flight {
@@ -156,7 +156,7 @@ impl Writer {
             }
         }
         if self.acks == Acks::None {
-            // Answered only when all before it is done.
+            // The response arrives only after all earlier requests are processed.
             self.send(Acks::Leader).await?;
         }
         while !self.flights.is_empty() {
@@ -174,7 +174,7 @@ impl Writer {
         }
     }
 
-    /// Takes answers meanwhile, so that they are noted when they come.
+    /// Receives responses while waiting, so that their arrival times are accurate.
     async fn wait_for_the_rate(&mut self) -> anyhow::Result<()> {
         let Some(rate) = self.plan.rate else { return Ok(()) };
         let due = self.started + Duration::from_secs_f64(self.sent_records as f64 / rate);
@@ -197,7 +197,7 @@ impl Writer {
         self.batches_per_request() as u64 * u64::from(self.pool.records_per_batch)
     }
 
-    /// A batch for each of the connection's partitions, or as many of them as a request takes, in turn.
+    /// Sends one batch per partition of the connection, round-robin, as many as fit in a request.
     async fn send(&mut self, acks: Acks) -> anyhow::Result<()> {
         let count = self.batches_per_request();
         let batch = |number: u64| PartitionBatch {
@@ -233,7 +233,7 @@ impl Writer {
 
     /// Whether the records are among those measured.
     fn count(&mut self, at: Duration, records: u64) -> bool {
-        // Progress is for watching: what doesn't fit the channel is left out.
+        // Progress is informational, so updates are dropped when the channel is full.
         let _ = self.counts.try_send(records);
         let is_measured = at >= self.plan.warmup && self.plan.measured.is_none_or(|span| at < self.plan.warmup + span);
         if is_measured {
@@ -243,7 +243,7 @@ impl Writer {
     }
 }
 
-/// A refused batch ends the run: what was asked to be measured isn't what happened.
+/// Fails if a batch was refused, because the measurement would be invalid.
 pub fn check(produced: &[ProducedPartition]) -> anyhow::Result<()> {
     match produced.iter().find(|row| row.code != KafkaCode::NONE) {
         Some(row) => bail!("a batch for partition {} was refused: {}", row.partition, row.code),

@@ -1,4 +1,4 @@
-//! What a run found, for people and for scripts.
+//! Benchmark results, as a table or as JSON.
 
 use std::time::Duration;
 
@@ -22,19 +22,19 @@ pub struct Report {
     pub compression: &'static str,
     pub batch_bytes: u64,
     pub in_flight: u16,
-    /// Measured, without the warm-up; and so is what follows.
+    /// Measured time. This and the following fields exclude the warm-up.
     pub seconds: f64,
     pub records: u64,
     pub records_per_second: f64,
-    /// Of values alone, in millions of bytes.
+    /// Record values only, in millions of bytes.
     pub megabytes_per_second: f64,
-    /// From sending to the answer; for `latency`, from the moment a record was meant to be sent.
+    /// Time from request to response; for `latency`, from the scheduled send time.
     pub answered_ms: Option<Quantiles>,
-    /// From the moment a record was meant to be sent until a consumer has it.
+    /// Time from a record's scheduled send time until a consumer receives it.
     pub received_ms: Option<Quantiles>,
-    /// Of the whole run, warm-up and all.
+    /// For the whole run, including the warm-up.
     pub client_cpu_seconds: f64,
-    /// Of the whole run.
+    /// For the whole run.
     pub server_cpu_seconds: Option<f64>,
     pub server_resident_bytes_peak: Option<u64>,
 }
@@ -51,7 +51,7 @@ pub struct Quantiles {
     pub max: f64,
 }
 
-/// What a run counted.
+/// The counters of a run.
 #[derive(Debug)]
 pub struct Counted {
     pub seconds: f64,
@@ -126,7 +126,7 @@ fn acks_name(acks: Acks) -> &'static str {
     }
 }
 
-/// One run is one document, several are a list.
+/// Prints the reports. In JSON, one run is an object and several are a list.
 pub fn print_reports(session: &Session, reports: &[Report]) -> anyhow::Result<()> {
     match reports {
         [report] if session.is_json => print_json(report),

@@ -15,7 +15,7 @@ use crate::session::Session;
 
 pub async fn run(session: &Session, bench: &SyncBench) -> anyhow::Result<Report> {
     let mut load = bench.load.clone();
-    // By its meaning; the report tells them so.
+    // Fixed by the definition of this benchmark; the report shows these values.
     (load.connections, load.in_flight) = (1, 1);
     if load.acks == Acks::None {
         anyhow::bail!("--acks 0 gets no response to wait for; use 1 or all");

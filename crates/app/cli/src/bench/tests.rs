@@ -1,4 +1,4 @@
-//! The arithmetic of the bench: a wrong share or schedule would be a wrong figure.
+//! Tests of benchmark arithmetic: an error in ranges or schedules would give wrong results.
 
 use std::time::{Duration, Instant};
 
@@ -69,6 +69,6 @@ fn quantiles_are_in_milliseconds() {
     let quantiles = latencies.quantiles();
     assert_eq!(quantiles.count, 100);
     assert!((quantiles.p50 - 1.0).abs() < 0.01 && (quantiles.p99 - 1.0).abs() < 0.01);
-    // Beyond what is told apart, but not left out.
+    // Above the histogram's range, but still counted.
     assert!(quantiles.max >= 120_000.0);
 }

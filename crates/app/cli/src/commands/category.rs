@@ -17,7 +17,7 @@ pub struct CategoryArguments {
 
 #[derive(Debug, Subcommand)]
 enum CategoryCommand {
-    /// List the categories: the topics in which streams live.
+    /// List the categories: the topics that contain streams.
     List,
 }
 

@@ -1,4 +1,4 @@
-//! `daybook config`, and the flags by which every command that needs settings takes them.
+//! `daybook config`, and the flags shared by all commands that need settings.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use crate::output::{Column, Table, print_json};
 use crate::session::Session;
 use crate::values::Pair;
 
-/// Variables with our prefix that are no settings; the last is read by the scripts under `bench/`.
+/// Variables with our prefix that are not settings; the last is read by the scripts under `bench/`.
 const FOREIGN_VARIABLES: [&str; 5] =
     [BOOTSTRAP_VARIABLE, HTTP_VARIABLE, SQL_VARIABLE, CONFIG_VARIABLE, "DAYBOOK_PEERS"];
 
@@ -62,7 +62,7 @@ impl SettingFlags {
         for Pair { key, value } in &self.sets {
             layers.set_flag(key, value, "--set");
         }
-        // After `--set`, so that the flag that was made for a key wins over the one for any.
+        // Applied after `--set`, so that a dedicated flag overrides it.
         let named = [
             ("data", "--data", &self.data),
             ("kafka.listen", "--kafka", &self.kafka),
@@ -84,7 +84,7 @@ pub struct ConfigArguments {
     #[command(flatten)]
     settings: SettingFlags,
 
-    /// List all keys with their defaults and what they mean, instead of values.
+    /// List all keys with their defaults and descriptions, instead of their values.
     #[arg(long)]
     keys: bool,
 }
@@ -155,7 +155,7 @@ fn sentences(meaning: &str) -> String {
     meaning.lines().map(str::trim).collect::<Vec<_>>().join(" ").trim().to_owned()
 }
 
-/// The part of `--help` that tells the keys.
+/// The part of `--help` that lists the keys.
 pub fn key_help() -> String {
     let mut text = "Settings, from lowest to highest priority: defaults, the TOML file, the environment \
                     (DAYBOOK_KAFKA_LISTEN for kafka.listen), flags.\nKeys and their defaults:\n"

@@ -21,10 +21,10 @@ use crate::values;
 #[derive(Debug, Args)]
 pub struct ConsumeArguments {
     topic: String,
-    /// Start with the oldest record; so does a run without --follow unless told otherwise.
+    /// Start with the oldest record; the default without --follow.
     #[arg(long, group = "start")]
     from_beginning: bool,
-    /// Start after the newest record; so does --follow unless told otherwise.
+    /// Start after the newest record; the default with --follow.
     #[arg(long, group = "start")]
     from_end: bool,
     /// Start at this offset; a negative one counts from the end.
@@ -33,13 +33,13 @@ pub struct ConsumeArguments {
     /// Start with the first record at or after this time: RFC 3339, or milliseconds since 1970.
     #[arg(long, group = "start", value_name = "TIME", value_parser = values::timestamp)]
     timestamp: Option<TimestampMs>,
-    /// Start where this group stands, and commit for it what was read. It must have no members.
+    /// Start at this group's committed offsets, and commit the records read. The group must have no members.
     #[arg(long, group = "start", value_name = "GROUP")]
     group: Option<String>,
     /// Read only this partition; may be repeated.
     #[arg(long = "partition", value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
-    /// Stop after so many records.
+    /// Stop after this many records.
     #[arg(long)]
     count: Option<u64>,
     /// Wait for more records at the end instead of stopping there.
@@ -73,7 +73,7 @@ pub async fn run(session: &Session, arguments: ConsumeArguments) -> anyhow::Resu
         progress: Progress::new(Unit::Records, total),
     };
     let mut reader = Reader { cluster, positions, ends, printer };
-    // An interrupted reader has read what it has printed.
+    // After an interrupt, the printed records count as read.
     tokio::select! {
         result = reader.run() => result?,
         interrupt = tokio::signal::ctrl_c() => interrupt.context("waiting for an interrupt")?,
@@ -99,9 +99,9 @@ fn start(arguments: &ConsumeArguments) -> Start {
 
 struct Reader {
     cluster: Cluster,
-    /// What is read next.
+    /// The next position to read.
     positions: BTreeMap<TopicPartition, Offset>,
-    /// Where each partition is done; `None` when it never is.
+    /// The offset at which to stop in each partition; `None` when following.
     ends: Option<BTreeMap<TopicPartition, Offset>>,
     printer: Printer,
 }
@@ -119,7 +119,7 @@ impl Reader {
             if open.is_empty() || self.printer.rest == 0 {
                 break;
             }
-            // Whoever watches sees all there is before we wait for more.
+            // Flush the output before waiting for more records.
             self.printer.out.flush()?;
             for (partition, bytes) in self.cluster.fetch(limits, &open).await? {
                 self.take(&partition, bytes)?;
@@ -134,7 +134,7 @@ impl Reader {
         let end = self.ends.as_ref().map_or(Offset(i64::MAX), |ends| ends[partition]);
         let position = self.positions.get_mut(partition).expect("only partitions with a position are fetched");
         for batch in batches(bytes) {
-            // The last batch of an answer may be cut; it comes again.
+            // The last batch of a response may be truncated; it is fetched again.
             let Ok((header, batch)) = batch else { break };
             if !header.is_control() {
                 verify(&batch).with_context(place)?;

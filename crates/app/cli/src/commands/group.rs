@@ -25,7 +25,7 @@ enum GroupCommand {
     List,
     /// Show a group's members, offsets and lag.
     Describe(DescribeArguments),
-    /// Move a group that has no members to other offsets.
+    /// Reset the offsets of a group that has no members.
     Reset(ResetArguments),
     /// Delete groups that have no members, with their offsets.
     Delete(DeleteArguments),
@@ -106,7 +106,7 @@ struct OffsetRow {
     partition: i32,
     /// `None` where a member holds the partition and hasn't committed.
     committed: Option<i64>,
-    /// `None` where the topic is gone.
+    /// `None` if the topic was deleted.
     end: Option<i64>,
     lag: Option<i64>,
     member: Option<String>,
@@ -136,7 +136,7 @@ async fn describe(session: &Session, cluster: &mut Cluster, group: &str) -> anyh
     if session.is_json { print_json(&description) } else { print_description(&description) }
 }
 
-/// What is committed, and what members hold.
+/// Returns the committed offsets and the partitions assigned to members.
 async fn offset_rows(
     cluster: &mut Cluster,
     group: &str,
@@ -150,7 +150,7 @@ async fn offset_rows(
     let mut partitions: Vec<_> = committed.keys().chain(holders.keys().copied()).cloned().collect();
     partitions.sort();
     partitions.dedup();
-    // Offsets outlive the topics they are of, so each topic is asked for by itself.
+    // Offsets can outlive their topic, so each topic is queried separately.
     let mut ends = BTreeMap::new();
     for of_topic in partitions.chunk_by(|a, b| a.topic == b.topic) {
         if let Ok(found) = positions::ends(cluster, of_topic).await {

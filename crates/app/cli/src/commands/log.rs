@@ -1,4 +1,4 @@
-//! `daybook log verify` and `daybook log dump`: looks at a data directory that is not being served.
+//! `daybook log verify` and `daybook log dump`: inspect the data directory of a stopped node.
 
 use std::path::PathBuf;
 
@@ -28,7 +28,7 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct DataArgument {
-    /// The data directory; no daybook may be serving it.
+    /// The data directory; it must not be in use by a server.
     #[arg(long, value_name = "DIR", default_value = "./data")]
     data: PathBuf,
 }

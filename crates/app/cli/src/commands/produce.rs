@@ -27,7 +27,7 @@ pub struct ProduceArguments {
     /// Read this file instead of standard input.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// What stands between key and value; a line without it has no key. \t is a tab.
+    /// Separator between key and value; a line without it has no key. \t is a tab.
     #[arg(long, value_name = "TEXT", value_parser = values::unescaped)]
     key_separator: Option<Bytes>,
     /// Header of every record; may be repeated.
@@ -36,16 +36,16 @@ pub struct ProduceArguments {
     /// none, gzip, snappy, lz4 or zstd.
     #[arg(long, default_value = "none", value_parser = values::compression)]
     compression: Compression,
-    /// Which copies an answer waits for: 0, 1 or all.
+    /// Acknowledgements to wait for: 0, 1 or all.
     #[arg(long, default_value = "all", value_parser = values::acks)]
     acks: Acks,
-    /// Write to this partition, whatever the key.
+    /// Write to this partition, regardless of the key.
     #[arg(long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// Write a record without a value where the value is empty: a deletion in a compacted topic.
+    /// Write empty values as null, which deletes the key in a compacted topic.
     #[arg(long)]
     empty_is_null: bool,
-    /// Send a batch once it has so many bytes, and whenever the input pauses.
+    /// Send a batch when it has this many bytes, and whenever the input pauses.
     #[arg(long, default_value = "512KiB", value_name = "BYTES", value_parser = values::byte_size)]
     batch_bytes: u64,
 }
@@ -86,7 +86,7 @@ pub async fn run(session: &Session, arguments: ProduceArguments) -> anyhow::Resu
         }
         bytes += chunk.bytes;
         progress.advance(chunk.bytes);
-        // The input pauses: what is here is all that can be sent.
+        // No more input is ready, so send the buffered records.
         if lines.is_idle() {
             writer.flush().await?;
         }

@@ -21,10 +21,10 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     daybook_node::serve(&settings)
 }
 
-/// Standard output is for the line that says the node is ready.
+/// Logs to standard error; standard output is reserved for the ready line.
 fn start_log(filter: &str) -> anyhow::Result<()> {
-    // The consensus library tells its every step at INFO and below, in its own words; what matters of it is told by
-    // our own crates. A filter that names it gets it all.
+    // The consensus library logs every step at INFO and below, and our crates already log the important events. The
+    // user's filter can enable it explicitly.
     let filter =
         EnvFilter::try_new(format!("openraft=error,pg_walstream=warn,{filter}")).context("log.level is invalid")?;
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);

@@ -1,4 +1,4 @@
-//! `daybook sql`: a client of the SQL door, as a shell or for scripts.
+//! `daybook sql`: an SQL client for interactive use and for scripts.
 
 mod client;
 mod interrupt;
@@ -30,11 +30,11 @@ pub struct SqlArguments {
     #[arg(long, value_name = "ADDR", env = SQL_VARIABLE, default_value = "127.0.0.1:5433")]
     sql: String,
 
-    /// Run this text and end; may be repeated.
+    /// Run this SQL and exit; may be repeated.
     #[arg(short = 'c', long = "command", value_name = "TEXT")]
     commands: Vec<String>,
 
-    /// Run the statements of a file and end; `-` is standard input; may be repeated.
+    /// Run the statements in a file and exit; `-` is standard input; may be repeated.
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     files: Vec<PathBuf>,
 
@@ -42,20 +42,20 @@ pub struct SqlArguments {
     #[arg(long, value_name = "LSN|TIME")]
     as_of: Option<String>,
 
-    /// Token of a write: what is read has it in it.
+    /// Token of a write that the results must include.
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
 
-    /// Name to connect with.
+    /// User name to connect with.
     #[arg(long, value_name = "NAME", default_value = "daybook")]
     user: String,
 }
 
-/// A connection, and how its answers are shown.
+/// A connection and its output settings.
 pub(crate) struct Work {
     client: Client,
     printer: Printer,
-    /// What is added to statements that read.
+    /// The AS OF clause to add to read statements.
     as_of: Option<String>,
 }
 
@@ -85,13 +85,13 @@ pub fn run(session: &Session, arguments: &SqlArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What the server said is wrong, with the place in the text, if it is that.
+/// Formats a server error with its position in the statement; `None` for other errors.
 pub fn explained(error: &anyhow::Error) -> Option<String> {
     error.downcast_ref::<ServerError>().map(shell::explain)
 }
 
 impl Work {
-    /// Statement after statement, up to the first that fails.
+    /// Runs the statements in order and stops at the first failure.
     fn run_script(&mut self, text: &str) -> anyhow::Result<()> {
         let mut splitter = Splitter::default();
         splitter.push(text);
@@ -114,7 +114,7 @@ impl Work {
         self.client.query(&text, &mut self.printer)
     }
 
-    /// One of ours, of which only an error is shown.
+    /// Runs an internal statement and shows only errors.
     fn run_quietly(&mut self, text: &str) -> anyhow::Result<()> {
         self.client.query(text, &mut Printer::silent())
     }
@@ -137,7 +137,7 @@ fn as_of_clause(text: &str) -> String {
     }
 }
 
-/// Whether AS OF can stand at the end of a statement.
+/// Whether AS OF can be appended to the statement.
 fn reads(text: &str) -> bool {
     const VERBS: [&str; 5] = ["SELECT", "WITH", "TABLE", "SUBSCRIBE", "VALUES"];
     let verb = split::skip_blank(text).split(|c: char| !c.is_alphabetic()).next().unwrap_or_default();

@@ -28,7 +28,7 @@ pub struct StreamArguments {
 
 #[derive(Debug, Subcommand)]
 enum StreamCommand {
-    /// Append events to a stream: each line is the data of one.
+    /// Append events to a stream, one per input line.
     Append(append::AppendArguments),
     /// Read a stream, a category or all events.
     Read(read::ReadArguments),
@@ -38,7 +38,7 @@ enum StreamCommand {
     Delete(delete::DeleteArguments),
     /// List streams.
     List(list::ListArguments),
-    /// Give back the space of events that their streams keep no more.
+    /// Free the disk space of events that their streams no longer retain.
     Scavenge(scavenge::ScavengeArguments),
 }
 
@@ -49,7 +49,7 @@ pub fn run(session: &Session, arguments: StreamArguments) -> anyhow::Result<()> 
         StreamCommand::Read(arguments) => read::run(session, &client, &arguments),
         StreamCommand::Subscribe(arguments) => {
             let is_json = session.is_json;
-            // An interrupted subscriber has seen what it has printed.
+            // An interrupt is a normal exit: everything received has been printed.
             block_on(async move {
                 let following = tokio::task::spawn_blocking(move || subscribe::run(is_json, &client, &arguments));
                 tokio::select! {

@@ -23,7 +23,7 @@ pub struct TopicArguments {
 
 #[derive(Debug, Subcommand)]
 enum TopicCommand {
-    /// Make a topic.
+    /// Create a topic.
     Create(CreateArguments),
     /// List topics.
     List(ListArguments),
@@ -31,7 +31,7 @@ enum TopicCommand {
     Describe(DescribeArguments),
     /// Change configs, or add partitions.
     Alter(AlterArguments),
-    /// Delete topics and what is in them.
+    /// Delete topics and their records.
     Delete(DeleteArguments),
 }
 
@@ -42,20 +42,20 @@ struct CreateArguments {
     /// Number of partitions; the server's default unless given.
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Number of copies; the server's default unless given.
+    /// Number of replicas; the server's default unless given.
     #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
     replication: Option<i16>,
     /// Sets a config of the topic; may be repeated.
     #[arg(long = "config", value_name = "KEY=VALUE")]
     configs: Vec<Pair>,
-    /// Leave a topic that exists as it is, without an error.
+    /// Do nothing if the topic already exists.
     #[arg(long)]
     if_not_exists: bool,
 }
 
 #[derive(Debug, Args)]
 struct ListArguments {
-    /// List the server's own topics too.
+    /// Also list internal topics.
     #[arg(long)]
     internal: bool,
 }
@@ -63,7 +63,7 @@ struct ListArguments {
 #[derive(Debug, Args)]
 struct DescribeArguments {
     topic: String,
-    /// Show the configs that have their default, too.
+    /// Also show configs that have their default value.
     #[arg(long)]
     all_configs: bool,
 }
@@ -71,13 +71,13 @@ struct DescribeArguments {
 #[derive(Debug, Args)]
 struct AlterArguments {
     topic: String,
-    /// Number of partitions the topic shall have in all; it can only grow.
+    /// New total number of partitions; it can only grow.
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..), required_unless_present_any = ["configs", "deletions"])]
     partitions: Option<i32>,
     /// Sets a config; may be repeated.
     #[arg(long = "config", value_name = "KEY=VALUE")]
     configs: Vec<Pair>,
-    /// Gives a config its default back; may be repeated.
+    /// Reset a config to its default; may be repeated.
     #[arg(long = "delete-config", value_name = "KEY")]
     deletions: Vec<String>,
 }
@@ -86,7 +86,7 @@ struct AlterArguments {
 struct DeleteArguments {
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Accept that a topic doesn't exist.
+    /// Do not fail if a topic does not exist.
     #[arg(long)]
     if_exists: bool,
 }
@@ -102,7 +102,7 @@ pub async fn run(session: &Session, arguments: TopicArguments) -> anyhow::Result
     }
 }
 
-/// What became of a topic.
+/// The result for one topic.
 #[derive(Serialize)]
 struct Outcome {
     topic: String,
@@ -116,7 +116,7 @@ fn print_outcomes(session: &Session, outcomes: &[Outcome]) -> anyhow::Result<()>
     outcomes.iter().try_for_each(|row| print_line(&format!("{}: {}", row.topic, row.outcome)))
 }
 
-/// What was done is told even when the next one failed.
+/// Prints the completed operations, then returns the error.
 fn fail_after(session: &Session, outcomes: &[Outcome], error: ClientError) -> anyhow::Result<()> {
     if !outcomes.is_empty() {
         print_outcomes(session, outcomes)?;
@@ -140,7 +140,7 @@ async fn create(session: &Session, cluster: &mut Cluster, arguments: CreateArgum
             Err(error) => return fail_after(session, &outcomes, error),
         };
         if outcome == "created" {
-            // So that whoever runs the next command finds it led, everywhere.
+            // The next command should find a leader for every partition.
             wait_until_led(cluster, &name).await?;
         }
         outcomes.push(Outcome { topic: name, outcome });
@@ -148,7 +148,8 @@ async fn create(session: &Session, cluster: &mut Cluster, arguments: CreateArgum
     print_outcomes(session, &outcomes)
 }
 
-/// A cluster learns of a new topic bit by bit: it may be unknown to the broker asked, or to its leaders, for a moment.
+/// Waits until every partition has a leader. Brokers learn of a new topic gradually, so it may be unknown to some for a
+/// moment.
 pub(crate) async fn wait_until_led(cluster: &mut Cluster, name: &str) -> anyhow::Result<TopicView> {
     const ATTEMPTS_MAX: usize = 100;
     for _ in 0..ATTEMPTS_MAX {
@@ -156,7 +157,7 @@ pub(crate) async fn wait_until_led(cluster: &mut Cluster, name: &str) -> anyhow:
             Err(error) if error.code() == Some(KafkaCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
             Err(error) => return Err(error.into()),
             Ok(topic) => {
-                // Only a leader that knows it is one can answer.
+                // A broker answers this only once it knows that it is the leader.
                 let all =
                     topic.partitions.iter().map(|p| (TopicPartition::new(name, p.partition), OffsetQuery::Latest));
                 cluster.list_offsets(&all.collect()).await?;

@@ -1,4 +1,4 @@
-//! Values and lines as people write them.
+//! Tests of parsing values and input lines.
 
 use bytes::BytesMut;
 use daybook_types::TimestampMs;

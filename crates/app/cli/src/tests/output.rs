@@ -1,4 +1,4 @@
-//! What people and programs see.
+//! Tests of output formats.
 
 use bytes::Bytes;
 use daybook_kafka_client::{ClientError, KafkaCode, TopicPartition, WireError};

@@ -1,4 +1,4 @@
-//! `daybook bench`: that every run counts what it is told to. Figures are nobody's concern here.
+//! Tests that `daybook bench` counts correctly. Performance is not checked.
 
 use crate::harness::{Server, alone, dir};
 
@@ -46,7 +46,7 @@ fn latency_sees_every_record_it_sends() {
     let report = server.json(&[&run[..], &["--partitions", "3"]].concat());
     let count = report["received_ms"]["count"].as_u64().expect("a number");
     assert_eq!(report["answered_ms"]["count"], count);
-    // At the edges a record may be counted to the warm-up or not.
+    // A record at the boundary may or may not count as warm-up.
     assert!((498..=502).contains(&count), "{count}");
     assert!(server.fail(&["bench", "latency", "--topic", "t"]).contains("omit --topic"));
 }

@@ -46,6 +46,6 @@ fn offsets_of_a_topic_that_is_gone_have_no_end() {
     let offsets = described["offsets"].as_array().expect("a list");
     let kept = offsets.iter().find(|row| row["topic"] == "kept").expect("kept");
     assert_eq!((&kept["committed"], &kept["lag"]), (&1.into(), &0.into()));
-    // The server may forget them with the topic; if it doesn't, it can't know how far they lag.
+    // The server may delete the offsets with the topic. If it keeps them, their lag is unknown.
     assert!(offsets.iter().filter(|row| row["topic"] == "gone").all(|row| row["end"].is_null()));
 }

@@ -1,4 +1,4 @@
-//! Starts the binary and looks at what it prints.
+//! Runs the binary and captures its output.
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Write};
@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// The binary, without the settings of whoever runs the tests.
+/// The binary, without settings from the user's environment.
 pub fn daybook() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_daybook"));
     for (name, _) in std::env::vars_os() {
@@ -20,7 +20,7 @@ pub fn daybook() -> Command {
     command
 }
 
-/// A process that is told to stop when the test is over, however it ends.
+/// A process that is stopped when the test ends, even on failure.
 pub struct Running {
     child: Child,
     out: Option<BufReader<ChildStdout>>,
@@ -67,7 +67,7 @@ impl Drop for Running {
 
 pub struct Server {
     pub running: Running,
-    /// `HOST:PORT` of each door, from the line that says it is ready.
+    /// `HOST:PORT` of each listener, from the ready line.
     pub kafka: String,
     pub http: String,
     pub sql: String,
@@ -121,7 +121,7 @@ impl Server {
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("daybook {args:?}: {error}: {text}"))
     }
 
-    /// Runs a command that has to fail with exit code 1; answers what it says.
+    /// Runs a command that must fail with exit code 1, and returns its error output.
     pub fn fail(&self, args: &[&str]) -> String {
         let output = self.output(args, b"");
         assert_eq!(output.status.code(), Some(1), "daybook {args:?}");
@@ -140,7 +140,7 @@ pub fn output(command: &mut Command, input: &[u8]) -> Output {
     let mut child = piped.spawn().expect("the binary starts");
     let mut stdin = child.stdin.take().expect("piped");
     let input = input.to_vec();
-    // A thread of its own: the child may print more than a pipe holds before it has read all.
+    // Use a separate thread: the child may fill the output pipe before it has read all input.
     let feed = std::thread::spawn(move || {
         // A command that doesn't read its input closes it.
         let _ = stdin.write_all(&input);

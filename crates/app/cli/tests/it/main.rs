@@ -1,4 +1,4 @@
-//! The built binary, used as a person uses it: a server on a fresh directory, and commands against it.
+//! End-to-end tests of the binary: a server on a fresh directory, and commands against it.
 
 mod bench;
 mod follow;

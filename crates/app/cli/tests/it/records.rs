@@ -58,11 +58,11 @@ fn every_codec_and_a_small_batch_give_the_same_lines() {
             let topic = format!("{codec}-{acks}");
             let produce = ["produce", &topic, "--compression", codec, "--acks", acks, "--batch-bytes", "4KiB"];
             server.run_with(&produce, input.as_bytes());
-            // What nobody waited for may still be on its way; one that is waited for comes after it.
+            // Unacknowledged records may still be in flight, so send an acknowledged one after them.
             let last = server.run_with(&["produce", &topic], b"end\n");
             assert!(last.contains("1 records"), "{last}");
             let lines = server.run(&["consume", &topic]);
-            // Acks 0 has a connection of its own, of which nothing is known: only its order is sure.
+            // Acks 0 uses a separate connection, so only the order of its own records is guaranteed.
             let expected = input.clone();
             let without_end: String = lines.split_inclusive('\n').filter(|line| *line != "end\n").collect();
             if acks == "0" {

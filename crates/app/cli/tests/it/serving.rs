@@ -83,7 +83,7 @@ fn wrong_settings_are_told_before_anything_starts() {
 fn wrong_usage_is_exit_code_2_and_no_server_is_1() {
     assert_eq!(alone(&["topic"]).status.code(), Some(2));
     assert_eq!(alone(&["frobnicate"]).status.code(), Some(2));
-    // A port that was free a moment ago, and that nobody listens on.
+    // A port that was free a moment ago and has no listener.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     drop(listener);

@@ -1,4 +1,4 @@
-//! `daybook sql`: texts, files and standard input, tables and JSON, errors with their place.
+//! `daybook sql`: arguments, files and standard input, tables and JSON, errors with their position.
 
 use crate::harness::{Server, dir};
 

@@ -195,7 +195,7 @@ fn a_subscriber_outlasts_the_server() {
 
 #[test]
 fn a_server_that_is_not_there_is_told_with_the_next_step() {
-    // Port 1 is reserved, and nobody listens on it.
+    // Port 1 is reserved and has no listener.
     let output = alone(&["stream", "list", "--http", "127.0.0.1:1"]);
     assert_eq!(output.status.code(), Some(1));
     let errors = String::from_utf8(output.stderr).expect("messages are text");
@@ -212,7 +212,7 @@ fn the_space_of_a_deleted_stream_comes_back() {
     server.stream_ok(&["append", "order-1", "--type", "placed"], lines.as_bytes());
     server.stream_ok(&["append", "order-2", "--type", "placed", "--data", "1"], b"");
     server.stream_ok(&["delete", "order-1"], b"");
-    // A start after an orderly stop has it all in files.
+    // After a clean shutdown, all records are in segment files.
     server.running.signal(Signal::TERM);
     assert_eq!(server.running.wait(), Some(0));
     let server = Server::start(data.path());
@@ -222,7 +222,7 @@ fn the_space_of_a_deleted_stream_comes_back() {
     let shown = server.stream_ok(&["scavenge", "--show"], b"");
     assert!(shown.contains("finished, 49 events removed"), "{shown}");
     assert_eq!(json_lines(&server.stream_ok(&["read", "order-2", "--json"], b"")).len(), 1);
-    // A Kafka consumer passes the gap, and finds what is left at the offsets it had.
+    // A Kafka consumer skips the gap and finds the remaining records at their original offsets.
     let consumed = server.run(&["consume", "order", "--format", r"%o %k\n"]);
     assert_eq!(consumed, "49 order-1\n50 order-2\n51 $$order-1\n");
 }

@@ -26,7 +26,7 @@ async fn data_of(daybook: &Daybook, stream: &str) -> Vec<String> {
     page.events.iter().map(|event| String::from_utf8(event.data.to_vec()).unwrap()).collect()
 }
 
-/// What another opening of the directory needs until the first one's end in the background has come.
+/// Retries until the previous engine has finished stopping in the background.
 async fn open_when_free(directory: &std::path::Path) -> Daybook {
     let deadline = Instant::now() + PATIENCE;
     loop {

@@ -115,8 +115,8 @@ fn a_directory_that_is_a_file_is_an_error() {
     assert_eq!(error.kind(), FaultKind::RetryLater, "{error}");
 }
 
-/// A batch that didn't reach the disk whole is in none of its spaces, whether the journal ends inside it or has zeros from there
-/// on, as a preallocated file has; what came before it is there.
+/// A partly written batch is absent from all its spaces, whether the journal is truncated or continues with
+/// preallocated zeros. Earlier batches are intact.
 #[test]
 fn a_torn_batch_is_absent_from_all_spaces() {
     let dir = TempDir::new().unwrap();
@@ -147,8 +147,8 @@ fn a_torn_batch_is_absent_from_all_spaces() {
     assert_eq!(all(&open(copy.path()), Space::Groups, ""), [("g".into(), "2".into())]);
 }
 
-/// Whichever byte of the journal or of a table is damaged: the store fails to open, or fails to read, or has for a key a value that was
-/// committed for it. It never panics.
+/// With any damaged byte in the journal or a table, the store fails to open, fails to read, or returns a value that was
+/// committed for the key. It never panics.
 #[test]
 fn damage_is_never_a_panic_or_a_wrong_value() {
     let dir = TempDir::new().unwrap();
@@ -171,8 +171,8 @@ fn damage_is_never_a_panic_or_a_wrong_value() {
     let mut damaged_files = 0;
     for file in files_under(dir.path()) {
         let whole = fs::read(&file).unwrap();
-        // Of other files, and of the last section of tables, the engine believes lengths before it has checked them and asks for
-        // that much memory; see the crate's documentation.
+        // In other files and in the last section of tables, the engine allocates memory from unchecked lengths; see the
+        // crate documentation.
         let places = match file.parent().and_then(Path::file_name).and_then(|name| name.to_str()) {
             Some("tables") => whole.len() / 2,
             _ if file.extension().is_some_and(|end| end == "jnl") => whole.len(),
@@ -218,7 +218,7 @@ fn files_under(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Copies all, but of preallocated files only what was written.
+/// Copies a directory tree, omitting the unwritten part of preallocated files.
 fn copy_tree(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for dir in dirs_under(from) {
@@ -256,7 +256,8 @@ fn any_op() -> impl Strategy<Value = Op> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
-    /// Against a sorted map for each space, opened again now and then, with memory tables so small that tables are written.
+    /// Compares with one sorted map per space, reopening the store at random. Memtables are small, so that tables are
+    /// written.
     #[test]
     fn behaves_as_sorted_maps(batches in vec((vec(any_op(), 0..20), any::<bool>()), 1..12), prefix in vec(0..4_u8, 0..3)) {
         let dir = TempDir::new().unwrap();

@@ -26,7 +26,7 @@ fn tables_of_one_directory_are_strangers_and_are_there_again_after_opening() {
         tables.commit(batch, true).expect("commits");
     }
     let tables = open(dir.path());
-    // Asked for in the other order: the numbers are those of before.
+    // Opened in the opposite order, the tables keep their numbers.
     let (b, a) = (tables.table("b").expect("b"), tables.table("a").expect("a"));
     assert_eq!(b.get(b"k1").expect("reads").as_deref(), Some(&b"3"[..]));
     assert_eq!(b.get(b"k2").expect("reads"), None);

@@ -16,7 +16,7 @@ fn builder() -> BatchBuilder {
     builder
 }
 
-/// A sound batch with `to` written over it at `at`, and the CRC made to fit.
+/// A valid batch with `to` written at `at` and the CRC recomputed.
 fn changed(at: usize, to: &[u8]) -> Vec<u8> {
     let mut bytes = builder().build().unwrap().to_vec();
     bytes[at..at + to.len()].copy_from_slice(to);
@@ -132,7 +132,7 @@ fn batches_are_split_where_they_end() {
     assert_eq!(found[0].as_ref().unwrap().1.as_ptr(), field.as_ptr());
 }
 
-/// Reads a batch in every way there is; nothing may panic.
+/// Reads a batch with every reading function; none may panic.
 fn use_all(bytes: &Bytes) {
     let _ = verify(bytes);
     let _ = check(bytes);
@@ -174,7 +174,7 @@ proptest! {
     ) {
         let mut bytes = build(compression, &of).to_vec();
         for (at, byte) in damage {
-            // Past the CRC, so that it can be made to fit.
+            // After the CRC field, so that the CRC can be recomputed.
             let at = 21 + at.index(bytes.len() - 21);
             bytes[at] = byte;
         }

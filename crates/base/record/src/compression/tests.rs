@@ -55,7 +55,7 @@ fn a_cut_stream_is_an_error_or_its_beginning() {
         let whole = Bytes::from(compress(compression, &text, Vec::new()).unwrap());
         for cut in [1, whole.len() / 2, whole.len() - 1] {
             let found = decompress(compression, &whole.slice(..cut), RECORDS_BYTES_MAX);
-            // Where a codec can't tell, the records end before their time, which is noticed when they are walked.
+            // If a codec cannot detect truncation, the records end early, which is detected when they are parsed.
             assert!(found.is_err() || text.starts_with(&found.unwrap()), "{compression} cut at {cut}");
         }
     }

@@ -15,7 +15,7 @@ fn codec() -> impl Strategy<Value = Compression> {
 }
 
 proptest! {
-    /// Whatever goes, what stays is as it was, and the batch stands where it stood.
+    /// Kept records are unchanged, and the batch keeps its offset range.
     #[test]
     fn what_stays_is_unchanged(
         codec in codec(),
@@ -72,7 +72,7 @@ proptest! {
                 ..before
             }
         );
-        // What went through once goes through again.
+        // A filtered batch can be filtered again.
         let again = sift(&left, |_| Ok::<_, BatchError>(true)).unwrap();
         prop_assert_eq!(all(&again.build().unwrap()), expected);
     }

@@ -12,7 +12,7 @@ fn batch() -> Vec<u8> {
     builder.build().unwrap().to_vec()
 }
 
-/// The header of a batch that Kafka's own documentation would draw: one record, key and value, no producer id.
+/// A batch header as specified in Kafka's documentation: one record with key and value, no producer id.
 #[test]
 fn the_bytes_are_kafkas() {
     let expected = [
@@ -75,7 +75,7 @@ fn what_is_no_header_is_refused() {
     assert!(change(8, &49_i32.to_be_bytes()).is_ok());
 }
 
-/// A message of the old formats names its magic at the same place, however short it is.
+/// A message in an old format has its magic at the same position, however short it is.
 #[test]
 fn an_old_message_is_named_as_such() {
     let mut old = vec![0; 26];

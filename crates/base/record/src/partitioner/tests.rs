@@ -1,4 +1,4 @@
-//! The hash behind partitions, with figures that Kafka's own tests have for it.
+//! Tests the partition hash with the values from Kafka's tests.
 
 use super::partition_of_key;
 

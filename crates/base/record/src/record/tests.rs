@@ -72,7 +72,7 @@ fn skipping_over_damage_is_an_error_and_ends_the_records() {
         builder.push(TimestampMs(0), None, Some(b"a value"), &[]);
     }
     let batch = builder.build().unwrap();
-    // A length of minus one, one of next to nothing, and one beyond the end.
+    // A length of -1, one that is too short, and one beyond the end.
     for length in [0x01, 0x02, 0x7e] {
         let mut damaged = batch.to_vec();
         damaged[HEADER_BYTES] = length;

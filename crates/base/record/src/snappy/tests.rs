@@ -34,7 +34,7 @@ fn raw_snappy_isnt_framed() {
     assert_eq!(decode_raw(&raw, 100).unwrap(), b"hello hello hello");
 }
 
-/// The first bytes of a block state its size; four gigabytes out of ten bytes are not believed.
+/// A block begins with its size. A ten-byte block that declares four gigabytes is refused.
 #[test]
 fn a_size_that_cant_be_is_refused_before_memory_is_taken() {
     let claims = [0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0, 0, 0, 0];

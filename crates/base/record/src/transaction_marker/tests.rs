@@ -20,7 +20,7 @@ fn a_marker_is_read_as_it_was_written() {
     }
 }
 
-/// Made by Apache Kafka's `MemoryRecords.withEndTransactionMarker`: what its consumers take for a marker.
+/// The expected bytes come from Apache Kafka's `MemoryRecords.withEndTransactionMarker`.
 #[test]
 fn the_bytes_are_kafkas() {
     let batch = marker(MarkerKind::Commit).to_batch(TimestampMs(1_000));

@@ -69,12 +69,12 @@ fn the_encoding_is_that_of_the_format_document() {
     }
     assert_eq!(ends.encode(), expected);
     assert_eq!(FileEnds::decode(&expected), Ok(ends.clone()));
-    // One segment that was rewritten, and all have their generation.
+    // If one segment was rewritten, every row includes a generation.
     ends.segments[0].generation = 5;
     expected[0] = 2;
     expected.extend(5_u32.to_be_bytes());
     assert_eq!(ends.encode(), expected);
-    // Compacted, and that stands behind the number of segments.
+    // The compaction offset follows the segment count.
     ends.compacted_to = Offset(7);
     expected[0] = 3;
     expected.splice(5..5, 7_i64.to_be_bytes());

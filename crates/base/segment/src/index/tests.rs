@@ -43,7 +43,7 @@ proptest! {
         prop_assert_eq!(Entry::from_bytes(&bytes), None);
     }
 
-    /// Around the number of entries that are read at once, and twice that; searched again and again, also while the file grows.
+    /// Uses sizes around one and two blocks, with repeated searches while the file grows.
     #[test]
     fn the_last_entry_below_is_found(
         entries in prop_oneof![0..5_u64, 165..175_u64, 335..345_u64, 1_000..2_000_u64],

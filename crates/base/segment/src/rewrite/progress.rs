@@ -1,4 +1,4 @@
-//! What is being rewritten in a partition, what was, and what of it a checkpoint has taken in.
+//! Tracks the running, completed and adopted rewrites of a partition.
 
 use daybook_types::Offset;
 
@@ -6,27 +6,28 @@ use crate::SegmentEnds;
 use crate::file_names::SegmentName;
 use crate::files::Segment;
 
-/// What is being rewritten in a partition, and what was.
+/// The running and completed rewrites of a partition.
 #[derive(Debug, Default)]
 pub(crate) struct Rewrites {
     pub running: Vec<SegmentName>,
-    /// To be rewritten as soon as the checkpoint that appends to it is through; the next one doesn't append to it.
+    /// The segment to rewrite once the current checkpoint finishes appending to it. Later checkpoints do not append to
+    /// it.
     pub closing: Option<SegmentName>,
     /// Durable, and not yet seen by readers.
     pub done: Vec<Replacement>,
     /// How far the files that readers see are compacted.
     pub compacted_to: Offset,
-    /// How far they are with what is done, and whether a checkpoint has taken that in.
+    /// The compaction offset including completed rewrites, and whether a checkpoint has adopted it.
     pub next_compacted_to: Option<(Offset, bool)>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Replacement {
-    /// Neighbours, ascending.
+    /// Adjacent segments, in ascending order.
     pub old: Vec<SegmentEnds>,
     /// `None`: nothing is left.
     pub new: Option<SegmentEnds>,
-    /// A checkpoint has taken it in.
+    /// Whether a checkpoint has adopted the replacement.
     pub is_adopted: bool,
 }
 
@@ -48,19 +49,19 @@ impl Rewrites {
         self.next_compacted_to.iter_mut().for_each(|next| next.1 = is_adopted);
     }
 
-    /// What the checkpoint notes of a segment that readers see: itself, or what takes the place of it and its neighbours.
+    /// The ends that a checkpoint records for a visible segment: its own, or those of its replacement.
     pub(crate) fn adopted(&self, ends: SegmentEnds) -> Option<SegmentEnds> {
         let of = |replacement: &&Replacement| replacement.is_adopted && replacement.replaces(ends.name());
         let Some(replacement) = self.done.iter().find(of) else { return Some(ends) };
         replacement.new.filter(|_| replacement.begins_with(ends.name()))
     }
 
-    /// How far the files are compacted, as the checkpoint notes it.
+    /// The compaction offset for the checkpoint to record.
     pub(crate) fn compacted_to_be_noted(&self) -> Offset {
         self.next_compacted_to.filter(|(_, is_adopted)| *is_adopted).map_or(self.compacted_to, |(to, _)| to)
     }
 
-    /// Puts what was taken in in the place of what it replaces, which is returned.
+    /// Replaces segments with their adopted rewrites, and returns the replaced segments.
     pub(crate) fn publish(&mut self, visible: &mut Vec<Segment>) -> Vec<SegmentEnds> {
         self.compacted_to = self.compacted_to_be_noted();
         self.next_compacted_to = self.next_compacted_to.filter(|(_, is_adopted)| !is_adopted);
@@ -69,7 +70,8 @@ impl Rewrites {
             let Some(at) = visible.iter().position(|segment| replacement.begins_with(segment.ends.name())) else {
                 continue;
             };
-            // All or none of them are there: `forget` gives up what replaces segments of which some went.
+            // Either all old segments are present or none: `forget` drops a replacement if any of its segments was
+            // removed.
             let end = at + replacement.old.len();
             // This process wrote it, after checking what it read.
             visible.splice(at..end, replacement.new.map(Segment::appended));
@@ -78,7 +80,7 @@ impl Rewrites {
         replaced
     }
 
-    /// Forgets what replaces segments that are `gone`, and returns it.
+    /// Removes and returns the replacements of the segments in `gone`.
     pub(crate) fn forget(&mut self, gone: &[SegmentEnds]) -> Vec<SegmentEnds> {
         let is_gone = |replacement: &mut Replacement| gone.iter().any(|ends| replacement.replaces(ends.name()));
         self.done.extract_if(.., is_gone).filter_map(|replacement| replacement.new).collect()

@@ -11,13 +11,13 @@ use crate::file_names::{Kind, SegmentName};
 use crate::read::View;
 use crate::{Damage, PartitionFiles, SegmentEnds};
 
-/// Written at once.
+/// Size of one write.
 const WRITE_BYTES: usize = 1024 * 1024;
 
-/// Made durable at once, so that the log's own fsyncs don't wait behind gigabytes.
+/// Bytes between syncs, so that the log's fsyncs do not wait behind gigabytes of data.
 const SYNC_BYTES: u64 = 16 * 1024 * 1024;
 
-/// A new generation of a segment under way.
+/// Writes a new generation of a segment.
 pub(super) struct Writer<'a> {
     files: &'a PartitionFiles,
     generation: u32,
@@ -48,7 +48,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes all that is left of `view`. Returns how many records went.
+    /// Writes the kept records of `view`. Returns the number of removed records.
     pub fn run<S: Sieve>(
         &mut self,
         view: &View<'_>,
@@ -82,7 +82,7 @@ impl<'a> Writer<'a> {
             Some(ends) => ends,
             none => {
                 let name = SegmentName { base: header.base_offset, generation: self.generation };
-                // Noted first, so that it is removed should its making fail.
+                // Record the file first, so that it is removed if creating it fails.
                 let ends = none.insert(SegmentEnds::empty(name));
                 self.data = Some(self.files.create_file(name, Kind::Data)?);
                 ends
@@ -120,7 +120,7 @@ impl<'a> Writer<'a> {
         self.files.shared.disk.sync_dir(&self.files.dir())
     }
 
-    /// Takes back what was written. Should it fail, the next start does it.
+    /// Removes the written files. If that fails, the next start removes them.
     pub fn remove(&self) {
         let Some(ends) = &self.ends else { return };
         if let Err(error) = self.files.remove_segment(ends)

@@ -1,4 +1,4 @@
-//! Damage is found before it is served, and named.
+//! Damage is detected and reported before the data is served.
 
 use std::fs;
 
@@ -18,7 +18,7 @@ fn flip(bed: &Bed, name: &str, at: usize) {
     fs::write(bed.path(name), bytes).unwrap();
 }
 
-/// Reads all it can: what came before the first error is what was appended.
+/// Reads until the first error. The data before it must equal what was appended.
 fn readable(files: &PartitionFiles, bytes_max: usize) -> (Vec<Bytes>, Option<ReadError>) {
     let mut all = Vec::new();
     let mut from = Offset(0);
@@ -34,7 +34,8 @@ fn readable(files: &PartitionFiles, bytes_max: usize) -> (Vec<Bytes>, Option<Rea
     }
 }
 
-/// Every bit of a data file but the leader epochs', which nothing covers: a flipped one is an error at its batch, and never served.
+/// Flips every bit of a data file except in the unprotected leader epochs. Each flip causes an error at its batch and
+/// is never served.
 #[test]
 fn a_flipped_bit_in_the_data_is_never_served() {
     let bed = Bed::new();
@@ -64,7 +65,7 @@ fn a_flipped_bit_in_the_data_is_never_served() {
     }
 }
 
-/// Every byte of an index: reads go on as if nothing were, and only verification tells.
+/// Damages every byte of an index. Reads are unaffected, and only verification reports it.
 #[test]
 fn a_damaged_index_doesnt_disturb_reads() {
     let bed = Bed::new();
@@ -85,7 +86,7 @@ fn a_damaged_index_doesnt_disturb_reads() {
     }
 }
 
-/// An entry that is sound in itself but of another batch, and an index that isn't there.
+/// A valid entry that belongs to another batch, and a missing index.
 #[test]
 fn an_index_of_something_else_or_none_doesnt_disturb_reads() {
     let other = Bed::new();
@@ -106,7 +107,7 @@ fn an_index_of_something_else_or_none_doesnt_disturb_reads() {
     assert!(files.verify(|_| {}).is_err());
 }
 
-/// Verification sees every bit, and says where.
+/// Verification detects every flipped bit and reports its position.
 #[test]
 fn verification_finds_a_flipped_bit() {
     let bed = Bed::new();
@@ -125,7 +126,7 @@ fn verification_finds_a_flipped_bit() {
     }
 }
 
-/// What was checked once is not read again: damage that comes later is the page cache's or the disk's, found after a restart.
+/// A verified range is not verified again. Later damage in the page cache or on disk is found after a restart.
 #[test]
 fn a_checked_range_is_not_checked_again() {
     let bed = Bed::new();

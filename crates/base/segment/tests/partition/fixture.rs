@@ -16,7 +16,7 @@ pub fn partition(index: i32) -> PartitionId {
     PartitionId { topic: TopicId::from_bytes([7; 16]), index: PartitionIndex(index) }
 }
 
-/// A store on the real disk, in a directory that goes with it.
+/// A store in a temporary directory on the real disk.
 pub struct Bed {
     pub dir: TempDir,
     pub disk: Arc<dyn Disk>,
@@ -64,7 +64,7 @@ pub fn stored(base: i64, records: i64, bytes: usize, timestamp: i64) -> Bytes {
     builder.build().unwrap()
 }
 
-/// `stored` as the log hands it over: the stamp apart, and other bytes in its place.
+/// `stored` as the log passes it: with a separate stamp, and different bytes in the stamp's position.
 pub fn stamped(stored: &Bytes) -> StampedBatch {
     let header = verify(stored).unwrap();
     let mut bytes = stored.to_vec();

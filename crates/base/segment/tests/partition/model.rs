@@ -22,7 +22,7 @@ enum Step {
     Append(Vec<Planned>),
     Publish,
     Discard,
-    /// To the start of the batch at this part of 100 of the published ones.
+    /// To the start of the batch at this percentage of the published batches.
     Trim(usize),
     Reopen,
 }
@@ -88,7 +88,7 @@ proptest! {
                     let at = published.len() * hundredth / 100;
                     let start = published.get(at).map(base_offset).unwrap_or(next_offset(published.last()));
                     files.trim(Offset(start)).unwrap();
-                    // Whole segments go, so what is left begins at or before `start`.
+                    // Only whole segments are removed, so the rest begins at or before `start`.
                     let left = files.start_offset().map_or(i64::MAX, |offset| offset.0);
                     prop_assert!(left <= start || at >= published.len());
                     published.retain(|batch| base_offset(batch) >= left);

@@ -1,4 +1,4 @@
-//! The power goes at any moment: what the last committed checkpoint noted is there, bit for bit.
+//! After a power failure at any moment, the data of the last committed checkpoint is intact.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ struct Checkpoint {
     trims: bool,
 }
 
-/// How far it comes before the power goes.
+/// The last step completed before the power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reaches {
     Append,
@@ -38,7 +38,7 @@ fn checkpoint() -> impl Strategy<Value = Checkpoint> {
     })
 }
 
-/// The index store's part: what was committed, for each partition.
+/// Models the index store: the committed state of each partition.
 type Committed = [(FileEnds, Vec<Bytes>); 3];
 
 proptest! {
@@ -62,7 +62,7 @@ proptest! {
         restored(&disk, &committed)?;
     }
 
-    /// A disk that fails at some moment: the checkpoint is taken back and made again, and the power goes.
+    /// The disk fails at a random moment, the checkpoint is rolled back and repeated, and then power fails.
     #[test]
     fn a_checkpoint_that_failed_can_be_made_again(
         before in vec(checkpoint(), 0..4),

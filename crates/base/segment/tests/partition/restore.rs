@@ -1,4 +1,4 @@
-//! What recovery, trimming and removal leave.
+//! The files that remain after recovery, trimming and removal.
 
 use std::fs;
 
@@ -91,7 +91,7 @@ fn trimming_removes_whole_segments_and_readers_keep_their_slice() {
     assert!(segments.len() > 3);
     let slice = files.read(Offset(0), 1_000).unwrap().unwrap();
     let before = slice.to_bytes().unwrap();
-    // Inside the third segment: the first two go.
+    // Inside the third segment: the first two are removed.
     let start = segments[2].base_offset.next();
     let noted = files.ends().trimmed(start);
     files.trim(start).unwrap();
@@ -99,7 +99,7 @@ fn trimming_removes_whole_segments_and_readers_keep_their_slice() {
     assert_eq!(files.start_offset(), Some(segments[2].base_offset));
     assert_eq!(slice.to_bytes().unwrap(), before);
     assert_eq!(bed.names().iter().filter(|name| name.ends_with(".seg")).count(), segments.len() - 2);
-    // What was trimmed before the crash is not missed, and what was only noted is removed.
+    // Segments trimmed before the crash cause no error, and those only recorded as trimmed are removed.
     let files = open(&bed.disk).restore(partition(0), &noted.clone().trimmed(segments[3].base_offset)).unwrap();
     assert_eq!(files.start_offset(), Some(segments[3].base_offset));
     assert_eq!(bed.names().iter().filter(|name| name.ends_with(".seg")).count(), segments.len() - 3);

@@ -1,4 +1,4 @@
-//! Segments written anew without some of their records, against a list of batches.
+//! Compares rewritten segments with a list of batches.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -14,7 +14,7 @@ use proptest::prelude::*;
 use crate::fixture::{Bed, ROLL, add, append, contents, open, partition, read_all, stamped, stored};
 use crate::model::{base_offset, check, next_offset};
 
-/// Keeps what a function says.
+/// Keeps the records that a function accepts.
 pub struct By<F>(pub F);
 
 impl<F: FnMut(&Record) -> bool> Sieve for By<F> {
@@ -29,7 +29,7 @@ impl<F: FnMut(&Record) -> bool> Sieve for By<F> {
     }
 }
 
-/// Which records a rewrite of the model keeps: those whose offset, mixed, has none of the bits of a mask. Zero keeps all.
+/// The model keeps the records whose hashed offset has no bit of `mask` set. Zero keeps all.
 fn keeps(mask: u8, offset: Offset) -> bool {
     let mixed = (offset.0 as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 56;
     mask == 0xff || mixed as u8 & mask == 0
@@ -43,7 +43,7 @@ pub fn rewrite(files: &PartitionFiles, base: Offset, keep: impl FnMut(&Record) -
     files.rewrite(base, ROLL.index_interval_bytes, &mut By(keep)).unwrap()
 }
 
-/// What a rewrite leaves of batches. `keeps_last`: they end the partition.
+/// The batches that remain after a rewrite. `keeps_last` means that they end the partition.
 pub fn left_of(batches: &[Bytes], keeps_last: bool, mut keep: impl FnMut(&Record) -> bool) -> Vec<Bytes> {
     let mut left = Vec::new();
     for (number, batch) in batches.iter().enumerate() {
@@ -57,7 +57,7 @@ pub fn left_of(batches: &[Bytes], keeps_last: bool, mut keep: impl FnMut(&Record
     left
 }
 
-/// What a checkpoint does.
+/// Performs the steps of a checkpoint.
 pub fn checkpoint(bed: &Bed, files: &PartitionFiles) {
     bed.store.adopt_rewritten();
     files.sync().unwrap();
@@ -69,7 +69,7 @@ pub fn checkpoint(bed: &Bed, files: &PartitionFiles) {
 #[derive(Clone, Debug)]
 enum Step {
     Append(Vec<Planned>),
-    /// Segment at this part of 100, and a mask.
+    /// The segment at this percentage, and a mask.
     Rewrite(usize, u8),
     Checkpoint,
     Discard,
@@ -119,13 +119,13 @@ fn made(plan: &Planned, base: i64) -> Bytes {
     let mut builder = BatchBuilder::new(plan.codec).base_offset(Offset(base));
     for number in 0..plan.records {
         let value = vec![(base + number) as u8; plan.bytes];
-        // Not ascending, so that the largest one may go.
+        // Not ascending, so that the largest timestamp may be removed.
         builder.push(TimestampMs(plan.timestamp + (number * 37) % 11), None, Some(&value), &[]);
     }
     builder.build().unwrap()
 }
 
-/// Batches, and what rewrites have made of segments that no checkpoint has taken in.
+/// The batches, and the rewrites that no checkpoint has adopted.
 #[derive(Default)]
 struct Model {
     published: Vec<Bytes>,
@@ -205,7 +205,7 @@ proptest! {
                                 model.rewritten.push((segment, left));
                             } else {
                                 prop_assert_eq!(rewritten.records_removed, 0);
-                                // A guess of what compression makes of it may be wrong.
+                                // The size estimate may be wrong for compressed batches.
                                 let is_plain = batches.iter().all(|batch| {
                                     daybook_record::verify(batch).unwrap().compression() == Compression::None
                                 });
@@ -250,7 +250,7 @@ proptest! {
     }
 }
 
-/// No file is there that the ends don't name.
+/// Asserts that every file is listed in the ends.
 fn assert_only_named(bed: &Bed, files: &PartitionFiles) {
     let named: BTreeSet<_> = files
         .ends()
@@ -284,7 +284,7 @@ fn space_comes_back_and_a_reader_keeps_its_slice() {
     for segment in &segments {
         assert!(rewrite(&files, segment.base_offset, keep).unwrap().is_replaced);
     }
-    // Nothing is seen of it yet; both are there.
+    // The rewrite is not visible yet; both versions exist.
     assert_eq!(files.segments(), segments);
     assert!(bed.names().len() > names.len());
     let bytes = files.bytes();
@@ -293,7 +293,7 @@ fn space_comes_back_and_a_reader_keeps_its_slice() {
     assert_only_named(&bed, &files);
     assert!(bed.names().iter().all(|name| name.contains(".1.")));
     assert_eq!(slice.to_bytes().unwrap(), before);
-    // The batch still spans what it spanned.
+    // The batch keeps its offset range.
     let next = files.read(Offset(2), 1).unwrap().unwrap();
     assert_eq!((next.first_offset, next.next_offset), (Offset(0), Offset(3)));
     assert_eq!(contents(&next)[0].0.record_count, 1);
@@ -320,7 +320,7 @@ fn a_segment_without_records_is_no_more_but_the_last_one_keeps_its_last_batch() 
     assert_eq!(read_all(&files, 10_000), all[59..]);
     assert_eq!((files.next_offset(), files.segments().len()), (Some(Offset(180)), 1));
     assert_only_named(&bed, &files);
-    // It goes on where it was.
+    // It continues from the same position.
     add(&files, &batches(60..70));
     assert_eq!(files.next_offset(), Some(Offset(210)));
     let files = bed.reopened();
@@ -388,7 +388,7 @@ fn control_batches_stay_and_are_not_judged() {
     assert_eq!(read_all(&files, 1_000), [control, all[6].clone()]);
 }
 
-/// Ends a rewrite after so many calls.
+/// Aborts a rewrite after this many calls.
 struct Ends(usize);
 
 impl Sieve for Ends {
@@ -416,7 +416,7 @@ fn a_rewrite_that_is_ended_leaves_everything_as_it_was() {
         assert!(matches!(result, Err(RewriteError::Sieve("enough"))), "{calls}: {result:?}");
         assert_eq!(bed.names(), names);
     }
-    // And it is not closed for that.
+    // The aborted rewrite does not leave the segment closed.
     add(&files, &batches(10..11));
     assert_eq!(read_all(&files, 1_000), batches(0..11));
 }

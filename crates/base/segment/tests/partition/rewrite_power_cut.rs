@@ -1,5 +1,5 @@
-//! The power goes while segments are written anew, or between the steps after it: what the last committed checkpoint noted is there,
-//! the old segment or the new one, whole, and nothing beside it.
+//! After a power failure during or after a rewrite, exactly the segment recorded by the last committed checkpoint
+//! remains, old or new, and it is complete.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -22,7 +22,8 @@ use crate::rewrite::{By, left_of};
 #[derive(Clone, Debug)]
 struct Round {
     appended: usize,
-    /// Segments at these parts of 100, each with the share of records that stays, and how many become one.
+    /// For each rewrite: the segment's position as a percentage, the share of records kept, and the number of segments
+    /// merged.
     rewrites: Vec<(usize, i64, usize)>,
 }
 
@@ -31,7 +32,7 @@ fn round() -> impl Strategy<Value = Round> {
         .prop_map(|(appended, rewrites)| Round { appended, rewrites })
 }
 
-/// How far the last round comes.
+/// The last step that the final round completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Reaches {
     Rewrite,
@@ -45,7 +46,7 @@ enum Reaches {
 const ALL: [Reaches; 6] =
     [Reaches::Rewrite, Reaches::Adopt, Reaches::Append, Reaches::Sync, Reaches::Commit, Reaches::Publish];
 
-/// The index store's part.
+/// Models the index store.
 #[derive(Default)]
 struct Committed {
     ends: FileEnds,
@@ -140,7 +141,7 @@ proptest! {
         committed.restored(&disk)?;
     }
 
-    /// A disk that fails at some moment of a rewrite, and the power goes then or after it was tried again.
+    /// The disk fails during a rewrite, and power fails either immediately or after a retry.
     #[test]
     fn a_rewrite_that_failed_can_be_made_again(
         before in vec(round(), 1..4),
@@ -199,7 +200,7 @@ fn how_far_it_is_compacted_is_noted_by_a_checkpoint() {
     committed.run(&store, &files, &Round { appended: 1, rewrites: Vec::new() }, Reaches::Publish);
     assert_eq!((files.compacted_to(), committed.ends.compacted_to), (Offset(12), Offset(12)));
     assert!(!files.has_unpublished_rewrites());
-    // It never goes back, and survives.
+    // The offset never decreases, and it survives a restart.
     files.note_compacted(Offset(5));
     assert!(!files.has_unpublished_rewrites());
     let (_, files) = committed.restored(&disk.power_cut(1)).unwrap();

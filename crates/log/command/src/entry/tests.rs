@@ -1,4 +1,4 @@
-//! Commands of transactions, retention, compaction and configs come back as they were written; and the bytes are those of
+//! Commands for transactions, retention, compaction and configs round-trip, and their bytes match
 //! docs/formats/entry.md.
 
 use bytes::{Bytes, BytesMut};

@@ -9,7 +9,7 @@ use crate::format::padding;
 
 const CAPACITY: usize = 1024;
 
-/// A segment of records that are whole, each made to order.
+/// A segment of intact records with fields chosen by the test.
 struct Made {
     bytes: Vec<u8>,
     seed: Seed,

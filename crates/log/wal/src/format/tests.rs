@@ -84,7 +84,7 @@ proptest! {
     }
 }
 
-/// The first bytes of a log as version 1 writes them: what is on users' disks.
+/// Pins the first bytes of a version 1 log, which users have on disk.
 #[test]
 fn version_1_stays_as_it_is() {
     let segment = SegmentHeader {

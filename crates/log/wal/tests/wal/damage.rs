@@ -1,4 +1,4 @@
-//! Flipped bits and missing files are reported with file and byte, never taken for the log's end.
+//! Flipped bits and missing files are reported with file and byte, and never mistaken for the end of the log.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use crate::fixture::{all, append_durably, dir, fill, open, record, segment_files, try_open};
 
-/// Where each record lies, from a scan of the undamaged log: file, first byte, content.
+/// The file, first byte and content of each record, from a scan of the undamaged log.
 fn places(disk: &FaultDisk) -> Vec<(PathBuf, u64, Content)> {
     scan(disk, dir()).map(|item| item.unwrap()).map(|item| (item.file, item.byte, item.content)).collect()
 }
@@ -66,7 +66,7 @@ fn every_record_of_a_closed_log_is_vouched_for() {
             assert_eq!(scanned.to_string(), damage.to_string());
         }
     }
-    // The mark itself has nobody to vouch for it, and nothing to lose.
+    // No later record confirms the mark, and it holds no data.
     let disk = disk.power_cut(0);
     disk.flip_bit(&last.0, last.1 + 3, 1);
     let (wal, recovered) = open(&disk);
@@ -170,7 +170,7 @@ fn damage_under_a_running_log_is_found_by_reading_and_spares_the_rest() {
     let ReadError::Damage(damage) = error else { panic!("{error}") };
     assert_eq!((damage.file, damage.byte, damage.lsn), (file, byte, Some(Lsn(20))));
     assert_eq!(wal.read(Lsn(21), Lsn(60), 1 << 20).unwrap(), records[21..]);
-    // What needs the damaged entry's term fails and stops nothing.
+    // An operation that needs the damaged entry's term fails without stopping the log.
     let failure = wal.truncate_from(Lsn(21)).unwrap_err();
     assert_eq!(failure.kind(), FaultKind::Corrupt);
     assert!(wal.failure().is_none());
@@ -205,7 +205,8 @@ fn what_lies_in_a_payload_is_never_taken_for_the_log() {
     }
 }
 
-/// The cut wipes what it cuts: if the torn record is written again just as it was, the whole one behind it stays gone.
+/// Truncation erases the tail: if the torn record is written again identically, the intact record after it does not
+/// reappear.
 #[test]
 fn what_was_cut_stays_gone() {
     let disk = FaultDisk::new();
@@ -227,7 +228,7 @@ fn what_was_cut_stays_gone() {
 
 #[test]
 fn a_payload_made_to_slow_recovery_down_does_not() {
-    // Looks at every 48 bytes like a record with a long payload and a number that may be.
+    // Every 48 bytes, the payload resembles a record with a long payload and a plausible number.
     let disk = FaultDisk::new();
     let (wal, _) = open(&disk);
     append_durably(&wal, &[record(1, 0, 10)]);
@@ -254,7 +255,7 @@ fn a_payload_made_to_slow_recovery_down_does_not() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
 
-    /// A crash, not a close: the records after the last word on what is durable may go, nothing before them.
+    /// After a crash, only the records not yet confirmed as durable may be lost.
     #[test]
     fn a_flip_anywhere_is_reported_or_harmless(
         lengths in prop::collection::vec(0..600_usize, 2..40),
@@ -283,7 +284,7 @@ proptest! {
 
         let hit = places.iter().rev().find(|(path, start, _)| *path == file && *start <= byte);
         match try_open(&disk) {
-            // Each append but the last is vouched for by the next.
+            // Each append except the last is confirmed by the next.
             Ok((wal, _)) => {
                 let kept = all(&wal);
                 prop_assert!(kept == model || kept == model[..model.len() - 1], "shortened to {}", kept.len());

@@ -15,7 +15,7 @@ use crate::fixture::{
     segment_files, try_open,
 };
 
-/// The log takes nothing more and says why; reads work.
+/// Asserts that the log refuses writes with the cause, and that reads work.
 fn assert_poisoned(disk: &FaultDisk, wal: &Wal, verb: Verb, full: bool) {
     let failure = wal.failure().expect("poisoned");
     assert_eq!(failure.is_disk_full(), full);
@@ -105,7 +105,7 @@ fn a_writer_that_is_alone_syncs_on_its_own_thread() {
     told.unwrap();
     assert_eq!(wal.durable(), Some(Lsn(0)));
 
-    // With another waiting it takes its turn.
+    // If another append is waiting, this one queues behind it.
     disk.pause_syncs();
     let other = append_later(&wal, &[record(1, 1, 10)]);
     disk.wait_for_paused_sync();
@@ -117,7 +117,7 @@ fn a_writer_that_is_alone_syncs_on_its_own_thread() {
     assert_ne!(thread, here);
     told.unwrap();
 
-    // The sync thread may still be telling; once it has, a failure is found here again.
+    // The sync thread may still be running callbacks. After it finishes, this thread detects failures again.
     wal.sync().unwrap();
     disk.fail_after(FaultPoint::Sync, 0, ErrorKind::Other);
     append_alone(&wal, &[record(1, 3, 10)], tell).unwrap();
@@ -180,7 +180,7 @@ fn a_full_disk_stops_the_log_only_when_its_segment_is_full() {
     assert_eq!(all(&wal), [records, more].concat());
 }
 
-/// Says there is room where there is none, and tells when an unfinished spare is removed.
+/// A disk that reports free space it does not have, and signals when an unfinished spare is removed.
 #[derive(Debug)]
 struct Optimist {
     disk: FaultDisk,

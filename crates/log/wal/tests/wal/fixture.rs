@@ -1,4 +1,4 @@
-//! Logs with small segments, and entries that can be told apart.
+//! Logs with small segments, and distinguishable entries.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub fn append(
     in_parts(records, |refs| wal.append(refs, on_durable))
 }
 
-/// The same for a writer that is alone.
+/// The same for a single writer.
 pub fn append_alone(
     wal: &Wal,
     records: &[Record],

@@ -1,4 +1,4 @@
-//! Files of any content are answered, never with a panic.
+//! Arbitrary file contents never cause a panic.
 
 use std::path::Path;
 
@@ -48,7 +48,7 @@ fn names_that_are_not_ours_are_left_alone() {
     assert!(disk.contents(&dir().join("hard_state.new")).is_none(), "unfinished, hence removed");
 }
 
-/// A good segment with some bytes overwritten, checksums of the header put right so that the rest is looked at.
+/// A valid segment with some bytes overwritten, and the header checksum recomputed so that the rest is examined.
 fn nearly_good() -> impl Strategy<Value = Vec<u8>> {
     let edits = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..12);
     (Just(good_segment()), edits, any::<bool>(), any::<prop::sample::Index>()).prop_map(

@@ -1,4 +1,4 @@
-//! Whatever was reported durable is there after a power cut; whatever wasn't is there in order or not at all.
+//! After a power failure, all writes reported as durable survive, and a prefix of the others.
 //!
 //! The model is the list of single steps (an entry, a truncation, a purge) since the beginning. After a cut the log
 //! must look as after some number of them, and not fewer than were reported durable.
@@ -88,7 +88,7 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// One life: actions, then the power goes. Returns the steps taken and how many of them are certain.
+/// One run: actions followed by a power failure. Records the steps taken and how many are known to be durable.
 struct Life {
     model: Model,
     steps: Vec<Step>,
@@ -258,7 +258,7 @@ fn what_a_failed_sync_left_in_memory_is_not_taken_for_durable() {
         append(&wal, &[record(1, 1, 800), record(1, 2, 800)], move |result| done.send(result).unwrap()).unwrap();
         assert!(result.recv().unwrap().is_err());
         drop(wal);
-        // The next start reads it from memory, and must bring it to the disk before it says it is there.
+        // The next start reads the record from the page cache and must write it to disk before reporting it as durable.
         let (wal, _) = open(&disk);
         assert_eq!(wal.durable(), Some(Lsn(2)));
         let disk = disk.power_cut(seed);

@@ -1,4 +1,4 @@
-//! What is written comes back, in one life of the log and the next.
+//! Written entries can be read back, before and after reopening.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -119,7 +119,7 @@ fn the_hard_state_is_replaced_and_survives() {
 fn truncated_entries_are_gone_and_replaced() {
     let disk = FaultDisk::new();
     let (wal, _) = open(&disk);
-    // Over several segments, so that the place where the log goes on lies in another than the place where it was cut.
+    // Use several segments, so that the log continues in a different segment from the truncation point.
     let mut model = fill(&wal, 1, 0, 100, 80);
     for (term, cut) in [(2, 90), (3, 90), (4, 10), (5, 11), (6, 0)] {
         wal.truncate_from(Lsn(cut)).unwrap();

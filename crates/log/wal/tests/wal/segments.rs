@@ -1,4 +1,4 @@
-//! Segments are made ahead, used again and taken away in an order that no power cut can make a hole of.
+//! Segments are preallocated, recycled and removed in an order that leaves no gap after a power failure.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -150,8 +150,8 @@ fn a_segment_that_cannot_be_taken_back_stays_with_all_after_it() {
     assert_eq!(all(&open(&disk).0), records[101..]);
 }
 
-/// Found by the power-cut test: the rename of a new segment was lost, so its file was a spare again, with records that
-/// were never durable. The log went on with the very same segment header, and they counted.
+/// Found by the power failure test: the rename of a new segment was lost, so its file became a spare again, with
+/// records that were never durable. The log continued with an identical segment header, which made them valid.
 #[test]
 fn records_in_a_file_that_became_a_spare_again_never_come_back() {
     let disk = FaultDisk::new();

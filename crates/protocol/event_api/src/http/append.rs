@@ -17,7 +17,7 @@ use super::problem::Problem;
 use super::request::{self, JsonBody, Path};
 use super::{Api, SharedApi, token};
 
-/// The header that says what the stream must be. Kafka clients have it too.
+/// The header for the expected version. Kafka clients use a record header of the same name.
 const EXPECTED_HEADER: &str = "daybook-expected-version";
 const EXPECTED_PARAMETER: &str = "expected";
 const EXPECTED_ACCEPTED: &str = "any, none (or -1), exists, deleted, or the version of the stream's last event";
@@ -35,7 +35,7 @@ struct OneStream {
 struct Several {
     #[serde(default)]
     streams: Vec<StreamIn>,
-    /// Of no stream.
+    /// Events without a stream.
     #[serde(default)]
     events: Vec<EventIn>,
     condition: Option<ConditionIn>,
@@ -73,14 +73,14 @@ struct QueryItemIn {
     tags: Vec<String>,
 }
 
-/// What an append answers.
+/// The response to an append.
 #[derive(Debug, Serialize)]
 struct AppendedOut<'a> {
     #[serde(flatten)]
     one: Option<StreamOut<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     streams: Option<Vec<StreamOut<'a>>>,
-    /// Of the events of no stream.
+    /// The ids of the events without a stream.
     #[serde(skip_serializing_if = "Option::is_none")]
     ids: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -102,7 +102,7 @@ struct StreamOut<'a> {
 }
 
 impl<'a> StreamOut<'a> {
-    /// Where there is but one stream, its last position is that of the append, which has it already.
+    /// For a single stream the position is omitted, because it equals the last position of the append.
     fn of(stream: &'a StreamAppended, ids: Vec<String>, with_position: bool) -> Self {
         Self {
             stream: stream.stream.as_str(),
@@ -164,7 +164,7 @@ pub async fn to_several(State(api): State<SharedApi>, uri: Uri, body: JsonBody) 
     Ok(answer(&api, &appended, ids, Some(ids_without_stream)))
 }
 
-/// What a header or a parameter says that the stream must be.
+/// The expected version given in a header or a parameter.
 pub fn expected_outside(headers: &HeaderMap, parameters: &Parameters) -> Result<Option<Expected>, Problem> {
     let header = request::text(headers, EXPECTED_HEADER)?.map(expected_of_text).transpose()?;
     let parameter = parameters.one(EXPECTED_PARAMETER)?.map(expected_of_text).transpose()?;
@@ -248,7 +248,7 @@ fn answer(api: &Api, appended: &Appended, ids: Vec<Vec<String>>, without_stream:
     token::into_header(request::json(status, &body), token::of(api, appended.lsn))
 }
 
-/// The answer of a write that is no append: where it stands, and its token.
+/// The response to a write other than an append: its position and its token.
 pub fn plain_answer(api: &Api, appended: &Appended) -> Response {
     token::into_header(request::json(StatusCode::OK, &written(api, appended)), token::of(api, appended.lsn))
 }

@@ -1,4 +1,4 @@
-//! Which problem each error of the store is.
+//! Maps errors of the store to problem documents.
 
 use axum::http::StatusCode;
 use daybook_event_store::{AppendError, Conflict, Expected, ProposeError, ReadError, StartScavengeError, StreamState};
@@ -99,7 +99,7 @@ pub fn tombstoned(detail: String) -> Problem {
     Problem::new(StatusCode::GONE, "stream-tombstoned", "the stream was permanently deleted", detail)
 }
 
-/// The first stream that isn't as expected stands in the document itself, all of them in `conflicts`.
+/// The first conflict is described at the top level of the document; `conflicts` lists all of them.
 fn conflict(conflicts: &[Conflict], detail: String) -> Problem {
     let fields = |conflict: &Conflict| {
         json!({
@@ -118,7 +118,7 @@ fn conflict(conflicts: &[Conflict], detail: String) -> Problem {
     problem.with("conflicts", all)
 }
 
-/// As a request has it.
+/// The expected version, in the format of requests.
 fn expected_json(expected: Expected) -> Value {
     match expected {
         Expected::Any => "any".into(),
@@ -129,7 +129,7 @@ fn expected_json(expected: Expected) -> Value {
     }
 }
 
-/// So that a version can be sent back as what is expected.
+/// The actual state, in a format that can be sent back as the expected version.
 fn actual_json(state: StreamState) -> Value {
     match state {
         StreamState::None => "none".into(),

@@ -1,4 +1,4 @@
-//! An event as JSON. Data that is JSON stands there as it is, byte for byte; other data in base64 beside its media type.
+//! The JSON form of an event. JSON data is embedded byte for byte; other data is base64-encoded and has a media type.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -21,7 +21,7 @@ const BYTES: &str = "application/octet-stream";
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EventIn {
-    /// Made here if there is none.
+    /// Generated if absent.
     id: Option<String>,
     #[serde(rename = "type")]
     event_type: String,
@@ -47,7 +47,7 @@ struct HeaderIn {
     value_base64: Option<String>,
 }
 
-/// A null is a value too, where the member is there.
+/// Distinguishes an explicit null from an absent field.
 fn present<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Box::<RawValue>::deserialize(input).map(Some)
 }
@@ -150,7 +150,7 @@ fn decoded(member: &str, text: &str) -> Result<Bytes, String> {
     BASE64.decode(text).map(Bytes::from).map_err(|fault| format!("its {member} is not valid base64: {fault}"))
 }
 
-/// All events of a list; the first that can't be is named by its place.
+/// Converts a list of events. The error names the first invalid event by its index.
 pub fn new_events(events: Vec<EventIn>) -> Result<Vec<NewEvent>, Problem> {
     let one = |(place, event): (usize, EventIn)| {
         event
@@ -232,12 +232,12 @@ impl<'a> HeaderOut<'a> {
     }
 }
 
-/// What was written as JSON need not be JSON: anyone can write records.
+/// Data labelled as JSON may be invalid, because any Kafka client can write records.
 fn as_json(bytes: &[u8]) -> Option<&RawValue> {
     serde_json::from_slice(bytes).ok()
 }
 
-/// The time in milliseconds, UTC; the number itself where no calendar has it.
+/// Formats the time in UTC with milliseconds, or as a number if it is out of range.
 pub fn rfc3339(time: TimestampMs) -> String {
     match DateTime::from_timestamp_millis(time.0) {
         Some(date) => date.to_rfc3339_opts(SecondsFormat::Millis, true),
@@ -245,7 +245,7 @@ pub fn rfc3339(time: TimestampMs) -> String {
     }
 }
 
-/// About what an event takes in memory and in an answer.
+/// The approximate size of an event in memory and in a response.
 pub fn weight(event: &Recorded) -> usize {
     let headers: usize =
         event.headers.iter().map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len)).sum();

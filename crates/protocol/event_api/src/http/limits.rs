@@ -1,4 +1,4 @@
-//! How large things may be.
+//! Size and time limits.
 
 use std::time::Duration;
 
@@ -6,22 +6,22 @@ use std::time::Duration;
 pub const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bodies of all requests together that are being read or appended. A request waits until there is room.
 pub const UPLOADS_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// A body has to be here after so long.
+/// The timeout for receiving a body.
 pub const BODY_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Events of one page, and how many it has unless asked otherwise.
+/// The maximum and the default number of events per page.
 pub const PAGE_EVENTS_MAX: usize = 1000;
 pub const PAGE_EVENTS_DEFAULT: usize = 100;
-/// A page ends after so many bytes of events, with the event that passes them.
+/// A page ends with the event that exceeds this number of bytes.
 pub const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Events asked of the store at once, so that a page of large events is noticed before it is in memory.
 pub const PAGE_STEP: usize = 64;
-/// Events looked at for one page of a filtered read. A page may so have no event and yet a next one.
+/// Events scanned for one page of a filtered read. A page may therefore be empty without being the last.
 pub const PAGE_LOOKS_MAX: usize = 20_000;
 
-/// Events looked at between two checkpoints of a filtered event stream.
+/// Events scanned between two checkpoints of a filtered event stream.
 pub const CHECKPOINT_INTERVAL: usize = 1000;
-/// What an event stream gathers before it is written, if so much is there already.
+/// An event stream combines available messages up to this size per write.
 pub const FOLLOW_CHUNK_BYTES: usize = 64 * 1024;
 
 /// Names of one page of a list.

@@ -1,4 +1,4 @@
-//! What operators see of this API.
+//! Metrics of this API.
 
 use std::time::Instant;
 
@@ -6,7 +6,7 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 
-/// Counts a request under its path as the description has it, so that names of streams make no metrics.
+/// Counts a request under its path template, so that stream names do not become metric labels.
 pub async fn count(path: &'static str, request: Request, next: Next) -> Response {
     let started = Instant::now();
     let method = request.method().clone();
@@ -14,7 +14,7 @@ pub async fn count(path: &'static str, request: Request, next: Next) -> Response
     let status = response.status().as_u16().to_string();
     metrics::counter!("daybook_http_requests_total", "method" => method.to_string(), "path" => path, "status" => status)
         .increment(1);
-    // Of an event stream, until it begins.
+    // For an event stream, this is the time until it starts.
     metrics::histogram!("daybook_http_request_seconds", "path" => path).record(started.elapsed().as_secs_f64());
     response
 }

@@ -1,4 +1,4 @@
-//! The query part of a URL. A parameter nobody knows is refused: one that is silently ignored is worse than none.
+//! Parses the query string of a URL. Unknown parameters are refused, so that mistakes are not silently ignored.
 
 use std::str::FromStr;
 
@@ -27,7 +27,7 @@ impl Parameters {
         }
     }
 
-    /// The value of a parameter that may stand once.
+    /// The value of a parameter that may appear once.
     pub fn one(&self, name: &str) -> Result<Option<&str>, Problem> {
         let mut values = self.0.iter().filter(|(known, _)| known == name).map(|(_, value)| value.as_str());
         let value = values.next();
@@ -37,7 +37,7 @@ impl Parameters {
         }
     }
 
-    /// All values of a parameter that may stand several times.
+    /// All values of a parameter that may appear several times.
     pub fn all(&self, name: &str, count_max: usize) -> Result<Vec<String>, Problem> {
         let values: Vec<_> = self.0.iter().filter(|(known, _)| known == name).map(|(_, value)| value.clone()).collect();
         match values.len() > count_max {
@@ -52,7 +52,7 @@ impl Parameters {
         text.parse().map(Some).map_err(wrong)
     }
 
-    /// How many are wanted, from 1 to `max`.
+    /// The parameter `limit`, from 1 to `max`.
     pub fn limit(&self, default: usize, max: usize) -> Result<usize, Problem> {
         let accepted = format!("a number from 1 to {max}");
         match self.parsed("limit", &accepted)?.unwrap_or(default) {

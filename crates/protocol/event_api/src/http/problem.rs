@@ -5,9 +5,9 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-/// What every `type` begins with. The names after it are stable; they are listed in docs/event-store-http.md.
+/// The prefix of every `type`. The names after it are stable and listed in docs/event-store-http.md.
 const TYPE_PREFIX: &str = "urn:daybook:problem:";
-/// When something passes by itself, it is worth asking again after so many seconds.
+/// The Retry-After value for temporary errors.
 const RETRY_AFTER_SECONDS: &str = "1";
 
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl Problem {
         Self::new(StatusCode::BAD_REQUEST, "malformed-request", "the request is malformed", detail)
     }
 
-    /// The request can be understood, and asks for what can't be.
+    /// The request is well-formed but invalid.
     pub fn unprocessable(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, "unprocessable", "the request cannot be processed", detail)
     }
@@ -62,7 +62,7 @@ impl Problem {
     }
 }
 
-/// What a person reads first stands first.
+/// The fields are ordered for human readers.
 #[derive(Serialize)]
 struct Document<'a> {
     #[serde(rename = "type")]

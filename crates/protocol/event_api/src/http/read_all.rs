@@ -47,7 +47,8 @@ struct PageOut<'a> {
     /// Where the next page begins: what the parameter `from` takes.
     next: Value,
     at_end: bool,
-    /// Of the store's last event as of this read. Who has read up to the end gives it as a condition's `after`.
+    /// The position of the store's last event at the time of this read. A client that has read to the end uses it as
+    /// the `after` of a condition.
     last_position: Option<u64>,
 }
 
@@ -55,7 +56,7 @@ pub async fn get_all(State(api): State<SharedApi>, headers: HeaderMap, uri: Uri)
     read(&api, &headers, &uri, None).await
 }
 
-/// The same with the query in the body, for queries that no URL holds.
+/// The same read with the query in the body, for queries too long for a URL.
 pub async fn post_query(
     State(api): State<SharedApi>,
     headers: HeaderMap,
@@ -118,7 +119,7 @@ async fn gather(
         let step = PAGE_STEP.min(limit - events.len());
         let mut page = store.read_all(from, direction, filter, step, PAGE_LOOKS_MAX).await?;
         bytes += page.events.iter().map(weight).sum::<usize>();
-        // Fewer than asked, and not at the end: it has looked at as many as it may.
+        // A short page before the end means that the scan limit was reached.
         let is_worn_out = page.events.len() < step;
         events.append(&mut page.events);
         if page.at_end || is_worn_out || events.len() >= limit || bytes >= PAGE_BYTES_MAX {

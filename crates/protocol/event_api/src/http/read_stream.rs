@@ -92,7 +92,7 @@ async fn follow_stream(
         }
         (None, _) => FollowFrom::Start,
     };
-    // A client of event streams asks again whenever one ends, unless it is told so before it begins.
+    // Clients reconnect whenever an event stream ends, so report the error before it starts.
     if let StreamInfo { state: StreamState::Tombstoned, name, .. } = api.store.stream_info(&stream).await? {
         return Err(error::tombstoned(format!("stream {name} was permanently deleted")).with("stream", name.as_str()));
     }
@@ -125,7 +125,7 @@ pub fn direction_name(direction: Direction) -> &'static str {
     }
 }
 
-/// The data of one event as its writer sent it; what else is known of it, in headers.
+/// Returns the data of one event as it was written, with its other fields in headers.
 pub async fn raw(State(api): State<SharedApi>, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[token::PARAMETER])?;
     let (from, direction) = match path.version.as_str() {
@@ -156,7 +156,7 @@ fn raw_response(event: Recorded) -> Response {
     let content_type = content_type.unwrap_or(HeaderValue::from_static("application/octet-stream"));
     let mut head = vec![
         (header::CONTENT_TYPE, content_type),
-        // Whoever wrote the event doesn't get to run anything in the reader's browser.
+        // Prevent event data from running scripts in the reader's browser.
         (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
         (header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'")),
     ];
@@ -185,7 +185,7 @@ fn raw_response(event: Recorded) -> Response {
     response
 }
 
-/// Text for a header: what a header can't have is percent-encoded.
+/// Percent-encodes the characters that a header value cannot contain.
 fn visible(text: &str) -> HeaderValue {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {

@@ -1,4 +1,4 @@
-//! What requests have in common: the stream of the path, a JSON body, headers, and answers in JSON.
+//! Shared request handling: the stream in the path, JSON bodies, headers and JSON responses.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::SharedApi;
 use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX, UPLOADS_BYTES_MAX};
 use super::problem::Problem;
 
-/// The parts of a path that name something.
+/// The parameters in a path.
 #[derive(Debug)]
 pub struct Path {
     pub stream: StreamName,
@@ -37,7 +37,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Path {
     }
 }
 
-/// A body that says that it is JSON, whole. Its bytes count until it is dropped.
+/// A complete body with a JSON content type. Its bytes count towards the upload limit until it is dropped.
 #[derive(Debug)]
 pub struct JsonBody {
     pub bytes: Bytes,
@@ -53,7 +53,7 @@ impl FromRequest<SharedApi> for JsonBody {
             return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", title, ""));
         }
         let announced = text(request.headers(), header::CONTENT_LENGTH.as_str())?.and_then(|text| text.parse().ok());
-        // Of a body whose length nobody knows yet, the most is assumed.
+        // If the length is not announced, assume the maximum.
         let bytes = announced.unwrap_or(BODY_BYTES_MAX);
         if bytes > BODY_BYTES_MAX {
             return Err(Problem::too_large(format!("the body has {bytes} bytes, the maximum is {BODY_BYTES_MAX}"))
@@ -79,7 +79,7 @@ fn too_slow(time: Duration) -> Problem {
     Problem::new(StatusCode::REQUEST_TIMEOUT, "too-slow", "timed out waiting for the request body", detail)
 }
 
-/// Whether a media type is JSON's, or one of those built on it.
+/// Whether a media type is `application/json` or has the suffix `+json`.
 pub fn is_json(content_type: &str) -> bool {
     let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     essence == "application/json" || (essence.starts_with("application/") && essence.ends_with("+json"))
@@ -94,7 +94,7 @@ pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, P
     headers.get(name).map(read).transpose()
 }
 
-/// Whether an answer without an end is wanted.
+/// Whether the client accepts server-sent events.
 pub fn wants_events(headers: &HeaderMap) -> bool {
     let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     accepted

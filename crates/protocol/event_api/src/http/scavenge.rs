@@ -1,4 +1,4 @@
-//! Giving back the space of events that streams keep no more: begin it, look at it, end it.
+//! Starts, inspects and stops a scavenge, which frees the space of deleted events.
 
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
@@ -11,7 +11,7 @@ use super::parameters::Parameters;
 use super::problem::Problem;
 use super::request;
 
-/// A run; `state` alone if there was none.
+/// The status of a run. Only `state` is set if there has been no run.
 #[derive(Debug, Serialize)]
 struct ScavengeOut<'a> {
     /// `none`, `running`, `finished`, `stopped` or `failed`.
@@ -72,7 +72,7 @@ pub async fn show(State(api): State<SharedApi>, uri: Uri) -> Result<Response, Pr
     Ok(request::json(StatusCode::OK, &ScavengeOut::of(api.store.scavenge_report().as_ref())))
 }
 
-/// Ends the run that is at work; answers the last one's report either way.
+/// Stops the active run, if any, and returns the report of the last run.
 pub async fn stop(State(api): State<SharedApi>, uri: Uri) -> Result<Response, Problem> {
     Parameters::read(&uri, &[])?;
     api.store.stop_scavenge().await;

@@ -1,7 +1,7 @@
-//! What a stream keeps, and what else its metadata say.
+//! The retention settings and other metadata of a stream.
 //!
-//! They are the last event of the stream's metadata stream, in the form that KurrentDB's clients know: members whose names begin with `$`
-//! are the store's and have names of their own here, all others are the user's.
+//! They are stored as the last event of the metadata stream, in KurrentDB's format. Fields that begin with `$` are
+//! reserved and have different names in this API; all others are user-defined.
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
@@ -25,7 +25,7 @@ const MAX_COUNT: &str = "$maxCount";
 const MAX_AGE_SECONDS: &str = "$maxAge";
 const ACL: &str = "$acl";
 const CACHE_CONTROL: &str = "$cacheControl";
-/// The `$tb` by which a stream is deleted: it is a state, and no setting.
+/// The `$tb` value that marks a deleted stream. It is a state, not a setting.
 const DELETED: u64 = i64::MAX as u64;
 
 #[derive(Debug, Deserialize)]
@@ -43,7 +43,7 @@ struct SettingsIn {
 #[derive(Debug, Serialize)]
 struct ShownOut<'a> {
     stream: &'a str,
-    /// Of the metadata stream: what a change may expect. `null` before the first.
+    /// The version of the metadata stream, for use as the expected version. `null` if it was never written.
     version: Option<u64>,
     #[serde(flatten)]
     settings: SettingsOut,
@@ -90,7 +90,7 @@ pub async fn show(State(api): State<SharedApi>, path: Path, headers: HeaderMap, 
     Ok(request::json(StatusCode::OK, &body))
 }
 
-/// Replaces all of them: what the body doesn't have is not set any more.
+/// Replaces all settings; those missing from the body are removed.
 pub async fn replace(
     State(api): State<SharedApi>,
     path: Path,

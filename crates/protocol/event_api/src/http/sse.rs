@@ -1,4 +1,4 @@
-//! Messages of an event stream, as the WHATWG's specification of server-sent events has them.
+//! Encodes server-sent events according to the WHATWG specification.
 
 /// Adds a message. Its data may have several lines; `name` and `id` have none.
 pub fn push(out: &mut Vec<u8>, name: Option<&str>, id: Option<u64>, data: &[u8]) {
@@ -8,7 +8,7 @@ pub fn push(out: &mut Vec<u8>, name: Option<&str>, id: Option<u64>, data: &[u8])
     if let Some(id) = id {
         push_field(out, "id", id.to_string().as_bytes());
     }
-    // Data is JSON, in which a line can only end between two tokens: that a reader gets another kind of line end is no matter.
+    // In JSON a line break can only occur between tokens, so changing the kind of line break is harmless.
     let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
     for line in data.split(is_end).filter(|line| !line.is_empty()) {
         push_field(out, "data", line);

@@ -1,4 +1,4 @@
-//! Which streams there are, what is known of one, and its end.
+//! Lists, describes and deletes streams.
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
@@ -13,22 +13,22 @@ use super::problem::Problem;
 use super::request::{self, Path};
 use super::{SharedApi, token};
 
-/// A stream as of a moment.
+/// The state of a stream.
 #[derive(Debug, Serialize)]
 pub struct StateOut<'a> {
     stream: &'a str,
     /// `none`, `exists`, `deleted` or `tombstoned`.
     state: &'static str,
-    /// Of its last event, also if that was deleted.
+    /// The version of the last event, even if that was deleted.
     version: Option<u64>,
-    /// First that can be read.
+    /// The first version that can be read.
     first_version: u64,
     next_version: u64,
     last_position: Option<u64>,
     settings: SettingsOut,
 }
 
-/// What a stream keeps.
+/// The retention settings of a stream.
 #[derive(Debug, Serialize)]
 pub struct SettingsOut {
     truncate_before: Option<u64>,
@@ -39,7 +39,7 @@ pub struct SettingsOut {
 #[derive(Debug, Serialize)]
 struct ListOut<'a> {
     streams: Vec<StateOut<'a>>,
-    /// What the parameter `after` of the next page is; `null` at the end.
+    /// The parameter `after` for the next page; `null` at the end.
     next: Option<&'a str>,
 }
 
@@ -95,7 +95,7 @@ pub async fn categories(State(api): State<SharedApi>, headers: HeaderMap, uri: U
     Ok(request::json(StatusCode::OK, &CategoriesOut { categories: api.store.categories() }))
 }
 
-/// Any name has a state, so this finds every stream.
+/// Returns the state of a stream, even if it was never written.
 pub async fn info(State(api): State<SharedApi>, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[token::PARAMETER])?;
     token::wait(&api, &parameters, &headers).await?;

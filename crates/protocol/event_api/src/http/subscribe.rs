@@ -1,4 +1,4 @@
-//! Event streams: history first, then what comes, for as long as the peer listens.
+//! Event streams: existing events first, then new ones, until the client disconnects.
 
 use std::convert::Infallible;
 
@@ -17,12 +17,12 @@ use super::parameters::Parameters;
 use super::problem::Problem;
 use super::{SharedApi, event_json::EventOut, request, sse};
 
-/// Asked for by a parameter, or by what the client accepts.
+/// Whether a parameter or the Accept header requests an event stream.
 pub fn is_wanted(parameters: &Parameters, headers: &HeaderMap) -> Result<bool, Problem> {
     parameters.flag("follow", request::wants_events(headers))
 }
 
-/// Who follows has no pages.
+/// Refuses paging parameters, which do not apply to event streams.
 pub fn refuse_paging(parameters: &Parameters) -> Result<(), Problem> {
     match ["limit", "direction"].into_iter().find(|name| parameters.has(name)) {
         Some(name) => Err(Problem::malformed(format!("{name} does not apply to an event stream; remove it"))),
@@ -30,7 +30,7 @@ pub fn refuse_paging(parameters: &Parameters) -> Result<(), Problem> {
     }
 }
 
-/// Where a client that was cut off goes on: after the version or position that it had last.
+/// The last version or position that a reconnecting client has received.
 pub fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     match request::text(headers, "last-event-id")? {
         None | Some("") => Ok(None),
@@ -72,13 +72,13 @@ pub fn respond(api: &SharedApi, target: Target, from: FollowFrom) -> Result<Resp
     let head = [
         (header::CONTENT_TYPE.as_str(), "text/event-stream"),
         (header::CACHE_CONTROL.as_str(), "no-store"),
-        // Proxies that gather answers would hold back what is live.
+        // A buffering proxy would delay live changes.
         ("x-accel-buffering", "no"),
     ];
     Ok((head, Body::from_stream(chunks)).into_response())
 }
 
-/// What the ids of the stream's messages are.
+/// Whether message ids are versions or positions.
 #[derive(Clone, Copy, Debug)]
 enum Numbering {
     Version,
@@ -96,7 +96,7 @@ struct Follower {
 }
 
 impl Follower {
-    /// What is there, as much as fits; waits if nothing is. `None` at the end.
+    /// The available messages, up to the chunk size. Waits if there are none. `None` at the end.
     async fn next_chunk(&mut self) -> Option<Bytes> {
         if self.is_over {
             return None;

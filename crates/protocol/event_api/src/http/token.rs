@@ -1,4 +1,4 @@
-//! Tokens: whoever wrote can hand on what a read has to see.
+//! Tokens, with which a client makes a read wait for an earlier write.
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
@@ -13,7 +13,7 @@ use super::request;
 
 /// Name of the header, in requests and answers.
 pub const HEADER: &str = "daybook-token";
-/// Name of the parameter; it comes before the header.
+/// The name of the parameter, which takes precedence over the header.
 pub const PARAMETER: &str = "token";
 
 pub fn of(api: &Api, lsn: Lsn) -> Token {
@@ -26,7 +26,7 @@ pub fn into_header(mut response: Response, token: Token) -> Response {
     response
 }
 
-/// Waits until what the request's token names is applied, if it has one.
+/// Waits until the LSN of the request's token is applied, if it has one.
 pub async fn wait(api: &Api, parameters: &Parameters, headers: &HeaderMap) -> Result<(), Problem> {
     let text = match parameters.one(PARAMETER)? {
         Some(text) => text,

@@ -45,7 +45,7 @@ pub(super) async fn append(
     }
 }
 
-/// What an append to one stream comes to.
+/// The result of an append to one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Done {
     /// The stream's last version; `None` if there is none.
@@ -53,7 +53,7 @@ pub(super) struct Done {
     pub(super) position: Option<Position>,
 }
 
-/// Appends. A retry of which only a part is known is a conflict in this protocol; so is nothing else.
+/// Appends to one stream. This protocol reports a partly repeated append as a conflict.
 pub(super) async fn append_to(
     store: &EventStore,
     stream: StreamName,
@@ -102,7 +102,7 @@ impl Begun {
     }
 }
 
-/// An append of nothing: it says whether the expectation is met.
+/// An append without events only checks the expected version.
 async fn look_at(store: &EventStore, stream: StreamName, expected: Expected) -> Result<Done, AppendError> {
     let Ok(info) = store.stream_info(&stream).await else { return Err(AppendError::Empty) };
     match info.state {
@@ -141,7 +141,7 @@ fn success(done: Done) -> Success {
     }
 }
 
-/// Says everything twice: clients of release 20.6.0 read fields of their own.
+/// Fills both sets of fields, because clients of release 20.6.0 read their own.
 fn wrong_expected_version(conflict: &Conflict) -> WrongExpectedVersion {
     let current = u64::try_from(expected_revision::actual_version(conflict.actual)).ok();
     let (old_expected, new_expected) = match conflict.expected {

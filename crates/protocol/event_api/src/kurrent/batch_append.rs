@@ -1,7 +1,7 @@
 //! BatchAppend: many appends over one call, each answered when it is done.
 //!
-//! An append may come in parts, which are kept until the last one has come or its time is over. Appends are proposed in the order in
-//! which they became whole, but do not wait for one another.
+//! An append may arrive in parts, which are buffered until the last one arrives or the deadline passes. Appends are
+//! proposed in the order in which they became complete, and do not wait for each other.
 
 mod status;
 
@@ -80,7 +80,7 @@ impl Batch {
             tokio::select! {
                 request = requests.message(), if reading && room => match request? {
                     Some(request) => self.take(request).await?,
-                    // What has not become whole by now never will.
+                    // Incomplete appends can no longer be completed.
                     None => reading = false,
                 },
                 Some((answer, bytes)) = self.running.next() => {
@@ -112,7 +112,7 @@ impl Batch {
                 Err(error) => return Ok(self.answers.send(refuse(error)).await?),
             }
         }
-        // Parts of an append that was refused or came too late have nowhere to go.
+        // Ignore parts of an append that was refused or timed out.
         let Some(mut open) = self.open.remove(&id) else { return Ok(()) };
         self.open_bytes = self.open_bytes.saturating_sub(open.proposed.bytes());
         for event in proposed_messages {
@@ -155,7 +155,7 @@ impl Batch {
         Ok(Open { correlation, stream, expected, deadline, proposed: Proposed::default() })
     }
 
-    /// Awaits that the append is proposed, not more: so the order of proposals is that of the requests.
+    /// Waits only until the append is proposed, so that proposals have the order of the requests.
     async fn start(&mut self, open: Open) -> Result<(), End> {
         let Open { correlation, stream, expected, deadline, proposed } = open;
         let bytes = proposed.bytes();
@@ -199,7 +199,7 @@ impl Open {
     }
 }
 
-/// An append that comes too late may still happen; that is what the answer means.
+/// Maps a timeout to a status. An append that timed out may still be applied.
 fn in_time<T>(waited: Result<Result<T, AppendError>, Elapsed>) -> Result<T, rpc::Status> {
     match waited {
         Ok(result) => result.map_err(|error| status::of_append(&error)),
@@ -220,7 +220,7 @@ fn error_answer(
     }
 }
 
-/// Older clients say when, newer ones how long.
+/// Older clients send a point in time, newer ones a duration.
 pub(super) fn time_left(deadline: Option<DeadlineOption>) -> Duration {
     match deadline {
         Some(DeadlineOption::Deadline(wanted)) => duration(wanted.seconds, wanted.nanos),
@@ -232,7 +232,7 @@ pub(super) fn time_left(deadline: Option<DeadlineOption>) -> Duration {
     }
 }
 
-/// What a client sent need not be in the range that the messages define.
+/// Client values may be outside the range that the protocol defines.
 fn duration(seconds: i64, nanos: i32) -> Duration {
     let nanos = Duration::from_nanos(u64::try_from(nanos).unwrap_or(0));
     u64::try_from(seconds).map_or(Duration::ZERO, |seconds| Duration::from_secs(seconds).saturating_add(nanos))

@@ -14,7 +14,7 @@ use super::links::LINK_TYPE;
 const CATEGORY_PREFIX: &str = "$ce-";
 const TYPE_PREFIX: &str = "$et-";
 
-/// A stream that exists in reads only.
+/// A stream that is computed when it is read.
 #[derive(Clone, Debug)]
 pub(crate) struct Virtual {
     name: StreamName,
@@ -34,7 +34,7 @@ impl Virtual {
         Some(Self { name: name.clone(), filter })
     }
 
-    /// An event of the category or type as this stream has it.
+    /// Presents an event of the category or type as a link of this stream.
     pub(crate) fn show(&self, recorded: Recorded, follow_links: bool) -> Resolved {
         let position = recorded.position.0;
         let (stream, revision) = event::place(&recorded);

@@ -43,7 +43,7 @@ async fn delete_stream(
     expected: Expected,
     kind: DeleteKind,
 ) -> Result<Option<u64>, Status> {
-    // Both are called so in this protocol's errors.
+    // This protocol's errors use the same operation name for both kinds.
     let appended = store
         .delete(Delete { stream, expected, kind })
         .await

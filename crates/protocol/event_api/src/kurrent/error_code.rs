@@ -86,7 +86,7 @@ pub(crate) fn shutting_down() -> Status {
 pub(crate) fn of_read(error: &ReadError) -> Status {
     match error {
         ReadError::Tombstoned { stream } => stream_deleted(stream),
-        // Reads answer these in a message of their own; what comes here came of something else.
+        // Reads report these in a dedicated message; this arm is for other operations.
         ReadError::NoStream { stream } | ReadError::SoftDeleted { stream } => exception(
             Code::NotFound,
             format!("Event stream '{stream}' is not found."),
@@ -101,7 +101,7 @@ pub(crate) fn of_read(error: &ReadError) -> Status {
     }
 }
 
-/// Of an append or a delete. A conflict comes here where the protocol has no message for it.
+/// The status for a failed append or delete. Also used for a conflict if the protocol has no message for it.
 pub(crate) fn of_append(operation: &str, error: &AppendError) -> Status {
     match error {
         AppendError::Conflict(conflicts) => match conflicts.first() {
@@ -131,7 +131,7 @@ pub(crate) fn of_append(operation: &str, error: &AppendError) -> Status {
 
 pub(crate) fn of_propose(error: &ProposeError) -> Status {
     match error {
-        // The protocol's word for an append of which nobody knows whether it happened.
+        // The protocol's status for an append with an unknown outcome.
         ProposeError::Unknown => Status::aborted(format!("Operation timed out: {error}")),
         ProposeError::Closed | ProposeError::Poisoned { .. } | ProposeError::NotLeader => {
             Status::unavailable(error.to_string())
@@ -149,7 +149,7 @@ pub(crate) fn exception(code: Code, message: String, exception: &str, more: &[(&
     Status::with_metadata(code, message, metadata)
 }
 
-/// Metadata is ASCII; other characters become question marks. The message has them.
+/// Metadata must be ASCII, so other characters become question marks. The status message keeps them.
 fn value(text: &str) -> MetadataValue<Ascii> {
     let ascii: String = text.chars().map(|c| if c == ' ' || c.is_ascii_graphic() { c } else { '?' }).collect();
     MetadataValue::try_from(ascii).expect("visible ASCII is a legal value")

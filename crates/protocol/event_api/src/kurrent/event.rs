@@ -12,9 +12,9 @@ use crate::proto::event_store::client::streams::read_resp::read_event::{Position
 use crate::proto::event_store::client::streams::read_resp::{Content, ReadEvent};
 
 pub(crate) const JSON: &str = "application/json";
-/// What clients are told of every content that is not JSON: they know no third kind.
+/// The content type reported for all data that is not JSON; clients support no other.
 pub(crate) const OCTETS: &str = "application/octet-stream";
-/// Where an event of no stream appears to be, at its position for a revision.
+/// The stream name reported for events without a stream. Their position serves as the revision.
 pub(crate) const STREAM_OF_STREAMLESS: &str = "_events";
 
 /// Keys of the metadata that goes with an event.
@@ -24,7 +24,7 @@ const CREATED_KEY: &str = "created";
 /// `created` counts 100 ns.
 const TICKS_PER_MS: i64 = 10_000;
 
-/// An event in the words of the protocol, before it becomes a message of one of its services.
+/// An event in the terms of the protocol, before conversion to the message of a specific service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Shown {
     pub(crate) id: Uuid,
@@ -36,12 +36,12 @@ pub(crate) struct Shown {
     pub(crate) data: Bytes,
 }
 
-/// An event, or a link and the event to which it leads. A link that leads nowhere has no event.
+/// An event, or a link and its target. An unresolvable link has no event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Resolved {
     pub(crate) event: Option<Shown>,
     pub(crate) link: Option<Shown>,
-    /// Of what was read: the link's, if there is one.
+    /// The position of the link if there is one, otherwise of the event.
     pub(crate) position: u64,
 }
 
@@ -75,7 +75,7 @@ impl Shown {
 }
 
 impl Resolved {
-    /// An event that is no link, or a link that was not to be followed.
+    /// An ordinary event, or a link that is not resolved.
     pub(crate) fn plain(shown: Shown) -> Self {
         Self { position: shown.position, event: Some(shown), link: None }
     }
@@ -90,7 +90,7 @@ impl Resolved {
     }
 }
 
-/// Name of the stream and number in it that a client is shown.
+/// The stream name and revision that are reported to clients.
 pub(crate) fn place(recorded: &Recorded) -> (String, u64) {
     let position = recorded.position.0;
     match &recorded.stream {

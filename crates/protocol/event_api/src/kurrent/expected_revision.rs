@@ -1,4 +1,4 @@
-//! What a stream is expected to be, in each of the messages that say it, and in the numbers of which errors speak.
+//! Converts expected stream states from request messages, and to the numbers used in errors.
 
 use daybook_event_store::{Expected, StreamState};
 use daybook_types::StreamVersion;
@@ -15,7 +15,7 @@ pub(super) const ANY: i64 = -2;
 pub(super) const EXISTS: i64 = -4;
 pub(super) const DELETED: i64 = -5;
 pub(super) const TOMBSTONED: i64 = -6;
-/// What the first protocol calls the version of a stream that was deleted for ever.
+/// The version that the first protocol reports for a permanently deleted stream.
 const VERSION_OF_TOMBSTONED: i64 = i64::MAX;
 
 pub(super) fn of_append(wanted: Option<OfAppend>) -> Result<Expected, Status> {
@@ -58,7 +58,7 @@ pub(super) fn of_tombstone(wanted: Option<OfTombstone>) -> Result<Expected, Stat
     }
 }
 
-/// The second protocol's number. `None` if it means nothing that can be expected of a stream that is written.
+/// Converts the second protocol's number. `None` if it is not a valid expectation for a stream that is written.
 pub(super) fn of_number(number: i64) -> Option<Expected> {
     match number {
         NO_STREAM => Some(Expected::NoStream),
@@ -79,7 +79,7 @@ pub(super) fn number(expected: Expected) -> i64 {
     }
 }
 
-/// What the first protocol says a stream is: a deleted one is at the version it had.
+/// The state of a stream in the first protocol: a deleted stream keeps its last version.
 pub(super) fn actual_version(actual: StreamState) -> i64 {
     match actual {
         StreamState::None => NO_STREAM,
@@ -88,7 +88,7 @@ pub(super) fn actual_version(actual: StreamState) -> i64 {
     }
 }
 
-/// What the second protocol says a stream is.
+/// The state of a stream in the second protocol.
 pub(super) fn actual_state(actual: StreamState) -> i64 {
     match actual {
         StreamState::None => NO_STREAM,
@@ -98,7 +98,7 @@ pub(super) fn actual_state(actual: StreamState) -> i64 {
     }
 }
 
-/// Whether `actual` is what was expected: for a stream that is only looked at, where nothing is written.
+/// Whether `actual` meets the expectation, for a stream that is checked but not written.
 pub(super) fn met(expected: Expected, actual: StreamState) -> bool {
     match (expected, actual) {
         (_, StreamState::Tombstoned) => false,
@@ -111,7 +111,7 @@ pub(super) fn met(expected: Expected, actual: StreamState) -> bool {
     }
 }
 
-/// A revision; the greatest of all is how some clients write *no stream*.
+/// Converts a revision. Some clients send `u64::MAX` for *no stream*.
 fn exact(revision: u64) -> Result<Expected, Status> {
     if revision == u64::MAX {
         return Ok(Expected::NoStream);

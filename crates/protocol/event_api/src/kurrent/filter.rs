@@ -10,24 +10,24 @@ use super::options::{LOOKING_STEPS_MAX, WINDOW_DEFAULT};
 use crate::proto::event_store::client::streams::read_req::options::FilterOptions;
 use crate::proto::event_store::client::streams::read_req::options::filter_options::{Filter as Asked, Window};
 
-/// What a client's expression is held against.
+/// The field that a client's expression is matched against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
     Stream,
     EventType,
 }
 
-/// Names that begin so are no streams but KurrentDB's secondary indexes.
+/// The prefix of the names of KurrentDB's secondary indexes.
 const INDEX_PREFIX: &str = "$idx-";
 const CATEGORY_INDEX_PREFIX: &str = "$idx-ce-";
 const TYPE_INDEX_PREFIX: &str = "$idx-et-";
 const ALL_INDEX: &str = "$idx-all";
 
-/// A filter, as far as the store can apply it, and what is left to be applied here.
+/// A filter, split into the part that the store applies and the part applied here.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wanted {
     pub(crate) filter: Filter,
-    /// An expression that looks ahead or back, which the store's language has not: clients write *not this* so.
+    /// An expression with look-ahead or look-behind, which the store does not support. Clients use these for negation.
     looking: Option<(Subject, fancy_regex::Regex)>,
 }
 
@@ -79,7 +79,7 @@ impl Wanted {
         Ok((wanted, usize::try_from(interval).unwrap_or(usize::MAX)))
     }
 
-    /// Whether all that passes the store's filter is wanted.
+    /// Whether the store applies the whole filter.
     pub(crate) fn is_the_stores(&self) -> bool {
         self.looking.is_none()
     }

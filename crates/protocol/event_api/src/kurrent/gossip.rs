@@ -1,4 +1,4 @@
-//! Gossip: who belongs to the cluster. Clients that discover it ask here, and then connect to the address they are told.
+//! Gossip: lists the members of the cluster. Clients use it for discovery and then connect to the returned address.
 
 use std::task::{Context, Poll};
 
@@ -16,7 +16,7 @@ use crate::proto::event_store::client::gossip::gossip_server::Gossip;
 use crate::proto::event_store::client::gossip::member_info::VNodeState;
 use crate::proto::event_store::client::gossip::{ClusterInfo, EndPoint, MemberInfo};
 
-/// Where clients look if an address has no port.
+/// The port that clients use if an address has none.
 const PORT_DEFAULT: u16 = 2113;
 
 pub(super) struct Service {
@@ -51,7 +51,7 @@ impl Gossip for Service {
     }
 }
 
-/// Notes the address that a client asked, which is one that reaches this node from where the client is.
+/// Records the address that a client requested, which is known to reach this node from that client.
 #[derive(Clone)]
 pub(super) struct WithAuthority<S>(pub(super) S);
 
@@ -79,7 +79,7 @@ where
     }
 }
 
-/// The host and port of a request: in HTTP/2 they stand in the address, in HTTP/1.1 in a header.
+/// The host and port of a request: from the URI in HTTP/2, from a header in HTTP/1.1.
 pub(super) fn endpoint(uri: &http::Uri, headers: &http::HeaderMap) -> Option<Endpoint> {
     let authority = match uri.authority() {
         Some(authority) => authority.clone(),

@@ -1,4 +1,4 @@
-//! Ids and names as they stand in messages.
+//! Converts ids and names to and from messages.
 
 use bytes::Bytes;
 use daybook_event_store::StreamName;
@@ -48,7 +48,7 @@ pub(crate) fn id_message(id: Uuid, form: IdForm) -> client::Uuid {
     client::Uuid { value: Some(value) }
 }
 
-/// The UUID of an event's id. Ids may be any text; one that is no UUID has always the same made of it.
+/// The UUID for an event id. An id that is not a UUID is mapped to one deterministically.
 pub(crate) fn event_id(id: &str) -> Uuid {
     Uuid::parse_str(id).unwrap_or_else(|_| Uuid::new_v5(&Uuid::NAMESPACE_OID, id.as_bytes()))
 }

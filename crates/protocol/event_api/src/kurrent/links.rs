@@ -8,7 +8,7 @@ use super::event::{Resolved, Shown};
 
 pub(super) const LINK_TYPE: &str = "$>";
 
-/// An event as it was read; with `follow_links` the one to which it leads, if it is a link.
+/// Returns the event, resolving it if it is a link and `follow_links` is set.
 pub(crate) async fn resolve(store: &EventStore, recorded: Recorded, follow_links: bool) -> Result<Resolved, ReadError> {
     if !follow_links || recorded.event_type != LINK_TYPE {
         return Ok(Resolved::plain(Shown::of(recorded)));
@@ -21,7 +21,7 @@ pub(crate) async fn resolve(store: &EventStore, recorded: Recorded, follow_links
     Ok(Resolved { event, position: link.position, link: Some(link) })
 }
 
-/// Where a link leads, by its data.
+/// Parses the target of a link from its data.
 pub(super) fn target(data: &[u8]) -> Option<(StreamName, StreamVersion)> {
     let (version, stream) = std::str::from_utf8(data).ok()?.split_once('@')?;
     Some((StreamName::new(stream).ok()?, StreamVersion(version.parse().ok()?)))

@@ -19,11 +19,11 @@ pub(super) struct Transaction {
     checks: Vec<Check>,
 }
 
-/// What is known of each stream of a transaction while it is away.
+/// The check for one stream, kept while the transaction is in flight.
 #[derive(Clone, Debug)]
 struct Check {
     stream: StreamName,
-    /// In the protocol's numbers, of which the store's expectations lack one.
+    /// The protocol's number, because the store's type lacks one of the values.
     expected: i64,
     is_written: bool,
 }
@@ -65,13 +65,13 @@ impl Transaction {
                     conflicts.into_iter().map(|conflict| (conflict.stream, conflict.actual)).collect();
                 Err(v2_error::violations(&violations(&checks, |stream| actual.get(stream).copied())))
             }
-            // The store stops at this one; a client wants to know of all.
+            // The store reports only this violation, but clients expect all of them.
             Err(AppendError::Tombstoned { .. }) => Err(violations_now(store, &checks).await?),
             Err(error) => Err(v2_error::of_append(&error)),
         }
     }
 
-    /// Adds a stream; returns its place.
+    /// Adds a stream and returns its index.
     fn add(&mut self, stream: StreamName, expected: i64) -> usize {
         let store_expects = expected_revision::of_number(expected).unwrap_or(Expected::Any);
         self.checks.push(Check { stream: stream.clone(), expected, is_written: false });
@@ -79,8 +79,8 @@ impl Transaction {
         self.streams.len() - 1
     }
 
-    /// A stream that is only checked may have been deleted for ever: then it is no stream. The store refuses every append that names
-    /// one. But nothing follows such a deletion: one that is seen now holds when the append is decided, without being asked there.
+    /// A permanently deleted stream that is only checked counts as *no stream*, but the store refuses every append that
+    /// names it. Such a deletion is final, so it can be checked here and left out of the append.
     async fn leave_out_the_tombstoned(&mut self, store: &EventStore) -> Result<(), Status> {
         let mut left_out = Vec::new();
         for (place, check) in self.checks.iter().enumerate() {
@@ -121,7 +121,7 @@ fn checked(check: ConsistencyCheck) -> Result<(StreamName, i64), Status> {
     }
 }
 
-/// The checks that fail by what the streams are now.
+/// The checks that fail for the current state of the streams.
 async fn violations_now(store: &EventStore, checks: &[Check]) -> Result<Status, Status> {
     let mut actual = HashMap::new();
     for check in checks {
@@ -131,7 +131,7 @@ async fn violations_now(store: &EventStore, checks: &[Check]) -> Result<Status, 
         }
     }
     match violations(checks, |stream| actual.get(stream).copied()) {
-        // A stream that was only checked was deleted for ever meanwhile, which suits the check.
+        // A stream that was only checked was permanently deleted meanwhile, which satisfies the check.
         found if found.is_empty() => {
             Err(v2_error::not_ready("a checked stream was just deleted; try again".to_owned()))
         }

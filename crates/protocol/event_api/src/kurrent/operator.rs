@@ -1,4 +1,5 @@
-//! What an operator asks of a KurrentDB node. Scavenges are done; all else is asked elsewhere here, and each answer says where.
+//! KurrentDB's operations and monitoring services. Only scavenges are supported; the other calls return an error that
+//! names the alternative.
 
 use daybook_event_store::{EventStore, ScavengeState, StartScavengeError};
 use futures::stream::BoxStream;
@@ -28,7 +29,7 @@ impl MonitoringService for Monitoring {
 
 #[async_trait]
 impl OperationsService for Operations {
-    /// Threads and the chunk to start from are for another way of storing events, and are not looked at.
+    /// The thread count and start chunk are specific to KurrentDB's storage and are ignored.
     async fn start_scavenge(&self, _: Request<StartScavengeReq>) -> Result<Response<ScavengeResp>, Status> {
         match self.0.start_scavenge() {
             Ok(report) => Ok(scavenge(report.id, ScavengeResult::Started)),

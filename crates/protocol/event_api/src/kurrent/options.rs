@@ -1,27 +1,29 @@
-//! What may be set, and the limits of what one client can hold.
+//! Options and per-client limits.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// What the HTTP server should allow a connection: calls that are open at once.
+/// The number of concurrent calls that the HTTP server should allow per connection.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
 
 /// Events read from the store at once.
 pub(super) const READ_PAGE_EVENTS: usize = 256;
-/// Events looked at between two chances for others, however few of them pass a filter.
+/// Events scanned before yielding to other tasks, however few of them pass a filter.
 pub(super) const READ_LOOK_EVENTS: usize = 4096;
-/// Answers made before the client has taken them.
+/// Maximum responses buffered for a client.
 pub(super) const ANSWERS_WAITING_MAX: usize = 32;
-/// Appends of one batch call that wait for their answers; then its requests are not read.
+/// Maximum pending appends per batch call. At the limit, no more requests are read.
 pub(super) const BATCH_APPENDS_IN_FLIGHT_MAX: usize = 1024;
-/// Appends of one batch call of which only parts have come.
+/// Maximum incomplete appends per batch call.
 pub(super) const BATCH_APPENDS_OPEN_MAX: usize = 1024;
 /// Requests of one session of the second protocol.
 pub(super) const SESSION_STREAMS_MAX: usize = 10_000;
-/// What an event counts beside its type, data and metadata, so that many empty ones are bounded too.
+/// Bytes counted per event in addition to its type, data and metadata, so that the number of empty events is bounded
+/// too.
 pub(super) const EVENT_OVERHEAD_BYTES: usize = 64;
-/// Steps that an expression which looks ahead or back may take over one name: some take for ever.
+/// The backtracking limit for matching one name with a look-around expression, which could otherwise run almost
+/// endlessly.
 pub(super) const LOOKING_STEPS_MAX: usize = 100_000;
 /// Events between two checkpoints of a filtered subscription, where the client names no window.
 pub(super) const WINDOW_DEFAULT: u32 = 32;
@@ -35,7 +37,7 @@ pub struct Endpoint {
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What clients that discover the cluster are told to connect to; `None`: the address that they asked.
+    /// The address returned for cluster discovery. `None`: the address that the client requested.
     pub advertised: Option<Endpoint>,
     /// Bytes of one append: types, data and metadata of its events. The store may allow less.
     pub append_bytes_max: usize,

@@ -109,7 +109,7 @@ impl PersistentSubscriptions for Service {
     }
 }
 
-/// Whether the group's numbers are positions of `$all`, which clients know in a form of their own.
+/// Whether the group's numbers are positions in `$all`, which have their own format in the protocol.
 fn counts_in_all(source: &Source) -> bool {
     matches!(source, Source::All(_))
 }

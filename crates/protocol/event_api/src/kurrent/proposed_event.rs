@@ -1,4 +1,4 @@
-//! Events that clients propose: judged, measured and made the store's.
+//! Validates and measures the events that clients propose, and converts them for the store.
 
 use std::collections::HashMap;
 

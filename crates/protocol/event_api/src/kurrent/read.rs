@@ -1,4 +1,4 @@
-//! What a Read asks for, and who answers it.
+//! Parses a Read request and dispatches it.
 
 use daybook_event_store::{AllFrom, Direction, EventStore, StreamFrom, StreamName};
 use daybook_types::{Position, StreamVersion};
@@ -16,7 +16,7 @@ use crate::proto::event_store::client::streams::read_req::options::{
 };
 use crate::proto::event_store::client::streams::{ReadReq, ReadResp, read_req};
 
-/// A read, understood.
+/// A parsed read request.
 #[derive(Debug)]
 pub(super) struct Asked {
     pub(super) source: Source,
@@ -47,7 +47,7 @@ pub(super) enum Source {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Amount {
     Events(u64),
-    /// These and all that come.
+    /// Existing events and all future ones.
     Subscription,
 }
 
@@ -134,7 +134,7 @@ fn how(options: &read_req::Options) -> Result<How, Status> {
 fn of_stream(stream: &StreamOptions) -> Result<Source, Status> {
     let name = ids::stream_name(stream.stream_identifier.as_ref())?;
     let from = match stream.revision_option {
-        // The greatest number of all is how some clients write the end.
+        // Some clients send `u64::MAX` for the end.
         Some(stream_options::RevisionOption::Revision(u64::MAX) | stream_options::RevisionOption::End(_)) => {
             StreamFrom::End
         }

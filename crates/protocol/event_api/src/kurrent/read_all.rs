@@ -24,7 +24,7 @@ pub(super) async fn read(
 ) -> Result<(), End> {
     let mut left = count;
     while left > 0 {
-        // Of what is sorted out here, any number may have to be read for one that is wanted.
+        // With a filter applied here, any number of events may have to be read for one match.
         let page_events = if wanted.is_the_stores() { page_events(left) } else { READ_PAGE_EVENTS };
         let page = store.read_all(from, direction, &wanted.filter, page_events, READ_LOOK_EVENTS).await;
         let page = page.map_err(|error| error_code::of_read(&error))?;
@@ -73,7 +73,7 @@ pub(super) async fn read_virtual(
         }
         next = page.next;
     }
-    // From a revision on nothing is found in a stream that has been read to its end, too.
+    // Only a read of the whole stream shows that it is missing: a read from a revision may just be past the end.
     let whole =
         matches!((from, direction), (StreamFrom::Start, Direction::Forwards) | (StreamFrom::End, Direction::Backwards));
     if left == count && count > 0 && whole {
@@ -82,11 +82,12 @@ pub(super) async fn read_virtual(
     Ok(())
 }
 
-/// A virtual stream's revisions are positions; but backwards a stream's read begins with the revision named, that of `$all` below it.
+/// The revisions of a virtual stream are positions. A backward read of a stream includes the given revision, but one of
+/// `$all` starts below it.
 pub(super) fn all_from(from: StreamFrom, direction: Direction) -> AllFrom {
     match (from, direction) {
         (StreamFrom::Start, Direction::Forwards) => AllFrom::Start,
-        // The first of a virtual stream, which nobody can know, would be the only one.
+        // This would return only the first event, whose position is unknown for a virtual stream.
         (StreamFrom::Start, Direction::Backwards) => AllFrom::Position(Position(0)),
         (StreamFrom::End, _) => AllFrom::End,
         (StreamFrom::Version(version), Direction::Forwards) => AllFrom::Position(Position(version.0)),

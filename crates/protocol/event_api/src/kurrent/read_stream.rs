@@ -27,7 +27,7 @@ pub(super) async fn read(
             Err(ReadError::NoStream { .. } | ReadError::SoftDeleted { .. }) if left == count => {
                 return Ok(answers.send(not_found(name)).await?);
             }
-            // Deleted while it was read: what there was has been read.
+            // The stream was deleted during the read, so the read ends.
             Err(ReadError::NoStream { .. } | ReadError::SoftDeleted { .. }) => return Ok(()),
             Err(error) => return Err(error_code::of_read(&error).into()),
         };
@@ -46,7 +46,7 @@ pub(super) async fn read(
     }
 }
 
-/// Events of the next page, of those that are left to read.
+/// The size of the next page, given the number of events left to read.
 pub(super) fn page_events(left: u64) -> usize {
     usize::try_from(left).unwrap_or(usize::MAX).min(READ_PAGE_EVENTS)
 }
@@ -56,7 +56,7 @@ pub(super) fn not_found(name: &StreamName) -> ReadResp {
     ReadResp { content: Some(Content::StreamNotFound(not_found)) }
 }
 
-/// Where the stream goes on, if nothing was found where the read began, and which revision is its last.
+/// Sends the stream's first revision if the read found nothing at its start, and the last revision.
 async fn tell_ends(
     from: StreamFrom,
     direction: Direction,

@@ -1,4 +1,4 @@
-//! Answers that are made one after the other while the client takes them.
+//! Streaming responses, produced as the client consumes them.
 
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::sync::{mpsc, watch};
@@ -7,12 +7,12 @@ use tonic::Status;
 use super::error_code;
 use super::options::ANSWERS_WAITING_MAX;
 
-/// Where answers go. Waits while the client has enough of them.
+/// The sender of a response stream. Sending waits while the buffer is full.
 pub(super) struct Answers<T> {
     sender: mpsc::Sender<Result<T, Status>>,
 }
 
-/// The client is gone; whoever makes answers for it should stop.
+/// The client has disconnected; the producer of responses should stop.
 pub(super) struct Gone;
 
 impl<T> Clone for Answers<T> {
@@ -45,7 +45,7 @@ impl From<Status> for End {
     }
 }
 
-/// Runs `work`, which makes the answers, until it ends, the client goes or the server shuts down.
+/// Runs `work`, which produces the responses, until it ends, the client disconnects or the server shuts down.
 pub(super) fn answer<T, F, W>(shutdown: Option<watch::Receiver<bool>>, work: F) -> BoxStream<'static, Result<T, Status>>
 where
     T: Send + 'static,
@@ -61,7 +61,7 @@ where
             () = begun(shutdown) => Err(End::Failed(error_code::shutting_down())),
         };
         if let Err(End::Failed(status)) = end {
-            // That nobody listens any more is no fault.
+            // A disconnected client is not an error.
             let _ = sender.send(Err(status)).await;
         }
     });
@@ -72,10 +72,10 @@ where
     .boxed()
 }
 
-/// Waits for the shutdown; for ever, if there will be none.
+/// Waits for the shutdown. Never returns if there is no shutdown signal.
 pub(super) async fn begun(shutdown: Option<watch::Receiver<bool>>) {
     match shutdown {
-        // An end of the sender without a word is the end of the server too.
+        // A dropped sender also means shutdown.
         Some(mut shutdown) => drop(shutdown.wait_for(|begun| *begun).await),
         None => std::future::pending().await,
     }

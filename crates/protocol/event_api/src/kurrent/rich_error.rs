@@ -16,7 +16,7 @@ impl Detail {
     }
 }
 
-/// An error of `reason` in `domain`: the two by which a program knows what happened.
+/// An error that clients identify by `reason` and `domain`.
 pub(super) fn status(code: Code, domain: &str, reason: &str, message: String, detail: Option<Detail>) -> Status {
     let info = ErrorInfo { reason: reason.to_owned(), domain: domain.to_owned(), metadata: HashMap::new() };
     let mut details = vec![Detail::new("google.rpc.ErrorInfo", &info).0];

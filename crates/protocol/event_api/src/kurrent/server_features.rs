@@ -1,4 +1,4 @@
-//! Which calls are served: clients choose theirs by it.
+//! Lists the supported calls, from which clients choose.
 
 use tonic::{Request, Response, Status, async_trait};
 
@@ -6,7 +6,7 @@ use crate::proto::event_store::client::Empty;
 use crate::proto::event_store::client::server_features::server_features_server::ServerFeatures;
 use crate::proto::event_store::client::server_features::{SupportedMethod, SupportedMethods};
 
-/// The release of KurrentDB whose protocol this is; some clients go by it, not by the methods.
+/// The KurrentDB release whose protocol is implemented. Some clients check it instead of the methods.
 const VERSION: &str = "26.1.0";
 
 const STREAMS: &str = "event_store.client.streams.streams";

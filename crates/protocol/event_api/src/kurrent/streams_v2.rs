@@ -69,7 +69,7 @@ impl StreamsService for Service {
 }
 
 impl Service {
-    /// The requests of a session: one a stream.
+    /// Reads the requests of a session, one per stream.
     async fn session(&self, mut requests: Streaming<AppendRequest>) -> Result<Vec<StreamAppend>, Status> {
         let mut streams: Vec<StreamAppend> = Vec::new();
         let mut seen = HashSet::new();

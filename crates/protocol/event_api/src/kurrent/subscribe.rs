@@ -1,4 +1,4 @@
-//! Subscriptions: reads that go on.
+//! Catch-up subscriptions.
 
 use std::time::SystemTime;
 
@@ -18,7 +18,7 @@ use crate::proto::event_store::client::streams::read_resp::{
     self, CaughtUp, Checkpoint, Content, FellBehind, SubscriptionConfirmation,
 };
 
-/// Type of the event that ends a stream for ever.
+/// The type of the event that permanently deletes a stream.
 const TOMBSTONE_TYPE: &str = "$streamDeleted";
 
 pub(super) async fn follow(
@@ -48,7 +48,7 @@ pub(super) async fn follow(
     Err(error_code::shutting_down().into())
 }
 
-/// What a subscription is on.
+/// The target of a subscription.
 enum What {
     Stream { name: daybook_event_store::StreamName },
     Virtual(Virtual),
@@ -91,7 +91,7 @@ async fn begin(store: &EventStore, source: Source) -> Result<Begun, End> {
             let (from, last) = match from {
                 StreamFrom::Start => (FollowFrom::Start, None),
                 StreamFrom::Version(version) => (FollowFrom::AfterVersion(version), Some(version.0)),
-                // The end is that of now, whatever is appended while the client waits for the confirmation.
+                // Determine the end now, before the confirmation is sent, so that later appends are delivered.
                 StreamFrom::End => {
                     let info = store.stream_info(&name).await.map_err(|error| error_code::of_read(&error))?;
                     match info.next_version.0.checked_sub(1) {
@@ -123,7 +123,7 @@ async fn begin(store: &EventStore, source: Source) -> Result<Begun, End> {
     })
 }
 
-/// After the last event of now.
+/// The start position after the current last event.
 fn after_end(store: &EventStore) -> (FollowFrom, Option<u64>) {
     match store.end().0.checked_sub(1) {
         Some(last) => (FollowFrom::AfterPosition(Position(last)), Some(last)),
@@ -191,16 +191,17 @@ impl Follower<'_> {
         Ok(self.answers.send(resolved.answer(self.how.id_form)).await?)
     }
 
-    /// All events up to and with `position` have been looked at by the store, and those that pass its filter sent.
+    /// Called when the store has scanned all events up to and including `position`, and the matching ones were sent.
     async fn looked_up_to(&mut self, position: u64) -> Result<(), End> {
         self.last = self.last.max(Some(position));
         let Some(interval) = self.what.checkpoint_interval() else { return Ok(()) };
-        // The store says so at every end of the log. When nothing is new that is too often.
+        // The store reports a checkpoint each time it reaches the end of the log, which is too often for a live
+        // subscription.
         let since = self.last_checkpoint.map_or(position.saturating_add(1), |last| position.saturating_sub(last));
         if self.is_live && since < interval as u64 { Ok(()) } else { self.checkpoint(position).await }
     }
 
-    /// So that a client may resume from here, however few events it wanted of those that there were.
+    /// Sends a checkpoint at the end of the existing events, so that a client can resume there even if few matched.
     async fn last_word_of_history(&mut self) -> Result<(), End> {
         match self.last {
             Some(last) if self.what.checkpoint_interval().is_some() => self.checkpoint(last).await,
@@ -218,7 +219,7 @@ impl Follower<'_> {
         Ok(self.answers.send(ReadResp { content: Some(Content::Checkpoint(checkpoint)) }).await?)
     }
 
-    /// Where a subscription that begins anew would go on: by its revision in a stream, by its position in `$all`.
+    /// Where a new subscription would resume: a revision for a stream, a position for `$all`.
     fn whereabouts(&self) -> (Option<i64>, Option<read_resp::Position>) {
         match self.what {
             What::Stream { .. } | What::Virtual(_) => (self.last.and_then(|last| i64::try_from(last).ok()), None),

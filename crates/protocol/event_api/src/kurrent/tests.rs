@@ -167,7 +167,7 @@ fn an_index_is_named_like_a_stream() {
     assert_eq!(of(&["$idx-all", "order-"]).map(drop), Err(tonic::Code::InvalidArgument));
 }
 
-/// The Python client leaves out the system's events so, in every read of `$all`.
+/// The Python client uses this filter in every read of `$all` to exclude system events.
 #[test]
 fn a_filter_that_looks_ahead_is_applied_here() {
     let wanted = Wanted::new(Subject::EventType, r"^(?!(\$.+$|PersistentConfig\d+$|Result$))", Vec::new());

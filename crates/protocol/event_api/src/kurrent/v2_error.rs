@@ -1,4 +1,4 @@
-//! Which error of the second protocol says what.
+//! Maps errors to those of the second protocol.
 
 use daybook_event_store::{AppendError, ProposeError};
 use tonic::{Code, Status};
@@ -13,7 +13,7 @@ use crate::proto::kurrentdb::protocol::v2::streams::errors::{
 
 const STREAMS_DOMAIN: &str = "streams";
 const SERVER_DOMAIN: &str = "server";
-/// What the names of the errors begin with, and their reasons leave out.
+/// The prefix of the error names, which is omitted from their reasons.
 const STREAMS_PREFIX: &str = "STREAMS_ERROR_";
 const SERVER_PREFIX: &str = "SERVER_ERROR_";
 const DETAILS_PACKAGE: &str = "kurrentdb.protocol.v2.streams.errors";
@@ -104,7 +104,7 @@ pub(super) fn violations(violations: &[Violation]) -> Status {
     streams(Code::FailedPrecondition, StreamsError::AppendConsistencyViolation, message, Some(detail))
 }
 
-/// Of an append, but for what streams are: a session and a transaction say that in words of their own.
+/// The status for an append error. Sessions and transactions report conflicts of stream states themselves.
 pub(super) fn of_append(error: &AppendError) -> Status {
     match error {
         AppendError::TooLarge { bytes, bytes_max } => append_too_large(*bytes, *bytes_max),
@@ -127,7 +127,7 @@ pub(super) fn of_propose(error: &ProposeError) -> Status {
     let (code, kind) = match error {
         ProposeError::Closed => (Code::Unavailable, ServerError::ServerShuttingDown),
         ProposeError::Poisoned { .. } | ProposeError::NotLeader => (Code::Unavailable, ServerError::ServerNotReady),
-        // Nobody knows whether it happened.
+        // The outcome is unknown.
         ProposeError::Unknown => (Code::DeadlineExceeded, ServerError::OperationTimeout),
     };
     server(code, kind, error.to_string(), None)

@@ -21,7 +21,7 @@ use crate::proto::kurrentdb::protocol::v2::streams::{AppendRecord, SchemaFormat}
 const SCHEMA_NAME_KEY: &str = "$schema.name";
 const SCHEMA_FORMAT_KEY: &str = "$schema.format";
 const SCHEMA_ID_KEY: &str = "$schema.id";
-/// Properties may stand in one another; deeper is no sensible metadata.
+/// The maximum nesting depth of properties.
 const PROPERTY_DEPTH_MAX: usize = 32;
 
 /// Sums up the records of one append.
@@ -102,7 +102,7 @@ fn properties(properties: HashMap<String, Value>) -> Result<Map<String, Json>, S
     Ok(object)
 }
 
-/// `None` if it has no type, is deeper than `depth`, or is no number that JSON knows.
+/// `None` if the value has no type, is nested deeper than `depth`, or is a number that JSON cannot represent.
 fn json(value: Value, depth: usize) -> Option<Json> {
     let depth = depth.checked_sub(1)?;
     Some(match value.kind? {
@@ -119,9 +119,10 @@ fn json(value: Value, depth: usize) -> Option<Json> {
     })
 }
 
-/// Whole numbers without a fraction: every number comes as a double, but few were meant so.
+/// Writes whole numbers without a fraction: the protocol sends every number as a double, but most are meant as
+/// integers.
 fn json_number(number: f64) -> Option<Number> {
-    /// Above, doubles skip whole numbers.
+    /// Above this, a double cannot represent every integer.
     const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
     if number.fract() == 0.0 && number.abs() <= WHOLE_MAX {
         #[allow(clippy::cast_possible_truncation, reason = "whole and within 53 bits")]

@@ -1,4 +1,4 @@
-//! Append: unless events match, and the rules by which a repeated request gets the first answer.
+//! Conditional appends, and the detection of repeated requests.
 
 use daybook_event_store::{AllFrom, Append, AppendError, Condition, Direction, EventStore, Filter, NewEvent, Recorded};
 use tonic::Status;
@@ -8,10 +8,10 @@ use super::event::{self, shown};
 use super::tracking;
 use crate::proto::umadb::v1;
 
-/// Events that one page looks at while it searches for those of a condition.
+/// Events scanned per page while searching for events that match a condition.
 const LOOK_EVENTS_MAX: usize = 4096;
 
-/// Appends, and answers the position of the last event; 0 if there was none.
+/// Appends and returns the position of the last event, or 0 if there was none.
 pub(super) async fn append(store: &EventStore, request: v1::AppendRequest) -> Result<u64, Status> {
     let wanted = Wanted::of(request)?;
     if let Some(tracking) = &wanted.tracking {
@@ -34,12 +34,12 @@ pub(super) async fn append(store: &EventStore, request: v1::AppendRequest) -> Re
     }
 }
 
-/// What a request asks for, in the store's words.
+/// An append request in the types of the store.
 pub(super) struct Wanted {
     pub(super) events: Vec<NewEvent>,
     pub(super) condition: Option<Condition>,
     pub(super) tracking: Option<v1::TrackingInfo>,
-    /// The client gave every event an id: only then can a repeated request be known.
+    /// Whether the client gave every event an id, which is required to detect a repeated request.
     has_ids: bool,
 }
 
@@ -55,8 +55,8 @@ impl Wanted {
         Ok(Self { events: events.collect::<Result<_, _>>()?, condition, tracking, has_ids })
     }
 
-    /// Position of the last event if the events that fail the condition are, first of all, these very ones: then the request
-    /// is a repeated one, and has its first answer again.
+    /// Detects a repeated request: the first events that fail the condition are the request's own. Returns the position
+    /// of the last one, which was the original response.
     pub(super) async fn recorded_before(&self, store: &EventStore) -> Result<Option<u64>, Status> {
         if !self.has_ids || self.events.is_empty() {
             return Ok(None);
@@ -91,7 +91,7 @@ impl Wanted {
     }
 }
 
-/// The answer to a request whose source has come as far already.
+/// The error for a request whose source has already reached that position.
 pub(super) fn not_after(source: &str, position: u64, last: u64) -> Status {
     integrity(format!("source {source} is already tracked up to position {last}, so {position} is not new"))
 }

@@ -1,4 +1,4 @@
-//! Errors as UmaDB's clients decode them: a status code, and an `ErrorResponse` in the status' details, which counts.
+//! Errors as UmaDB's clients decode them: a status code, and an `ErrorResponse` in the details, which takes precedence.
 
 use bytes::Bytes;
 use daybook_event_store::{AppendError, ProposeError, ReadError};
@@ -21,7 +21,7 @@ pub(super) fn invalid_argument(message: String) -> Status {
 
 pub(super) fn of_append(error: AppendError) -> Status {
     match error {
-        // The position as the client counts; the text of the error has the store's.
+        // Report the client's 1-based position; the error's own text has the store's.
         AppendError::ConditionFailed { position } => integrity(format!(
             "an event at position {} matches the append's condition; read from that position and decide again",
             shown(position)
@@ -39,7 +39,7 @@ pub(super) fn of_append(error: AppendError) -> Status {
         | AppendError::Metadata { .. } => invalid_argument(error.to_string()),
         AppendError::Indexing { .. } => unavailable(error.to_string()),
         AppendError::Propose(ref cause) => match cause {
-            // What was asked may have happened: that must not look like a failed transport, which clients repeat.
+            // The write may have been applied, so this must not look like a transport error, which clients retry.
             ProposeError::Unknown | ProposeError::Poisoned { .. } => {
                 status(Code::Internal, ErrorType::Io, error.to_string())
             }
@@ -56,7 +56,7 @@ pub(super) fn of_read(error: &ReadError) -> Status {
     }
 }
 
-/// Without details: only then do clients take it for their transport error, which says that a later try may succeed.
+/// A status without details, so that clients treat it as a retriable transport error.
 fn unavailable(message: String) -> Status {
     Status::unavailable(message)
 }

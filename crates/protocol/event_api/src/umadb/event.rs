@@ -1,7 +1,7 @@
-//! Events, queries and positions in both forms.
+//! Converts events, queries and positions between the protocol and the store.
 //!
-//! Metadata entries are record headers of the same name; names that mean something to the log are kept with a prefix, which reading
-//! takes off again. So metadata comes back as it was given, and what other writers' events carry can be seen too.
+//! Metadata entries are stored as record headers of the same name. Reserved names get a prefix, which is removed on
+//! reading. Metadata is therefore returned unchanged, and the headers of other writers are visible too.
 
 use std::collections::HashSet;
 
@@ -13,9 +13,9 @@ use uuid::Uuid;
 use super::error_code::invalid_argument;
 use crate::proto::umadb::v1;
 
-/// Begins the id of an event that was appended without one; such an event is read without one.
+/// The prefix of a generated event id. Such an event is read without an id.
 const MADE_ID_PREFIX: &str = "umadb:";
-/// Begins the names of headers that are this protocol's own, and those of metadata entries that would be taken for others.
+/// The prefix for this protocol's own headers and for metadata entries with reserved names.
 const OWN_PREFIX: &str = "umadb-";
 pub(super) const TRACKING_SOURCE: &str = "umadb-tracking-source";
 pub(super) const TRACKING_POSITION: &str = "umadb-tracking-position";
@@ -78,7 +78,7 @@ pub(super) fn sequenced(recorded: Recorded) -> v1::SequencedEvent {
             }
         }
     }
-    // What only other writers' events have.
+    // Fields that only events from other protocols have.
     if !recorded.content_type.is_empty() {
         add("content-type", recorded.content_type.clone());
     }
@@ -104,7 +104,7 @@ pub(super) fn sequenced(recorded: Recorded) -> v1::SequencedEvent {
     v1::SequencedEvent { position: shown(recorded.position), event: Some(event), tracking_info }
 }
 
-/// What was noted of an upstream source when the event was appended.
+/// The position of an upstream source that was recorded with the event.
 pub(super) fn tracking_of(recorded: &Recorded) -> Option<v1::TrackingInfo> {
     let value = |wanted: &str| {
         let (_, value) = recorded.headers.iter().find(|(name, _)| name == wanted)?;

@@ -1,4 +1,4 @@
-//! gRPC's health checking. A server that answers serves; what a shard can't do, its calls say themselves.
+//! gRPC health checking. A running server always reports that it is serving; individual calls report shard failures.
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -33,7 +33,7 @@ impl Health for Serving {
             true => ServingStatus::Serving,
             false => ServingStatus::ServiceUnknown,
         };
-        // It never changes while there is someone to say it.
+        // The status never changes while the server runs.
         let once = stream::once(async move { Ok(answer(status)) }).chain(stream::pending()).boxed();
         Ok(Response::new(until_stopping(once, self.stopping.clone())))
     }

@@ -1,4 +1,5 @@
-//! Read: pages of the store up to its end as of the first page, cut into messages that a client takes.
+//! Read: returns events up to the store's end at the time of the first page, in messages within the client's size
+//! limit.
 
 use std::collections::VecDeque;
 
@@ -17,7 +18,7 @@ use crate::proto::umadb::v1;
 const LOOK_EVENTS_MAX: usize = 4096;
 /// Events read at a time, however few a message may hold: small pages cost the store more than they save.
 const PAGE_EVENTS_MIN: usize = 256;
-/// Of each event of a message beside its own bytes: a tag and a length.
+/// The encoding overhead per event in a message: a tag and a length.
 const FRAMING_BYTES: usize = 11;
 
 pub(super) fn answers(
@@ -65,7 +66,7 @@ pub(super) fn cut(
     message
 }
 
-/// What an event takes of a message.
+/// The encoded size of an event in a message.
 pub(super) fn message_bytes(event: &v1::SequencedEvent) -> usize {
     event.encoded_len() + FRAMING_BYTES
 }

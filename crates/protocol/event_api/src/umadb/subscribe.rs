@@ -1,4 +1,4 @@
-//! Subscribe: what the store's subscription brings, as many events a message as are there at once.
+//! Subscribe: sends the events of a subscription, combining the available ones into one message.
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,7 @@ use super::event::{position, query, sequenced};
 use super::read::{cut, message_bytes};
 use crate::proto::umadb::v1;
 
-/// Clients are told of no checkpoints, so there need not be many.
+/// Checkpoints are not sent to clients, so they can be rare.
 const CHECKPOINT_INTERVAL: usize = 100_000;
 
 pub(super) fn answers(

@@ -50,7 +50,7 @@ fn recorded(event: v1::Event, tracking: Option<&v1::TrackingInfo>, stream: Optio
 
 #[test]
 fn an_event_comes_back_as_it_was_given() {
-    // Names that mean something to the log, and names with the prefix that keeps them.
+    // Reserved names, and names that already have the escape prefix.
     let metadata = [
         ("who", "ann"),
         ("", "empty"),

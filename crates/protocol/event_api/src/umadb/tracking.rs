@@ -1,7 +1,8 @@
-//! How far upstream sources were followed.
+//! Tracks the positions of upstream sources.
 //!
-//! Events appended with a source and its position live in a stream of that source, which the append expects at the version it was read at.
-//! So the position can only grow, and moves in the same entry as the events. A source's position is that of its stream's last event.
+//! Events appended with a source position are stored in that source's stream, with the last read version as the
+//! expected version. The position therefore only increases, and changes in the same entry as the events. The position
+//! of a source is that of its stream's last event.
 
 use daybook_event_store::{
     Append, AppendError, Direction, EventStore, Expected, NewEvent, ReadError, StreamAppend, StreamFrom, StreamName,
@@ -18,9 +19,9 @@ use crate::proto::umadb::v1;
 const CATEGORY: &str = "umadb";
 /// Type of the event that stands for an append without events.
 const MARK_TYPE: &str = "umadb.tracked";
-/// Others may move the same source at the same time; whoever loses reads again.
+/// Attempts when other clients advance the same source concurrently. Each attempt reads the position again.
 const TRIES_MAX: usize = 16;
-/// Events of a source's stream that may follow the last one with a position, if others write there.
+/// How far to search back for an event with a position, in case other clients write to the source's stream.
 const LOOK_BACK_EVENTS_MAX: usize = 64;
 
 /// The end of a source's stream.

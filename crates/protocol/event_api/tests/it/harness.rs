@@ -7,7 +7,7 @@ use daybook_persistent_subscription::{SubscriptionService, Subscriptions};
 use daybook_shards::{ServiceHandle, Services};
 use daybook_test_shard::TestShard;
 
-/// No test waits longer for anything; it is no measure of anything.
+/// An upper bound on waits in tests, not a performance requirement.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Node {

@@ -153,7 +153,7 @@ pub fn events(contents: Vec<Content>) -> Vec<ReadEvent> {
         .collect()
 }
 
-/// What the tests' events say of themselves: their number.
+/// The number stored in a test event.
 pub fn number(event: &RecordedEvent) -> u64 {
     std::str::from_utf8(&event.data).unwrap().parse().unwrap()
 }

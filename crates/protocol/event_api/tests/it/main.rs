@@ -1,4 +1,4 @@
-//! The event door's protocols over a real shard, called in this process.
+//! The event protocols over a real shard, called in this process.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! What brokers can be told while they run (KIP-226), and what they can't. Names and defaults are those of an Apache Kafka 4.4 broker.
+//! Dynamic (KIP-226) and static broker configs. Names and defaults are those of Apache Kafka 4.4.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use crate::handlers::Refusal;
 const COUNT: Accepts = Accepts::Whole(1, i32::MAX as i64);
 const BYTES: Accepts = Accepts::Whole(0, i64::MAX);
 
-/// Those that aren't the default of a topic's config; none of them has an effect here.
+/// Broker configs that are not defaults for topic configs. None of them has an effect here.
 const OWN: &[Definition] = table! {
     "background.threads" = "10", Int, COUNT, "";
     "follower.replication.throttled.rate" = "9223372036854775807", Long, BYTES, "";
@@ -37,8 +37,8 @@ const OWN: &[Definition] = table! {
     "transaction.partition.verification.enable" = "true", Boolean, Accepts::Boolean, "";
 };
 
-/// Set in a file before a broker starts, and not while it runs. To Kafka's own list come listeners and their security, which Kafka
-/// can change while it runs and this server can't.
+/// Configs that cannot be changed at run time: Kafka's list, plus listeners and their security settings, which only
+/// Kafka can change dynamically.
 const FIXED: &[&str] = &[
     "add.partitions.to.txn.retry.backoff.max.ms",
     "add.partitions.to.txn.retry.backoff.ms",
@@ -328,7 +328,7 @@ const FIXED: &[&str] = &[
     "transactional.id.expiration.ms",
 ];
 
-/// Configs of topics that brokers give no default for.
+/// Whether a broker config provides the default for this topic config.
 fn is_default_of_topics(definition: &Definition) -> bool {
     !definition.synonym.starts_with("remote.")
         && !definition.name.ends_with(".throttled.replicas")
@@ -350,7 +350,7 @@ pub(crate) fn definition(name: &str) -> Option<Cow<'static, Definition>> {
     definitions().find(|definition| definition.name == name)
 }
 
-/// Whether a broker may be told all of this. A name that Kafka doesn't know is kept, as Kafka does.
+/// Checks that all these configs may be set dynamically. Unknown names are accepted, as in Kafka.
 pub(crate) fn check(configs: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     let is_fixed = |name: &&str| FIXED.contains(name) || name.starts_with("listener.name.");
@@ -366,7 +366,7 @@ pub(crate) fn check(configs: &BTreeMap<String, String>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The type that a config of this name has; none of one that only its setter knows.
+/// The type of a config; `None` for an unknown name.
 pub(crate) fn kind(name: &str) -> Option<ConfigKind> {
     definition(name).map(|definition| definition.kind)
 }

@@ -14,7 +14,7 @@ pub(crate) const METRICS: &str = "metrics";
 pub(crate) const INTERVAL_MS: &str = "interval.ms";
 pub(crate) const MATCH: &str = "match";
 pub(crate) const INTERVAL_MS_DEFAULT: i32 = 300_000;
-/// A compiled pattern may take so much memory.
+/// The memory limit for a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 256 * 1024;
 
 pub(crate) const DEFINITIONS: &[Definition] = table! {
@@ -23,7 +23,7 @@ pub(crate) const DEFINITIONS: &[Definition] = table! {
     "metrics" = "", List, Accepts::AnyList, "";
 };
 
-/// What a pattern can look at.
+/// The client properties that a pattern can match.
 const MATCHED: &[&str] = &[
     "client_id",
     "client_instance_id",
@@ -47,7 +47,7 @@ pub(crate) fn check(configs: &BTreeMap<String, String>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// `name=pattern,…`: what of a client must match which expression, as a whole.
+/// Parses `name=pattern,…`. Each client property must match its expression completely.
 pub(crate) fn patterns(text: &str) -> Result<Vec<(String, Regex)>, String> {
     let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
     let pattern = |item: &str| {

@@ -52,7 +52,7 @@ impl Script {
         fetching.partitions.iter().map(|(at, _)| at.partition).collect()
     }
 
-    /// An incremental request without changes, and which partitions its answer tells of.
+    /// Sends an incremental request without changes and returns the partitions in the response.
     fn told(&mut self, session_id: i32, epoch: i32, found: &[Found]) -> Vec<i32> {
         let fetching = self.sessions.begin(ask(session_id, epoch, &[]), self.now_ms).expect("it goes on");
         let reply = self.finish(&fetching, found).expect("it is answered");
@@ -105,7 +105,7 @@ fn partitions_are_added_changed_and_forgotten() {
         fetching.partitions.iter().map(|(at, wanted)| (at.partition, wanted.fetch_offset)).collect();
     left.sort_unstable();
     assert_eq!(left, [(1, 50), (2, 0)]);
-    // One that was added is told of even if it has nothing.
+    // An added partition is included even if it has no records.
     let reply = script.finish(&fetching, &[EMPTY, EMPTY]).expect("answered");
     let told: Vec<i32> =
         fetching.partitions.iter().zip(reply.told).filter(|(_, told)| *told).map(|((at, _), _)| at.partition).collect();

@@ -16,7 +16,7 @@ fn stream_of(requests: &[Vec<u8>]) -> Vec<u8> {
     stream.to_vec()
 }
 
-/// All that comes out of a connection whose bytes arrive in these parts.
+/// The requests and the error read from a connection whose bytes arrive in these parts.
 async fn read_all(parts: Vec<Vec<u8>>) -> (Vec<Vec<u8>>, Option<ReadFrameError>) {
     let mut mock = MockStream { parts: parts.into() };
     let mut reader = FrameReader::new(BYTES_MAX);
@@ -30,7 +30,7 @@ async fn read_all(parts: Vec<Vec<u8>>) -> (Vec<Vec<u8>>, Option<ReadFrameError>)
     }
 }
 
-/// Gives its parts one a read.
+/// Returns one part per read.
 struct MockStream {
     parts: std::collections::VecDeque<Vec<u8>>,
 }

@@ -14,7 +14,7 @@ use crate::wire::messages::add_partitions_to_txn_response::{
 };
 use crate::wire::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
-/// From this version on it is other brokers that ask, for several transactions at once (KIP-890).
+/// From this version on the request is sent by brokers, for several transactions at once (KIP-890).
 const BATCHED_FROM: i16 = 4;
 const FENCED_FROM: i16 = 2;
 
@@ -52,7 +52,7 @@ async fn add(
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let found = find(broker, &topics);
     if found.iter().flatten().any(Result::is_err) {
-        // None is added then; those that could have been are told that they weren't tried.
+        // No partition is added; the valid ones are reported as not attempted.
         let outcomes = found.into_iter().map(|of_topic| {
             of_topic.into_iter().map(|found| Some(found.err().unwrap_or(ErrorCode::OperationNotAttempted))).collect()
         });
@@ -70,7 +70,7 @@ async fn add(
             transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), command).await.err()
         };
         let error = error.map(transactional::fenced_since(FENCED_FROM, caller.version)).map(|error| match error {
-            // A topic that takes no transactions: ends the transaction, not the producer.
+            // The topic does not support transactions. Fatal for the transaction, but not for the producer.
             ErrorCode::InvalidRecord => ErrorCode::InvalidTopicException,
             error => error,
         });

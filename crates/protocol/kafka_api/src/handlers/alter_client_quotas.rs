@@ -115,7 +115,7 @@ fn check(entity: &Entity, op: &OpData) -> Result<(), Refusal> {
     };
     match op.value {
         _ if op.remove => Ok(()),
-        // NaN is none either.
+        // This also rejects NaN.
         value if !(value > 0.0 && value.is_finite()) => Err(invalid(format!("Quota {key} must be greater than 0"))),
         value if whole_max.is_some_and(|max| value > max) => {
             Err(invalid(format!("Proposed value for {key} is too large.")))

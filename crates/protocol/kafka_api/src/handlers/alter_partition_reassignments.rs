@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments: partitions can be nowhere but on the only broker there is, which is where they are.
+//! AlterPartitionReassignments: with one broker, the current assignment is the only valid one.
 
 use daybook_catalog::Catalog;
 

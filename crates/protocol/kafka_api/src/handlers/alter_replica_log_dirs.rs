@@ -1,4 +1,4 @@
-//! AlterReplicaLogDirs: there is one directory; a partition can be asked to be where it is, and nowhere else.
+//! AlterReplicaLogDirs: there is one directory, so it is the only valid target.
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};

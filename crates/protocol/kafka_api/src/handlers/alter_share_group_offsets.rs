@@ -1,4 +1,4 @@
-//! AlterShareGroupOffsets: where a share group without members is to go on.
+//! AlterShareGroupOffsets: sets the start offsets of an empty share group.
 
 use std::collections::HashMap;
 

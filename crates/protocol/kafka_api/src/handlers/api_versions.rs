@@ -1,4 +1,4 @@
-//! ApiVersions: what is answered here, in which versions.
+//! ApiVersions: lists the supported APIs and their versions.
 
 use tracing::debug;
 
@@ -14,7 +14,7 @@ pub(super) const FEATURES: &[(&str, i16)] = &[("group.version", 1), ("share.vers
 
 /// From this version on clients name their software (KIP-511).
 const SOFTWARE_FROM: i16 = 3;
-/// From this version on clients can read of a feature that its first level is 0 (KIP-1022).
+/// From this version on clients accept a feature whose minimum level is 0 (KIP-1022).
 const LEVEL_0_FROM: i16 = 4;
 /// Features of one node never change while it runs.
 const FEATURES_EPOCH: i64 = 0;
@@ -31,7 +31,7 @@ pub(super) async fn handle(_broker: &Broker, caller: &Caller, request: ApiVersio
         debug!(peer = %caller.peer, client_id = %caller.client_id, software = %name, software_version = %version, "client");
     }
     let features = FEATURES.iter();
-    // Older clients take a feature whose first level is 0 for a malformed one.
+    // Older clients treat a feature whose minimum level is 0 as malformed.
     let supported_here = features.clone().filter(|_| caller.version >= LEVEL_0_FROM);
     ApiVersionsResponse::default()
         .with_api_keys(TABLE.iter().map(api_version).collect())
@@ -40,13 +40,13 @@ pub(super) async fn handle(_broker: &Broker, caller: &Caller, request: ApiVersio
         .with_finalized_features_epoch(FEATURES_EPOCH)
 }
 
-/// Kept for as long as the connection lasts, if they are of a sensible length.
+/// The software name and version to store for the connection, unless they are too long.
 fn software(name: &str, version: &str) -> Option<(String, String)> {
     const BYTES_MAX: usize = 256;
     (name.len().max(version.len()) <= BYTES_MAX).then(|| (name.to_owned(), version.to_owned()))
 }
 
-/// The answer to a request that can't be served. Of the table it holds what is needed to ask again.
+/// An error response. It lists only the versions that the client needs for a retry.
 pub(super) fn refusal(error: ErrorCode) -> ApiVersionsResponse {
     let own = TABLE.iter().filter(|row| error == ErrorCode::UnsupportedVersion && row.api == ApiKey::ApiVersions);
     ApiVersionsResponse::default()

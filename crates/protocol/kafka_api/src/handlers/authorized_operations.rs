@@ -1,4 +1,5 @@
-//! What a client may do, as bits by Kafka's `AclOperation` codes: everything, while there are no access rules.
+//! Authorized operations, as a bit set of Kafka's `AclOperation` codes. All are allowed, because there are no access
+//! rules yet.
 
 const READ: i32 = 1 << 3;
 const WRITE: i32 = 1 << 4;
@@ -11,7 +12,7 @@ const DESCRIBE_CONFIGS: i32 = 1 << 10;
 const ALTER_CONFIGS: i32 = 1 << 11;
 const IDEMPOTENT_WRITE: i32 = 1 << 12;
 
-/// Where the request didn't ask.
+/// The value used if the request did not ask for them.
 pub(super) const NOT_ASKED: i32 = i32::MIN;
 pub(super) const TOPIC: i32 = READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
 pub(super) const GROUP: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;

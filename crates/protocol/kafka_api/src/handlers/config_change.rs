@@ -29,21 +29,21 @@ const VALUE_BYTES_MAX: usize = 128 * 1024;
 /// Longest name of a config or a resource that is kept.
 const NAME_BYTES_MAX: usize = 4096;
 
-/// What a request wants of one resource.
+/// The requested changes to one resource.
 pub(super) struct Asked {
     pub resource_type: i8,
     pub name: StrBytes,
     pub wishes: Vec<Wish>,
 }
 
-/// What a request wants of one config.
+/// The requested change to one config.
 pub(super) struct Wish {
     pub name: StrBytes,
     pub operation: i8,
     pub value: Option<StrBytes>,
 }
 
-/// What becomes of configs that the request doesn't name.
+/// How to treat configs that the request does not name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     /// They return to their defaults.
@@ -52,7 +52,7 @@ pub(super) enum Mode {
     Change,
 }
 
-/// Of each resource its type, its name and what became of it.
+/// The type, name and result of each resource.
 pub(super) type Outcomes = Vec<(i8, StrBytes, Result<(), Refusal>)>;
 
 type Configs = BTreeMap<String, String>;
@@ -65,7 +65,7 @@ impl Wish {
     }
 }
 
-/// Outcomes as either request's answer has them.
+/// Converts outcomes to the response type of either request.
 macro_rules! told {
     ($response:ident, $outcomes:expr) => {
         $outcomes
@@ -108,7 +108,7 @@ pub(super) async fn alter(broker: &Broker, asked: Vec<Asked>, mode: Mode, valida
     plans.into_iter().map(outcome).collect()
 }
 
-/// What apply said of a command that isn't about a topic.
+/// The result of a command for a resource other than a topic.
 pub(super) fn outcome(outcome: Outcome) -> Result<(), Refusal> {
     match outcome {
         Outcome::AlterConfigs(Err(refusal)) => Err(Refusal::new(ErrorCode::PolicyViolation, refusal.to_string())),
@@ -194,12 +194,12 @@ fn check_form(asked: &Asked, mode: Mode) -> Result<(), Refusal> {
     }
 }
 
-/// The default of a config that is a list; none of any other.
+/// The default of a list config; `None` for other types.
 fn list_default(definition: &topic_config::Definition) -> Option<&'static str> {
     (definition.kind == ConfigKind::List).then_some(definition.default)
 }
 
-/// What is to be changed, and what the configs are then.
+/// Returns the changes and the resulting configs.
 fn change(
     asked: &Asked,
     mode: Mode,

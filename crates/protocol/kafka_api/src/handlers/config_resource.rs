@@ -1,4 +1,4 @@
-//! What the requests about configs have in common: the kinds of things that have configs, and where a value comes from.
+//! Shared by the config requests: resource types and value sources.
 
 use std::sync::Arc;
 

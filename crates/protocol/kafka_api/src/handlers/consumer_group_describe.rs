@@ -23,7 +23,7 @@ pub(super) async fn handle(
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let catalog = broker.shards.catalog();
-    // Told once each: the answer can't be made larger than the groups are by asking for the same ones again.
+    // Each group is reported once, so that repeating a name cannot inflate the response.
     let mut seen = HashSet::new();
     let groups = request.group_ids.iter().filter(|asked| seen.insert(*asked)).map(|asked| {
         let group = match broker.coordinator().and_then(|coordinator| coordinator.describe_consumer(&group_id(asked))) {
@@ -58,7 +58,7 @@ fn member(catalog: &Catalog, member: &ConsumerMemberDescription) -> Member {
         .with_client_id(text(&*member.client_id))
         .with_client_host(text(&*member.client_host))
         .with_subscribed_topic_names(member.names.iter().map(|name| TopicName(text(&**name))).collect())
-        // Kafka tells of no expression as of an empty one.
+        // Kafka reports an absent expression as an empty string.
         .with_subscribed_topic_regex(Some(text(member.regex.as_deref().unwrap_or_default())))
         .with_assignment(assignment(catalog, member.assigned.iter()))
         .with_target_assignment(assignment(catalog, member.target.iter()))

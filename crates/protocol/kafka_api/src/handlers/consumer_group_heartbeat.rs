@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat (KIP-848): members of consumer groups join, stay, change their minds and leave.
+//! ConsumerGroupHeartbeat (KIP-848): members of consumer groups join, stay, change their subscriptions and leave.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,7 +62,7 @@ fn asked(broker: &Broker, caller: &Caller, request: &ConsumerGroupHeartbeatReque
     }
 }
 
-/// What is set for this group alone.
+/// The value of a config that is set for this group.
 fn group_config(broker: &Broker, group: &GroupId, name: &str) -> Option<u64> {
     broker.shards.of_group(group).group_configs(group).get(name).and_then(|value| value.trim().parse().ok())
 }

@@ -1,4 +1,4 @@
-//! CreatePartitions: topics grow.
+//! CreatePartitions: adds partitions to topics.
 
 use std::collections::BTreeMap;
 

@@ -17,11 +17,11 @@ use crate::wire::messages::create_topics_response::{CreatableTopicConfigs, Creat
 use crate::wire::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
 use crate::wire::{self, text};
 
-/// From this version on the answer holds what the topic came to be (KIP-525).
+/// From this version on the response includes the settings of the new topic (KIP-525).
 const DETAILS_FROM: i16 = 5;
-/// Where partitions or replicas are to be as many as the server finds right.
+/// Requests the server's default number of partitions or replicas.
 const BY_DEFAULT: i32 = -1;
-/// Topics with their partitions that one request may make.
+/// Maximum partitions that one request may create, over all its topics.
 const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
 
 /// A topic that may be made.
@@ -50,7 +50,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: CreateTopi
     CreateTopicsResponse::default().with_topics(outcomes.into_iter().map(response).collect())
 }
 
-/// One outcome a name, in the order in which they were asked.
+/// One result per name, in request order.
 fn plans(broker: &Broker, asked: Vec<CreatableTopic>) -> Vec<(TopicName, Result<Plan, Refusal>)> {
     let catalog = broker.shards.catalog();
     let mut collisions = Collisions::among(&catalog);
@@ -131,7 +131,7 @@ fn check_replication_factor(asked: i16) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message))
 }
 
-/// Replicas named by hand: every partition from 0 on, on this broker and no other. Returns how many partitions.
+/// Checks a manual assignment: consecutive partitions from 0, each only on this broker. Returns the partition count.
 fn check_assignments(options: &Options, asked: &CreatableTopic) -> Result<i32, Refusal> {
     for (is_set, what) in [
         (asked.replication_factor != -1, "replication factor"),

@@ -1,4 +1,4 @@
-//! DeleteGroups: groups without members go, with their offsets.
+//! DeleteGroups: deletes empty groups and their offsets.
 
 use daybook_command::DeleteGroup;
 use daybook_types::GroupId;
@@ -33,7 +33,7 @@ async fn delete(broker: &Broker, group: GroupId) -> Result<(), ErrorCode> {
         .propose(command)
         .await
         .map_err(|error| error_code::of_propose_to_coordinator(&error))?;
-    // Somebody may have joined meanwhile; then the group stands, and starts without offsets.
+    // If a member joined meanwhile, the group remains, without offsets.
     coordinator.remove(&group).map_err(error_code::of_group)?;
     match outcome {
         Ok(()) => Ok(()),

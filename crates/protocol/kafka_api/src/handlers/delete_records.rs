@@ -1,4 +1,5 @@
-//! DeleteRecords: partitions begin later from now on. What lies before is no longer read, and its files go.
+//! DeleteRecords: advances the start offsets of partitions. Earlier records become unreadable, and their files are
+//! removed.
 
 use daybook_command::{TrimPartition, TrimRefusal};
 use daybook_types::{Offset, PartitionId};
@@ -10,9 +11,9 @@ use crate::wire::messages::delete_records_request::DeleteRecordsPartition;
 use crate::wire::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use crate::wire::messages::{DeleteRecordsRequest, DeleteRecordsResponse, TopicName};
 
-/// Asks for all that is there.
+/// Requests the deletion of all records.
 const HIGH_WATERMARK: i64 = -1;
-/// The start that an answer names beside an error.
+/// The start offset that is returned with an error.
 const INVALID_LOW_WATERMARK: i64 = -1;
 
 pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
@@ -22,7 +23,7 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DeleteRec
             planned.push(plan(broker, &topic.name, asked));
         }
     }
-    // One proposal: all that is asked for in one request goes at one place of the log.
+    // One proposal, so that the whole request takes effect at one LSN.
     let commands: Vec<TrimPartition> = planned.iter().flatten().copied().collect();
     let mut outcomes = match propose(broker, commands).await {
         Ok(outcomes) => outcomes.into_iter().map(Ok).collect::<Vec<_>>(),
@@ -56,7 +57,7 @@ fn plan(broker: &Broker, topic: &TopicName, asked: &DeleteRecordsPartition) -> R
     let catalog = broker.shards.catalog();
     let topic = TopicRef::Name(topic.0.clone()).find(&catalog)?;
     let partition: PartitionId = topic.partition(asked.partition_index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    // Before the offset is looked at, as in Kafka; apply decides.
+    // Checked before the offset, as in Kafka. Apply makes the final decision.
     if !topic.settings.cleanup_delete {
         return Err(ErrorCode::PolicyViolation);
     }

@@ -1,4 +1,4 @@
-//! DeleteShareGroupOffsets: a share group without members forgets where it has come to in topics.
+//! DeleteShareGroupOffsets: deletes the progress of an empty share group in the given topics.
 
 use daybook_share_coordinator::ShareError;
 

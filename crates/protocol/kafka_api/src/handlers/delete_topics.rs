@@ -19,7 +19,7 @@ use crate::wire::{self, text};
 /// From this version on a topic is named by name or by id; before, there is a list of names.
 const BY_ID_FROM: i16 = 6;
 
-/// A topic as the request names it, and what becomes of it.
+/// A topic as the request names it, and its result.
 struct Asked {
     name: Option<TopicName>,
     id: Uuid,

@@ -79,7 +79,7 @@ fn check(components: &[ComponentData]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether the entity has every part that is asked for; if `strict`, and no other.
+/// Whether the entity has every requested component and, if `strict`, no other.
 fn matches(entity: &Entity, components: &[ComponentData], strict: bool) -> bool {
     let is_met = |component: &ComponentData| {
         let part = entity.parts().find(|(kind, _)| *kind == &*component.entity_type);

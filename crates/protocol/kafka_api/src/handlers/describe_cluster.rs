@@ -1,4 +1,4 @@
-//! DescribeCluster: this node is all of it.
+//! DescribeCluster: the cluster consists of this node.
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};

@@ -1,5 +1,5 @@
-//! DescribeConfigs: every config of a topic, a group or a subscription of client metrics, and what this node is set to in the words of
-//! Kafka's broker configs.
+//! DescribeConfigs: the configs of a topic, a group or a client metrics subscription, and this node's settings as Kafka
+//! broker configs.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -33,10 +33,10 @@ struct With {
     types: bool,
 }
 
-/// A config, before it is told how much of it is wanted.
+/// A config with all its details, before the request's options are applied.
 struct Entry {
     name: String,
-    /// None of a config that only its setter knows: it might be a secret.
+    /// `None` for an unknown config, because it might be a secret.
     value: Option<String>,
     source: i8,
     read_only: bool,
@@ -54,7 +54,7 @@ pub(super) async fn handle(
     let types = caller.version >= TYPE_FROM;
     let with =
         With { synonyms: request.include_synonyms, documentation: request.include_documentation && types, types };
-    // Told once each: the answer can't be made larger than there are configs by asking for the same ones again.
+    // Each resource is reported once, so that repeating a name cannot inflate the response.
     let mut seen = HashSet::new();
     let mut resources = request.resources;
     resources.retain(|resource| seen.insert((resource.resource_type, resource.resource_name.clone())));
@@ -106,7 +106,7 @@ fn of_topic(broker: &Broker, catalog: &Catalog, topic: &Topic) -> Vec<Entry> {
     topic_config::definitions().iter().map(entry).collect()
 }
 
-/// What was set of a resource that nothing else has a word in, over the defaults.
+/// The configs of a resource that inherits from no other: its own values, or else the defaults.
 fn of_table(definitions: &[Definition], set: &BTreeMap<String, String>, source: i8) -> Vec<Entry> {
     let entry = |definition: &Definition| {
         let synonym = if definition.synonym.is_empty() { definition.name } else { definition.synonym };
@@ -119,7 +119,7 @@ fn of_table(definitions: &[Definition], set: &BTreeMap<String, String>, source: 
     definitions.iter().map(entry).collect()
 }
 
-/// What this broker, and what all brokers were told while they ran.
+/// The dynamic configs of this broker and of all brokers.
 struct Told<'a> {
     this: Option<&'a BTreeMap<String, String>>,
     all: Option<&'a BTreeMap<String, String>>,
@@ -146,7 +146,7 @@ impl<'a> Told<'a> {
         synonyms
     }
 
-    /// Names that Kafka doesn't know: kept, and told without their values, which might be secrets.
+    /// Configs unknown to Kafka. They are reported without their values, which might be secrets.
     fn only_setters_know(&self) -> Vec<Entry> {
         let names: BTreeSet<&String> = [self.this, self.all].into_iter().flatten().flat_map(BTreeMap::keys).collect();
         let unknown = names.into_iter().filter(|name| broker_configs::kind(name).is_none());
@@ -274,7 +274,7 @@ fn of_broker(broker: &Broker, catalog: &Catalog, name: &str) -> Result<Vec<Entry
     Ok(own_entries.into_iter().chain(changeable).chain(told.only_setters_know()).collect())
 }
 
-/// Only what all brokers were told while they ran.
+/// Only the dynamic configs that are set for all brokers.
 fn of_all_brokers(catalog: &Catalog) -> Vec<Entry> {
     let Some(all) = catalog.dynamic_configs().of(ResourceKind::Broker, "") else { return Vec::new() };
     let entry = |(name, value): (&String, &String)| {

@@ -1,7 +1,7 @@
 //! DescribeGroups: the state and members of groups.
 //!
-//! A group that has committed offsets and that the coordinator doesn't know has no members: it is Empty. One that neither knows
-//! is Dead; clients new enough are told that it doesn't exist (KIP-1043).
+//! A group that has committed offsets but is unknown to the coordinator is Empty. A group without offsets either is
+//! Dead; newer clients receive an error that it does not exist (KIP-1043).
 
 use std::collections::HashSet;
 
@@ -18,7 +18,7 @@ use crate::wire::text;
 const NOT_FOUND_VERSION: i16 = 6;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
-    // Told once each: the answer can't be made larger than the groups are by asking for the same ones again.
+    // Each group is reported once, so that repeating a name cannot inflate the response.
     let mut seen = HashSet::new();
     let groups = request.groups.iter().filter(|asked| seen.insert(*asked)).map(|asked| {
         let id = group_id(asked);
@@ -59,7 +59,7 @@ fn describe(
     }
 }
 
-/// A group of the consumer group protocol is none to who asks this way.
+/// This API treats a group of the consumer group protocol as missing.
 fn of_another_kind(version: i16) -> DescribedGroup {
     let dead = text(GroupState::Dead.as_str());
     if version < NOT_FOUND_VERSION {

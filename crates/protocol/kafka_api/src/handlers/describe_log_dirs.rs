@@ -22,7 +22,7 @@ pub(super) async fn handle(
     let catalog = broker.shards.catalog();
     let topics: Vec<DescribeLogDirsTopic> = match request.topics {
         None => catalog.topics().map(|topic| described(broker, topic, 0..topic.partitions)).collect(),
-        // What doesn't exist isn't told of, as in Kafka.
+        // Missing partitions are omitted, as in Kafka.
         Some(asked) => (asked.into_iter())
             .filter_map(|asked| {
                 let topic = catalog.topic(&asked.topic.0)?;

@@ -1,4 +1,4 @@
-//! DescribeProducers: who wrote to a partition, and whose transactions are open there (KIP-664).
+//! DescribeProducers: the producers of a partition and their open transactions (KIP-664).
 
 use daybook_types::Offset;
 

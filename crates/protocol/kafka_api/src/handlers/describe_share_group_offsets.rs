@@ -1,4 +1,5 @@
-//! DescribeShareGroupOffsets: how far share groups have come. Written by hand: version 1, which adds the lag, is not the library's.
+//! DescribeShareGroupOffsets: the progress of share groups. Encoded by hand, because the library lacks version 1, which
+//! adds the lag.
 
 use bytes::{BufMut, BytesMut};
 use daybook_share_coordinator::{KeptOffset, ShareError};
@@ -16,7 +17,7 @@ use crate::wire::{Writer, uuid};
 pub(super) use crate::wire::share_v2::decode_describe_offsets as decode;
 
 const LAG_FROM: i16 = 1;
-/// A partition in which the group has kept nothing.
+/// The offset for a partition in which the group has no stored state.
 const NOT_STARTED: i64 = -1;
 
 struct Topic {

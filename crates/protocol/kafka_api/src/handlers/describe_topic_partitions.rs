@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions (KIP-966): partitions of topics, so many at a time; the answer says where to go on.
+//! DescribeTopicPartitions (KIP-966): lists partitions in pages; the response has a cursor for the next page.
 
 use std::collections::BTreeSet;
 

@@ -19,7 +19,7 @@ pub(super) async fn handle(
 ) -> DescribeTransactionsResponse {
     let catalog = broker.shards.catalog();
     let mut asked = request.transactional_ids;
-    // Each is told once: an answer can't be made larger by asking for it again.
+    // Each id is reported once, so that repeating it cannot inflate the response.
     asked.sort();
     asked.dedup();
     let states = asked.into_iter().map(|id| {

@@ -12,20 +12,20 @@ use crate::handler_time::busy;
 use crate::layout::Layout;
 use crate::wire::{self, ApiKey, BodyError, EncodeError, Request, messages};
 
-/// One API and the versions of it that are answered.
+/// One API and its supported versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     pub(crate) api: ApiKey,
     pub name: &'static str,
     pub first_version: i16,
     pub last_version: i16,
-    /// Where ApiVersions names an older one than is answered.
+    /// The minimum version that ApiVersions reports, which may be lower than the supported one.
     pub advertised_first_version: i16,
 }
 
 impl Row {
     const fn new(api: ApiKey, name: &'static str, first_version: i16, last_version: i16) -> Self {
-        // librdkafka takes a broker that doesn't list Produce 0 for one without record batches (KAFKA-18659).
+        // librdkafka assumes that a broker without Produce version 0 does not support record batches (KAFKA-18659).
         let advertised_first_version = if matches!(api, ApiKey::Produce) { 0 } else { first_version };
         Self { api, name, first_version, last_version, advertised_first_version }
     }
@@ -44,12 +44,12 @@ impl Row {
     }
 }
 
-/// The API with this key, if it is answered at all.
+/// The API with this key, if it is supported.
 pub fn find_api(key: i16) -> Option<&'static Row> {
     TABLE.iter().find(|row| row.key() == key)
 }
 
-/// Why a request gets no answer, but its connection closed.
+/// An error that closes the connection without a response.
 #[derive(Debug, Error)]
 pub(crate) enum RequestError {
     #[error(transparent)]

@@ -14,7 +14,7 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: ElectLead
         return ElectLeadersResponse::default().with_error_code(error_code::code(Some(ErrorCode::InvalidRequest)));
     }
     let catalog = broker.shards.catalog();
-    // Where all partitions are asked for, those that need no election aren't told of.
+    // If all partitions are requested, those that need no election are omitted.
     let asked = request.topic_partitions.unwrap_or_default();
     let results = asked.into_iter().map(|asked| {
         let topic = catalog.topic(&asked.topic.0);

@@ -8,7 +8,7 @@ use crate::handlers::transactional;
 use crate::wire::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
 const FENCED_FROM: i16 = 2;
-/// From this version on the producer goes on with a new epoch, which the answer tells (KIP-890).
+/// From this version on the response gives the producer a new epoch (KIP-890).
 const BUMPS_FROM: i16 = 5;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: EndTxnRequest) -> EndTxnResponse {

@@ -1,6 +1,7 @@
 //! Fetch: records from many partitions, now or when there are some.
 //!
-//! The answer holds what the reader holds: buffers and file ranges. Only the bytes between them are written here.
+//! The response refers to the log's buffers and file ranges without copying. Only the bytes between them are encoded
+//! here.
 
 mod encode;
 mod read_partitions;
@@ -23,7 +24,7 @@ use crate::wire::{StrBytes, text};
 
 /// From this version on topics are named by id (KIP-516).
 const BY_ID_FROM: i16 = 13;
-/// More than any topic's name has.
+/// Longer than any topic name.
 const NAME_BYTES_MAX: usize = 256;
 pub(super) async fn answer(
     broker: &SharedBroker,
@@ -52,7 +53,8 @@ pub(super) async fn answer(
     let Handled { output: gathered, busy } = busy(wait_for_records(broker, targets, limits, bytes_min, wait_max)).await;
     let throttle_ms = throttle(broker, caller, gathered.iter().map(|gathered| gathered.bytes).sum(), busy);
     if throttle_ms > 0 {
-        // The records go another time, as in Kafka: a session stays as it was told of, and no new one begins.
+        // As in Kafka, a throttled response has no records. An existing session keeps its state, and no new one is
+        // created.
         return Ok(match broker.fetch_sessions.unchanged(&fetching) {
             Ok(session_id) => encode_throttled(version, correlation_id, throttle_ms, session_id),
             Err(error) => encode_error(version, correlation_id, error),
@@ -71,7 +73,8 @@ pub(super) async fn answer(
     })
 }
 
-/// Notes what the client gets, and how long it took: how long it has to wait. If it has to, it gets nothing, which isn't counted.
+/// Records the response size and processing time, and returns the throttle time. A throttled client gets no records, so
+/// their bytes are not counted.
 fn throttle(broker: &Broker, caller: &Caller, bytes: usize, busy: Duration) -> u32 {
     let (catalog, now_ms) = (broker.shards.catalog(), broker.monotonic_ms());
     let (quotas, client_id, bytes) = (&broker.quotas, &*caller.client_id, bytes as f64);
@@ -108,13 +111,13 @@ fn ask(version: i16, request: FetchRequest) -> Ask {
     Ask { session_id: request.session_id, epoch: request.session_epoch, by_id, wanted, forgotten }
 }
 
-/// A session keeps names beyond the request, whose buffer they would keep alive. No topic has a longer name, so what is cut off
-/// makes none of them another.
+/// Copies a name, so that a session does not keep the request buffer alive. A truncated name is still too long to match
+/// a topic.
 fn own_name(name: &str) -> StrBytes {
     text(&name[..name.floor_char_boundary(NAME_BYTES_MAX)])
 }
 
-/// Reads until there are `bytes_min` bytes, or something to tell that can't wait, or the time is over.
+/// Reads until there are `bytes_min` bytes, a result must be reported immediately, or the wait times out.
 async fn wait_for_records(
     broker: &Broker,
     targets: Vec<Target>,
@@ -130,7 +133,7 @@ async fn wait_for_records(
     }
     let mut stopping = broker.stopping.clone();
     loop {
-        // Made before the read: what is added after it ends the wait.
+        // Register before reading, so that any later append ends the wait.
         let mut watch = broker.shards.of_whole_request().watch(&existing);
         (targets, gathered) = gather(broker.shards.of_whole_request(), targets, limits).await;
         if is_enough(&targets, &gathered, bytes_min) {

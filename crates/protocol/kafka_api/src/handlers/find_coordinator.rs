@@ -1,4 +1,4 @@
-//! FindCoordinator: whatever the key, it is this node.
+//! FindCoordinator: this node is the coordinator for every key.
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;

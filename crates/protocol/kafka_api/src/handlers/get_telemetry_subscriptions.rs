@@ -8,7 +8,7 @@ use crate::telemetry::{PUSH_BYTES_MAX, Subscription};
 use crate::wire::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
 use crate::wire::text;
 
-/// zstd, lz4, gzip, snappy: what Kafka would like best first.
+/// zstd, lz4, gzip, snappy: Kafka's order of preference.
 const COMPRESSIONS: [i8; 4] = [4, 3, 1, 2];
 
 pub(super) async fn handle(

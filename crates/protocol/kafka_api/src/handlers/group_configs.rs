@@ -1,4 +1,4 @@
-//! The configs of groups, for the requests about configs of anything.
+//! Group configs, for the generic config requests.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use crate::broker::Broker;
 use crate::error_code::ErrorCode;
 use crate::handlers::refusal::Refusal;
 
-/// A config of a group as it is told.
+/// A group config as it is reported.
 pub(super) struct Told {
     pub definition: &'static Definition,
-    /// None: by default.
+    /// `None` if the default applies.
     pub own: Option<String>,
     pub default: String,
     pub kind: ConfigKind,

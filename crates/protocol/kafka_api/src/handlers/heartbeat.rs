@@ -1,4 +1,4 @@
-//! Heartbeat: a member is still there.
+//! Heartbeat: keeps the session of a member alive.
 
 use super::member_ref::{claim, group_id};
 use crate::broker::{Broker, Caller};

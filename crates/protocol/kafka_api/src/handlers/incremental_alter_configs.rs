@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs: single configs of a resource are set, returned to their defaults, added to or taken from (KIP-339).
+//! IncrementalAlterConfigs: sets, deletes, appends to or subtracts from individual configs of a resource (KIP-339).
 
 use crate::broker::{Broker, Caller};
 use crate::handlers::config_change::{Asked, Mode, Wish, alter, told};

@@ -1,5 +1,5 @@
-//! InitProducerId: an id with which a producer's batches are written once, however often it sends them (KIP-98); and, for a
-//! transactional id, the only producer it has from now on.
+//! InitProducerId: allocates the id that makes a producer idempotent (KIP-98). For a transactional id, it also fences
+//! all earlier producers.
 
 use daybook_command::{AllocateProducerId, InitProducer, ProducerIdAllocated};
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
@@ -9,7 +9,7 @@ use crate::error_code::{self, ErrorCode};
 use crate::handlers::transactional;
 use crate::wire::messages::{self, InitProducerIdRequest, InitProducerIdResponse};
 
-/// From this version on a fenced producer is told so.
+/// From this version on a fenced producer receives PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: InitProducerIdRequest) -> InitProducerIdResponse {
@@ -32,7 +32,7 @@ async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Produce
         return Err(ErrorCode::InvalidRequest);
     }
     let Some(transactional_id) = request.transactional_id else {
-        // A producer that already has an id gets another all the same, as in Kafka: only transactions need the old one bumped.
+        // As in Kafka, a producer that already has an id gets a new one; only transactions need an epoch bump.
         let allocated = broker.shards.of_metadata().propose(AllocateProducerId).await;
         return allocated.map_err(|error| error_code::of_propose_to_coordinator(&error));
     };

@@ -13,7 +13,7 @@ use crate::wire::text;
 const MEMBER_ID_FIRST_VERSION: i16 = 4;
 /// From here on a protocol's name may be null.
 const NULL_PROTOCOL_VERSION: i16 = 7;
-/// From here on a leader can be told not to assign (KIP-814).
+/// From this version on a leader can be instructed to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: JoinGroupRequest) -> JoinGroupResponse {
@@ -40,7 +40,7 @@ fn asked(caller: &Caller, request: &JoinGroupRequest) -> JoinRequest {
         member: member_id(&request.member_id),
         instance: instance_id(request.group_instance_id.as_ref()),
         client_id: word(&caller.client_id),
-        // As Kafka writes addresses, which tools show.
+        // Kafka's address format, which tools display.
         client_host: format!("/{}", caller.peer.ip()).into(),
         session_timeout_ms: request.session_timeout_ms,
         rebalance_timeout_ms,

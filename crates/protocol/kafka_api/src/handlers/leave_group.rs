@@ -1,4 +1,4 @@
-//! LeaveGroup: members go.
+//! LeaveGroup: removes members from a group.
 
 use daybook_group_coordinator::{GroupError, Leaver, Left};
 
@@ -9,7 +9,7 @@ use crate::wire::messages::leave_group_request::MemberIdentity;
 use crate::wire::messages::leave_group_response::MemberResponse;
 use crate::wire::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
-/// From here on a request takes out several members, static ones by instance too (KIP-345).
+/// From this version on a request can remove several members, and static members by instance id (KIP-345).
 const SEVERAL_MEMBERS_VERSION: i16 = 3;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: LeaveGroupRequest) -> LeaveGroupResponse {
@@ -35,7 +35,7 @@ fn answer(version: i16, left: Result<Vec<Left>, GroupError>) -> LeaveGroupRespon
     match left {
         Err(error) => response.with_error_code(code(Err(error))),
         Ok(left) if version < SEVERAL_MEMBERS_VERSION => {
-            // One was asked for, so one is here.
+            // The request had one member, so there is one result.
             response.with_error_code(left.first().map_or(0, |left| code(left.outcome)))
         }
         Ok(left) => response.with_members(left.iter().map(member).collect()),

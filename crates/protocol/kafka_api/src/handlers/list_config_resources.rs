@@ -1,4 +1,4 @@
-//! ListConfigResources (KIP-1142): what has configs. In version 0 it is ListClientMetricsResources.
+//! ListConfigResources (KIP-1142): lists the resources that have configs. Version 0 is ListClientMetricsResources.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ fn names(broker: &Broker, resource_type: i8) -> Vec<String> {
             .flat_map(|shard| shard.groups_with_configs())
             .map(|group| group.as_str().to_owned())
             .collect(),
-        // Log levels are nothing that clients see here.
+        // Broker loggers are not exposed to clients.
         _ => Vec::new(),
     }
 }

@@ -70,7 +70,8 @@ struct Known {
     protocol_type: String,
 }
 
-/// What the coordinator says of a group goes first: it may have members. It may have forgotten the type of one without.
+/// The coordinator's information takes precedence, because the group may have members. It may lack the protocol type of
+/// an empty group.
 fn merge(with_members: Vec<ListedGroup>, with_offsets: Vec<(GroupId, String)>) -> BTreeMap<GroupId, Known> {
     let mut groups: BTreeMap<GroupId, Known> = with_offsets
         .into_iter()

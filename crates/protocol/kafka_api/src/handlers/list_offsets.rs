@@ -1,4 +1,4 @@
-//! ListOffsets: the offset that stands at a time, or at an end.
+//! ListOffsets: the offset at a timestamp, or at the start or end of a partition.
 
 use std::collections::HashSet;
 
@@ -14,7 +14,7 @@ use crate::wire::messages::list_offsets_request::ListOffsetsPartition;
 use crate::wire::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use crate::wire::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
 
-/// What a negative timestamp asks for, and from which version on it may.
+/// Special negative timestamps, and the first version that supports each.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: (i64, i16) = (-3, 7);
@@ -45,7 +45,7 @@ struct Found {
 const NOTHING: Found = Found { offset: -1, timestamp: -1, leader_epoch: -1 };
 
 impl Found {
-    /// Nothing, if it isn't before `end`, where the asker's records end.
+    /// Discards the result unless it is before `end`, the end of the records visible to the client.
     fn before(self, end: Offset) -> Self {
         if self.offset < end.0 { self } else { NOTHING }
     }
@@ -120,7 +120,7 @@ async fn answer(
         Asked::Latest => Ok(at_end(end)),
         Asked::Earliest => Ok(at_end(ends.start_offset)),
         Asked::LatestTiered => Ok(NOTHING),
-        // Look-ups by time may have to ask the disk.
+        // Lookups by time may need disk access.
         Asked::AtOrAfter(timestamp) => {
             let look = move |shard: &ShardHandle| shard.offset_for_timestamp(partition, timestamp);
             look_up(broker, partition, leader_epoch.0, look).await.map(|found| found.before(end))
@@ -160,7 +160,7 @@ fn what(timestamp: i64, version: i16) -> Result<Asked, ErrorCode> {
         EARLIEST => Ok(Asked::Earliest),
         _ if timestamp >= 0 => Ok(Asked::AtOrAfter(TimestampMs(timestamp))),
         _ if since(MAX_TIMESTAMP) => Ok(Asked::MaxTimestamp),
-        // All that is kept is kept here.
+        // All records are stored locally.
         _ if since(EARLIEST_LOCAL) => Ok(Asked::Earliest),
         _ if since(LATEST_TIERED) => Ok(Asked::LatestTiered),
         _ => Err(ErrorCode::UnsupportedVersion),

@@ -1,4 +1,4 @@
-//! ListPartitionReassignments: nothing ever moves.
+//! ListPartitionReassignments: the list is always empty.
 
 use crate::broker::{Broker, Caller};
 use crate::wire::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};

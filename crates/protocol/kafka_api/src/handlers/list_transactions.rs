@@ -23,7 +23,7 @@ const STATES: &[&str] = &[
 ];
 /// Compiled size of a pattern, so that a short one can't take much memory.
 const PATTERN_BYTES_MAX: usize = 1024 * 1024;
-/// Looked at under one lock, so that writes don't wait long.
+/// Ids scanned per lock acquisition, so that writes do not wait long.
 const CHUNK: usize = 1000;
 
 pub(super) async fn handle(
@@ -72,7 +72,7 @@ fn whole(pattern: &str) -> Result<Regex, regex::Error> {
     RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(PATTERN_BYTES_MAX).build()
 }
 
-/// A negative duration asks for all; any other for open transactions that have been so for longer.
+/// A negative duration matches all transactions; any other matches those that have been open for longer.
 fn is_as_old_as(found: &Transactional, duration_ms: i64, now: TimestampMs) -> bool {
     duration_ms < 0 || found.open().is_some_and(|open| now.0.saturating_sub(open.started.0) > duration_ms)
 }

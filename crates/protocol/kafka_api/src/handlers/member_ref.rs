@@ -1,4 +1,4 @@
-//! Groups and members as requests name them, in the coordinator's words.
+//! Converts group and member names in requests to the coordinator's types.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Metadata: which topics there are, and who leads their partitions: this node, all of them.
+//! Metadata: lists topics and the leaders of their partitions. This node leads all of them.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::wire::{self, StrBytes, text};
 
 /// Before this version a client couldn't forbid that topics are made.
 const CREATION_FLAG_FROM: i16 = 4;
-/// In version 0 no topic named means all topics; later that is a list that is absent.
+/// In version 0 an empty list means all topics; later versions use a null list.
 const EMPTY_IS_ALL_IN: i16 = 0;
 /// From this version on a topic may be asked for by id alone.
 const BY_ID_FROM: i16 = 12;

@@ -1,4 +1,4 @@
-//! OffsetCommit: a group keeps how far it has come.
+//! OffsetCommit: stores the offsets of a group.
 
 use daybook_command::{CommitOffsets, OffsetToCommit};
 use daybook_group_coordinator::{Generation, InstanceId, MemberClaim, MemberId};

@@ -1,5 +1,4 @@
-//! What OffsetCommit and TxnOffsetCommit share: telling the offsets that can be committed from those that can't, and keeping what
-//! becomes of each by topic, as answers tell it.
+//! Shared by OffsetCommit and TxnOffsetCommit: validates offsets and collects the results by topic.
 
 use daybook_command::OffsetToCommit;
 use daybook_types::{GroupId, Offset, PartitionId};
@@ -18,12 +17,13 @@ pub(super) struct AskedOffset {
     pub metadata: Option<StrBytes>,
 }
 
-/// Partitions of a request, by topic, each with what becomes of it.
+/// The result for each partition of a request, by topic.
 pub(super) struct Outcomes(Vec<TopicOutcomes>);
 
 pub(super) type TopicOutcomes = (TopicName, Vec<(i32, Option<ErrorCode>)>);
 
-/// What can be committed, and what becomes of the rest. `check` has the last word on a partition that exists.
+/// Separates the offsets that can be committed from the errors. `check` makes the final decision for an existing
+/// partition.
 pub(super) fn sort<T: IntoIterator<Item = AskedOffset>>(
     broker: &Broker,
     topics: impl IntoIterator<Item = (TopicName, T)>,
@@ -60,7 +60,7 @@ fn to_commit(broker: &Broker, partition: PartitionId, asked: AskedOffset) -> Res
 }
 
 impl Outcomes {
-    /// By topic, after what could be committed was, or was not.
+    /// The final results by topic, given the result of the commit.
     pub fn after(self, committed: Result<(), ErrorCode>) -> impl Iterator<Item = TopicOutcomes> {
         let error = committed.err();
         self.0.into_iter().map(move |(name, mut partitions)| {
@@ -72,12 +72,12 @@ impl Outcomes {
     }
 }
 
-/// Share groups commit no offsets; what they have come to is kept otherwise.
+/// Share groups do not commit offsets; their progress is stored separately.
 pub(super) fn check_kind(broker: &Broker, group: &GroupId) -> Result<(), ErrorCode> {
     if broker.is_share_group(group) { Err(ErrorCode::GroupIdNotFound) } else { Ok(()) }
 }
 
-/// The protocol type that is kept with the group's offsets, for who lists groups when it has no members.
+/// The protocol type to store with the group's offsets, so that it can be listed when the group is empty.
 pub(super) fn protocol_type(broker: &Broker, group: &GroupId) -> String {
     match broker.coordinator().and_then(|coordinator| coordinator.listed(group)) {
         Ok(Some(listed)) => listed.protocol_type.to_string(),

@@ -1,4 +1,4 @@
-//! OffsetDelete: a group forgets how far it has come in some partitions, unless somebody in it reads them.
+//! OffsetDelete: deletes committed offsets of a group, unless a member subscribes to the topic.
 
 use daybook_command::DeleteOffsets;
 use daybook_types::{GroupId, PartitionId};
@@ -10,7 +10,7 @@ use crate::topic_ref::TopicRef;
 use crate::wire::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use crate::wire::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicName};
 
-/// Partitions of the request, by topic, each with what becomes of it.
+/// The result for each partition of the request, by topic.
 type Outcomes = Vec<(TopicName, Vec<(i32, Result<PartitionId, ErrorCode>)>)>;
 
 pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
@@ -27,7 +27,7 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: OffsetDel
     }
 }
 
-/// Tells what can't be deleted from what can.
+/// Separates the offsets that can be deleted from the errors.
 fn sort(broker: &Broker, group: &GroupId, request: OffsetDeleteRequest) -> Result<Outcomes, ErrorCode> {
     let names: Vec<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
     let coordinator = broker.coordinator().map_err(error_code::of_group)?;
@@ -56,13 +56,13 @@ async fn delete(broker: &Broker, group: GroupId, partitions: Vec<PartitionId>) -
     }
     let command = DeleteOffsets { group, partitions };
     match broker.shards.of_group(&command.group).propose(command).await {
-        // A group that has members and no offsets has nothing to forget.
+        // A group with members but no offsets has nothing to delete.
         Ok(_) => Ok(()),
         Err(error) => Err(error_code::of_propose_to_coordinator(&error)),
     }
 }
 
-/// A partition as it was named, and what it is or why it is none.
+/// A requested partition index, with its id or an error.
 type Found = (i32, Result<PartitionId, ErrorCode>);
 
 fn topic((name, partitions): (TopicName, Vec<Found>)) -> OffsetDeleteResponseTopic {

@@ -1,4 +1,4 @@
-//! OffsetFetch: how far groups have come.
+//! OffsetFetch: the committed offsets of groups.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -38,7 +38,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetFetc
             }
             .with_group_id(asked.group_id)
         };
-        // All that a group has is told once: the answer can't be made larger by asking for it again.
+        // All offsets of a group are reported only once, so that repeating it cannot inflate the response.
         let mut told_whole = HashSet::new();
         let mut groups = request.groups;
         groups.retain(|asked| asked.topics.is_some() || told_whole.insert(asked.group_id.clone()));
@@ -54,8 +54,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetFetc
     OffsetFetchResponse::default().with_topics(found.into_iter().map(as_of_one_group).collect())
 }
 
-/// A member of a consumer group (KIP-848) names itself and its epoch, so that it isn't told of offsets that have been committed
-/// by who has its partitions by now.
+/// A member of a consumer group (KIP-848) sends its id and epoch, so that it does not receive offsets committed by a
+/// later owner of its partitions.
 fn error_of(broker: &Broker, asked: &OffsetFetchRequestGroup) -> Option<ErrorCode> {
     let member = asked.member_id.as_ref().filter(|_| asked.member_epoch >= 0)?;
     let group = GroupId::new(&asked.group_id.0);
@@ -78,7 +78,7 @@ fn topics(
     asked: Option<Vec<OffsetFetchRequestTopics>>,
 ) -> Vec<OffsetFetchResponseTopics> {
     let group = GroupId::new(group);
-    // Looked at first: what a transaction commits between the two looks is then told as committed, never as if it weren't there.
+    // Read this first: an offset that a transaction commits between the two reads is then never missed.
     let unstable =
         if require_stable { broker.shards.of_group(&group).unstable_offsets(&group) } else { BTreeSet::new() };
     let offsets = broker.shards.of_group(&group).group_offsets(&group).unwrap_or_default();
@@ -90,10 +90,10 @@ fn topics(
     }
 }
 
-/// What there is to tell of a group.
+/// The offsets to report for a group.
 struct Told {
     offsets: GroupOffsets,
-    /// Where an open transaction may change it, for whoever asks for stable ones.
+    /// Partitions whose offsets an open transaction may change, if stable offsets were requested.
     unstable: BTreeSet<PartitionId>,
 }
 
@@ -121,7 +121,7 @@ fn some(catalog: &Catalog, committed: &Told, asked: OffsetFetchRequestTopics) ->
 fn all(catalog: &Catalog, committed: &Told) -> Vec<OffsetFetchResponseTopics> {
     let mut by_topic: BTreeMap<&str, Vec<OffsetFetchResponsePartitions>> = BTreeMap::new();
     for id in committed.offsets.offsets.keys() {
-        // Offsets of a topic that was deleted go with it.
+        // Offsets of a deleted topic are omitted.
         if let Some(topic) = catalog.topic_by_id(id.topic) {
             by_topic.entry(topic.name.as_str()).or_default().push(committed.partition(id.index.0, Some(*id)));
         }

@@ -1,7 +1,7 @@
-//! OffsetForLeaderEpoch (KIP-320): where a leader's records ended, for clients that look whether their position was cut off.
+//! OffsetForLeaderEpoch (KIP-320): the end offset of a leader epoch, with which clients detect log truncation.
 //!
-//! Nothing is ever cut off here: an offset exists only once it is committed. So a position that any earlier leader gave out is good up
-//! to the log's end, which is what is told for every epoch up to now.
+//! The log is never truncated here, because an offset exists only once it is committed. The log end offset is therefore
+//! returned for every epoch up to the current one.
 
 use daybook_catalog::Catalog;
 

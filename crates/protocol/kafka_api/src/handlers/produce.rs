@@ -1,7 +1,7 @@
 //! Produce: batches are checked here and handed to the log; the answer comes when they are applied.
 //!
-//! All partitions of a request go in one proposal, so they stand in one entry. A partition that is refused at the door doesn't keep
-//! the others out, as in Kafka.
+//! All partitions of a request are proposed together and so are in one entry. As in Kafka, a partition that fails
+//! validation does not affect the others.
 
 mod check;
 
@@ -28,11 +28,11 @@ use crate::wire::{self, text};
 
 /// From this version on topics are named by id (KIP-516).
 const BY_ID_FROM: i16 = 13;
-/// From this version on errors come with a text, and with the records at fault (KIP-467).
+/// From this version on errors include a message and the invalid records (KIP-467).
 const RECORD_ERRORS_FROM: i16 = 8;
 /// From this version on a batch adds its partition to the transaction (KIP-890).
 const JOINS_FROM: i16 = 12;
-/// From this version on TRANSACTION_ABORTABLE is known; before it INVALID_TXN_STATE says as much.
+/// From this version on TRANSACTION_ABORTABLE is supported; earlier versions use INVALID_TXN_STATE.
 const ABORTABLE_FROM: i16 = 11;
 
 /// A request that was handed to the log, and the form of its answer.
@@ -43,7 +43,7 @@ pub(crate) struct Waiting {
 }
 
 enum Proposal {
-    /// Nothing of the request is worth one.
+    /// The request has nothing to propose.
     None,
     Pending(Pending),
     Refused(ProposeError),
@@ -57,7 +57,7 @@ struct TopicSlots {
 
 struct Slot {
     index: i32,
-    /// The commands stand in the order of those that weren't refused.
+    /// The commands are in the order of the partitions that were not refused.
     refusal: Option<Refusal>,
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct Produced {
     applied: Result<Applied, ProposeError>,
 }
 
-/// Checks a request. The commands, if any, are to be proposed, and [`Waiting::proposed`] told of it.
+/// Checks a request. The caller must propose the commands, if any, and then call [`Waiting::proposed`].
 pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -> (Vec<Command>, Waiting) {
     let catalog = broker.shards.catalog();
     let acks_refusal = (!matches!(request.acks, -1..=1)).then_some(ErrorCode::InvalidRequiredAcks);
@@ -128,7 +128,7 @@ impl Waiting {
         };
     }
 
-    /// What became of the request. To be asked until it answers once; nothing is lost if the future is dropped before.
+    /// Waits for the result of the request. Cancel-safe; must not be called again after it has returned.
     pub async fn outcome(&mut self) -> Produced {
         let applied = match &mut self.proposal {
             Proposal::None => None,
@@ -140,7 +140,7 @@ impl Waiting {
     }
 }
 
-/// The answer; none where the producer asked for none and nothing went wrong.
+/// The response; `None` for a successful request with acks=0.
 pub(crate) fn answer(head: &Head, produced: Produced, throttle_ms: u32) -> Result<Option<Answer>, End> {
     let Produced { acks, topics, applied } = produced;
     let version = head.version;
@@ -188,7 +188,7 @@ fn appended(version: i16, outcome: Option<Outcome>) -> Result<Appended, Refusal>
             };
             Refusal { error, message: Some(refusal.to_string()), records }
         }),
-        // One outcome of its kind a command is the door's promise; were it broken, nobody could say what happened.
+        // The shard returns one outcome of the matching kind per command; otherwise the outcome is unknown.
         _ => Err(ErrorCode::UnknownServerError.into()),
     }
 }

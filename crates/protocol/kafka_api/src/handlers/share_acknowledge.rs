@@ -1,4 +1,4 @@
-//! ShareAcknowledge: what a member says of the records that it acquired. Answered when it is kept.
+//! ShareAcknowledge: acknowledges acquired records. The response is sent when the result is stored.
 
 use std::collections::HashMap;
 
@@ -22,7 +22,7 @@ const EPOCH_FINAL: i32 = -1;
 /// The newest version that the library knows.
 const LIBRARY_VERSION: i16 = 1;
 
-/// `renews`: it says so of itself, from version 2 on.
+/// `renews`: the request's flag for lock renewal, from version 2 on.
 pub(super) async fn answer(
     broker: &Broker,
     caller: &Caller,
@@ -62,7 +62,7 @@ async fn handle(broker: &Broker, request: ShareAcknowledgeRequest, renews: bool)
             let at = partition(topic.topic_id, asked.partition_index);
             let batches = asked.acknowledgement_batches.iter();
             let batches = batches.map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]));
-            // Twice in one request is a fault of the client; the second counts as malformed.
+            // A repeated partition is a client error; the second occurrence counts as malformed.
             let asked =
                 if outcomes.contains_key(&at) { Err(error_code::repeated_share()) } else { ask(at, batches, renews) };
             match asked {

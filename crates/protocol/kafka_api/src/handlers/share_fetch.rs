@@ -41,8 +41,8 @@ pub(super) async fn answer(
     })
 }
 
-/// Notes what the member gets, and how long it took: how long it has to wait for the next. What it has acquired goes out all the
-/// same, as nobody else may have it meanwhile.
+/// Records the response size and processing time, and returns the throttle time. Acquired records are sent even when
+/// throttled, because they are locked for this member.
 fn throttle(broker: &Broker, caller: &Caller, bytes: usize, busy: Duration) -> u32 {
     let (catalog, now_ms) = (broker.shards.catalog(), broker.monotonic_ms());
     let of_bytes = broker.quotas.record(&catalog, Measure::Fetch, &caller.client_id, bytes as f64, now_ms);
@@ -78,7 +78,7 @@ async fn handle(
             group,
             member,
             partitions,
-            // What was said of acknowledgements isn't kept back until records come.
+            // Do not delay the results of acknowledgements by waiting for records.
             wait_max: wait_max(broker, request, told.is_empty()),
             bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
             bytes_max: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),

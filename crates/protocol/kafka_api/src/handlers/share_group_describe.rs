@@ -22,7 +22,7 @@ pub(super) async fn handle(
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
     let catalog = broker.shards.catalog();
-    // Told once each: the answer can't be made larger than the groups are by asking for the same ones again.
+    // Each group is reported once, so that repeating a name cannot inflate the response.
     let mut seen = HashSet::new();
     let groups = request.group_ids.iter().filter(|asked| seen.insert(*asked)).map(|asked| {
         let group = match broker.share().map(|share| share.describe(&group_id(asked))) {

@@ -1,4 +1,4 @@
-//! What ShareFetch and ShareAcknowledge have in common: who asks, and what is said of records.
+//! Shared by ShareFetch and ShareAcknowledge: the member's identity and its acknowledgements.
 
 use daybook_share_coordinator::core::{AckError, Acknowledgement, Verdict};
 use daybook_share_coordinator::{AcknowledgeAsk, MemberId, ShareError};
@@ -12,7 +12,7 @@ use crate::wire::messages;
 
 const RENEW: i8 = 4;
 
-/// Who asks, from a request in which both may be null.
+/// The group and member of a request, in which both may be null.
 pub(super) fn who(
     group: Option<&messages::GroupId>,
     member: Option<&StrBytes>,
@@ -34,7 +34,7 @@ pub(super) fn partition(topic: Uuid, index: i32) -> PartitionId {
 /// First and last offset, and the types of one batch.
 pub(super) type RawBatch<'a> = (i64, i64, &'a [i8]);
 
-/// What a member says of records of one partition. `renews`: the request is one that may renew locks.
+/// Parses the acknowledgements for one partition. `renews`: whether the request may renew locks.
 pub(super) fn ask<'a>(
     partition: PartitionId,
     batches: impl Iterator<Item = RawBatch<'a>>,
@@ -57,7 +57,7 @@ fn acknowledgement((first, last, types): RawBatch<'_>, renews: bool) -> Result<A
     Ok(Acknowledgement { first, last, verdicts: types.iter().map(verdict).collect::<Result<_, _>>()? })
 }
 
-/// The code for one partition: one whose topic isn't there is told apart from one that its topic doesn't have.
+/// The error code for one partition. Distinguishes a missing topic from a missing partition.
 pub(super) fn code_of(broker: &Broker, partition: PartitionId, error: &ShareError) -> ErrorCode {
     match error_code::of_share(error) {
         ErrorCode::UnknownTopicOrPartition if broker.shards.catalog().topic_by_id(partition.topic).is_none() => {

@@ -1,4 +1,4 @@
-//! SyncGroup: hand out, or wait for, the generation's assignment.
+//! SyncGroup: submits or waits for the assignment of a generation.
 
 use bytes::Bytes;
 use daybook_group_coordinator::{GroupError, SyncRequest, Synced};

@@ -1,4 +1,4 @@
-//! What the requests that make and change topics have in common.
+//! Code shared by the requests that create and change topics.
 
 use std::collections::HashMap;
 
@@ -12,10 +12,10 @@ use crate::error_code::{self, ErrorCode};
 use crate::handlers::config_change;
 use crate::handlers::refusal::Refusal;
 
-/// Topics that are made because one request asked about them.
+/// Maximum topics that one request may create automatically.
 const TOPICS_PER_REQUEST_MAX: usize = 1_000;
 
-/// Applies `commands` in one entry, so that all are seen at once: what became of each.
+/// Applies `commands` in one entry, so that they become visible together. Returns the result of each.
 pub(super) async fn apply(broker: &Broker, commands: Vec<Command>) -> Vec<Result<(), Refusal>> {
     let count = commands.len();
     if count == 0 {
@@ -44,7 +44,8 @@ fn of_topic(refusal: &TopicRefusal) -> Refusal {
     Refusal::new(error_code::of_topic(refusal), refusal.to_string())
 }
 
-/// Makes topics that somebody asked about, with everything by default. One that another request made meanwhile is as good.
+/// Creates topics automatically, with default settings. A topic that another request created meanwhile counts as
+/// success.
 pub(super) async fn create_with_defaults(broker: &Broker, names: &[TopicName]) -> Result<(), ErrorCode> {
     let mut collisions = Collisions::among(&broker.shards.catalog());
     let mut commands = Vec::new();

@@ -1,4 +1,4 @@
-//! What the requests of transactions share: how they name a producer, and which codes their versions know.
+//! Shared by the transaction requests: producer identity and version-dependent error codes.
 
 use daybook_command::{Proposable, ProposeError, TransactionRefusal, TransactionalProducer};
 use daybook_shards::ShardHandle;
@@ -32,7 +32,8 @@ pub(super) async fn apply<T>(
     answer.map_err(|refusal| error_code::of_transaction(&refusal))
 }
 
-/// PRODUCER_FENCED came with newer versions (KIP-360): before `first_version` the code for it is the one of an old epoch.
+/// PRODUCER_FENCED was added in newer versions (KIP-360); before `first_version` it is reported as
+/// INVALID_PRODUCER_EPOCH.
 pub(super) fn fenced_since(first_version: i16, version: i16) -> impl Fn(ErrorCode) -> ErrorCode {
     move |error| match error {
         ErrorCode::ProducerFenced if version < first_version => ErrorCode::InvalidProducerEpoch,

@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: how far a group has come, once the transaction is committed (KIP-98, KIP-447).
+//! TxnOffsetCommit: offsets of a group that take effect when the transaction commits (KIP-98, KIP-447).
 
 use daybook_command::{CommitOffsets, CommitOffsetsInTransaction};
 use daybook_group_coordinator::{Generation, InstanceId, MemberClaim, MemberId};
@@ -68,7 +68,7 @@ async fn commit(
         .map_err(error_code::of_group)?;
     let result = transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), command).await;
     result.map_err(|error| match error {
-        // What the group's log tells of a fenced producer, in Kafka.
+        // Kafka's group coordinator reports a fenced producer with this code.
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => ErrorCode::InvalidTxnState,
         error => error,

@@ -1,4 +1,4 @@
-//! UnregisterBroker: there is one, and while it answers it is registered.
+//! UnregisterBroker: always refused, because the only broker is running.
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;

@@ -1,4 +1,4 @@
-//! UpdateFeatures: what this node can do doesn't change while it runs, so only the levels in force can be asked for.
+//! UpdateFeatures: feature levels cannot change at run time, so only the current levels are accepted.
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
@@ -8,7 +8,7 @@ use crate::wire::messages::update_features_request::FeatureUpdateKey;
 use crate::wire::messages::update_features_response::UpdatableFeatureResult;
 use crate::wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
-/// From this version on one refusal is the answer to all; before, each feature has its own.
+/// From this version on one error applies to the whole request; earlier versions have a result per feature.
 const ALL_OR_NOTHING_FROM: i16 = 2;
 
 pub(super) async fn handle(

@@ -1,6 +1,7 @@
-//! WriteTxnMarkers: an administrator aborts what a producer has open in a partition (KIP-664).
+//! WriteTxnMarkers: an administrator aborts a producer's open transaction in a partition (KIP-664).
 //!
-//! Between Kafka's brokers it also commits; here ending is the log's own affair, and a transaction is ended whole or not at all.
+//! Kafka's brokers also use it to commit. Here the log ends transactions itself, always in all their partitions at
+//! once.
 
 use daybook_command::SweepTransaction;
 use daybook_types::{ProducerEpoch, ProducerId};

@@ -129,7 +129,7 @@ proptest! {
         }
     }
 
-    /// What passes the walk is decoded without room being made for what isn't there.
+    /// Decoding a request that passed the check allocates nothing for missing items.
     #[test]
     fn a_damaged_request_never_panics(
         row in 0..TABLE.len(),

@@ -1,9 +1,9 @@
-//! Whom a quota is for, and how that is written as the name of a resource.
+//! The entity that a quota applies to, and its encoding as a resource name.
 //!
 //! A part is a letter (u user, c client id, i IP address), then `-` for the default of all that have none of their own, or `+`, the
 //! length of the name, a colon and the name.
 
-/// At least one part is there; an IP address stands alone.
+/// Has at least one part. An IP address cannot be combined with other parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Entity {
     pub user: Option<Name>,
@@ -13,7 +13,7 @@ pub(crate) struct Entity {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Name {
-    /// Whoever has no quota of its own.
+    /// The default for entities without their own quota.
     Default,
     Of(String),
 }
@@ -43,7 +43,7 @@ impl Entity {
         parts.into_iter().filter_map(|(kind, name)| Some((kind, name.as_ref()?)))
     }
 
-    /// The part that Kafka calls so; none if there is no such part.
+    /// The part with this Kafka name; `None` for an unknown name.
     pub fn part_mut(&mut self, kind: &str) -> Option<&mut Option<Name>> {
         match kind {
             USER => Some(&mut self.user),

@@ -1,11 +1,11 @@
-//! How much a second, over a sliding window: eleven samples of a second each, as Kafka's `Rate` and `SampledStat` take it by default
-//! (`quota.window.num`, `quota.window.size.seconds`).
+//! A rate per second over a sliding window of eleven one-second samples, like the defaults of Kafka's `Rate` and
+//! `SampledStat` (`quota.window.num`, `quota.window.size.seconds`).
 
 use std::collections::VecDeque;
 
 pub(super) const WINDOW_MS: u64 = 1_000;
 const SAMPLES: u64 = 11;
-/// The sample that goes on isn't whole.
+/// The current sample is incomplete.
 pub(super) const WHOLE_WINDOWS: u64 = SAMPLES - 1;
 
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl Rate {
         self.forget_old(now_ms);
     }
 
-    /// How long to wait until the rate, without anything more, has come down to `bound` a second.
+    /// The time without further activity until the rate falls to `bound` per second.
     pub fn throttle_ms(&mut self, bound: f64, now_ms: u64) -> u32 {
         self.forget_old(now_ms);
         let window_ms = self.window_ms(now_ms) as f64;
@@ -41,7 +41,7 @@ impl Rate {
         if rate <= bound {
             return 0;
         }
-        // More than fits becomes the most that an answer can tell.
+        // Clamp to the maximum that a response can carry.
         ((rate - bound) / bound * window_ms).round().min(f64::from(i32::MAX)) as u32
     }
 
@@ -49,7 +49,7 @@ impl Rate {
         self.samples.back().map_or(0, |sample| sample.last_ms)
     }
 
-    /// Whether nothing of it counts any more.
+    /// Whether all samples have expired.
     pub fn is_over(&self, now_ms: u64) -> bool {
         now_ms.saturating_sub(self.last_ms()) >= SAMPLES * WINDOW_MS
     }
@@ -61,8 +61,8 @@ impl Rate {
         }
     }
 
-    /// The time since the oldest sample; but a rate is never taken over less than all whole windows, or the first second of a
-    /// client would count as its rate.
+    /// The time since the oldest sample, but at least the length of all complete windows; otherwise a client's first
+    /// second would determine its rate.
     fn window_ms(&self, now_ms: u64) -> u64 {
         let elapsed_ms = self.samples.front().map_or(0, |oldest| now_ms.saturating_sub(oldest.begun_ms));
         let missing = WHOLE_WINDOWS.saturating_sub(elapsed_ms / WINDOW_MS);

@@ -39,7 +39,7 @@ fn beyond_the_quota_one_waits_until_the_rate_has_come_down() {
     // Half a second later the window is half a second longer.
     assert_eq!(record(0.0, 500), 0);
     assert_eq!(record(1_500.0, 500), 1_500);
-    // Old samples go.
+    // Old samples expire.
     assert_eq!(record(0.0, 60_000), 0);
     assert_eq!(record(10_000.0, 60_000), 0);
 }
@@ -74,7 +74,7 @@ fn the_most_specific_quota_holds() {
         set(&mut catalog, entity, PRODUCER_BYTE_RATE, &(number + 1).to_string());
         assert_eq!(quota(&catalog), number + 1, "{entity:?}");
     }
-    // Others' quotas hold for nobody else.
+    // The quota of another user does not apply.
     set(&mut catalog, &entity(Some(Name::of("alice")), client()), PRODUCER_BYTE_RATE, "99");
     assert_eq!(quota(&catalog), 8);
 }

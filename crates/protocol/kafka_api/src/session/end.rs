@@ -30,7 +30,7 @@ pub(crate) enum End {
     Frame(FrameError),
     #[error(transparent)]
     Encode(EncodeError),
-    /// The only way to tell a producer that asked for no answers.
+    /// Closing is the only way to report an error to a producer with acks=0.
     #[error("a produce request without acknowledgement failed: {0}")]
     Unacknowledged(ErrorCode),
 }
@@ -39,13 +39,13 @@ impl End {
     pub fn is_fault_of_ours(&self) -> bool {
         match self {
             Self::Encode(_) => true,
-            // A file that is shorter than what was promised of it.
+            // A file is shorter than the range that the response announced.
             Self::Write(error) => error.kind() == io::ErrorKind::UnexpectedEof,
             _ => false,
         }
     }
 
-    /// Whether an operator wants to know: the peer isn't just gone.
+    /// Whether to log this for the operator, because it is more than a normal disconnect.
     pub fn is_worth_a_line(&self) -> bool {
         match self {
             Self::PeerClosed | Self::Stopping | Self::TooManyConnections | Self::Idle | Self::Read(_) => false,

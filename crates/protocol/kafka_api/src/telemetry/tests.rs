@@ -71,7 +71,7 @@ fn what_can_not_be_taken_is_refused() {
     assert_eq!(judge(compressed, 0), Err(ErrorCode::UnsupportedCompressionType));
     let large = Push { bytes: PUSH_BYTES_MAX + 1, ..push(id) };
     assert_eq!(judge(large, 300_000), Err(ErrorCode::TelemetryTooLarge));
-    // The last word is heard at any time, and then no other.
+    // A terminating push is accepted at any time, and no push after it.
     assert_eq!(judge(Push { is_terminating: true, ..push(id) }, 300_001), Ok(()));
     assert_eq!(judge(push(id), 900_000), Err(ErrorCode::InvalidRequest));
     let nobody = telemetry.push(configs, Uuid::nil(), &client, push(id), 0);

@@ -1,7 +1,7 @@
 //! Versions that the library doesn't know yet: ShareFetch and ShareAcknowledge 2, which are version 1 with a few bytes more
 //! (KIP-1206, KIP-1222), and DescribeShareGroupOffsets 1, whose request is that of version 0.
 //!
-//! A request is made one of version 1 by taking those bytes out, an answer one of version 2 by putting them in.
+//! A request is converted to version 1 by removing those bytes; a response is converted to version 2 by inserting them.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -9,7 +9,7 @@ use super::messages::{DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest,
 use super::{ApiKey, BodyError, LENGTH_BYTES, decode};
 use crate::layout;
 
-/// What version 2 adds to ShareFetch.
+/// The fields that version 2 adds to ShareFetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FetchExtras {
     /// `share.acquire.mode=record_limit`: not more records are acquired than asked for.
@@ -42,7 +42,7 @@ pub(crate) fn decode_describe_offsets(
     decode(0, body)
 }
 
-/// A ShareFetch 2 as a ShareFetch 1. A body that is cut short comes back as it is: the decoder will say so.
+/// Converts ShareFetch version 2 to version 1. A truncated body is returned unchanged, and the decoder reports it.
 fn fetch_as_v1(body: Bytes) -> (FetchExtras, Bytes) {
     match without(&body, FETCH_INTEGERS_BYTES, 2) {
         Some(([mode, renews], rest)) => (FetchExtras { exact: mode == 1, renews: renews != 0 }, rest),
@@ -58,7 +58,7 @@ fn acknowledge_as_v1(body: Bytes) -> (bool, Bytes) {
     }
 }
 
-/// A whole answer to ShareAcknowledge 1, its length in front, as one to version 2.
+/// Converts a length-prefixed ShareAcknowledge response from version 1 to version 2.
 pub(crate) fn acknowledged_as_v2(answer: &Bytes, lock_ms: i32) -> Bytes {
     const HEAD_BYTES: usize = LENGTH_BYTES + 4 + 1 + 4 + 2;
     let text_bytes = answer.get(HEAD_BYTES..).and_then(skip_text).unwrap_or(0);

@@ -25,7 +25,7 @@ fn pattern(bytes: usize, seed: u8) -> Vec<u8> {
     (0..bytes).map(|at| (at as u8).wrapping_mul(31).wrapping_add((at >> 9) as u8) ^ seed).collect()
 }
 
-/// A disk's file that the kernel knows nothing of.
+/// A file without a file descriptor.
 #[derive(Debug)]
 struct WithoutDescriptor(Arc<dyn DiskFile>);
 

@@ -1,4 +1,4 @@
-//! What administrators ask for: configs of everything, quotas that hold clients back, sizes, elections, reassignments, client metrics.
+//! Administrative requests: configs, quotas, sizes, elections, reassignments and client metrics.
 
 use bytes::Bytes;
 use daybook_kafka_api::Options;
@@ -197,8 +197,8 @@ async fn quotas(client: &mut Client) -> Vec<(String, Option<String>, Vec<(String
     entries.collect()
 }
 
-/// The sample's rate is taken over ten whole seconds at least, so a single request of so many bytes is told a wait of at least
-/// (bytes / rate − 10 s), and at most a second more.
+/// The rate is measured over at least ten seconds, so a single request is throttled for at least (bytes / rate − 10 s),
+/// and at most one second more.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_producer_beyond_its_quota_is_told_to_wait_and_is_not_read_meanwhile() {
     let node = Node::start(options()).await;
@@ -212,18 +212,18 @@ async fn a_producer_beyond_its_quota_is_told_to_wait_and_is_not_read_meanwhile()
     let answer = producer.call(9, &request).await;
     assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
     assert!(answer.throttle_time_ms > 190_000, "{}", answer.throttle_time_ms);
-    // The record is there, and others aren't held up.
+    // The record was written, and other clients are not delayed.
     let epoch =
         OffsetForLeaderPartition::default().with_partition(0).with_current_leader_epoch(-1).with_leader_epoch(0);
     let topic = OffsetForLeaderTopic::default().with_topic(topic_name("t")).with_partitions(vec![epoch]);
     let request_of_end = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
     assert_eq!(admin.call(4, &request_of_end).await.topics[0].partitions[0].end_offset, 1);
-    // What the muted one sends now is not read, though another's later request is answered.
+    // The throttled client's request is not read, although another client's later request is answered.
     producer.send(9, &request).await;
     assert_eq!(admin.call(4, &request_of_end).await.topics[0].partitions[0].end_offset, 1);
     set_quota(&mut admin, "client-id", "producer_byte_rate", None).await;
     assert!(quotas(&mut admin).await.is_empty());
-    // Without a quota nobody waits.
+    // A client without a quota is not throttled.
     let mut other = node.connect().await;
     assert_eq!(other.call(9, &request).await.throttle_time_ms, 0);
 }

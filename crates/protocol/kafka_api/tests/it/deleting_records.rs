@@ -67,7 +67,7 @@ async fn the_start_moves_forward_only_and_stays_after_a_restart() {
     let mut client = node.connect().await;
     assert_eq!(fetched(&mut client, 4).await.0, OFFSET_OUT_OF_RANGE);
     assert_eq!(fetched(&mut client, 5).await, (0, 5, (3..12).collect()));
-    // All there is, and what comes then.
+    // Delete all records, then write more.
     assert_eq!(delete(&mut client, 2, &[("t", 0, -1)]).await, [(0, 12)]);
     assert_eq!(fetched(&mut client, 12).await, (0, 12, vec![]));
     assert_eq!((offset_at(&mut client, -2).await, offset_at(&mut client, -1).await), (12, 12));

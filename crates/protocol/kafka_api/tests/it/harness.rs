@@ -31,7 +31,7 @@ use uuid::Uuid;
 
 use crate::requests;
 
-/// No test waits longer for anything; it is no measure of anything.
+/// An upper bound on waits in tests, not a performance requirement.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Node {
@@ -42,7 +42,7 @@ pub struct Node {
     serving: JoinHandle<()>,
 }
 
-/// Options of tests: what a default would let wait or hide is short and plain.
+/// Test options, with short waits and simple behaviour.
 pub fn options() -> Options {
     Options { auto_create_topics: false, ..Options::default() }
 }
@@ -78,7 +78,7 @@ impl Node {
         Client { stream, next_correlation_id: AtomicI32::new(1) }
     }
 
-    /// Stops in order; the shard takes a last checkpoint.
+    /// Stops cleanly; the shard takes a final checkpoint.
     pub async fn stop(self) -> TempDir {
         drop(self.stop);
         timeout(PATIENCE, self.serving).await.expect("it stops").expect("it doesn't panic");

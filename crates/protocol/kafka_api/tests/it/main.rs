@@ -1,4 +1,4 @@
-//! The door as clients meet it: over TCP, on top of a real shard.
+//! Tests the Kafka API over TCP, on a real shard.
 
 mod administration;
 mod deleting_records;

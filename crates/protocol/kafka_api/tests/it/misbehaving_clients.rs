@@ -1,4 +1,4 @@
-//! What happens to peers that don't behave, and to those that do meanwhile.
+//! Misbehaving peers, and their effect on other clients.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
     assert_eq!(answer.error_code, 35);
     let keys: Vec<_> = answer.api_keys.iter().map(|row| (row.api_key, row.min_version, row.max_version)).collect();
     assert_eq!(keys, [(18, 0, 4)]);
-    // The connection is as good as before.
+    // The connection is still usable.
     let request =
         ApiVersionsRequest::default().with_client_software_name(text("test")).with_client_software_version(text("1.0"));
     let answer = client.call(4, &request).await;
@@ -115,7 +115,7 @@ async fn silent_and_slow_peers_are_cut_off() {
     let mut silent = node.connect().await;
     assert!(silent.is_closed().await);
     let mut slow = node.connect().await;
-    // Where this takes too long the server has closed already, which is what is looked for.
+    // If this is slow, the server has already closed the connection, which is the expected result.
     slow.stream.write_all(b"\x00\x00\x00\x40half").await.ok();
     assert!(slow.is_closed().await);
 }
@@ -131,12 +131,12 @@ async fn stopping_answers_who_waits_and_takes_no_more() {
         request.with_session_id(full.session_id).with_session_epoch(epoch)
     };
     let waiting = client.send(11, &in_session(1, i32::MAX)).await;
-    // Once the session expects the epoch after, the server has begun with the request that waits.
+    // Once the session expects the next epoch, the server has started the waiting request.
     let mut other = node.connect().await;
     while other.call(11, &in_session(2, 0)).await.error_code != 0 {}
     node.stop().await;
     let answer = client.receive::<FetchRequest>(11, waiting).await;
-    // The other one went on with its session.
+    // The other client has advanced the session.
     assert_eq!(answer.error_code, 71);
     assert!(client.is_closed().await);
     assert!(other.is_closed().await);

@@ -1,4 +1,4 @@
-//! Produce: what is taken, what is refused, and in which order it is answered.
+//! Produce: accepted and refused batches, and the order of responses.
 
 use bytes::{Bytes, BytesMut};
 use daybook_kafka_api::Options;
@@ -32,7 +32,7 @@ async fn pipelined_requests_are_answered_in_their_order() {
     client.create_topic("t", 2, &[]).await;
     let mut numbers = Vec::new();
     for at in 0..100 {
-        // Every tenth is refused at the door, and must not overtake.
+        // Every tenth request is refused before proposing; its response must not overtake the others.
         let topic = if at % 10 == 9 { "unknown" } else { "t" };
         numbers.push((topic, client.send(9, &produce_request(topic, at % 2, batch(&[b"a", b"b"]))).await));
     }
@@ -267,7 +267,7 @@ async fn an_idempotent_producer_that_was_silent_goes_on_where_it_was() {
     let producer = client.call(5, &without_transactions().with_producer_id((-1).into()).with_producer_epoch(-1)).await;
     let batch = |sequence| numbered(producer.producer_id.0, sequence);
     assert_eq!(client.produce("t", 0, batch(0)).await.base_offset, 0);
-    // Others write meanwhile, the server is started anew, and what the producer has written is deleted.
+    // Meanwhile other producers write, the server restarts, and this producer's records are deleted.
     assert_eq!(client.produce("t", 0, numbered(producer.producer_id.0 + 1, 0)).await.base_offset, 1);
     let node = node.restart(options()).await;
     let mut client = node.connect().await;
@@ -277,12 +277,12 @@ async fn an_idempotent_producer_that_was_silent_goes_on_where_it_was() {
     assert_eq!(deleted.topics[0].partitions[0].low_watermark, 2);
     let node = node.restart(options()).await;
     let mut client = node.connect().await;
-    // What it had no answer to it sends again, and then the next.
+    // The producer resends its unacknowledged batch, then sends the next one.
     for (sequence, code, offset) in [(0, 0, 0), (2, OUT_OF_ORDER_SEQUENCE_NUMBER, -1), (1, 0, 2)] {
         let answer = client.produce("t", 0, batch(sequence)).await;
         assert_eq!((answer.error_code, answer.base_offset), (code, offset), "sequence {sequence}");
     }
-    // One that nobody remembers any more goes on with whatever number it has come to.
+    // A producer unknown to the server may continue with any sequence number.
     assert_eq!(client.produce("t", 0, numbered(producer.producer_id.0 + 2, 700)).await.base_offset, 3);
 }
 

@@ -36,7 +36,7 @@ fn member() -> StrBytes {
     text("member")
 }
 
-/// Version 2 of what the library knows as version 1: `extras` stand behind group, member and some integers.
+/// Converts a version 1 body to version 2 by inserting `extras` after the group, the member and some integers.
 fn with_extras(version: i16, body: Bytes, integers_bytes: usize, extras: &[u8]) -> Bytes {
     if version < 2 {
         return body;

@@ -41,7 +41,7 @@ fn group(name: &'static str) -> GroupId {
     GroupId(text(name))
 }
 
-/// What a member says: first and last offset, and the type of all of them.
+/// An acknowledgement: first offset, last offset and type.
 type Said = (i64, i64, i8);
 
 struct Member {
@@ -165,12 +165,12 @@ async fn each_record_is_with_one_member_until_it_is_settled() {
     let mut second = Member::new(&node, "g", "m2", topic).await;
     assert_eq!(first.fetch(&[]).await, (vec![(0, 5, 1)], vec![0, 1, 2, 3, 4, 5]));
     assert_eq!(second.fetch(&[]).await, (vec![], vec![]));
-    // What the first one gives back goes to the second; what comes beside it in a batch is not the second one's.
+    // The second member acquires the released record, but not the other records of its batch.
     assert_eq!(first.fetch(&[(0, 2, ACCEPT), (3, 3, RELEASE), (4, 4, REJECT)]).await, (vec![(3, 3, 2)], vec![2, 3]));
     assert_eq!(first.acknowledge(&[(3, 3, RELEASE)]).await, 0);
     assert_eq!(second.fetch(&[]).await, (vec![(3, 3, 3)], vec![2, 3]));
     assert_eq!(start_offset(&mut admin, "g").await, Ok(3));
-    // Who doesn't hold a record says nothing of it.
+    // A member cannot acknowledge a record that it does not hold.
     assert_eq!(first.acknowledge(&[(3, 3, ACCEPT)]).await, INVALID_RECORD_STATE);
     assert_eq!(first.acknowledge(&[(9, 9, ACCEPT)]).await, INVALID_REQUEST);
     assert_eq!(first.acknowledge(&[(5, 5, 9)]).await, INVALID_REQUEST);
@@ -206,7 +206,7 @@ async fn a_fetch_waits_for_records_and_for_what_others_give_back() {
     assert_eq!(holder.fetch(&[]).await.0, [(0, 5, 1)]);
     let request = waiter.request(&[], 60_000);
     let number = waiter.client.send(1, &request).await;
-    // The holder's connection goes, and with it its session.
+    // Closing the holder's connection ends its session.
     drop(holder);
     let answer = waiter.client.receive::<ShareFetchRequest>(1, number).await;
     let partition = answer.responses.into_iter().next().unwrap().partitions.remove(0);
@@ -242,7 +242,7 @@ async fn a_restart_keeps_what_was_acknowledged_and_forgets_who_held_what() {
     let mut member = Member::new(&node, "g", "m", topic).await;
     assert_eq!(member.fetch(&[]).await.0, [(0, 5, 1)]);
     assert_eq!(member.acknowledge(&[(0, 0, ACCEPT), (2, 2, RELEASE), (3, 3, REJECT)]).await, 0);
-    // Stopped while the rest is in hand; the end of its connection doesn't come before that of the server.
+    // Stop the server while the member is still connected and holds the remaining records.
     let node = node.restart(options()).await;
     let mut admin = node.connect().await;
     assert_eq!(start_offset(&mut admin, "g").await, Ok(1));
@@ -250,7 +250,7 @@ async fn a_restart_keeps_what_was_acknowledged_and_forgets_who_held_what() {
     let late = member.request(&[], 0);
     assert_eq!(member.client.call(1, &late).await.error_code, SHARE_SESSION_NOT_FOUND);
     let mut again = Member::new(&node, "g", "m", topic).await;
-    // 3 is settled; 2 is delivered for the second time; the others as if they had never been.
+    // 3 is settled; 2 is delivered for the second time; the others count as first deliveries.
     assert_eq!(again.fetch(&[]).await, (vec![(1, 1, 1), (2, 2, 2), (4, 5, 1)], vec![0, 1, 2, 3, 4, 5]));
     assert_eq!(again.acknowledge(&[(1, 2, ACCEPT), (4, 5, ACCEPT)]).await, 0);
     assert_eq!(start_offset(&mut admin, "g").await, Ok(6));
@@ -273,7 +273,7 @@ async fn a_session_goes_by_its_epochs() {
     member.epoch = 7;
     let wrong = member.request(&[], 0);
     assert_eq!(member.client.call(1, &wrong).await.error_code, INVALID_SHARE_SESSION_EPOCH);
-    // Closing it gives back what was in hand.
+    // Closing the session releases its records.
     member.epoch = -1;
     assert_eq!(member.acknowledge(&[(0, 0, ACCEPT)]).await, 0);
     member.epoch = 0;

@@ -1,5 +1,5 @@
-//! Transactions message by message: what is seen of one that is open, committed, aborted, fenced or out of time, at either level of
-//! isolation, and what older and newer requests do to it.
+//! Transactions at the message level: visibility of open, committed, aborted, fenced and timed-out transactions at both
+//! isolation levels, with older and newer request versions.
 
 use bytes::Bytes;
 use daybook_record::{BatchBuilder, Compression, Marker, MarkerKind};
@@ -31,7 +31,7 @@ const LONG_MS: i32 = 60_000;
 
 const TOPIC: &str = "t";
 
-/// A producer of transactional id `id`, which takes what the server tells it.
+/// A producer with the transactional id `id`, which uses the producer id and epoch from the server.
 struct Producer {
     client: Client,
     id: &'static str,
@@ -53,7 +53,7 @@ impl Producer {
         Self { client, id, producer: told.producer_id.0, epoch: told.producer_epoch, sequence: 0 }
     }
 
-    /// A batch of its next records, as it stands in the log.
+    /// A batch of the producer's next records, in the log's format.
     fn batch(&mut self, values: &[&[u8]]) -> Bytes {
         let mut builder = BatchBuilder::new(Compression::None).transactional(true).producer(
             Id(self.producer),
@@ -124,7 +124,7 @@ async fn fetch(client: &mut Client, isolation: i8, wait_ms: i32, offset: i64) ->
 /// Producer and first offset.
 type Aborted = (i64, i64);
 
-/// Values of records that aren't markers, with their offsets, and whom the answer tells to be aborted.
+/// The offsets and values of the records other than markers, and the aborted transactions in the response.
 fn read(partition: &PartitionData) -> (Vec<(i64, String)>, Vec<Aborted>) {
     let aborted = partition.aborted_transactions.iter().flatten();
     let aborted = aborted.map(|aborted| (aborted.producer_id.0, aborted.first_offset)).collect();
@@ -158,7 +158,7 @@ async fn latest(client: &mut Client, isolation: i8) -> i64 {
     client.call(7, &request).await.topics[0].partitions[0].offset
 }
 
-/// The group's offset as who wants a stable one is told: offset and error.
+/// The offset and error returned for a request for the group's stable offset.
 async fn stable_offset(client: &mut Client) -> (i64, i16) {
     let topic = OffsetFetchRequestTopics::default().with_name(topic_name(TOPIC)).with_partition_indexes(vec![0]);
     let group = OffsetFetchRequestGroup::default().with_group_id(GroupId(text("g"))).with_topics(Some(vec![topic]));
@@ -189,7 +189,7 @@ async fn what_is_aborted_stays_in_sight_of_read_uncommitted() {
 
     assert_eq!(producer.end(4, false).await.error_code, 0);
     let committed = fetch(&mut client, 1, 0, 0).await;
-    // Who reads what is committed gets the records too, and leaves out what it is told.
+    // A read_committed consumer receives the records too, and skips the reported aborted transactions.
     assert_eq!(read(&committed), (all.clone(), vec![(producer.producer, 0)]));
     assert_eq!(markers(&committed), [(2, MarkerKind::Abort)]);
     assert_eq!((committed.high_watermark, committed.last_stable_offset), (3, 3));
@@ -207,7 +207,7 @@ async fn an_end_that_a_marker_occupies_is_reached() {
     for isolation in [0, 1] {
         let end = latest(&mut client, isolation).await;
         assert_eq!(end, 2);
-        // Whoever waits for the record before the end gets the marker, and is there.
+        // A fetch of the last offset returns the marker and so reaches the end.
         let last = fetch(&mut client, isolation, LONG_MS, end - 1).await;
         assert_eq!((read(&last).0, markers(&last)), (vec![], vec![(1, MarkerKind::Commit)]));
         assert_eq!(read(&fetch(&mut client, isolation, 0, end).await), (vec![], vec![]));
@@ -222,7 +222,7 @@ async fn a_fetch_waits_for_the_end_of_a_transaction_also_when_its_time_is_over()
     assert_eq!(producer.produce(JOINING_PRODUCE, 0, &[b"late"]).await, 0);
     let told = fetch(&mut client, 1, LONG_MS, 0).await;
     assert_eq!(read(&told), (vec![(0, "late".to_owned())], vec![(producer.producer, 0)]));
-    // The producer is fenced, and isn't told that it has committed.
+    // The producer is fenced, and its commit is refused.
     assert_eq!(producer.end(4, true).await.error_code, PRODUCER_FENCED);
     assert_eq!(producer.end(1, true).await.error_code, INVALID_PRODUCER_EPOCH);
     assert_eq!(producer.produce(JOINING_PRODUCE, 0, &[b"later"]).await, INVALID_PRODUCER_EPOCH);
@@ -239,12 +239,12 @@ async fn unstable_offsets_become_stable_however_the_transaction_ends() {
         assert_eq!(producer.end(4, commits).await.error_code, 0);
         assert_eq!(stable_offset(&mut client).await, (becomes, 0));
     }
-    // Its successor ends what a producer has left open.
+    // A new producer instance aborts the transaction that the old one left open.
     assert_eq!(producer.commit_offset(5, 9).await, 0);
     assert_eq!(stable_offset(&mut client).await, (-1, UNSTABLE_OFFSET_COMMIT));
     let mut successor = Producer::init(&node, "id", 100).await;
     assert_eq!(stable_offset(&mut client).await, (7, 0));
-    // And so does time. A record of the same transaction tells when.
+    // So does the timeout. A record of the same transaction shows when that happened.
     let end = latest(&mut client, 0).await;
     assert_eq!(successor.produce(JOINING_PRODUCE, 0, &[b"left"]).await, 0);
     assert_eq!(successor.commit_offset(5, 11).await, 0);
@@ -275,7 +275,7 @@ async fn of_two_with_one_id_the_later_has_it() {
     assert_eq!(zombie.produce(JOINING_PRODUCE, 0, &[b"zombie"]).await, 0);
     let mut successor = Producer::init(&node, "id", LONG_MS).await;
     assert_eq!((successor.producer, successor.epoch), (zombie.producer, zombie.epoch + 1));
-    // What it had open is aborted by then.
+    // Its open transaction is aborted by then.
     assert_eq!(read(&fetch(&mut client, 1, 0, 0).await).1, [(zombie.producer, 0)]);
     assert_eq!(zombie.end(4, true).await.error_code, PRODUCER_FENCED);
     assert_eq!(zombie.add(&[0]).await, PRODUCER_FENCED);
@@ -301,7 +301,7 @@ async fn older_producers_add_partitions_and_keep_their_epoch() {
         assert_eq!(producer.produce(OLD_PRODUCE, partition, &[b"added"]).await, 0);
     }
     assert_eq!(producer.end(3, true).await.error_code, 0);
-    // Asked again it is answered again; the other end is refused.
+    // A retry succeeds again; the opposite result is refused.
     assert_eq!(producer.end(3, true).await.error_code, 0);
     assert_eq!(producer.end(3, false).await.error_code, INVALID_TXN_STATE);
     assert_eq!(read(&fetch(&mut client, 1, 0, 0).await), (vec![(0, "added".to_owned())], vec![]));
@@ -317,7 +317,7 @@ async fn newer_producers_get_an_epoch_a_transaction() {
     assert_eq!(producer.produce(JOINING_PRODUCE, 0, &[b"first"]).await, 0);
     let told = producer.end(5, true).await;
     assert_eq!((told.error_code, told.producer_id.0, told.producer_epoch), (0, producer.producer, producer.epoch + 1));
-    // The answer got lost: the same is told again.
+    // A retry after a lost response returns the same result.
     let again = producer.end(5, true).await;
     assert_eq!((again.error_code, again.producer_epoch), (0, told.producer_epoch));
     // A batch of the transaction that is over can't get into the next.
@@ -358,6 +358,6 @@ async fn a_plain_record_waits_behind_an_open_transaction() {
     let found = fetch(&mut client, 1, 0, 0).await;
     assert_eq!(found.last_stable_offset, 4);
     assert_eq!(read(&found).1, [(producer.producer, 1)]);
-    // From behind it the list doesn't name it any more.
+    // A fetch from after the transaction no longer lists it.
     assert_eq!(read(&fetch(&mut client, 1, 0, 4).await), (vec![], vec![]));
 }

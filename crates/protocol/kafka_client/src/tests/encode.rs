@@ -1,4 +1,4 @@
-//! What is encoded by hand equals what the library encodes.
+//! The hand-written encoders produce the same bytes as the library.
 
 use bytes::{Bytes, BytesMut};
 use daybook_types::{Offset, PartitionIndex, TopicId};

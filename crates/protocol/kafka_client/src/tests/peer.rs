@@ -1,4 +1,4 @@
-//! A wire against a peer that does as scripted.
+//! Tests a connection against a scripted peer.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use kafka_protocol::protocol::Encodable;
 
 use crate::{KafkaCode, Wire, WireError, WireOptions};
 
-/// Serves one connection in a thread; answers the address.
+/// Serves one connection in a thread and returns the address.
 fn peer(script: impl FnOnce(TcpStream) + Send + 'static) -> (String, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();

@@ -128,7 +128,7 @@ fn moments_are_written_in_the_zone_of_the_session() {
     assert_eq!(text_in(&summer, None, "-03:30"), "2024-07-03 06:16:40-03:30");
     let winter = moment(1_705_000_000_000_000);
     assert_eq!(text_in(&winter, None, "Europe/Berlin"), "2024-01-11 20:06:40+01");
-    // Before there were zones every town had its own time, to the second.
+    // Before standard time zones, offsets were local mean time and included seconds.
     assert_eq!(text_in(&moment(-3_000_000_000_000_000), None, "Europe/Berlin"), "1874-12-07 19:33:28+00:53:28");
 }
 
@@ -161,7 +161,7 @@ fn bytes_uuids_and_json_have_their_types() {
     assert_eq!(&out[..], b"\x01{\"a\": 1}");
     let no_uuid = ScalarValue::Utf8(Some("x".to_owned()));
     assert!(write_binary(&mut out, &cells(&no_uuid, Some("uuid")).0, 0, Zone::named("UTC")).is_err());
-    // A mark that the column can't be is not believed.
+    // A type annotation that does not match the column is ignored.
     assert_eq!(cells(&ScalarValue::Int64(Some(1)), Some("uuid")).1, Type::INT8);
 }
 
@@ -262,12 +262,12 @@ fn value() -> impl Strategy<Value = (ScalarValue, Option<&'static str>)> {
 }
 
 proptest! {
-    /// What is written as a result can be bound as a parameter and is the same value, in both formats.
+    /// A result value bound as a parameter round-trips in both formats.
     #[test]
     fn written_and_read_is_the_same((value, mark) in value()) {
         let (cells, pg_type) = cells(&value, mark);
         for format in [Format::Text, Format::Binary] {
-            // Interval's text is read by Arrow, which knows other words and bounds.
+            // Arrow parses interval text, with different unit names and limits.
             if pg_type == Type::INTERVAL && format == Format::Text {
                 continue;
             }

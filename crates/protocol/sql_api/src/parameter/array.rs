@@ -21,7 +21,8 @@ pub(super) fn array_of_text(
     list(element, items.collect::<Result<_, _>>()?, time_zone)
 }
 
-/// The items between the braces; `None` in it is NULL. `None`: not an array of one dimension.
+/// Splits the items between the braces; a `None` item is NULL. Returns `None` unless the input is a one-dimensional
+/// array.
 fn split(input: &str) -> Option<Vec<Option<String>>> {
     let inner = input.trim().strip_prefix('{')?.strip_suffix('}')?;
     let mut items = Vec::new();
@@ -58,7 +59,7 @@ fn split(input: &str) -> Option<Vec<Option<String>>> {
                 Some(c) => item.push(c),
             }
         }
-        // Every item but the last ends at a comma, which is gone; at the end nothing is left to look at.
+        // The comma after the item, if any, is already consumed, so no input remains after the last item.
         if rest.peek().is_none() {
             return (!inner.trim_end().ends_with(',')).then_some(items);
         }
@@ -97,7 +98,7 @@ pub(super) fn array_of_binary(
         return Err(unsupported(pg_type));
     }
     let (length, _first_index) = (word().ok_or_else(invalid)?, word().ok_or_else(invalid)?);
-    // Each item has a length of four bytes, so that a claim of more can't be true.
+    // Each item has a four-byte length prefix, which bounds the number of items.
     let length = usize::try_from(length).ok().filter(|length| *length <= bytes.len() / 4).ok_or_else(invalid)?;
     let mut items = Vec::with_capacity(length);
     for _ in 0..length {

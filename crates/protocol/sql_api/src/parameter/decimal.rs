@@ -6,10 +6,10 @@ use daybook_session::SqlError;
 
 use super::OUT_OF_RANGE;
 
-/// Digits that 128 bits hold for certain.
+/// The number of decimal digits that always fit in 128 bits.
 const PRECISION_MAX: u8 = 38;
 
-/// A decimal of the scale its text has; an exponent is allowed.
+/// Parses a decimal with the scale given by its text. An exponent is allowed.
 pub(super) fn parse_decimal(text: &str) -> Result<ScalarValue, SqlError> {
     let trimmed = text.trim();
     let invalid = || SqlError::new("22P02", format!("invalid input syntax for type numeric: \"{text}\""));
@@ -47,7 +47,8 @@ pub(super) fn parse_decimal(text: &str) -> Result<ScalarValue, SqlError> {
     Ok(ScalarValue::Decimal128(Some(if is_negative { -value } else { value }), PRECISION_MAX, scale))
 }
 
-/// A decimal as another decimal type where that loses nothing; as it is where it would. `None`: no two decimals.
+/// Converts a decimal to `wanted` if that is lossless, and otherwise leaves it unchanged. Returns `None` unless both
+/// types are decimal.
 pub fn fit_decimal(value: &ScalarValue, wanted: &DataType) -> Option<ScalarValue> {
     let (ScalarValue::Decimal128(Some(unscaled), _, scale), DataType::Decimal128(precision, wanted_scale)) =
         (value, wanted)

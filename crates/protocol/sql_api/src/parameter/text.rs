@@ -35,7 +35,7 @@ pub(super) fn decode(pg_type: &Type, text: &str, time_zone: &str) -> Result<Scal
         }
         _ => match pg_type.kind() {
             Kind::Array(element) => array_of_text(pg_type, element, text, time_zone)?,
-            // What is anything else is text to the engine: names, and types it has no own values of.
+            // Names and types with no engine equivalent are passed as text.
             _ => ScalarValue::Utf8(Some(text.to_owned())),
         },
     })

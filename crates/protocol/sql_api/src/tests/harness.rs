@@ -1,4 +1,4 @@
-//! The door over an engine in a directory of its own, and a client of raw messages.
+//! The SQL API over an engine in a temporary directory, and a client that sends raw messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::meter::Meter;
 use crate::options::Options;
 use crate::termination::End;
 
-/// No test waits longer for anything; it is no measure of anything.
+/// An upper bound on waits in tests, not a performance requirement.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 /// Less than most answers, so that writes have to wait for reads.
 const PIPE_BYTES: usize = 4096;
@@ -48,13 +48,13 @@ impl TestServer {
         Self { stop, shared, _log: log }
     }
 
-    /// The part of the HTTP port.
+    /// The SQL routes of the HTTP port.
     pub fn router(&self) -> axum::Router {
         let Shared { sql, options, stopping, .. } = &self.shared;
         crate::subscribe::routes(sql.clone(), Options::clone(options), stopping.clone())
     }
 
-    /// A connection on which nothing was said yet.
+    /// A connection that has not sent anything yet.
     pub async fn connect(&self) -> Client {
         let (pipe, served) = tokio::io::duplex(PIPE_BYTES);
         let (reading, writing) = tokio::io::split(served);
@@ -76,7 +76,7 @@ impl Client {
         timeout(PATIENCE, self.pipe.write_all(bytes)).await.expect("the door reads").expect("the door is open");
     }
 
-    /// As much as the door takes; it may have closed.
+    /// Sends as much as the server accepts; it may have closed the connection.
     pub async fn send_all(&mut self, bytes: &[u8]) {
         let _ = timeout(PATIENCE, self.pipe.write_all(bytes)).await.expect("the door reads or closes");
     }
@@ -126,7 +126,7 @@ impl Client {
         answers
     }
 
-    /// Sends no more.
+    /// Closes the sending side.
     pub async fn hang_up(&mut self) {
         let _ = self.pipe.shutdown().await;
     }

@@ -1,4 +1,4 @@
-//! Whatever is sent: the door answers or closes, and never panics.
+//! For any input, the server responds or closes the connection, and never panics.
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
@@ -7,7 +7,7 @@ use super::harness::{TestServer, bind, execute, message, parse, query, startup, 
 
 const CASES: u32 = 200;
 
-/// Messages that make sense, in any order.
+/// Valid messages in any order.
 fn sensible() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         Just(query("SELECT 1")),
@@ -30,13 +30,13 @@ fn sensible() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// Messages of every kind with anything in them, their lengths right.
+/// Messages of every type with arbitrary bodies and correct lengths.
 fn any_body() -> impl Strategy<Value = Vec<u8>> {
     let kinds = proptest::sample::select(b"QPBDECHSXFdcfp?".to_vec());
     (kinds, proptest::collection::vec(any::<u8>(), 0..64)).prop_map(|(kind, body)| message(kind, &body))
 }
 
-/// A conversation, cut off or changed somewhere.
+/// A message sequence, truncated or corrupted at a random point.
 fn conversation() -> impl Strategy<Value = Vec<u8>> {
     let messages = proptest::collection::vec(prop_oneof![4 => sensible(), 1 => any_body()], 1..12);
     (messages, any::<proptest::sample::Index>(), any::<u8>(), 0..4u8).prop_map(|(messages, at, byte, how)| {
@@ -52,7 +52,7 @@ fn conversation() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// What the door says to that, whole messages up to its end; a panic is told as what it is.
+/// Checks that the server sends only complete messages until it closes. Reports a panic as a failure.
 fn answers_to(runtime: &tokio::runtime::Runtime, server: &TestServer, bytes: &[u8]) -> Result<(), TestCaseError> {
     runtime.block_on(async {
         let mut client = server.connect().await;
@@ -77,7 +77,7 @@ fn no_bytes_make_the_door_panic() {
         .prop_map(|body| [&(body.len() as u32 + 8).to_be_bytes()[..], &(3u32 << 16).to_be_bytes(), &body].concat());
     let hostile = prop_oneof![8 => after_startup, 1 => anything, 1 => startups];
     runner.run(&hostile, |bytes| answers_to(&runtime, &server, &bytes)).unwrap();
-    // It still serves.
+    // The server still accepts queries.
     runtime.block_on(async {
         let mut client = server.client().await;
         client.send(&query("SELECT 1")).await;

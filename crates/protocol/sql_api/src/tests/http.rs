@@ -22,7 +22,7 @@ async fn refusal(server: &TestServer, path: &str) -> (StatusCode, Value) {
     (status, serde_json::from_slice(&body).unwrap())
 }
 
-/// As much as has come when `word` is in it.
+/// Reads until the received text contains `word`.
 async fn until(stream: &mut BodyDataStream, word: &str) -> String {
     let mut text = String::new();
     while !text.contains(word) {

@@ -1,4 +1,4 @@
-//! What drivers rely on, message by message.
+//! Protocol behavior that drivers rely on.
 
 use super::harness::{TestServer, bind, execute, message, parse, query, startup, startup_packet, text};
 
@@ -6,7 +6,7 @@ use super::harness::{TestServer, bind, execute, message, parse, query, startup, 
 async fn a_client_is_welcomed_with_settings_and_a_key() {
     let server = TestServer::open().await;
     let mut client = server.connect().await;
-    // A request for encryption is answered with one letter, and the connection goes on.
+    // An encryption request gets a one-byte reply, and the connection stays open.
     client.send(&startup_packet(80_877_103, &[])).await;
     assert_eq!(client.byte().await, b'N');
     client.send(&startup(&[("user", "ann"), ("client_encoding", "UTF8"), ("some_future_setting", "1")])).await;
@@ -46,7 +46,7 @@ async fn a_simple_query_may_have_several_statements_and_ends_at_the_first_error(
     client.send(&query("SELECT 1; SELECT 1/0; SELECT 2")).await;
     let kinds = client.kinds_until_ready().await;
     assert!(kinds.starts_with("TDC") && kinds.ends_with("EZ") && kinds.len() <= 6, "{kinds}");
-    // A mistake anywhere in the text: nothing of it is executed.
+    // A syntax error anywhere prevents all statements from running.
     client.send(&query("SELECT 1; SELEC 2")).await;
     let answers = client.until_ready().await;
     assert_eq!(answers[0].0, b'E');

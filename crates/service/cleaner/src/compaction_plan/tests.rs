@@ -54,7 +54,7 @@ fn the_last_segment_is_left_out() {
 #[test]
 fn it_must_be_worth_it() {
     let all = segments(&[100, 100, 100, 100, 1]);
-    // Half of it, which is not more than half.
+    // Exactly half is dirty, which does not exceed the threshold.
     assert_eq!(dirty(planned(&[], look(&all, 20))), None);
     assert_eq!(dirty(planned(&[], look(&all, 10))), Some((10, 40)));
     assert_eq!(dirty(planned(&[("min.cleanable.dirty.ratio", "0.2")], look(&all, 30))), Some((30, 40)));

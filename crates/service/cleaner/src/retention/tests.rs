@@ -33,7 +33,7 @@ fn without_limits_all_stays() {
 fn the_oldest_go_by_their_latest_record() {
     assert_eq!(kept(&[80_000, 89_999, 90_000, 95_000], AGE), Some(Offset(20)));
     assert_eq!(kept(&[90_000, 80_000], AGE), None);
-    // All of them, the one that is written to too.
+    // All segments expire, including the active one.
     assert_eq!(kept(&[1, 2], AGE), Some(Offset(20)));
 }
 
@@ -65,6 +65,6 @@ fn what_is_below_the_start_is_not_counted() {
     let all = segments(&[1; 4]);
     let limits = Limits { age_ms: None, bytes: Some(2_000) };
     assert_eq!(start_kept(&all, Offset(20), END, limits, NOW), None);
-    // A segment that reaches over the start counts whole, as in Kafka.
+    // A segment that spans the start offset counts in full, as in Kafka.
     assert_eq!(start_kept(&all, Offset(15), END, limits, NOW), Some(Offset(20)));
 }

@@ -1,9 +1,10 @@
 //! Which events a stream keeps.
 //!
-//! Gone is what a stream's readers can't read any more: what lies before its first version (truncated, counted out, deleted) and what is
-//! older than its maximal age. But its last event always stays, also a deleted stream's: Kafka's readers see by it that there was
-//! something. Of a stream that ended for ever the tombstone stays; of a metadata stream the last event, which says it all. Records without
-//! key belong to no stream and stay.
+//! Events that readers of the stream can no longer see are removed: those before its first version (truncated, beyond
+//! `$maxCount`, or deleted) and those older than `$maxAge`. The last event is always kept, even for a deleted stream,
+//! so that Kafka consumers see that the stream existed. A permanently deleted stream keeps its tombstone; a metadata
+//! stream keeps its last event, which has the complete metadata. Records without a key belong to no stream and are
+//! kept.
 
 use std::collections::HashMap;
 
@@ -17,38 +18,38 @@ use daybook_types::{Offset, PartitionId, StreamVersion, TimestampMs};
 
 use super::Broken;
 
-/// Streams of which is remembered what they keep; then all is forgotten and looked up again.
+/// Maximum number of streams whose bounds are cached. The cache is cleared when it is full.
 const FLOORS_MAX: usize = 50_000;
-/// Versions looked at to find a stream's first event in this partition, where it has events in several.
+/// Maximum versions scanned to find a stream's first event in this partition, if it has events in several.
 const MOVED_LOOKED_MAX: u64 = 4096;
 const MOVED_BLOCK: u64 = 512;
 
-/// Judges the records of one partition.
+/// Filters the records of one partition.
 pub(super) struct StreamSieve<'a> {
     index: &'a StreamIndex,
     partition: PartitionId,
-    /// Records from here on came after the first look and stay.
+    /// Records from this offset on were appended after the scan began and are kept.
     end: Offset,
     now: TimestampMs,
     floors: HashMap<Bytes, Floor>,
     pace: Pace,
 }
 
-/// What a stream keeps in this partition.
+/// The bounds of the events that a stream keeps in this partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Floor {
-    /// Events before it are gone.
+    /// Events before this offset are removed.
     from: Offset,
-    /// Events recorded before it are gone.
+    /// Events recorded before this time are removed.
     recorded: Option<TimestampMs>,
-    /// Stays whatever the others say.
+    /// The last event, which is kept regardless of the other bounds.
     last: Option<Offset>,
 }
 
 const KEEPS_ALL: Floor = Floor { from: Offset(0), recorded: None, last: None };
 
 impl<'a> StreamSieve<'a> {
-    /// `None` if the partition is no more.
+    /// `None` if the partition no longer exists.
     pub fn new(shard: &'a ShardHandle, partition: PartitionId, now: TimestampMs, pace: Pace) -> Option<Self> {
         let end = shard.partition(partition)?.end_offset;
         Some(Self { index: shard.streams(), partition, end, now, floors: HashMap::new(), pace })
@@ -71,7 +72,7 @@ impl<'a> StreamSieve<'a> {
     }
 
     fn floor_of(&self, name: &[u8], stream: &Stream) -> Result<Floor, Broken> {
-        // A topic that was given more partitions has streams whose later events stand in another one.
+        // After partitions are added to a topic, later events of a stream may be in another partition.
         let last = stream.last.filter(|place| place.partition == self.partition.index).map(|place| place.offset);
         let is_metadata = name.strip_prefix(METADATA_PREFIX.as_bytes()).is_some_and(|described| !described.is_empty());
         let first = stream.first();
@@ -84,7 +85,7 @@ impl<'a> StreamSieve<'a> {
         Ok(Floor { from, recorded, last })
     }
 
-    /// Where the first event with a version from `first` on stands in this partition; its end if there is none.
+    /// The offset of the first event in this partition with a version of at least `first`, or the partition's end.
     fn first_place(&self, name: &[u8], first: StreamVersion, next: StreamVersion) -> Result<Offset, Broken> {
         if first == StreamVersion(0) {
             return Ok(KEEPS_ALL.from);
@@ -99,7 +100,7 @@ impl<'a> StreamSieve<'a> {
             let to = StreamVersion(at.0.saturating_add(count)).min(next);
             let places = self.index.places(self.partition.topic, name, at, to)?;
             if places.len() as u64 != to.0 - at.0 {
-                // The index was dropped or built anew meanwhile.
+                // The index was dropped or rebuilt meanwhile.
                 return Ok(KEEPS_ALL.from);
             }
             if let Some((_, place)) = places.iter().find(|(_, place)| place.partition == self.partition.index) {

@@ -1,4 +1,4 @@
-//! The assignors that the server has, by Kafka's names, and what they are given.
+//! The server-side assignors, named as in Kafka, and their input.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,9 +14,10 @@ mod uniform;
 /// Kafka's server-side assignors of consumer groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Assignor {
-    /// Every member as many partitions as any other, give or take one; who has a partition keeps it if that fits.
+    /// Partition counts of members differ by at most one. Members keep their partitions where possible.
     Uniform,
-    /// Of each topic a run of neighbours, so that members get the same numbers of topics that are read together.
+    /// Assigns a contiguous range of each topic, so that a member gets the same partition numbers of topics that are
+    /// read together.
     Range,
 }
 
@@ -25,9 +26,9 @@ pub enum Assignor {
 pub struct AssignedMember<'a> {
     pub id: &'a str,
     pub instance: Option<&'a str>,
-    /// Existing topics that it wants, with their numbers of partitions, by id.
+    /// The existing topics that the member subscribes to, with their partition counts, sorted by id.
     pub topics: Arc<[(TopicId, i32)]>,
-    /// What it should have had so far.
+    /// The member's previous target assignment.
     pub target: Arc<Partitions>,
 }
 
@@ -46,7 +47,7 @@ impl Assignor {
         Self::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// What each of `members` should have, in their order. A target that doesn't change is the same `Arc`.
+    /// The target assignment of each of `members`, in order. An unchanged target is returned as the same `Arc`.
     pub fn assign(self, members: &[AssignedMember<'_>]) -> Vec<Arc<Partitions>> {
         let Some(first) = members.first() else { return Vec::new() };
         let targets = match self {

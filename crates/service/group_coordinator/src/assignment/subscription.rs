@@ -9,13 +9,13 @@ use thiserror::Error;
 
 use crate::assignment::Topics;
 
-/// Compiled, an expression takes at most so much memory. Clients send them.
+/// The memory limit for a compiled expression. Expressions are untrusted client input.
 const COMPILED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Longest text of an expression.
 const TEXT_BYTES_MAX: usize = 8 * 1024;
 
-/// Topic names wanted. Names of topics that don't exist stay: they may come.
+/// The subscribed topic names. Names of missing topics are kept, because the topics may be created later.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
     pub names: BTreeSet<Arc<str>>,
@@ -50,7 +50,7 @@ impl TopicRegex {
         if text.len() > TEXT_BYTES_MAX {
             return Err(invalid(format!("it has more than {TEXT_BYTES_MAX} bytes")));
         }
-        // Alone first: what is no expression by itself must not become one between the anchors.
+        // Compile it alone first: an invalid expression must not become valid when the anchors are added.
         let build = |text: &str| RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).build();
         build(text).map_err(|error| invalid(error.to_string()))?;
         let compiled = build(&format!("^(?:{text})$")).map_err(|error| invalid(error.to_string()))?;
@@ -61,7 +61,7 @@ impl TopicRegex {
         self.compiled.is_match(name)
     }
 
-    /// The topics of these names.
+    /// The names of the matching topics.
     pub fn resolve(&self, topics: &dyn Topics) -> BTreeSet<Arc<str>> {
         let mut found = BTreeSet::new();
         topics.visit_names(&mut |name| {

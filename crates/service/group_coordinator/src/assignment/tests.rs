@@ -102,7 +102,8 @@ fn an_expression_matches_whole_names_only() {
     }
 }
 
-/// Partitions of topics, which of them each member wants, and what members had: topic, partition, member.
+/// Partition counts of topics, the subscriptions of each member, and the previous assignment as (topic, partition,
+/// member).
 type Wishes = (Vec<i32>, Vec<Vec<bool>>, Vec<(u8, i32, usize)>);
 
 fn group() -> impl Strategy<Value = Wishes> {
@@ -110,7 +111,7 @@ fn group() -> impl Strategy<Value = Wishes> {
         (
             prop::collection::vec(0..9, topics),
             prop::collection::vec(prop::collection::vec(prop::bool::weighted(0.7), topics), members),
-            // Also of topics that don't exist, beyond the last partition, and of those who don't want it.
+            // Includes missing topics, partitions out of range, and members that do not subscribe.
             prop::collection::vec((0..topics as u8 + 1, 0..10, 0..members), 0..20),
         )
     })
@@ -153,7 +154,7 @@ proptest! {
             }
         }
         if assignor == Assignor::Uniform {
-            // Nobody has two more than one who wants one of their topics.
+            // No member has two partitions more than another subscriber of one of its topics.
             for (rich, target) in targets.iter().enumerate() {
                 for partition in target.iter() {
                     for (poor, other) in targets.iter().enumerate().filter(|(poor, _)| *poor != rich) {

@@ -1,4 +1,4 @@
-//! What a group sees of the topics.
+//! A group's view of the topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ pub struct KnownTopic {
 
 /// The topics at one moment.
 pub trait Topics {
-    /// Differs whenever a topic has come, gone or grown in between; equal means that nothing has.
+    /// Changes whenever a topic is created, deleted or given more partitions.
     fn version(&self) -> u64;
     fn find(&self, name: &str) -> Option<KnownTopic>;
     fn name(&self, id: TopicId) -> Option<Arc<str>>;

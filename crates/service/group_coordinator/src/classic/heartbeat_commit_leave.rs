@@ -1,4 +1,4 @@
-//! A member's life in a generation: heartbeats, commits, leaving; and the checks that it is who it says.
+//! Heartbeats, commits and leaving within a generation, and the checks of a member's identity.
 
 use tracing::info;
 
@@ -20,9 +20,9 @@ impl Group {
         }
     }
 
-    /// Whether offsets may be committed by who claims it. Without a generation, from a client that manages its partitions
-    /// itself or from an administrator: only while the group has no members. During a rebalance: until the new generation
-    /// begins, so that members can commit what they are about to give up.
+    /// Whether the claimed member may commit offsets. Commits without a generation (manual assignment or an
+    /// administrator) are allowed only while the group is empty. During a rebalance, commits are allowed until the new
+    /// generation begins, so that members can commit partitions that they are about to release.
     pub fn check_commit(&mut self, claim: &MemberClaim, now: MonotonicMs) -> Result<(), GroupError> {
         if claim.generation.is_none() && self.state == GroupState::Empty {
             return Ok(());
@@ -38,8 +38,9 @@ impl Group {
         }
     }
 
-    /// Whether the claimant may commit offsets in a transaction. Who names no generation may: producers before KIP-447 know of no
-    /// group. A rebalance that isn't complete is no hindrance, as long as the generation is the present one.
+    /// Whether the claimed member may commit offsets in a transaction. A request without a generation is allowed,
+    /// because producers before KIP-447 send none. An incomplete rebalance does not matter if the generation is
+    /// current.
     pub fn check_transactional_commit(&mut self, claim: &MemberClaim, now: MonotonicMs) -> Result<(), GroupError> {
         if claim.names_nobody() {
             return Ok(());
@@ -49,7 +50,7 @@ impl Group {
         Ok(())
     }
 
-    /// One outcome for each leaver, in order; at most one rebalance for all.
+    /// Returns one result per leaving member, in order. Starts at most one rebalance.
     pub fn leave(&mut self, leavers: &[Leaver], now: MonotonicMs) -> (Vec<Left>, Vec<Effect>) {
         let members_before = self.roster.len();
         let left = leavers

@@ -12,7 +12,8 @@ use crate::error::GroupError;
 use crate::ident::{InstanceId, MemberId, MonotonicMs};
 use crate::request::JoinRequest;
 
-/// How much of its name a member finds in its id. Names may be as long as the wire can carry a text, and the id has to fit too.
+/// Maximum bytes of the client or instance name used in a member id. A name may have the protocol's maximum string
+/// length, and the id must fit into a string too.
 const ID_PREFIX_BYTES_MAX: usize = 1_024;
 
 impl Group {
@@ -55,7 +56,7 @@ impl Group {
         }
     }
 
-    /// KIP-394: a client that gives up during its first join and asks again must not become two members.
+    /// KIP-394: a client that times out during its first join and retries must not become two members.
     fn hand_out_id(&mut self, id: MemberId, request: &JoinRequest, waiter: WaiterId, now: MonotonicMs) {
         if self.roster.pending_count() >= self.settings.group_size_max {
             self.refuse_join(waiter, GroupError::GroupMaxSizeReached, MemberId::none());
@@ -84,7 +85,7 @@ impl Group {
             }
             // It may have missed the answer to its join.
             GroupState::CompletingRebalance if is_unchanged => self.answer_with_current(id, waiter, now),
-            // Only a leader sees what the group doesn't, such as new partitions: it joins again to assign anew.
+            // A leader rejoins to reassign after a change that only it sees, such as new partitions.
             GroupState::Stable if is_unchanged && !self.roster.is_leader(id) => {
                 self.answer_with_current(id, waiter, now);
             }
@@ -128,7 +129,7 @@ impl Group {
         }
     }
 
-    /// KIP-345: a static member that comes back takes the place it had; whoever still uses its old id is fenced.
+    /// KIP-345: a returning static member takes its previous place; a client that still uses the old id is fenced.
     fn replace_static(
         &mut self,
         old: &MemberId,
@@ -162,14 +163,14 @@ impl Group {
         }
     }
 
-    /// Whether the members, one of which is now another, would still be assigned what they have.
+    /// Whether the current assignment is still valid after one member was replaced.
     fn assignment_still_fits(&self, id: &MemberId, old_protocols: &Protocols) -> bool {
         let Some(protocol_name) = &self.protocol_name else { return false };
         if self.roster.elect_protocol().as_ref() != Some(protocol_name) {
             return false;
         }
         if !self.is_of_consumers() {
-            // What others say in their metadata is not known here; Kafka looks at nobody's.
+            // The metadata of other protocol types cannot be parsed; Kafka does not compare metadata at all.
             return true;
         }
         let new = self.roster.get(id).and_then(|member| member.protocols.metadata(protocol_name));
@@ -179,8 +180,8 @@ impl Group {
         }
     }
 
-    /// A leader that comes back must not assign: the group is stable and wouldn't hear it. Clients that can't be told so
-    /// (before KIP-814) are told that the old id leads.
+    /// A returning leader must not assign, because a stable group would ignore the assignment. Clients older than
+    /// KIP-814 are sent the old id as the leader instead.
     fn answer_returned_static(&mut self, id: &MemberId, old_leader: Option<MemberId>, knows_skip_assignment: bool) {
         let Some(waiter) = self.roster.take_join_waiter(id) else { return };
         let mut joined = self.joined(id);
@@ -229,7 +230,7 @@ impl Group {
         }
         match self.state {
             GroupState::Empty | GroupState::Dead => true,
-            // Of the members that are coming back the first ones stay: the limit may have been lowered.
+            // The limit may have been lowered, so only the first members to rejoin are kept.
             GroupState::PreparingRebalance => {
                 self.roster.get(&request.member).is_some_and(Member::is_joining)
                     || self.roster.joining_count() < self.settings.group_size_max
@@ -240,7 +241,7 @@ impl Group {
         }
     }
 
-    /// For whom there is no room, there is no place to be waited for either.
+    /// Removes a member that was refused for lack of room, so that the group does not wait for it.
     fn turn_away(&mut self, id: &MemberId, now: MonotonicMs) {
         if self.roster.remove_pending(id) || self.roster.remove(id).is_some() {
             self.timers.cancel(&Timer::Session(id.clone()));
@@ -256,7 +257,7 @@ impl Group {
             && self.roster.knows_any(request.protocols.iter().map(|protocol| &protocol.name))
     }
 
-    /// A member that asks for no more than it has is never refused.
+    /// A request that needs no additional memory is never refused.
     fn has_bytes_for(&self, request: &JoinRequest) -> bool {
         let returning = request.instance.as_ref().and_then(|instance| self.roster.of_instance(instance));
         let id = returning.unwrap_or(&request.member);

@@ -9,7 +9,7 @@ use crate::answer::{JoinedMember, MemberDescription};
 use crate::ident::{InstanceId, MemberId, WaiterId};
 use crate::request::JoinRequest;
 
-/// Stands for the struct and its places in maps.
+/// An estimate for the struct and its map entries.
 const MEMBER_BYTES: usize = 512;
 
 #[derive(Debug)]
@@ -22,14 +22,15 @@ pub(crate) struct Member {
     pub rebalance_timeout_ms: u64,
     pub protocols: Protocols,
     pub assignment: Bytes,
-    /// The join that waits. Only while the group prepares a rebalance. Changed through the roster, which counts them.
+    /// The waiting join, only while the group prepares a rebalance. Change it through the member list, which counts
+    /// waiting joins.
     pub(super) join_waiter: Option<WaiterId>,
     /// The sync that waits for the leader's. Only while the group completes a rebalance.
     pub sync_waiter: Option<WaiterId>,
-    /// Its first join still waits, so it may expire all the same: its client doesn't know its id, can't heartbeat, and may
-    /// long have asked again as somebody else.
+    /// The member's first join is still waiting. It may expire anyway: its client does not know its id, cannot
+    /// heartbeat, and may already have retried as a new member.
     pub is_new: bool,
-    /// It has been told a generation and has not synced in it.
+    /// The member was sent a generation and has not synced in it.
     pub owes_sync: bool,
 }
 
@@ -55,7 +56,7 @@ impl Member {
         self.join_waiter.is_some()
     }
 
-    /// Whether silence is its own fault: who waits for our answer is not expected to heartbeat.
+    /// Whether the session timeout applies. A member that waits for a response is not expected to heartbeat.
     pub fn may_expire(&self) -> bool {
         self.is_new || (self.join_waiter.is_none() && self.sync_waiter.is_none())
     }
@@ -71,7 +72,7 @@ impl Member {
             + self.assignment.len()
     }
 
-    /// How the leader sees it.
+    /// The member as described to the leader.
     pub fn for_leader(&self, protocol_name: &str) -> JoinedMember {
         JoinedMember {
             member: self.id.clone(),
@@ -93,8 +94,8 @@ impl Member {
 }
 
 impl JoinRequest {
-    /// Upper bound of what a member made from this takes in memory; a member's id is made from its instance's or its
-    /// client's name.
+    /// An upper bound on the memory of a member created from this request. The member id includes the instance or
+    /// client name.
     pub(crate) fn bytes(&self) -> usize {
         const ID_SUFFIX_BYTES: usize = 64;
         let instance_bytes = self.instance.as_ref().map_or(0, |instance| instance.as_str().len());
@@ -111,7 +112,7 @@ impl JoinRequest {
     }
 }
 
-/// Kafka's durations are signed; a negative one is over at once.
+/// Kafka's durations are signed; a negative one counts as zero.
 pub(crate) fn duration_ms(duration_ms: i32) -> u64 {
     u64::try_from(duration_ms).unwrap_or(0)
 }

@@ -1,8 +1,8 @@
-//! Who is in a group: its members in the order they joined, the static ones by instance, those who were given an id and
-//! have not joined with it, and the leader.
+//! The member list of a group: members in join order, static members by instance id, pending members (which have an id
+//! but have not joined with it), and the leader.
 //!
-//! Invariants: there is a leader exactly when there are members, and it is one of them; an instance belongs to one member;
-//! nobody is pending and a member at once; the counts (joining, bytes, tally) are those of the members.
+//! Invariants: there is a leader exactly when there are members, and it is one of them; an instance id belongs to one
+//! member; no id is both pending and a member; the counters (joins, bytes, protocols) match the members.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl Roster {
         self.bytes
     }
 
-    /// What one takes of `bytes`, member or pending.
+    /// The part of `bytes` used by one member or pending member.
     pub fn bytes_of(&self, id: &MemberId) -> usize {
         match self.get(id) {
             Some(member) => member.bytes(),
@@ -59,7 +59,7 @@ impl Roster {
         self.members.get(id)
     }
 
-    /// For changes that touch no count.
+    /// For changes that affect no counter.
     pub fn get_mut(&mut self, id: &MemberId) -> Option<&mut Member> {
         self.members.get_mut(id)
     }
@@ -92,17 +92,17 @@ impl Roster {
         self.leader.as_ref() == Some(id)
     }
 
-    /// All members have come back and nobody is on the way.
+    /// Whether all members have rejoined and none is pending.
     pub fn have_all_joined(&self) -> bool {
         self.joining_count == self.members.len() && self.pending.is_empty()
     }
 
-    /// The longest that any member asks to be waited for.
+    /// The largest rebalance timeout of any member.
     pub fn rebalance_timeout_ms(&self) -> u64 {
         self.iter().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0)
     }
 
-    /// The caller has seen to it that neither the id nor the instance is taken.
+    /// The caller must ensure that neither the member id nor the instance id is in use.
     pub fn add(&mut self, member: Member) {
         debug_assert!(!self.contains(&member.id));
         self.remove_pending(&member.id);
@@ -116,7 +116,7 @@ impl Roster {
         self.members.insert(member.id.clone(), member);
     }
 
-    /// Takes a member out. Was it the leader, then the first of those who remain leads.
+    /// Removes a member. If it was the leader, the first remaining member becomes the leader.
     pub fn remove(&mut self, id: &MemberId) -> Option<Member> {
         let member = self.members.shift_remove(id)?;
         self.forget(&member);
@@ -173,7 +173,7 @@ impl Roster {
         self.pending.len()
     }
 
-    /// What a member says about itself from now on.
+    /// Updates the protocols and timeouts of a member.
     pub fn update(&mut self, id: &MemberId, protocols: Protocols, session_timeout_ms: u64, rebalance_timeout_ms: u64) {
         if let Some(member) = self.members.get_mut(id) {
             self.bytes -= member.bytes();
@@ -193,7 +193,7 @@ impl Roster {
         }
     }
 
-    /// Lets the member's join wait; returns the one that waited before.
+    /// Registers the member's waiting join and returns the previous one.
     pub fn await_join(&mut self, id: &MemberId, waiter: WaiterId) -> Option<WaiterId> {
         let displaced = self.members.get_mut(id)?.join_waiter.replace(waiter);
         self.joining_count += usize::from(displaced.is_none());
@@ -206,7 +206,7 @@ impl Roster {
         waiter
     }
 
-    /// Sees to it that the leader is one that has come back. False if nobody has.
+    /// Ensures that the leader is a member that has rejoined. Returns `false` if none has.
     pub fn elect_joined_leader(&mut self) -> bool {
         if self.leader.as_ref().and_then(|leader| self.get(leader)).is_some_and(Member::is_joining) {
             return true;
@@ -238,7 +238,7 @@ impl Roster {
     }
 }
 
-/// Memory held for an id given out, its places in maps included.
+/// Memory used by a pending member, including its map entries.
 pub(crate) fn pending_bytes(id: &MemberId) -> usize {
     const PENDING_BYTES: usize = 128;
     PENDING_BYTES + id.as_str().len()

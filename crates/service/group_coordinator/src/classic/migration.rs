@@ -1,4 +1,4 @@
-//! A group's members on their way from one protocol to the other.
+//! Transfers the members of a group from one protocol to the other.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub(crate) struct HandedMember {
 }
 
 impl Group {
-    /// Members and what they were last assigned. The group itself is then to be closed.
+    /// Returns the members and their last assignments. The caller must then close the group.
     pub(crate) fn hand_over(&self) -> HandOver {
         let member = |member: &Member| HandedMember {
             id: member.id.clone(),

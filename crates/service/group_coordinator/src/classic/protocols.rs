@@ -1,6 +1,6 @@
-//! The protocols that members know, and the vote between them.
+//! The protocols that members support, and the vote that selects one.
 //!
-//! Invariant of [`Tally`]: for every name, the number of members that know it; names that nobody knows are absent.
+//! Invariant of [`Tally`]: it maps each name to the number of members that support it, and has no zero counts.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use crate::request::Protocol;
 pub(crate) struct Protocols(Vec<Protocol>);
 
 impl Protocols {
-    /// Of protocols with one name the first counts, lest one member have two votes. Metadata is copied: kept as it came, it
-    /// would pin the whole request it was cut from.
+    /// Only the first protocol of each name is kept, so that no member has two votes. Metadata is copied, because a
+    /// slice would keep the whole request buffer alive.
     pub fn new(given: &[Protocol]) -> Self {
         let mut unique: Vec<Protocol> = Vec::new();
         for protocol in given {
@@ -47,7 +47,7 @@ impl Protocols {
     }
 }
 
-/// With an allowance for the entry itself, lest a million empty names count as nothing.
+/// Includes overhead for the entry, so that empty names also count towards the limit.
 pub(crate) fn entry_bytes(protocol: &Protocol) -> usize {
     const ENTRY_BYTES: usize = 64;
     ENTRY_BYTES + protocol.name.len() + protocol.metadata.len()
@@ -80,8 +80,8 @@ impl Tally {
     }
 }
 
-/// Every member votes for the first of its protocols that all know; most votes win. Kafka leaves ties to chance; here the
-/// member that joined first decides, so that replayed events give the same group.
+/// Every member votes for its first protocol that all members support; the most votes win. Kafka breaks ties
+/// arbitrarily; here the member that joined first decides, so that the result is deterministic.
 pub(crate) fn elect<'a>(
     members: impl Iterator<Item = &'a Protocols>,
     tally: &Tally,

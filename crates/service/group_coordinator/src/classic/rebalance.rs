@@ -1,4 +1,4 @@
-//! Rebalances: how one begins, who is waited for, how it ends in a generation.
+//! Rebalances: how they start, which members they wait for, and how they produce a generation.
 
 use bytes::Bytes;
 use tracing::{info, warn};
@@ -8,7 +8,8 @@ use super::{Gathering, Group, GroupState};
 use crate::error::GroupError;
 use crate::ident::{MemberId, MonotonicMs};
 
-/// The least time until a group looks again whether anybody came: a rebalance timeout of nothing must not keep it looking.
+/// The minimum time before a group checks again for rejoined members, so that a zero rebalance timeout causes no busy
+/// loop.
 const NOBODY_CAME_WAIT_MS_MIN: u64 = 1_000;
 
 impl Group {
@@ -41,7 +42,7 @@ impl Group {
         self.timers.set(Timer::Join, now.plus(delay_ms));
     }
 
-    /// Those who sync must join again instead.
+    /// Members that wait in a sync must rejoin instead.
     fn take_back_assignments(&mut self, now: MonotonicMs) {
         for id in self.roster.ids() {
             self.roster.assign(&id, Bytes::new());
@@ -66,8 +67,8 @@ impl Group {
         }
     }
 
-    /// Ends the join phase if there is nobody left to wait for. The first rebalance waits its delay out all the same,
-    /// unless nobody is left at all.
+    /// Ends the join phase if all members have joined. The first rebalance still waits for its delay, unless the group
+    /// is empty.
     pub(super) fn maybe_complete_join(&mut self, now: MonotonicMs) {
         let is_complete = self.roster.have_all_joined() && self.gathering.is_none();
         if self.state == GroupState::PreparingRebalance && (is_complete || self.roster.is_empty()) {
@@ -75,7 +76,8 @@ impl Group {
         }
     }
 
-    /// Ends the join phase. Members that haven't come back are out, static ones excepted: their sessions decide.
+    /// Ends the join phase. Members that have not rejoined are removed; static members stay until their session times
+    /// out.
     fn complete_join(&mut self, now: MonotonicMs) {
         self.timers.cancel(&Timer::Join);
         self.gathering = None;
@@ -89,7 +91,8 @@ impl Group {
         } else if self.roster.elect_joined_leader() {
             self.begin_generation(now);
         } else {
-            // Only static members are left and none has come. Until one comes or all expire there is nobody to lead.
+            // Only static members remain and none has rejoined, so there is no leader. Wait until one rejoins or all
+            // expire.
             warn!(group = %self.id, "no member rejoined in time; continuing to wait");
             let wait_ms = self.roster.rebalance_timeout_ms().max(NOBODY_CAME_WAIT_MS_MIN);
             self.timers.set(Timer::Join, now.plus(wait_ms));
@@ -127,7 +130,7 @@ impl Group {
         self.timers.set(Timer::Sync, now.plus(self.roster.rebalance_timeout_ms()));
     }
 
-    /// Who joined and never syncs would hold the group up for good as long as it heartbeats.
+    /// Removes members that did not sync; they would otherwise block the group for as long as they heartbeat.
     pub(super) fn on_sync_time_over(&mut self, now: MonotonicMs) {
         let debtors = self.roster.ids_where(|member| member.owes_sync);
         if debtors.is_empty() {
@@ -140,7 +143,7 @@ impl Group {
         self.prepare_rebalance("a member did not sync in time", now);
     }
 
-    /// Takes a member out and tells its waiting requests.
+    /// Removes a member and answers its waiting requests.
     pub(super) fn expel(&mut self, id: &MemberId) {
         self.refuse_waiting_join(id, GroupError::UnknownMemberId, MemberId::none());
         self.refuse_waiting_sync(id, GroupError::UnknownMemberId);

@@ -20,14 +20,14 @@ impl Settings {
 }
 
 impl Group {
-    /// The member has shown that it lives.
+    /// Restarts the member's session timer.
     pub(super) fn touch(&mut self, id: &MemberId, now: MonotonicMs) {
         if let Some(member) = self.roster.get(id) {
             self.timers.set(Timer::Session(id.clone()), now.plus(member.session_timeout_ms));
         }
     }
 
-    /// The session of a member or of one that was given an id has run out.
+    /// Handles the session timeout of a member or a pending member.
     pub(super) fn on_session_timeout(&mut self, id: &MemberId, now: MonotonicMs) {
         if self.roster.remove_pending(id) {
             debug!(group = %self.id, member = %id, "member id was never used");

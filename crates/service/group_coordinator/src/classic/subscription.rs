@@ -1,4 +1,4 @@
-//! The one thing read out of members' metadata: which topics a consumer subscribes to.
+//! Parses the subscribed topics, the only part of a consumer's metadata that is interpreted here.
 //!
 //! Format (Kafka's ConsumerProtocolSubscription, any version): `version: int16, topics: [string]`, lengths big-endian,
 //! `int32` for the array and `int16` for a string; what follows depends on the version and holds what changes from join to
@@ -16,7 +16,7 @@ pub(crate) fn same_topics(left: &[u8], right: &[u8]) -> bool {
     }
 }
 
-/// None for what can't be read.
+/// Returns `None` if the metadata is malformed.
 pub(super) fn topics(metadata: &[u8]) -> Option<BTreeSet<&[u8]>> {
     let (count, mut rest) = metadata.get(VERSION_BYTES..)?.split_first_chunk::<4>()?;
     let count = u32::try_from(i32::from_be_bytes(*count)).ok()?;

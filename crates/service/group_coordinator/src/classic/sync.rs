@@ -1,4 +1,4 @@
-//! Syncing: the leader hands in who does what, everyone learns their part.
+//! SyncGroup: the leader submits the assignments, and each member receives its own.
 
 use std::collections::HashMap;
 
@@ -64,13 +64,13 @@ impl Group {
         }
     }
 
-    /// Members that the leader forgot get nothing.
+    /// Members that the leader omitted get an empty assignment.
     fn stabilise(&mut self, assignments: &[(MemberId, Bytes)], now: MonotonicMs) {
         let assignments: HashMap<&MemberId, &Bytes> = assignments.iter().map(|(id, bytes)| (id, bytes)).collect();
         self.state = GroupState::Stable;
         info!(group = %self.id, generation = %self.generation, members = self.roster.len(), "group is stable");
         for id in self.roster.ids() {
-            // Copied, lest what one member keeps pin the leader's whole request.
+            // Copied, so that one member does not keep the leader's whole request buffer alive.
             let assignment = assignments.get(&id).map(|bytes| Bytes::copy_from_slice(bytes)).unwrap_or_default();
             self.roster.assign(&id, assignment.clone());
             if let Some(waiter) = self.roster.get_mut(&id).and_then(|member| member.sync_waiter.take()) {

@@ -1,4 +1,4 @@
-//! Random events never break the invariants that the parent module states, and whoever waits is answered by deadlines alone.
+//! Random events never break the invariants of the parent module, and timers alone answer every waiting request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ enum Op {
     Leave {
         clients: Vec<usize>,
     },
-    /// Time passes; whether the timer got its turn.
+    /// Time passes, with or without a call to `tick`.
     Pass {
         duration_ms: u64,
         ticks: bool,
@@ -205,7 +205,7 @@ impl World {
         }
     }
 
-    /// Nobody says anything any more: deadlines alone must answer everyone and empty the group.
+    /// Clients stop sending requests: timers alone must answer all waiting requests and empty the group.
     fn fall_silent(&mut self) {
         let mut ticks = 0;
         while let Some(deadline) = self.group.next_deadline() {
@@ -295,7 +295,7 @@ proptest! {
         world.fall_silent();
     }
 
-    /// Clients that behave, in whatever order they are heard, end up in one stable generation.
+    /// Well-behaved clients reach one stable generation, whatever the order of their requests.
     #[test]
     fn well_behaved_clients_settle(order in prop::collection::vec(0..CLIENTS, 0..60), id_first in any::<bool>()) {
         let mut world = World::new(Settings { initial_rebalance_delay_ms: 0, ..Settings::default() });

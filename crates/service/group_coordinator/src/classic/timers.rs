@@ -1,17 +1,17 @@
-//! What a classic group waits for.
+//! The timers of a classic group.
 
 use crate::ident::MemberId;
 
-/// The order is the order in which timers of one millisecond fire: a rebalance that is over is over, whoever expires with it.
+/// Timers that are due in the same millisecond fire in this order, so a rebalance ends before sessions expire.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Timer {
-    /// Members have had their time to join.
+    /// The join phase timed out.
     Join,
-    /// Members have had their time to sync.
+    /// The sync phase timed out.
     Sync,
-    /// The group has long been empty.
+    /// The retention time of the empty group has passed.
     Retire,
-    /// The member, full or pending, has been silent.
+    /// The session of a member or pending member timed out.
     Session(MemberId),
 }
 

@@ -1,4 +1,4 @@
-//! What classic consumers carry inside JoinGroup and SyncGroup: their subscription and their assignment.
+//! The subscriptions and assignments that classic consumers embed in JoinGroup and SyncGroup.
 //!
 //! Format (Kafka's ConsumerProtocolSubscription and ConsumerProtocolAssignment, versions 0 to 3), integers big-endian:
 //! `version: int16`, then of a subscription `topics: [string]`, `user_data: bytes`, from 1 on `owned: [{topic: string,
@@ -20,12 +20,12 @@ const RACK_FROM: i16 = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EmbeddedSubscription {
     pub topics: BTreeSet<Arc<str>>,
-    /// Of topics that exist.
+    /// Only partitions of existing topics.
     pub owned: Partitions,
     pub rack: Option<Arc<str>>,
 }
 
-/// None for what isn't of this format.
+/// Returns `None` if the bytes do not have this format.
 pub(super) fn read_subscription(metadata: &[u8], topics: &dyn Topics) -> Option<EmbeddedSubscription> {
     let mut from = Cursor(metadata);
     let version = from.int16()?;
@@ -42,7 +42,7 @@ pub(super) fn read_subscription(metadata: &[u8], topics: &dyn Topics) -> Option<
     Some(EmbeddedSubscription { topics: names, owned, rack })
 }
 
-/// The version in which a subscription is written; the assignment is answered in the same.
+/// The version of a subscription; the assignment is written in the same version.
 pub(super) fn version_of(metadata: &[u8]) -> i16 {
     Cursor(metadata).int16().unwrap_or(0)
 }
@@ -95,7 +95,7 @@ impl<'a> Cursor<'a> {
         self.take().map(i32::from_be_bytes)
     }
 
-    /// Of a list; what isn't there can't be read, so a lie is found out soon.
+    /// Reads the length of a list. A length that is too large is detected when the input runs out.
     fn count(&mut self) -> Option<i32> {
         self.int32().map(|count| count.max(0))
     }

@@ -1,5 +1,5 @@
-//! Members of the classic protocol in a consumer group: joins lead them towards their targets, syncs tell them what they have,
-//! heartbeats tell them to join again. Nobody leads and nobody assigns but the server.
+//! Members of a consumer group that use the classic protocol. Joins move them towards their targets, syncs return their
+//! assignments, and heartbeats ask them to rejoin. There is no leader; the server assigns.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ impl ConsumerGroup {
         let refused = |error| JoinRefused { error, member: request.member.clone() };
         let subscription = self.check_join(request, topics).map_err(refused)?;
         if request.member.is_none() && request.instance.is_none() && request.member_id_first {
-            // It isn't remembered: whoever comes with it is let in.
+            // The id is not stored: any client that joins with it is accepted.
             return Err(JoinRefused { error: GroupError::MemberIdRequired, member: Self::new_member_id(ids) });
         }
         let id = self.find_classic(request, ids).map_err(refused)?;
@@ -63,7 +63,8 @@ impl ConsumerGroup {
         {
             return Err(GroupError::InconsistentGroupProtocol);
         }
-        // One that has partitions to give up learns of it by this answer; the others join again for the newest target.
+        // A member that must release partitions learns that from this response; other members rejoin to get the latest
+        // target.
         if member.epoch < self.target_epoch && member.state != MemberState::Unrevoked {
             self.await_join(&id, now);
             return Err(GroupError::RebalanceInProgress);
@@ -109,7 +110,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// One outcome for each leaver, in order.
+    /// Returns one result per leaving member, in order.
     pub fn leave_classic(&mut self, leavers: &[Leaver], now: MonotonicMs) -> Vec<Left> {
         let leave = |leaver: &Leaver| Left {
             member: leaver.member.clone(),
@@ -185,7 +186,7 @@ impl ConsumerGroup {
     fn update_classic(&mut self, id: &MemberId, request: &JoinRequest, said: EmbeddedSubscription) -> bool {
         let known = self.members.get(id).map(|member| member.subscription.clone()).unwrap_or_default();
         let subscription = self.shared_subscription(known, Subscription { names: said.topics, regex: None });
-        // Copied: kept as it came, metadata would pin the whole request it was cut from.
+        // Copied, because a slice would keep the whole request buffer alive.
         let protocols = Protocols::new(&request.protocols).list().to_vec();
         self.timers.cancel(&Timer::Rebalance(id.clone()));
         self.change_member(id, |member| {
@@ -219,7 +220,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// It has been asked to join again, and has its time for that.
+    /// Starts the timer for a member that was asked to rejoin.
     fn await_join(&mut self, id: &MemberId, now: MonotonicMs) {
         let timer = Timer::Join(id.clone());
         if let Some(member) = self.members.get(id)

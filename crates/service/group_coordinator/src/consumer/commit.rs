@@ -1,4 +1,4 @@
-//! Which commits and fetches of offsets are a member's to make.
+//! Decides whether a member may commit and fetch offsets.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +9,11 @@ use crate::error::GroupError;
 use crate::ident::{Generation, MemberId};
 use crate::request::MemberClaim;
 
-/// Of which partitions offsets may be committed.
+/// The partitions for which offsets may be committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommitPermit {
     Any,
-    /// Of these; the others are refused so.
+    /// Only these partitions; the others are refused with this error.
     Only(BTreeSet<PartitionId>, GroupError),
 }
 
@@ -27,9 +27,9 @@ impl CommitPermit {
 }
 
 impl ConsumerGroup {
-    /// `knows_epochs`: whether the request is of a version made for consumer groups.
+    /// `knows_epochs`: whether the request version supports member epochs.
     pub fn check_commit(&self, claim: &MemberClaim, knows_epochs: bool) -> Result<CommitPermit, GroupError> {
-        // An administrator, or a client that manages its partitions itself: only while nobody is here.
+        // An administrator, or a client with manual assignment, may commit only while the group is empty.
         if claim.generation.is_none() && self.members.is_empty() {
             return Ok(CommitPermit::Any);
         }
@@ -44,8 +44,8 @@ impl ConsumerGroup {
         if claim.generation > member.epoch || claim.generation.is_none() {
             return Err(stale);
         }
-        // The member has moved on while the commit was on its way. What it has had since before is still its own to commit
-        // (KIP-1251).
+        // The member's epoch advanced while the commit was in flight. It may still commit partitions that it has held
+        // since the claimed epoch (KIP-1251).
         let held = member.assigned.iter().chain(&member.to_revoke);
         let since = held.filter(|(_, epoch)| **epoch <= claim.generation).map(|(partition, _)| *partition);
         Ok(CommitPermit::Only(since.collect(), stale))

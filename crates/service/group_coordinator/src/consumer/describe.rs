@@ -1,4 +1,4 @@
-//! A consumer group as those see it who look at it.
+//! Describes a consumer group for administrative requests.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat: joining, staying, changing one's mind, leaving.
+//! ConsumerGroupHeartbeat: joining, keeping the session alive, changing the subscription, and leaving.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use crate::classic::IdSource;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
 
-/// At most so many heartbeats a second of one group while it is on its way: the larger it is, the longer each waits.
+/// Maximum heartbeats per second for one group during a rebalance: the larger the group, the longer each member waits.
 const HASTY_HEARTBEATS_A_SECOND_MAX: u64 = 2_000;
 
-/// Options are what the member left out because it didn't change.
+/// A field is `None` if the member omitted it because it did not change.
 #[derive(Clone, Debug)]
 pub struct ConsumerHeartbeat {
     pub group: GroupId,
@@ -28,10 +28,10 @@ pub struct ConsumerHeartbeat {
     pub client_host: Arc<str>,
     pub rebalance_timeout_ms: Option<i32>,
     pub names: Option<BTreeSet<Arc<str>>>,
-    /// Empty: no expression any more.
+    /// An empty string removes the expression.
     pub regex: Option<Arc<str>>,
     pub assignor: Option<Arc<str>>,
-    /// What the member has.
+    /// The partitions that the member owns.
     pub owned: Option<Partitions>,
     /// Whether members make their ids themselves: from version 1 on (KIP-1082).
     pub makes_its_id: bool,
@@ -45,14 +45,14 @@ pub struct ConsumerHeartbeat {
 pub struct HeartbeatAnswer {
     pub member: MemberId,
     pub epoch: Generation,
-    /// When to ask again.
+    /// The time until the next heartbeat.
     pub interval_ms: u64,
-    /// What the member may use, where it has to be told.
+    /// The member's assignment, if it must be sent.
     pub assignment: Option<Partitions>,
 }
 
 impl ConsumerHeartbeat {
-    /// What can be judged without knowing the group.
+    /// Runs the checks that do not depend on the group.
     pub fn check(&self) -> Result<(), GroupError> {
         let invalid = |reason| Err(GroupError::InvalidRequest { reason });
         let is_empty = |text: Option<&str>| text.is_some_and(str::is_empty);
@@ -69,8 +69,8 @@ impl ConsumerHeartbeat {
             return invalid("RackId can't be empty.");
         }
         match self.epoch {
-            // Nor need it be said, or how long a rebalance may take: librdkafka leaves both out when it subscribes again right after
-            // it has left, and a refusal is the end of its consumer.
+            // The owned partitions and the rebalance timeout may be omitted: librdkafka omits both when it resubscribes
+            // right after leaving, and treats a refusal as fatal.
             Generation::JOINING if self.owned.as_ref().is_some_and(|owned| !owned.is_empty()) => {
                 return invalid("TopicPartitions must be empty when (re-)joining.");
             }
@@ -105,7 +105,7 @@ impl ConsumerHeartbeat {
         self.rebalance_timeout_ms.is_some() && (self.names.is_some() || self.regex.is_some()) && self.owned.is_some()
     }
 
-    /// Upper bound of what the member takes in memory by what is said here.
+    /// An upper bound on the memory that the member needs for this request.
     pub(crate) fn bytes(&self) -> usize {
         const NAME_BYTES: usize = 64;
         let names: usize = self.names.iter().flatten().map(|name| NAME_BYTES + name.len()).sum();
@@ -154,7 +154,7 @@ impl ConsumerGroup {
         self.timers.set(Timer::Session(id.clone()), now.plus(session_timeout_ms));
         let interval_ms = self.interval_ms(request, now);
         let member = self.members.get(&id).ok_or(GroupError::UnknownMemberId)?;
-        // A member that joins or that lost track is told everything.
+        // A member that joins or has lost its state is sent the full assignment.
         let is_told = request.epoch == Generation::JOINING
             || request.is_full()
             || !assigned_before.is_some_and(|before| before.keys().eq(member.assigned.keys()));
@@ -166,7 +166,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// The group goes on: epoch, target, and this member towards it.
+    /// Updates the group epoch and the target, and moves this member towards the target.
     pub(super) fn proceed(
         &mut self,
         id: &MemberId,
@@ -215,7 +215,7 @@ impl ConsumerGroup {
         if !is_known && self.members.len() >= self.settings.consumer.group_size_max {
             return Err(GroupError::GroupMaxSizeReached);
         }
-        // Who asks for no more than it has is never refused.
+        // A request that needs no additional memory is never refused.
         let growth = request.bytes().saturating_sub(self.members.get(&request.member).map_or(0, Member::bytes));
         if growth > 0 && self.members_bytes + growth > self.settings.group_bytes_max {
             return Err(GroupError::GroupTooLarge);
@@ -235,7 +235,7 @@ impl ConsumerGroup {
                 None => return Err(GroupError::UnknownMemberId),
                 Some(old) if joins && old != id => {
                     let member = self.members.get(old).ok_or(GroupError::UnknownMemberId)?;
-                    // One that speaks the classic protocol can't say that it is away; the newer one counts.
+                    // A classic member cannot announce a temporary leave, so the newer member replaces it.
                     if member.classic.is_none() && !member.is_away() {
                         info!(group = %self.id, %instance, owner = %old, member = %id, "instance id is not released");
                         return Err(GroupError::UnreleasedInstanceId);
@@ -262,7 +262,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Takes over what the member says of itself. Returns whether it wants other topics.
+    /// Updates the member from the request. Returns whether its subscription changed.
     fn update_member(&mut self, id: &MemberId, request: &ConsumerHeartbeat) -> bool {
         let known = self.members.get(id).map(|member| member.subscription.clone()).unwrap_or_default();
         let mut subscription = (*known).clone();
@@ -292,7 +292,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// The same subscription is kept once: most members of a group have one.
+    /// Equal subscriptions are stored once; most members of a group have the same one.
     pub(super) fn shared_subscription(&self, known: Arc<Subscription>, new: Subscription) -> Arc<Subscription> {
         if *known == new {
             return known;
@@ -301,7 +301,7 @@ impl ConsumerGroup {
         others.into_iter().find(|other| ***other == new).cloned().unwrap_or_else(|| Arc::new(new))
     }
 
-    /// Lets `change` happen to a member, with the books kept.
+    /// Applies `change` to a member and updates the group's counters.
     pub(super) fn change_member(&mut self, id: &MemberId, change: impl FnOnce(&mut Member) -> bool) -> bool {
         let Some(member) = self.members.get_mut(id) else { return false };
         self.members_bytes -= member.bytes();
@@ -310,8 +310,8 @@ impl ConsumerGroup {
         changed
     }
 
-    /// A member that has to wait for others, or others for it, is asked to come again sooner than in quiet times: that is what
-    /// a rebalance takes its time with. So it is for a while after each change, since one seldom comes alone.
+    /// The interval is shorter while members wait for each other, because it determines how long a rebalance takes. It
+    /// also stays short for a while after each change, since changes often come in bursts.
     fn interval_ms(&self, request: &ConsumerHeartbeat, now: MonotonicMs) -> u64 {
         let quiet_ms = request.heartbeat_interval_ms.unwrap_or(self.settings.consumer.heartbeat_interval_ms);
         let is_settled = match self.state() {
@@ -330,7 +330,7 @@ impl ConsumerGroup {
     }
 }
 
-/// Whom a heartbeat comes from.
+/// How the sender of a heartbeat relates to the group.
 enum Standing {
     Member(MemberId),
     /// A static member that was known by another id, or joins again with its own.

@@ -18,9 +18,9 @@ const REBALANCE_TIMEOUT_MS: u64 = 300_000;
 pub(super) enum MemberState {
     /// It has its target, or could have it at once.
     Stable,
-    /// It has been asked to give up partitions and may still use them.
+    /// The member was asked to release partitions and may still be using them.
     Unrevoked,
-    /// It waits for partitions that others have not given up.
+    /// The member waits for partitions that other members have not released.
     Unreleased,
 }
 
@@ -38,21 +38,21 @@ pub(super) struct Member {
     pub assignor: Option<Assignor>,
     pub subscription: Arc<Subscription>,
     pub epoch: Generation,
-    /// The one before: the answer that told it of `epoch` may have been lost.
+    /// The previous epoch, accepted because the response with `epoch` may have been lost.
     pub previous_epoch: Generation,
     pub state: MemberState,
     pub assigned: Held,
     pub to_revoke: Held,
     pub target: Arc<Partitions>,
-    /// Set for one that speaks the classic protocol.
+    /// Set if the member uses the classic protocol.
     pub classic: Option<ClassicSide>,
 }
 
-/// What only a member of the classic protocol has.
+/// State specific to a member of the classic protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ClassicSide {
     pub session_timeout_ms: i32,
-    /// As it named them when it joined; not empty.
+    /// As given in the join request; not empty.
     pub protocols: Vec<Protocol>,
 }
 
@@ -81,12 +81,12 @@ impl Member {
         self.state == MemberState::Stable && self.epoch == epoch
     }
 
-    /// It said that it will be back.
+    /// Whether this static member has left temporarily.
     pub fn is_away(&self) -> bool {
         self.epoch == Generation::AWAY
     }
 
-    /// All partitions that nobody else may be given.
+    /// All partitions that must not be assigned to another member.
     pub fn holds(&self) -> impl Iterator<Item = &PartitionId> {
         self.assigned.keys().chain(self.to_revoke.keys())
     }
@@ -102,7 +102,7 @@ impl Member {
         self.rebalance_timeout_ms = duration_ms(timeout_ms);
     }
 
-    /// Memory held, what depends on the assignment excepted.
+    /// Memory use, excluding the assignment.
     pub fn bytes(&self) -> usize {
         const MEMBER_BYTES: usize = 1024;
         MEMBER_BYTES
@@ -117,7 +117,7 @@ impl Member {
 }
 
 impl ClassicSide {
-    /// The protocol that stands for all of them: they carry the same subscription.
+    /// A representative protocol; all of them carry the same subscription.
     pub fn protocol(&self) -> Option<&Protocol> {
         self.protocols.first()
     }

@@ -1,5 +1,5 @@
-//! Whole groups that change their protocol while members are in: a classic group that a member of the new protocol joins, and a
-//! consumer group whose last member of the new protocol has gone (`group.consumer.migration.policy`).
+//! Converts groups that have members between protocols: a classic group that a member of the new protocol joins, and a
+//! consumer group whose last member of the new protocol has left (`group.consumer.migration.policy`).
 
 use std::sync::Arc;
 
@@ -21,8 +21,8 @@ pub(crate) fn can_upgrade(group: &Group, settings: &Settings) -> bool {
 }
 
 impl ConsumerGroup {
-    /// The group's members in a consumer group, each with what it was last assigned. None if a member's metadata can't be
-    /// read: such a group stays what it is.
+    /// Builds a consumer group from the members and their last assignments. Returns `None` if a member's metadata is
+    /// unreadable; the group then stays classic.
     pub(crate) fn from_classic(
         given: HandOver,
         settings: Arc<Settings>,
@@ -71,7 +71,7 @@ impl ConsumerGroup {
         Some(member)
     }
 
-    /// Whether only members of the classic protocol are left, and the group may follow them.
+    /// Whether only classic members remain and the migration policy allows a downgrade.
     pub(crate) fn should_downgrade(&self) -> bool {
         !self.members.is_empty()
             && self.members.values().all(|member| member.classic.is_some())
@@ -96,7 +96,7 @@ impl ConsumerGroup {
                 assignment: classic_encoding::write_assignment(version, &target, topics),
             })
         });
-        // Members are in the generation of their epoch, and are to find it so when they are told to join again.
+        // Members use their epoch as their generation, which must still be valid when they are asked to rejoin.
         let generation = self.members.values().map(|member| member.epoch).max().unwrap_or(self.epoch);
         HandOver { group: self.id.clone(), generation, members: members.collect() }
     }

@@ -1,4 +1,4 @@
-//! Leading one member towards its target: what it has to give up first, what it may have already.
+//! Moves one member towards its target: decides which partitions it must release first and which it may already have.
 
 use std::collections::btree_map::Entry;
 
@@ -11,8 +11,8 @@ use crate::assignment::Partitions;
 use crate::ident::{MemberId, MonotonicMs};
 
 impl ConsumerGroup {
-    /// `owned`: what the member says it has; none where it didn't say. `subscription_changed`: what it no longer wants is
-    /// taken back even if its target is still an older one.
+    /// `owned`: the partitions that the member reports, if any. `subscription_changed`: revoke unsubscribed partitions
+    /// even if the target is not yet updated.
     pub(super) fn reconcile(
         &mut self,
         id: &MemberId,
@@ -43,7 +43,7 @@ impl ConsumerGroup {
             }
             stays
         });
-        // What it was asked to give up before, and still has.
+        // Partitions that were revoked earlier and that the member still owns.
         if owns_any(owned, &member.to_revoke) {
             to_revoke.extend(member.to_revoke.iter().filter(|(partition, _)| is_owned(owned, partition)));
         }
@@ -65,7 +65,7 @@ impl ConsumerGroup {
         self.settle_member(id, state, assigned, Held::new(), now);
     }
 
-    /// Brings the books to the member's new state.
+    /// Stores the member's new state and updates partition holders and timers.
     fn settle_member(&mut self, id: &MemberId, state: MemberState, assigned: Held, to_revoke: Held, now: MonotonicMs) {
         let Some(member) = self.members.get_mut(id) else { return };
         for partition in member.holds() {
@@ -86,7 +86,7 @@ impl ConsumerGroup {
         if state != MemberState::Unrevoked {
             self.timers.cancel(&timer);
         } else if member.classic.is_none() {
-            // One that speaks the classic protocol is held to its join and its sync.
+            // A classic member is limited by its join and sync timers instead.
             self.timers.set(timer, now.plus(member.rebalance_timeout_ms));
         }
     }
@@ -96,7 +96,7 @@ fn is_owned(owned: Option<&Partitions>, partition: &PartitionId) -> bool {
     owned.is_none_or(|owned| owned.contains(partition))
 }
 
-/// Who doesn't say what it has may have all of it.
+/// A member that does not report its partitions is assumed to own all of them.
 fn owns_any(owned: Option<&Partitions>, partitions: &Held) -> bool {
     partitions.keys().any(|partition| is_owned(owned, partition))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::assignment::{InvalidRegex, TopicRegex, Topics};
 use crate::ident::MonotonicMs;
 
-/// The shortest time between two looks at all topics: many topics made one after the other are seen together.
+/// The minimum time between two scans of all topics, so that topics created in quick succession are handled together.
 const REFRESH_INTERVAL_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl Regexes {
         self.by_text.get(text).map(|resolved| &resolved.names)
     }
 
-    /// Knows the expression from now on.
+    /// Registers the expression.
     pub fn add(&mut self, text: &Arc<str>, topics: &dyn Topics) -> Result<(), InvalidRegex> {
         if !self.by_text.contains_key(text) {
             let regex = TopicRegex::new(text)?;
@@ -37,14 +37,14 @@ impl Regexes {
         Ok(())
     }
 
-    /// Whether topics have come or gone that haven't been looked at yet, and may be by now.
+    /// Whether topics changed since the last scan and the refresh interval has passed.
     pub fn are_due(&self, topics: &dyn Topics, now: MonotonicMs) -> bool {
         !self.by_text.is_empty()
             && self.version != topics.version()
             && self.refreshed_at.is_none_or(|at| at.plus(REFRESH_INTERVAL_MS) <= now)
     }
 
-    /// Looks at all topics again, for the expressions that are still in use.
+    /// Matches all topics again against the expressions that are still in use.
     pub fn refresh(&mut self, is_used: impl Fn(&str) -> bool, topics: &dyn Topics, now: MonotonicMs) {
         self.by_text.retain(|text, _| is_used(text));
         for resolved in self.by_text.values_mut() {

@@ -1,4 +1,4 @@
-//! What the group wants of the topics, and the target assignment made from it.
+//! The subscribed topics of a group, and the target assignment computed from them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::assignment::{AssignedMember, KnownTopic, Subscription, Topics};
 use crate::ident::{InstanceId, MonotonicMs};
 
 impl ConsumerGroup {
-    /// Sees what has become of the topics. Whatever changes for anybody begins an epoch.
+    /// Checks for topic changes. A change that affects any member starts a new epoch.
     pub(super) fn look_at_topics(&mut self, topics: &dyn Topics, now: MonotonicMs) {
         let mut is_stale = self.topics_version != Some(topics.version());
         if self.regexes.are_due(topics, now) {
@@ -32,10 +32,10 @@ impl ConsumerGroup {
         }
     }
 
-    /// Makes the target assignment of the group's epoch, unless the last one is too young.
+    /// Computes the target assignment for the group epoch, unless the last one is too recent.
     pub(super) fn maybe_make_target(&mut self, now: MonotonicMs) {
         let is_due = |at: MonotonicMs| at.plus(self.settings.consumer.assignment_interval_ms) <= now;
-        // Who is alone waits for nobody.
+        // A group with one member does not wait.
         if self.epoch <= self.target_epoch || !(self.members.len() == 1 || self.target_made_at.is_none_or(is_due)) {
             return;
         }

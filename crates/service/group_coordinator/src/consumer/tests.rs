@@ -1,4 +1,4 @@
-//! Random events against the invariants, and clients that behave against what they may expect.
+//! Checks the invariants under random events, and the guarantees for well-behaved clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ struct Client {
     /// The topics that it named when it joined, if it speaks the classic protocol.
     joined_for: BTreeSet<&'static str>,
     is_in: bool,
-    /// It has been told to give these up and has not said that it did.
+    /// Revoked partitions whose release the client has not reported yet.
     gives_up: Partitions,
 }
 
@@ -129,7 +129,7 @@ impl World {
                 let id = TopicId::from_bytes([index as u8; 16]);
                 match self.topics.find(TOPICS[index]) {
                     Some(_) if partitions == 0 => self.topics.remove(TOPICS[index]),
-                    // A topic that comes again is another one.
+                    // A recreated topic has a new id.
                     Some(known) if partitions > known.partitions => {
                         self.topics.put(TOPICS[index], KnownTopic { partitions, ..known });
                     }
@@ -212,19 +212,19 @@ impl World {
         } else {
             let epoch = if away && client < STATIC_CLIENTS { Generation::AWAY } else { Generation::LEAVING };
             let request = ConsumerHeartbeat { epoch, ..self.request(client) };
-            // It may not be in.
+            // The client may not be a member.
             let _ = self.group.heartbeat(&request, &self.topics, &mut self.ids, self.now);
         }
         let state = &mut self.clients[client];
         *state = Client { topics: state.topics.clone(), regex: state.regex, ..Client::default() };
     }
 
-    /// A classic client heartbeats, and joins and syncs if it is told to.
+    /// A classic client heartbeats, and joins and syncs when asked to.
     fn classic_turn(&mut self, client: usize) {
         let state = self.clients[client].clone();
         let claim =
             MemberClaim { member: MemberId::new(&state.member), instance: None, generation: Generation(state.epoch) };
-        // Who wants other topics joins again.
+        // A client whose subscription changed joins again.
         let is_told = state.is_in && state.joined_for == state.topics;
         if is_told && self.group.heartbeat_classic(&claim, &self.topics, self.now).is_ok() {
             return;
@@ -300,7 +300,7 @@ impl World {
         }
     }
 
-    /// Every client turns up again and again, and does as it is told.
+    /// Every client heartbeats repeatedly and follows the responses.
     fn settle(&mut self) {
         for _ in 0..24 {
             self.now = self.now.plus(3_000);

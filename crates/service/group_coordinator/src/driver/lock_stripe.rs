@@ -1,4 +1,4 @@
-//! The groups that share a lock: their deadlines, the requests that wait in them, what they take of the limits.
+//! The groups that share a lock, with their deadlines, waiting requests and resource use.
 //!
 //! Invariants: `due` holds exactly each group's next deadline; a waiter is here until its one answer is sent; `held` counts
 //! all groups here with the bytes they had after their last event.
@@ -57,7 +57,7 @@ impl Shard {
         self.due.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Makes the group if it isn't there.
+    /// Creates the group if it does not exist.
     pub fn open(&mut self, id: &GroupId, kind: GroupKind, now: MonotonicMs) -> Result<(), GroupError> {
         if self.groups.contains_key(id) {
             return Ok(());
@@ -73,8 +73,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Where all places are taken, a group that nobody is in gives way. Only this shard's are looked at: another's lock
-    /// can't be waited for while holding this one.
+    /// Evicts an empty group when the group limit is reached. Only this shard is searched, because another shard's lock
+    /// must not be taken while this one is held.
     fn make_room(&mut self) -> Result<(), GroupError> {
         if self.held.groups.load(Ordering::Relaxed) < self.settings.groups_max {
             return Ok(());
@@ -91,7 +91,7 @@ impl Shard {
         }
     }
 
-    /// Lets one event happen to a group. `None` if the group isn't here.
+    /// Applies one event to a group. `None` if the group is unknown.
     pub fn event<T>(
         &mut self,
         id: &GroupId,
@@ -140,7 +140,7 @@ impl Shard {
         }
     }
 
-    /// After every event: answers go out, and the books are brought up to date.
+    /// Runs after every event: sends responses and updates deadlines and counters.
     fn settle(&mut self, id: &GroupId, effects: Vec<Effect>) {
         for effect in effects {
             self.answer(effect);
@@ -158,7 +158,7 @@ impl Shard {
             }
             entry.deadline = deadline;
         }
-        // Added before taken away: the sum is never too small, so it can't fall below nothing.
+        // Add before subtracting, so that the sum cannot underflow.
         self.held.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.held.bytes.fetch_sub(entry.bytes, Ordering::Relaxed);
         entry.bytes = bytes;
@@ -169,7 +169,7 @@ impl Shard {
     }
 
     fn answer(&mut self, effect: Effect) {
-        // A receiver that is gone is a connection that is gone: nobody is left to tell.
+        // A dropped receiver means that the connection is closed, so the response is discarded.
         match effect {
             Effect::AnswerJoin { waiter, answer } => {
                 if let Some(Waiter::Join(sender)) = self.waiters.remove(&waiter) {

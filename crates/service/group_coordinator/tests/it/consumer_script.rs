@@ -1,6 +1,7 @@
 //! Runs the scripts in `tests/consumer_scripts`, of groups of the new protocol, at a simulated time.
 //!
-//! A name stands for one client, and is its member id until `restart NAME ID`. It remembers its epoch and what it was told it has.
+//! A name identifies one client, and is its member id until `restart NAME ID`. The client remembers its epoch and its
+//! assignment.
 //!
 //! ```text
 //! settings key=value …

@@ -151,10 +151,10 @@ async fn a_connection_that_goes_while_a_join_waits_leaves_nothing_behind() {
     let joined = coordinator.join(again.clone()).await.unwrap();
     assert_eq!(joined.members.len(), 2);
     coordinator.sync(sync_request("g", &joined, &[])).await.unwrap();
-    // The one that went never syncs nor heartbeats.
+    // The disconnected member never syncs or heartbeats.
     for _ in 0..3 {
         tokio::time::sleep(Duration::from_millis(4_000)).await;
-        // The rebalance that its silence causes is told here; this test looks at the end only.
+        // This reports the rebalance caused by the session timeout; the test checks only the final state.
         let _ = coordinator.heartbeat(&group("g"), &claim(&joined));
     }
     let joined = coordinator.join(again).await.unwrap();
@@ -251,7 +251,7 @@ async fn groups_are_limited_and_empty_ones_give_way() {
         coordinator.leave(&group(name), &[Leaver { member: joined.member.clone(), instance: None }]).unwrap();
     }
     assert_eq!(coordinator.list().unwrap().len(), 40);
-    // Only an empty group that lies with the new one gives way, and where a group lies is chance.
+    // Only an empty group in the same shard is evicted, and the shard of a group is random.
     let mut taken = 0;
     for number in 0..100 {
         match coordinator.join(join_request(&format!("more-{number}"))).await {
@@ -273,7 +273,7 @@ async fn bytes_over_all_groups_are_limited() {
     let first = coordinator.join(large("a")).await.unwrap();
     coordinator.join(large("b")).await.unwrap();
     assert_eq!(coordinator.join(large("c")).await.unwrap_err().error, GroupError::CoordinatorNotAvailable);
-    // Who is in may come back.
+    // An existing member may rejoin.
     let again = JoinRequest { member: first.member.clone(), ..large("a") };
     assert_eq!(coordinator.join(again).await.unwrap().member, first.member);
     coordinator.leave(&group("a"), &[Leaver { member: first.member, instance: None }]).unwrap();
@@ -330,7 +330,7 @@ fn heartbeat(name: &str, member: &str, epoch: i32) -> ConsumerHeartbeat {
     }
 }
 
-/// A classic consumer's, as `embedded.rs` draws it: topic `t`, nothing owned.
+/// A classic consumer's subscription in the format of `embedded.rs`: topic `t`, no owned partitions.
 const SUBSCRIPTION: &[u8] = b"\0\x01\0\0\0\x01\0\x01t\xff\xff\xff\xff\0\0\0\0";
 
 fn consumer_join_request(name: &str) -> JoinRequest {
@@ -367,7 +367,7 @@ async fn a_group_changes_to_the_new_protocol_and_back_with_members_in_it() {
     assert_eq!(described.members.iter().filter(|member| member.speaks_classic).count(), 2);
     assert_eq!(coordinator.describe(&group("g")), Ok(None));
 
-    // The member of the old protocol is told to join, and gets its part by a sync that nobody leads.
+    // The classic member is asked to rejoin, and gets its assignment from a sync without a leader.
     let beat = coordinator.heartbeat(&group("g"), &claim(&classic));
     assert_eq!(beat, Err(GroupError::RebalanceInProgress));
     let rejoin = JoinRequest { member: classic.member.clone(), ..consumer_join_request("g") };

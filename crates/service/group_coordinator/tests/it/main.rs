@@ -1,6 +1,6 @@
 //! The rules as scripts against the pure core, and the driver under a paused clock.
 
-// In a test a panic is the answer.
+// A panic is the right way for a test to fail.
 #![allow(clippy::unwrap_used)]
 
 mod consumer_script;

@@ -130,7 +130,7 @@ impl Stage {
         Vec::new()
     }
 
-    /// The client as it is for this event: what is said of `id` and `generation` is forgotten afterwards.
+    /// The client for this event. Overrides of `id` and `generation` apply only to this event.
     fn client(&mut self, name: &str, words: &[&str]) -> Client {
         let client = self.clients.entry(name.to_owned()).or_insert_with(|| Client {
             id: MemberId::none(),

@@ -53,7 +53,7 @@ impl Roster {
         self.free += slots;
     }
 
-    /// Returns what it held.
+    /// Removes a consumer and returns its items.
     pub fn remove(&mut self, id: ConsumerId) -> BTreeSet<ItemId> {
         let Some(seat) = self.seats.remove(&id) else { return BTreeSet::new() };
         self.turn.retain(|other| *other != id);

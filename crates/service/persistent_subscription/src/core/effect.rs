@@ -1,53 +1,54 @@
-//! What goes into the core beside numbers, and what comes out of it.
+//! Input and output types of the core.
 
 use thiserror::Error;
 
 use super::ident::{ConsumerId, ItemId, Lane};
 
-/// What a consumer says of an item that it holds.
+/// A consumer's acknowledgement of an item that it holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Done.
     Accept,
-    /// Deliver it again, to whom it may concern.
+    /// Deliver it again, to any eligible consumer.
     Retry,
-    /// Put it aside.
+    /// Move it to the parked items.
     Park,
-    /// Not done, and never to be.
+    /// Finish it without processing.
     Skip,
-    /// Still at it: the time to hold it begins anew.
+    /// Processing continues: restart the timeout.
     Renew,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ParkCause {
-    /// A consumer said so.
+    /// A consumer requested it.
     Asked,
-    /// It was delivered as often as it may be.
+    /// The retry limit was reached.
     DeliveredTooOften,
 }
 
-/// What is to be done.
+/// An action for the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// `retry`: 0 at the first delivery.
     Deliver { consumer: ConsumerId, item: ItemId, retry: u32 },
-    /// A consumer that stays no longer holds it, whatever the cause. What it says of it from now on doesn't count.
+    /// A connected consumer no longer holds the item. Its later acknowledgements of the item are ignored.
     Withdraw { consumer: ConsumerId, item: ItemId },
-    /// To be put aside durably, then [`parked`](super::Group::parked).
+    /// Park the item durably, then call [`parked`](super::Group::parked).
     Park { item: ItemId, cause: ParkCause },
-    /// Nobody will ask for it any more.
+    /// The item is no longer needed.
     Finish { item: ItemId },
-    /// To be kept: everything below is finished. Then [`kept`](super::Group::kept); until then there is no other for the lane.
+    /// Store the checkpoint, then call [`kept`](super::Group::kept). Until then no other checkpoint is requested for
+    /// the lane.
     Keep { lane: Lane, checkpoint: u64 },
 }
 
 /// Which buffer bounds reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// What has been there before is read.
+    /// Existing events are being read.
     History,
-    /// All that there was has been offered.
+    /// All existing events have been offered.
     Live,
 }
 
@@ -61,12 +62,12 @@ pub enum AttachRefused {
     NoSlots,
 }
 
-/// The consumer doesn't hold the item: it settled it before, or its time was over.
+/// The consumer does not hold the item: it was already settled or timed out.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 #[error("the consumer does not hold this item")]
 pub struct NotHeld;
 
-/// Counts for people.
+/// Statistics for monitoring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Waiting for their first delivery.
@@ -75,8 +76,8 @@ pub struct Figures {
     pub retrying: usize,
     pub held: usize,
     pub parking: usize,
-    /// Below is finished.
+    /// All items below this are finished.
     pub floor: u64,
-    /// As last kept.
+    /// The last stored checkpoint.
     pub checkpoint: u64,
 }

@@ -1,14 +1,15 @@
-//! Names and numbers of the core.
+//! Identifier types of the core.
 
 use std::fmt;
 
 pub use daybook_delivery::MonotonicMs;
 
-/// Names a consumer; never given to a second one while the group lives.
+/// Identifies a consumer. Never reused while the group exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConsumerId(pub u64);
 
-/// Where an item's number comes from. The order is the order of delivery: what is replayed goes before what is new.
+/// The sequence that an item's number belongs to. The variants are in delivery order: replayed items come before new
+/// ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
     /// Items that were parked and are to be tried again, by their number among the parked.
@@ -17,7 +18,7 @@ pub enum Lane {
     Main,
 }
 
-/// One item. In its lane, numbers ascend; they need not follow each other.
+/// Identifies an item. Numbers ascend within a lane and may have gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ItemId {
     pub lane: Lane,

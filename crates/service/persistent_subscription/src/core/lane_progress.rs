@@ -1,4 +1,4 @@
-//! The books of one lane: what is open in it, an item a run, and which of its progress is safe.
+//! The delivery state of one lane: its open items, one per run, and its stored checkpoint.
 
 use daybook_delivery::{Ledger as Open, Run};
 
@@ -12,7 +12,7 @@ pub(super) struct Ledger {
     keep: Keep,
 }
 
-/// What of this lane's progress is safe.
+/// The checkpoint state of a lane.
 #[derive(Debug)]
 struct Keep {
     kept: u64,
@@ -44,7 +44,7 @@ impl Ledger {
         self.open.is_idle()
     }
 
-    /// Opens a number. Those between the last one and this one never were there. `false`: it had its turn.
+    /// Opens a number and skips those between the last one and this one. Returns `false` if it can no longer be opened.
     pub fn open(&mut self, number: u64, affinity: Option<u64>) -> bool {
         self.open.open(number, affinity)
     }

@@ -29,7 +29,7 @@ impl Pins {
         Self { buckets: vec![Bucket::default(); BUCKETS], owned: BTreeMap::new() }
     }
 
-    /// The new consumer takes over what the others have above their share: idle buckets first.
+    /// The new consumer takes the buckets that others own beyond an even share, idle buckets first.
     pub fn add(&mut self, id: ConsumerId) {
         self.owned.insert(id, 0);
         let assigned: usize = self.owned.values().sum();
@@ -61,7 +61,8 @@ impl Pins {
         }
     }
 
-    /// Who is to get the next item of this affinity; `None` while an earlier owner holds some, or nobody is here.
+    /// The consumer for the next item of this affinity. `None` while a previous owner holds such items, or if there is
+    /// no consumer.
     pub fn owner_of(&mut self, affinity: u64) -> Option<ConsumerId> {
         let at = bucket_of(affinity);
         let owner = match self.buckets[at].owner {

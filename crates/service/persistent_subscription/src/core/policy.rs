@@ -1,6 +1,6 @@
-//! What a group is told to do, and how much it may hold.
+//! The delivery settings and limits of a group.
 
-/// Who gets the next item.
+/// How the consumer for the next item is chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Strategy {
     /// All in turn.
@@ -8,8 +8,8 @@ pub enum Strategy {
     RoundRobin,
     /// One until it is full, then the next.
     DispatchToSingle,
-    /// Items of one affinity go to one consumer at a time, in order, as long as it stays. An item whose consumer is full waits
-    /// and lets others pass.
+    /// Items of one affinity go in order to one consumer, as long as it is connected. An item whose consumer is full
+    /// does not block other items.
     Pinned,
 }
 
@@ -17,25 +17,25 @@ pub enum Strategy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     pub strategy: Strategy,
-    /// How long a consumer may hold an item (KIP-932's acquisition lock). `None`: for ever.
+    /// How long a consumer may hold an item (KIP-932's acquisition lock). `None` means no limit.
     pub hold_ms: Option<u64>,
     /// How often an item is delivered again before it is parked: one less than KIP-932's delivery count limit.
     pub retries_max: u32,
-    /// Whether an item that was delivered too often is parked when its consumer leaves, too. KIP-932 says so; KurrentDB
-    /// doesn't: a consumer that is stopped and started often would park what it never looked at.
+    /// Whether an item at the retry limit is also parked when its consumer leaves. KIP-932 does this; KurrentDB does
+    /// not, because a consumer that restarts often would park items that it never processed.
     pub departure_may_park: bool,
-    /// The most items that wait while new ones are delivered as they come.
+    /// Maximum buffered items while the group is live.
     pub live_buffer_max: usize,
-    /// The most items that wait while the group reads what has been there before.
+    /// Maximum buffered items while the group reads existing events.
     pub history_buffer_max: usize,
-    /// Reading of history goes on once so many find room. At most `history_buffer_max`.
+    /// Reading of history resumes when there is room for this many items. At most `history_buffer_max`.
     pub read_batch: usize,
-    /// The most items that all consumers together hold.
+    /// Maximum items held by all consumers together.
     pub in_flight_max: usize,
     pub consumers_max: usize,
-    /// No checkpoint by time alone is kept for less progress than this.
+    /// The minimum progress for a time-based checkpoint.
     pub checkpoint_count_min: u64,
-    /// A checkpoint is kept at once for so much progress.
+    /// The progress that triggers a checkpoint immediately.
     pub checkpoint_count_max: u64,
     /// Time between two checkpoints. `None`: never by time.
     pub checkpoint_after_ms: Option<u64>,

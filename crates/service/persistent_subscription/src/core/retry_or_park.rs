@@ -20,7 +20,7 @@ impl Group {
         self.effects.push(Effect::Park { item, cause });
     }
 
-    /// It is put aside durably.
+    /// Reports that the item is durably parked.
     pub fn parked(&mut self, item: ItemId, now: MonotonicMs) -> Vec<Effect> {
         if self.ledger(item.lane).get(item.number).is_some_and(|found| found.place == Place::Parking) {
             self.parking -= 1;

@@ -1,7 +1,7 @@
-//! The two ends of a consumer: what the subscription's task hands out, what its consumer takes.
+//! The two ends of a consumer: the outbox that the subscription's task fills, and the handle that reads it.
 //!
-//! An outbox holds what the consumer hasn't taken yet, so what is withdrawn before it was taken is never seen. It is bounded by
-//! the consumer's slots: nothing is in it that the consumer doesn't hold.
+//! An outbox holds the items that the consumer has not received yet, so an item withdrawn before then is never seen. It
+//! contains only items that the consumer holds, and is therefore bounded by its slots.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use crate::error::Ended;
 pub struct Item {
     /// `None`: a link whose event is gone.
     pub event: Option<Recorded>,
-    /// The link that led to the event, if one was followed; a parked event, replayed, comes by its link.
+    /// The link that was resolved to the event, if any. A replayed event always has one.
     pub link: Option<Recorded>,
 }
 
 impl Item {
-    /// What the subscription read, link or not; a consumer settles by its id.
+    /// The event or link that the subscription read. A consumer acknowledges by its id.
     pub fn original(&self) -> Option<&Recorded> {
         self.link.as_ref().or(self.event.as_ref())
     }
@@ -47,17 +47,17 @@ pub struct Delivery {
     pub retry: u32,
 }
 
-/// What is to become of an event that isn't acknowledged.
+/// The action for a negatively acknowledged event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nack {
     Retry,
     Park,
     Skip,
-    /// This consumer takes no more; what it holds goes to others.
+    /// Stop this consumer and deliver its items to others.
     Stop,
 }
 
-/// A member of a group. Dropping it gives back what it holds.
+/// A member of a group. Dropping it releases its items.
 #[derive(Debug)]
 pub struct Consumer {
     pub(super) id: ConsumerId,
@@ -67,7 +67,7 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    /// Of the subscription that it joined. A change drops all consumers.
+    /// The definition of the joined subscription. A change drops all consumers.
     pub fn definition(&self) -> &Definition {
         &self.definition
     }
@@ -82,12 +82,12 @@ impl Consumer {
         }
     }
 
-    /// Whether it still holds the event: it hasn't settled it, and its time isn't over.
+    /// Whether the consumer still holds the event: it is neither settled nor timed out.
     pub fn holds(&self, id: ItemId) -> bool {
         self.outbox.state.lock().held.contains_key(&id)
     }
 
-    /// Done. What it doesn't hold is ignored.
+    /// Acknowledges items. Items that the consumer does not hold are ignored.
     pub async fn ack(&self, items: Vec<ItemId>) -> Result<(), Ended> {
         self.settle(items, Verdict::Accept, String::new()).await
     }
@@ -104,7 +104,7 @@ impl Consumer {
         self.settle(items, verdict, reason.to_owned()).await
     }
 
-    /// Still at it: the time to hold them begins anew.
+    /// Restarts the timeout of the items.
     pub async fn renew(&self, items: Vec<ItemId>) -> Result<(), Ended> {
         self.settle(items, Verdict::Renew, String::new()).await
     }
@@ -133,13 +133,13 @@ pub(super) struct Outbox {
 #[derive(Debug, Default)]
 struct State {
     waiting: VecDeque<Delivery>,
-    /// And whether the consumer has taken it.
+    /// The held items, and whether the consumer has received each.
     held: HashMap<ItemId, bool>,
     ended: Option<Ended>,
 }
 
 impl Outbox {
-    /// `departures` is told when the consumer is gone.
+    /// `departures` is notified when the consumer is dropped.
     pub fn new(departures: Arc<Notify>) -> Self {
         Self { state: Mutex::default(), arrived: Notify::new(), departed: AtomicBool::new(false), departures }
     }

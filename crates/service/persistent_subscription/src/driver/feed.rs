@@ -7,10 +7,10 @@ use daybook_types::{Position, StreamVersion};
 
 use crate::definition::{Invalid, Looking, Source, is_parked_of_all};
 
-/// Events that a filtered source looks at between two reports of how far it has come.
+/// Events that a filtered source scans between two progress reports.
 const CHECKPOINT_INTERVAL: usize = 1000;
 
-/// A source made ready to be followed, again and again.
+/// A prepared source that can be subscribed to repeatedly.
 #[derive(Debug)]
 pub(super) struct Feed {
     target: Target,

@@ -1,4 +1,4 @@
-//! The stream of what a group has parked: one link an event, and where it begins.
+//! The parked stream of a group, which has one link per parked event.
 //!
 //! Versions of that stream are the numbers of replayed items.
 
@@ -20,7 +20,7 @@ use super::resolve_links::{LINK_TYPE, follow, link_to};
 
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// Of a consumer's reason, more is cut off.
+/// A consumer's reason is truncated to this length.
 const REASON_BYTES_MAX: usize = 4096;
 const METADATA_TYPE: &str = "$metadata";
 
@@ -36,7 +36,7 @@ impl Parked {
         Self { store, stream }
     }
 
-    /// Versions of the first that is still there and of the next one.
+    /// The first existing version and the next version.
     pub async fn range(&self) -> Result<(u64, u64), ReadError> {
         match self.store.stream_info(&self.stream).await {
             Ok(info) if matches!(info.state, StreamState::At(_)) => Ok((info.first_version.0, info.next_version.0)),
@@ -48,7 +48,7 @@ impl Parked {
         }
     }
 
-    /// Returns once it is durable, however long that takes. `false`: it never will be, the store is closed.
+    /// Parks an item and waits, without a time limit, until that is durable. Returns `false` if the store is closed.
     pub async fn park(&self, item: Arc<Item>, number: u64, reason: String) -> bool {
         let Some(original) = item.event.as_ref().or(item.link.as_ref()) else { return true };
         let event = NewEvent {
@@ -61,7 +61,7 @@ impl Parked {
         self.insist(&self.stream, event).await
     }
 
-    /// Forgets those below `version`, once that is durable.
+    /// Durably deletes the parked events below `version`.
     pub async fn cut(&self, version: u64) -> bool {
         if let Ok(info) = self.store.stream_info(&self.stream).await
             && info.settings.truncate_before.is_some_and(|before| before.0 >= version)
@@ -78,7 +78,7 @@ impl Parked {
         self.insist(&self.stream.metadata(), event).await
     }
 
-    /// Some of the parked from `version`, and the version after them. `None`: its event is gone.
+    /// Reads parked events from `version`, and returns the next version. An item is `None` if its event was deleted.
     pub async fn read(&self, version: u64, max: usize) -> Result<(Vec<(u64, Option<Item>)>, u64), ReadError> {
         let at = StreamFrom::Version(StreamVersion(version));
         let page = match self.store.read_stream(&self.stream, at, Direction::Forwards, max).await {
@@ -98,7 +98,7 @@ impl Parked {
         Ok((items, next))
     }
 
-    /// What is refused for now is tried again: nothing else could be done with an event that can't be parked.
+    /// Retries after temporary refusals, because an event that must be parked cannot be handled in any other way.
     async fn insist(&self, stream: &StreamName, event: NewEvent) -> bool {
         let mut pause = RETRY_MIN;
         loop {

@@ -1,4 +1,4 @@
-//! From links to the events that they name, and from events to the affinity that pins them.
+//! Resolves links to events, and computes the affinity of an event.
 
 use bytes::Bytes;
 use daybook_event_store::{AllFrom, Direction, EventStore, Filter, ReadError, Recorded, StreamFrom, StreamName};
@@ -15,7 +15,7 @@ pub(super) fn is_link(event: &Recorded) -> bool {
     event.event_type == LINK_TYPE
 }
 
-/// Data of a link to an event. One of no stream is named by its position.
+/// The data of a link to an event. An event without a stream is identified by its position.
 pub(super) fn link_to(event: &Recorded) -> Bytes {
     match (&event.stream, event.version) {
         (Some(stream), Some(version)) => format!("{version}@{stream}"),
@@ -24,7 +24,7 @@ pub(super) fn link_to(event: &Recorded) -> Bytes {
     .into()
 }
 
-/// The link with its event; without one if that is gone, or if what the link says makes no sense.
+/// Resolves a link. The item has no event if the target was deleted or the link is malformed.
 pub(super) async fn follow(store: &EventStore, link: Recorded) -> Result<Item, ReadError> {
     let event = match target(&link) {
         None => None,
@@ -56,7 +56,7 @@ fn target(link: &Recorded) -> Option<(u64, Option<StreamName>)> {
 pub(super) fn affinity(strategy: ConsumerStrategy, item: &Item) -> Option<u64> {
     let event = item.event.as_ref().or(item.link.as_ref())?;
     let by_stream = || {
-        // A link whose event is gone belongs where its event did.
+        // A link to a deleted event has the affinity of the event's stream.
         let target = Some(event).filter(|event| is_link(event)).and_then(target);
         let stream = target.and_then(|(_, stream)| stream).or_else(|| event.stream.clone());
         stream.map(|stream| xxh3_64(stream.as_str().as_bytes()))

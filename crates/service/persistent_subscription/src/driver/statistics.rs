@@ -8,10 +8,10 @@ use tokio::time::Instant;
 use crate::core::ItemId;
 use crate::info::Rate;
 
-/// As many as KurrentDB looks back on.
+/// The number of samples, as in KurrentDB.
 const WINDOW: usize = 1000;
 
-/// Counts deliveries between two looks.
+/// Counts deliveries between two samples.
 #[derive(Debug)]
 pub(super) struct Counter {
     total: u64,
@@ -28,7 +28,7 @@ impl Counter {
         self.total += 1;
     }
 
-    /// Begins a new span.
+    /// Returns the rate and starts a new interval.
     pub fn look(&mut self, now: Instant) -> Rate {
         let recent = self.total - self.seen;
         let span = now.duration_since(self.looked);
@@ -59,7 +59,7 @@ impl Stopwatch {
         }
     }
 
-    /// KurrentDB's figures of the last ones, in milliseconds; none without any.
+    /// KurrentDB's statistics of the latest samples, in milliseconds; empty if there are none.
     pub fn figures(&self) -> Vec<(&'static str, u64)> {
         let mut sorted: Vec<u64> = self.last.iter().map(|time| time.as_millis() as u64).collect();
         sorted.sort_unstable();

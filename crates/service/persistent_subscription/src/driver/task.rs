@@ -1,7 +1,7 @@
 //! The task of one subscription: it owns the group, its consumers' outboxes and the feed, and does one thing at a time.
 //!
-//! What takes time (parking, keeping checkpoints, following links, reading what was parked) runs as jobs beside it; their
-//! results come back into the loop. While a link is followed nothing else is taken in, so that order is kept.
+//! Slow operations (parking, storing checkpoints, resolving links, reading parked events) run as concurrent jobs whose
+//! results return to the loop. No further event is read while a link is resolved, to preserve the order.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -31,9 +31,9 @@ use work::Done;
 
 /// Requests that wait for a subscription's task.
 pub(super) const REQUESTS_MAX: usize = 256;
-/// Reading stops while the items that are about take so much memory.
+/// Reading pauses while open items use this much memory.
 const ITEMS_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Before a source that failed is read again; twice as long after each further failure.
+/// The delay before a failed source is read again. It doubles after each further failure.
 const SOURCE_PAUSE_MIN: Duration = Duration::from_secs(1);
 const SOURCE_PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -50,24 +50,24 @@ pub(super) enum Request {
         verdict: Verdict,
         reason: String,
     },
-    /// Puts this consumer out.
+    /// Removes this consumer.
     Stop {
         consumer: ConsumerId,
     },
     Info {
         answer: oneshot::Sender<Info>,
     },
-    /// Deliver what was parked, at most so many.
+    /// Replay parked events, up to a limit.
     Replay {
         limit: Option<u64>,
         answer: oneshot::Sender<Result<(), ManageError>>,
     },
-    /// Forget what was parked, at most so many.
+    /// Delete parked events, up to a limit.
     Truncate {
         limit: Option<u64>,
         answer: oneshot::Sender<Result<(), ManageError>>,
     },
-    /// Ends the task; the answer is what is to be kept.
+    /// Ends the task and returns the progress to store.
     Close {
         why: Ended,
         answer: oneshot::Sender<Progress>,
@@ -95,7 +95,7 @@ pub(super) struct Task {
     /// For consumers; weak, so that the task ends with the last handle.
     requests: mpsc::WeakSender<Request>,
     parked: Parked,
-    /// A consumer's reasons, until what it rejected is being parked.
+    /// The reason that a consumer gave, held until parking of its items starts.
     reason: String,
     /// Version at which the present replay ends.
     replay_end: u64,
@@ -175,7 +175,7 @@ impl Task {
 
     fn on_request(&mut self, request: Request) {
         match request {
-            // Who asked may be gone: nobody is left to tell.
+            // The result is discarded if the caller no longer waits.
             Request::Join { slots, profile, answer } => drop(answer.send(self.join(slots, profile))),
             Request::Settle { consumer, items, verdict, reason } => self.settle(consumer, items, verdict, reason),
             Request::Stop { consumer } => self.put_out(consumer, Some(Ended::Dropped)),
@@ -212,7 +212,7 @@ impl Task {
     fn settle(&mut self, consumer: ConsumerId, items: Vec<ItemId>, verdict: Verdict, reason: String) {
         self.reason = reason;
         for item in items {
-            // What it doesn't hold was settled before, or its time was over.
+            // An item that the consumer does not hold was already settled or timed out.
             if let Ok(effects) = self.group.settle(consumer, item, verdict, self.now()) {
                 self.perform(effects);
             }
@@ -240,7 +240,7 @@ impl Task {
         self.perform(effects);
     }
 
-    /// What was replayed goes before what is new.
+    /// Replayed events have priority over new ones.
     fn may_read(&self) -> bool {
         self.group.room() > 0 && self.has_memory() && !self.is_following_link && !self.is_replaying()
     }
@@ -294,7 +294,7 @@ impl Task {
             buffered: figures.fresh,
             retrying: figures.retrying,
             in_flight: figures.held,
-            // What is still to be replayed is counted by whoever knows the stream.
+            // The caller converts this to a count by reading the parked stream.
             parked: self.group.next_number(Lane::Replay),
         }
     }

@@ -14,7 +14,7 @@ use daybook_test_shard::TestShard;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-/// No test waits longer for anything; it is no measure of anything.
+/// An upper bound on waits in tests, not a performance requirement.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Node {
@@ -35,7 +35,7 @@ impl Node {
         Self { store, subscriptions, log }
     }
 
-    /// In order, or as after a crash: then nobody keeps a last checkpoint.
+    /// Restarts cleanly, or as after a crash, without a final checkpoint.
     pub async fn restart(self, in_order: bool) -> Self {
         if in_order {
             self.subscriptions.close().await;
@@ -71,7 +71,7 @@ impl Node {
         self.subscriptions.info(name).await.unwrap()
     }
 
-    /// Waits until the figures are as wanted.
+    /// Waits until the statistics satisfy `wanted`.
     pub async fn until(&self, name: &SubscriptionName, wanted: impl Fn(&Info) -> bool) -> Info {
         patiently(async {
             loop {
@@ -106,7 +106,7 @@ pub fn all(filter: FilterText) -> Source {
     Source::All(filter)
 }
 
-/// From the start, checkpoints as soon as can be.
+/// Settings that read from the start and checkpoint as early as possible.
 pub fn eager() -> Settings {
     Settings { start_from: StartFrom::Start, min_checkpoint_count: 1, max_checkpoint_count: 1, ..Settings::default() }
 }

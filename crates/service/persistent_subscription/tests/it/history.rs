@@ -17,7 +17,7 @@ enum Action {
     /// As many as there is room for, up to this.
     Read(usize),
     Settle(prop::sample::Index, Verdict),
-    /// A verdict on what the consumer doesn't hold.
+    /// An acknowledgement of an item that the consumer does not hold.
     Impostor(prop::sample::Index, u64),
     FinishParking(prop::sample::Index),
     FinishKeeping,
@@ -86,12 +86,12 @@ struct Model {
     slots: BTreeMap<ConsumerId, usize>,
     held: BTreeMap<ItemId, ConsumerId>,
     parking: Vec<ItemId>,
-    /// How far this incarnation was offered the source.
+    /// How much of the source was offered since the last restart.
     read: usize,
     /// Accepted, skipped or parked, ever.
     finished: BTreeSet<u64>,
     delivered_since_restart: BTreeSet<u64>,
-    /// Put aside, by number among the parked: which item it is.
+    /// The parked items, indexed by their number in the parked stream.
     parked: Vec<u64>,
     replayed: usize,
     keeping: BTreeMap<u8, u64>,
@@ -232,7 +232,7 @@ impl Model {
         }
     }
 
-    /// All that wasn't kept is lost; the source and the parked are not.
+    /// Loses all state that was not stored; the source and the parked items remain.
     fn restart(&mut self) {
         self.group = Group::new(self.policy.clone(), self.kept, self.now);
         self.slots.clear();
@@ -325,7 +325,7 @@ impl Model {
         }
     }
 
-    /// One willing consumer takes all that is left.
+    /// One consumer accepts all remaining items.
     fn drain(&mut self) {
         for id in self.slots.keys().copied().collect::<Vec<_>>() {
             self.slots.remove(&id);

@@ -1,4 +1,4 @@
-//! What is parked, and what becomes of it.
+//! Parking and replaying events.
 
 use daybook_event_store::{Append, NewEvent};
 use daybook_persistent_subscription::{FilterText, Nack, Settings};
@@ -55,7 +55,7 @@ async fn what_is_replayed_is_parked_until_it_is_settled() {
     let again = take(&consumer, 1).await;
     node.until(&name, |info| info.last_checkpointed == Some(2)).await;
 
-    // A crash while it is in somebody's hands loses nothing.
+    // A crash while a consumer holds the event loses nothing.
     drop(consumer);
     let node = node.restart(false).await;
     let left = node.read(&parked).await;
@@ -145,7 +145,7 @@ async fn a_parked_event_that_is_gone_is_passed_over() {
 async fn what_a_group_on_all_parks_does_not_feed_it() {
     let node = Node::start().await;
     node.append("order-1", &["a"]).await;
-    // Of no stream: it is parked by its position.
+    // An event without a stream is parked by its position.
     let streamless = Append { events: vec![NewEvent { ..event("b", b"") }], ..Append::default() };
     node.store.append(streamless).await.unwrap();
     let name = node.create(all(FilterText::default()), eager()).await;

@@ -1,5 +1,5 @@
-//! Consumers that come, go, forget and refuse, and a server that is stopped in between: in the end every event was accepted by
-//! somebody or stands among the parked, and the checkpoint is at the end.
+//! Consumers join, leave, ignore and reject events while the server is restarted. Finally every event must be accepted
+//! or parked, and the checkpoint must be at the end.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -69,7 +69,7 @@ async fn storm(strategy: ConsumerStrategy, seed: u64) {
         node = node.restart(round % 2 == 0).await;
         assert!(node.info(&name).await.last_checkpointed >= reached, "seed {seed}: a checkpoint was lost");
     }
-    // Who is left is willing.
+    // The last consumer accepts every event.
     let consumer = node.join(&name, 10).await;
     let end = EVENTS - 1;
     loop {
@@ -121,7 +121,7 @@ async fn misbehave(
 
 async fn accept(consumer: &Consumer, delivery: &Delivery, accepted: &Places) {
     let event = delivery.item.event.as_ref().unwrap();
-    // Noted first: what was sent may count, whether or not anybody saw it.
+    // Record it first: an acknowledgement may take effect even if that is never observed.
     accepted.lock().unwrap().insert((event.stream.as_ref().unwrap().to_string(), event.version.unwrap().0));
     consumer.ack(vec![delivery.id]).await.unwrap();
 }

@@ -71,7 +71,7 @@ async fn no_checkpoint_is_ahead_of_an_event_that_is_not_settled() {
 async fn an_orderly_stop_keeps_the_least_progress() {
     let node = Node::start().await;
     node.append("order-1", &["a", "b"]).await;
-    // No checkpoint would come of one event.
+    // One event is not enough to trigger a checkpoint.
     let settings = Settings { start_from: StartFrom::Start, ..Settings::default() };
     let name = node.create(stream("order-1"), settings).await;
     let consumer = node.join(&name, 1).await;
@@ -108,7 +108,7 @@ async fn an_event_may_be_retried_skipped_and_timed_out() {
     consumer.nack(vec![first[0].id], Nack::Retry, "not now").await.unwrap();
     let second = take(&consumer, 1).await;
     assert_eq!((types(&second), retries(&second)), (vec!["a"], vec![1]));
-    // Nobody says anything of this one.
+    // This delivery is not acknowledged.
     let third = take(&consumer, 1).await;
     assert_eq!((types(&third), retries(&third)), (vec!["a"], vec![2]));
     consumer.nack(vec![third[0].id], Nack::Skip, "never").await.unwrap();
@@ -126,7 +126,7 @@ async fn what_is_withdrawn_is_not_seen() {
     let settings = Settings { message_timeout_ms: 30, max_retry_count: 0, ..eager() };
     let name = node.create(stream("order-1"), settings).await;
     let consumer = node.join(&name, 1).await;
-    // The consumer doesn't look until the event's time is over and it is parked.
+    // The consumer does not read until the event has timed out and is parked.
     node.until(&name, |info| info.parked == 1 && info.in_flight == 0).await;
     assert!(!consumer.holds(ItemId::main(0)));
     assert_eq!(consumer.recv().now_or_never(), None);
@@ -158,7 +158,7 @@ async fn a_gap_left_by_truncation_is_passed() {
     node.until(&name, |info| info.last_checkpointed == Some(0)).await;
     drop(consumer);
     node.append_events("$$order-1", vec![event("$metadata", br#"{"$tb": 4}"#)]).await;
-    // The checkpoint stands before what is gone.
+    // The checkpoint is before the deleted events.
     let node = node.restart(false).await;
     let consumer = node.join(&name, 1).await;
     let last = take(&consumer, 1).await;
@@ -178,7 +178,7 @@ async fn a_gap_left_by_a_scavenge_is_passed() {
     node.until(&name, |info| info.last_checkpointed == Some(0)).await;
     drop(consumer);
     node.append_events("$$order-1", vec![event("$metadata", br#"{"$tb": 4}"#)]).await;
-    // A scavenge works on what is in files; a stop brings all there.
+    // A scavenge works on files; stopping writes all events to them.
     let node = node.restart(false).await;
     node.store.start_scavenge().unwrap();
     let report = patiently(node.store.scavenged()).await.unwrap();
@@ -190,7 +190,7 @@ async fn a_gap_left_by_a_scavenge_is_passed() {
     node.until(&name, |info| info.last_checkpointed == Some(4)).await;
 }
 
-/// By position nothing says which events a stream has left behind: until the scavenge they are delivered, what was read ahead too.
+/// Reads by position do not hide truncated events. They are delivered until the scavenge, or later if already buffered.
 #[tokio::test]
 async fn a_gap_left_by_a_scavenge_is_passed_by_position() {
     for source in [Source::Category("order".into()), all(FilterText::default())] {
@@ -334,7 +334,7 @@ async fn a_change_drops_consumers_and_keeps_what_was_reached() {
     assert!(matches!(gone, Err(ManageError::Unknown(_))));
     let unknown = node.subscriptions.join(&name, 1, Profile::default()).await.err();
     assert_eq!(unknown, Some(JoinError::Unknown(name.clone())));
-    // Made anew it knows nothing of the old one.
+    // A recreated subscription has no state from the old one.
     let name = node.create(stream("order-1"), eager()).await;
     assert_eq!(types(&take(&node.join(&name, 10).await, 2).await), ["a", "b"]);
     let node = node.restart(true).await;

@@ -1,4 +1,4 @@
-//! Known traps of change capture, each by itself.
+//! One test for each known difficulty of change capture.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -63,7 +63,7 @@ async fn a_key_that_changes_is_a_delete_and_an_insert() {
     assert_eq!(changes(&taker, "shop.public.t", from), expected);
     let change = |at: usize| serde_json::from_slice::<Value>(taker.records[from + at].value.as_ref().unwrap()).unwrap();
     assert_eq!(change(0)["transaction"]["total_order"], 1);
-    // A tombstone stands between.
+    // There is a tombstone between them.
     assert_eq!(
         (&change(2)["transaction"]["total_order"], &change(3)["transaction"]["total_order"]),
         (&json!(2), &json!(3))
@@ -71,7 +71,7 @@ async fn a_key_that_changes_is_a_delete_and_an_insert() {
     assert_eq!(change(2)["transaction"]["id"], change(3)["transaction"]["id"]);
 }
 
-/// Rows of the large transaction, if not a few: `DAYBOOK_CAPTURE_ROWS`.
+/// The number of rows in the large transaction; override it with `DAYBOOK_CAPTURE_ROWS`.
 fn large() -> usize {
     std::env::var("DAYBOOK_CAPTURE_ROWS").map_or(60_000, |rows| rows.parse().expect("a number of rows"))
 }
@@ -100,7 +100,7 @@ async fn a_large_transaction_is_told_as_one_though_it_is_cut_off() {
     assert_eq!(taker.rows("shop.public.t").len(), rows);
 }
 
-/// What one statement copies in shares a place in the database's log.
+/// Rows inserted by one COPY statement share a WAL position.
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_of_one_place_are_all_told_though_they_are_cut_off() {
     const ROWS: usize = 30_000;
@@ -168,7 +168,7 @@ async fn columns_may_change_within_a_transaction() {
     let last: Value = serde_json::from_slice(descriptions.last().unwrap().value.as_ref().unwrap()).unwrap();
     let columns: Vec<_> = last["columns"].as_array().unwrap().iter().map(|column| column["name"].clone()).collect();
     assert_eq!(columns, ["id", "d", "c"]);
-    // The same columns told again after a reconnect are no news.
+    // Unchanged columns are not described again after a reconnect.
     let descriptions = taker.records.iter().filter(|record| &*record.topic == "shop-tables").count();
     taker.restart();
     client.batch_execute("UPDATE t SET d = 'four'").await.unwrap();
@@ -192,7 +192,7 @@ async fn tables_come_go_and_come_again() {
         )
         .await
         .unwrap();
-    // Until the tables were looked at.
+    // Wait until the tables have been checked.
     while taker.status.borrow().tables.len() < 3 {
         taker.step().await.unwrap();
     }
@@ -221,7 +221,7 @@ async fn an_idle_database_does_not_keep_its_log_for_us() {
     let confirmed = "SELECT (confirmed_flush_lsn - '0/0'::pg_lsn)::text FROM pg_replication_slots";
     let lsn = async || client.query_one(confirmed, &[]).await.unwrap().get::<_, String>(0).parse::<u64>().unwrap();
     let before = lsn().await;
-    // Work of others, none of which is ours.
+    // Activity on tables that are not captured.
     client.batch_execute("CREATE TABLE elsewhere AS SELECT i FROM generate_series(1, 1000) i").await.unwrap();
     taker.catch_up(&client).await;
     while lsn().await <= before {
@@ -305,13 +305,13 @@ async fn lost_changes_stop_the_source_and_are_said() {
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
     let mut taker = Taker::new(&postgres, &[]);
     taker.catch_up(&client).await;
-    // It says so once it has seen that the last copied row is kept.
+    // The state changes once the capture sees that the last copied row is stored.
     while taker.status.borrow().state != SourceState::Streaming {
         client.batch_execute("INSERT INTO t SELECT coalesce(max(id), 0) + 1 FROM t").await.unwrap();
         taker.step().await.unwrap();
     }
     taker.restart();
-    // The reader takes a moment to go.
+    // The reader needs a moment to disconnect.
     while client.execute("SELECT pg_drop_replication_slot('daybook_shop')", &[]).await.is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -1,4 +1,4 @@
-//! Takes a capture's steps as the log would: what is kept stays, what wasn't is taken again.
+//! Consumes the steps of a capture as the log would: stored steps survive a restart, the others are captured again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_postgres::{Client, NoTls};
 
-/// Long against any step, so that only one that never comes is a failure.
+/// Much longer than any step, so that only a missing step causes a timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -28,16 +28,16 @@ pub struct Taker {
     pub status: watch::Receiver<SourceStatus>,
     status_out: watch::Sender<SourceStatus>,
     progress: Bytes,
-    /// Of a transaction whose end hasn't come.
+    /// The records of an unfinished transaction.
     open: Vec<Record>,
     pub records: Vec<Record>,
     pub events: Vec<OutboxEvent>,
-    /// Rows may be told that are there already, and changes of rows before they are.
+    /// Allows duplicate rows, and changes to rows that have not been copied yet.
     pub repeats: bool,
 }
 
 impl Taker {
-    /// `options` are those of `CREATE SOURCE`, on top of quick signs of life.
+    /// `options` are those of `CREATE SOURCE`, in addition to a short heartbeat interval.
     pub fn new(postgres: &Postgres, options: &[(&str, &str)]) -> Self {
         let ours = [("connection", postgres.connection()), ("heartbeat_interval_ms", "100".to_owned())];
         let options = options.iter().map(|(name, value)| (*name, (*value).to_owned()));
@@ -48,7 +48,7 @@ impl Taker {
         Self { source, capture: None, status, status_out, progress, open, records, events, repeats: false }
     }
 
-    /// Goes on from what was kept, as after a crash.
+    /// Resumes from the stored progress, as after a crash.
     pub fn restart(&mut self) {
         self.capture = None;
         self.open.clear();
@@ -58,7 +58,7 @@ impl Taker {
         &self.source
     }
 
-    /// Goes on with other options, as after `ALTER SOURCE`.
+    /// Resumes with other options, as after `ALTER SOURCE`.
     pub fn alter(&mut self, source: SourceDefinition) {
         self.restart();
         self.source = source;
@@ -85,7 +85,7 @@ impl Taker {
         Ok(step.mark)
     }
 
-    /// What it fails with at last.
+    /// Runs until the capture fails and returns the error.
     pub async fn failure(&mut self) -> CaptureError {
         loop {
             if let Err(error) = self.step().await {
@@ -94,15 +94,15 @@ impl Taker {
         }
     }
 
-    /// Lets a new capture look at its tables, whether it has something to tell or not.
+    /// Lets a new capture check its tables, whether or not it produces a step.
     pub async fn look(&mut self) {
         self.restart();
-        // A call that is given up ends the capture.
+        // Cancelling the call makes the capture unusable.
         let _ = timeout(LOOK, self.step()).await;
         self.restart();
     }
 
-    /// Until everything is taken that is committed now, and all rows are copied.
+    /// Runs until all currently committed changes are captured and all rows are copied.
     pub async fn catch_up(&mut self, client: &Client) {
         let target = wal_lsn(client).await;
         while !self.has_come_to(target) {
@@ -110,7 +110,7 @@ impl Taker {
         }
     }
 
-    /// Everything that was committed before this place is taken.
+    /// All transactions committed before this position are captured.
     pub fn lsn(&self) -> u64 {
         let progress: Value = serde_json::from_slice(&self.progress).unwrap_or_default();
         progress["lsn"].as_u64().unwrap_or_default()
@@ -122,7 +122,8 @@ impl Taker {
         self.lsn() >= lsn && tables.into_iter().all(|(_, table)| table.get("r").is_none() && table.get("g").is_none())
     }
 
-    /// What the records of a topic say that a table's rows are, by key. Each change must fit the rows that are there.
+    /// Reconstructs a table's rows from the records of a topic, by key. Each change must be consistent with the
+    /// existing rows.
     pub fn rows(&self, topic: &str) -> BTreeMap<String, Value> {
         let mut rows = BTreeMap::new();
         for record in self.records.iter().filter(|record| &*record.topic == topic) {

@@ -1,5 +1,5 @@
-//! Random changes while tables are copied and the capture is cut off again and again: the records must tell the same tables, with no row
-//! missing and none there twice.
+//! Random changes while tables are copied and the capture is repeatedly interrupted. The records must reproduce the
+//! tables without missing or duplicate rows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,7 +52,7 @@ fn change(random: &mut StdRng) -> String {
     }
 }
 
-/// Transactions of a few changes, some rolled back, until it is told to end.
+/// Runs small transactions, some rolled back, until it is stopped.
 async fn write(client: Client, seed: u64, ends: Arc<AtomicBool>) {
     let mut random = StdRng::seed_from_u64(seed);
     while !ends.load(Ordering::Relaxed) {

@@ -1,4 +1,4 @@
-//! Captures of a real PostgreSQL: what is taken must be what is there, whatever happens in between.
+//! Tests against a real PostgreSQL: the captured data must equal the upstream data despite interruptions.
 #![allow(clippy::unwrap_used)]
 
 mod changes;

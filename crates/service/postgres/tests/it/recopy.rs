@@ -1,4 +1,4 @@
-//! Rows that are taken again, and publications that others change.
+//! Copying rows again, and publications changed by other sessions.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ fn copied(source: &SourceDefinition, table: &str) -> SourceDefinition {
     source.altered(&Alteration::CopyTable(TableName { schema: "public".into(), table: table.into() })).unwrap()
 }
 
-/// Whether the records tell the table as it is upstream.
+/// Asserts that the records reproduce the upstream table.
 async fn assert_same(taker: &Taker, client: &Client, table: &str) {
     assert_eq!(taker.rows(&format!("shop.public.{table}")), rows_of(client, table, &["id"]).await, "{table}");
 }
@@ -111,7 +111,7 @@ async fn what_others_do_to_a_publication_loses_nothing() {
         let insert = "INSERT INTO t SELECT max(id) + 1, 'unseen' FROM t";
         let delete = "DELETE FROM t WHERE id IN (SELECT min(id) FROM t)";
         let alter = |what: &str| format!("ALTER PUBLICATION {publication} {what} TABLE t");
-        // Taken out and put back before anybody looked; then for longer.
+        // Remove the table and add it again between two checks; then remove it for longer.
         for statement in [&alter("DROP"), insert, delete, &alter("ADD")] {
             client.batch_execute(statement).await.unwrap();
         }
@@ -130,7 +130,7 @@ async fn what_others_do_to_a_publication_loses_nothing() {
     }
 }
 
-/// Until PostgreSQL 17 the changes can't be had any more; from 18 on they are passed over, and the rows are to be taken anew.
+/// Up to PostgreSQL 17 the changes become unavailable; from 18 on they are skipped, and the rows must be copied again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_publication_that_is_gone_is_noticed() {
     let Some(postgres) = Postgres::start(&[]) else { return };
@@ -143,7 +143,7 @@ async fn a_publication_that_is_gone_is_noticed() {
     for (publication, made_again, options) in
         [("daybook_shop", "", &[][..]), ("everything", "CREATE PUBLICATION everything FOR ALL TABLES", &theirs[..])]
     {
-        // Nobody looks before the stream has come there.
+        // No periodic check runs before the stream reaches that point.
         let options: Vec<_> = options.iter().copied().chain([("heartbeat_interval_ms", "3000")]).collect();
         let mut taker = Taker::new(&postgres, &options);
         taker.catch_up(&client).await;
@@ -163,7 +163,7 @@ async fn a_publication_that_is_gone_is_noticed() {
     }
 }
 
-/// The stream tells a commit before others see it; where it waits for a standby, long before.
+/// A commit is streamed before it is visible to other sessions; much earlier if it waits for a standby.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_copied_when_all_is_seen_that_was_told() {
     const LATE: i32 = 1500;
@@ -194,7 +194,7 @@ async fn rows_are_copied_when_all_is_seen_that_was_told() {
     }
     assert!(reads(&taker, "shop.public.t") < LATE as usize, "else this tests nothing");
     taker.restart();
-    // Time enough to copy the row as it was, if that were done.
+    // Allow enough time for an incorrect copy of the old row.
     let copying = async {
         loop {
             taker.step().await.unwrap();

@@ -1,4 +1,4 @@
-//! What is said before a source is made, and what is left when it is gone.
+//! Checks before a source is created, and cleanup after it is dropped.
 
 use daybook_postgres::{drop_upstream, examine};
 use daybook_source::SourceDefinition;

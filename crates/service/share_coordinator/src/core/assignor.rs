@@ -1,5 +1,5 @@
-//! Kafka's `simple` assignor: every partition has a member and every member a partition, evenly, and what was assigned before
-//! stays where that allows it.
+//! Kafka's `simple` assignor: every partition gets a member and every member a partition, evenly. Previous assignments
+//! are kept where possible.
 //!
 //! With more partitions than members each partition has one member; with more members, they share partitions.
 
@@ -36,7 +36,7 @@ impl Shares {
         Self { by_member, load }
     }
 
-    /// What was, as far as the even share goes.
+    /// Keeps previous assignments, up to an even share.
     fn keep(&mut self, wanted: &BTreeMap<MemberId, Assignment>, before: &BTreeMap<MemberId, Assignment>) {
         let (members, partitions) = (self.by_member.len(), self.load.len());
         if members == 0 || partitions == 0 {
@@ -57,7 +57,7 @@ impl Shares {
         }
     }
 
-    /// Every partition that nobody has goes to who has least.
+    /// Assigns each unassigned partition to the least loaded member.
     fn cover_partitions(&mut self, wanted: &BTreeMap<MemberId, Assignment>) {
         let idle: Vec<PartitionId> = self.load.iter().filter(|(_, load)| **load == 0).map(|(at, _)| *at).collect();
         for partition in idle {
@@ -69,7 +69,7 @@ impl Shares {
         }
     }
 
-    /// Every member that has nothing gets the partition that fewest have.
+    /// Gives each member without a partition the partition with the fewest members.
     fn employ_members(&mut self, wanted: &BTreeMap<MemberId, Assignment>) {
         for (member, wanted) in wanted {
             if self.by_member.get(member).is_some_and(BTreeSet::is_empty) {
@@ -89,7 +89,7 @@ impl Shares {
     }
 }
 
-/// `total` things shared among `sharers`: each gets the whole part, as many as there are left over one more.
+/// Divides `total` among `sharers`: each gets the quotient, and the remainder is distributed one each.
 struct Quota {
     whole: usize,
     left_over: usize,

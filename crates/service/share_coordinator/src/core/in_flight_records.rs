@@ -1,9 +1,9 @@
-//! The window of one share-partition (KIP-932): records between its start offset and its end, who acquired which, how often each
-//! was delivered.
+//! The window of one share-partition (KIP-932): the records between its start offset and its end, with their holders
+//! and delivery counts.
 //!
-//! Invariants: a record is with one member at a time; the start offset never falls; what was accepted or rejected is never acquired
-//! again; a record is acquired at most as often as the delivery count limit says; `revision` counts every change of what is to be
-//! kept.
+//! Invariants: a record is held by one member at a time; the start offset never decreases; an accepted or rejected
+//! record is never acquired again; no record is acquired more often than the delivery count limit; `revision` counts
+//! every change of the persistent state.
 
 use std::ops::RangeInclusive;
 
@@ -14,20 +14,20 @@ use thiserror::Error;
 
 use crate::ident::MemberId;
 
-/// However large a batch is, the window never spans more records, so that its books and what is kept of them stay small.
+/// The maximum number of records in the window, however large a batch is. This keeps its state small.
 const SPAN_MAX: u64 = 10_000;
 
-/// What a group is told to do, as its configs are at the moment.
+/// The current configuration of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// A record that was delivered so often and isn't accepted then is archived.
+    /// A record that is not accepted after this many deliveries is archived.
     pub delivery_count_limit: u32,
     /// New records are acquired while the window spans fewer than these; a batch that was begun is finished.
     pub locks_max: u64,
     pub lock_ms: u64,
 }
 
-/// What a member wants to acquire.
+/// A request to acquire records.
 #[derive(Clone, Copy, Debug)]
 pub struct Ask {
     /// May be exceeded to the end of a batch, unless `exact`.
@@ -35,7 +35,7 @@ pub struct Ask {
     pub exact: bool,
 }
 
-/// Where to read: from `first` on; to `last`, if what follows isn't to be had.
+/// A range to read: from `first`, and up to `last` if later records are unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     pub first: u64,
@@ -59,16 +59,16 @@ pub enum Verdict {
     Release,
     /// Not to be delivered again.
     Reject,
-    /// Still at it: the lock begins anew (KIP-1222).
+    /// Processing continues: the lock is renewed (KIP-1222).
     Renew,
 }
 
-/// What a member says of records that it acquired, both ends included.
+/// A member's acknowledgement of a range of acquired records, both ends included.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
     pub first: u64,
     pub last: u64,
-    /// One for all, or one for each.
+    /// One value for all records, or one per record.
     pub verdicts: Vec<Verdict>,
 }
 
@@ -90,7 +90,7 @@ pub struct Window {
 }
 
 impl Window {
-    /// As it was kept. What was acquired then is to be had again.
+    /// Restores a window from its stored state. Records that were acquired become available again.
     pub fn restore(state: &SharePartitionState) -> Self {
         let mut ledger = Ledger::new(number(state.start));
         for run in &state.runs {
@@ -106,7 +106,7 @@ impl Window {
         Self { ledger, epoch: state.epoch, revision: 0 }
     }
 
-    /// What is to survive. A delivery that is still going on doesn't count: after a restart it never was.
+    /// The state to store. Deliveries in progress are not counted.
     pub fn state(&self) -> SharePartitionState {
         let mut runs = Vec::new();
         let start = self.ledger.floor();
@@ -142,12 +142,12 @@ impl Window {
         self.revision
     }
 
-    /// Everything below is done with.
+    /// All records below this offset are finished.
     pub fn start(&self) -> u64 {
         self.ledger.floor()
     }
 
-    /// Where there is something to acquire, ascending, about `records_max` records of it.
+    /// Ascending ranges of available records, about `records_max` in total.
     pub fn spans(&self, records_max: u64, rules: &Rules) -> Vec<Span> {
         let mut spans: Vec<Span> = Vec::new();
         let mut records = 0;
@@ -169,7 +169,8 @@ impl Window {
         spans
     }
 
-    /// Acquires what is to be had of batches that were read: each the first offset read and the end, ascending.
+    /// Acquires the available records of batches that were read, given in ascending order as first offset read and end
+    /// offset.
     pub fn acquire(
         &mut self,
         by: &MemberId,
@@ -211,7 +212,7 @@ impl Window {
         acquired
     }
 
-    /// Takes all that a member says, or nothing of it.
+    /// Applies all acknowledgements of a member, or none.
     pub fn settle(
         &mut self,
         by: &MemberId,
@@ -233,17 +234,17 @@ impl Window {
         Ok(())
     }
 
-    /// Gives back what a member that went has acquired. Says whether there was something.
+    /// Releases the records of a member that has left. Returns whether there were any.
     pub fn release(&mut self, by: &MemberId, rules: &Rules) -> bool {
         self.give_back(|holder, _| holder == by, rules)
     }
 
-    /// Gives back what was held for too long. Says whether there was something.
+    /// Releases records whose locks have expired. Returns whether there were any.
     pub fn expire(&mut self, rules: &Rules, now: MonotonicMs) -> bool {
         self.give_back(|_, until| until.is_some_and(|until| until <= now), rules)
     }
 
-    /// When the next lock is over.
+    /// When the next lock expires.
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         let until = |(_, run): (_, &daybook_delivery::Run<MemberId>)| match run.place {
             Place::Held { until, .. } => until,
@@ -252,7 +253,8 @@ impl Window {
         self.ledger.iter().filter_map(until).min()
     }
 
-    /// The log begins here now: what was before is gone, whoever holds it. Says whether that is news.
+    /// Advances to the new log start offset, dropping earlier records even if they are held. Returns whether anything
+    /// changed.
     pub fn advance(&mut self, start: u64) -> bool {
         if start <= self.ledger.floor() {
             return false;
@@ -263,7 +265,7 @@ impl Window {
         true
     }
 
-    /// Records that nobody is to have: of transactions that were aborted.
+    /// Archives records that must not be delivered: those of aborted transactions.
     pub fn archive(&mut self, range: RangeInclusive<u64>) {
         self.ledger.open_below(range.end().saturating_add(1));
         let ready: Vec<_> = self.ledger.within(range).filter(|(_, run)| run.place == Place::Ready).collect();
@@ -286,7 +288,7 @@ impl Window {
                 return Err(AckError::Malformed);
             }
             after = last.checked_add(1).ok_or(AckError::Malformed)?;
-            // What lies before the window is settled, whatever is said of it.
+            // Records before the window are already settled, so their acknowledgements are ignored.
             let first = first.max(self.ledger.floor());
             if last < first {
                 continue;
@@ -338,7 +340,7 @@ impl Window {
         any
     }
 
-    /// To be delivered again, or archived if that was often enough.
+    /// Makes records available again, or archives them if they reached the delivery count limit.
     fn make_ready(&mut self, range: RangeInclusive<u64>, rules: &Rules) {
         let mut archived = Vec::new();
         self.ledger.change(range, |part, run| {

@@ -1,7 +1,7 @@
-//! The members of one share group: who is in, with which epoch, and what each is assigned.
+//! The members of one share group, with their epochs and assignments.
 //!
-//! Rules as in KIP-932: a member is told a new assignment with its next heartbeat and has it at once; there is nothing to revoke,
-//! since records are locked one by one.
+//! As in KIP-932, a member receives a new assignment with its next heartbeat and may use it at once. There is no
+//! revocation, since records are locked individually.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use thiserror::Error;
 use super::assignor::{Assignment, assign};
 use crate::ident::MemberId;
 
-/// Of a heartbeat that joins, and of one that leaves.
+/// The epochs with which a member joins and leaves.
 const EPOCH_JOIN: i32 = 0;
 const EPOCH_LEAVE: i32 = -1;
 
@@ -33,14 +33,14 @@ pub struct Heartbeat {
     pub rack: Option<Arc<str>>,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
-    /// None: as before.
+    /// `None` if unchanged.
     pub subscribed: Option<BTreeSet<Arc<str>>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeaten {
     pub epoch: i32,
-    /// None: as before.
+    /// `None` if unchanged.
     pub assignment: Option<Assignment>,
 }
 
@@ -60,7 +60,7 @@ pub enum HeartbeatError {
 pub struct Group {
     epoch: i32,
     members: BTreeMap<MemberId, Member>,
-    /// Every topic that somebody subscribes to, with how many partitions it had when the assignment was made.
+    /// Every subscribed topic, with its partition count at the time of the assignment.
     topics: BTreeMap<TopicId, i32>,
 }
 
@@ -72,7 +72,7 @@ pub struct Member {
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
     pub subscribed: BTreeSet<Arc<str>>,
-    /// As it was last told.
+    /// The assignment last sent to the member.
     pub assignment: Assignment,
     target: Assignment,
     expires: MonotonicMs,
@@ -109,7 +109,7 @@ impl Group {
         self.refresh(topics, is_changed);
         let member = self.members.get_mut(&beat.member).ok_or(HeartbeatError::UnknownMember)?;
         member.expires = now.plus(rules.session_timeout_ms);
-        // Who comes with the epoch before hasn't got the last answer.
+        // A member that sends the previous epoch has missed the last response.
         let tells = beat.epoch == EPOCH_JOIN || beat.epoch != member.epoch || member.assignment != member.target;
         if member.epoch != self.epoch {
             member.previous_epoch = member.epoch;
@@ -124,7 +124,7 @@ impl Group {
         self.members.values().map(|member| member.expires).min()
     }
 
-    /// Puts out whoever wasn't heard of for too long.
+    /// Removes members whose session has timed out.
     pub fn expire(&mut self, topics: Topics<'_>, now: MonotonicMs) -> Vec<MemberId> {
         let gone: Vec<MemberId> =
             self.members.iter().filter(|(_, member)| member.expires <= now).map(|(id, _)| id.clone()).collect();
@@ -141,7 +141,7 @@ impl Group {
         Some(gone)
     }
 
-    /// Takes in what a member says of itself; says whether another assignment may be due.
+    /// Updates a member from its heartbeat. Returns whether a new assignment may be needed.
     fn admit(&mut self, beat: &Heartbeat, rules: &GroupRules) -> Result<bool, HeartbeatError> {
         let is_full = self.members.len() >= rules.members_max;
         let Some(member) = self.members.get_mut(&beat.member) else {
@@ -184,7 +184,7 @@ impl Group {
         }
     }
 
-    /// Looks at the topics anew, and assigns if something is different.
+    /// Reads the topics again and reassigns if anything changed.
     fn refresh(&mut self, topics: Topics<'_>, is_changed: bool) {
         let names: BTreeSet<&Arc<str>> = self.members.values().flat_map(|member| &member.subscribed).collect();
         let found: BTreeMap<&str, (TopicId, i32)> =

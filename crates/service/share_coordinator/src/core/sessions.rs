@@ -1,7 +1,7 @@
 //! Share sessions: which partitions a member fetches, kept between its requests, and the epoch that its next request must carry.
 //!
-//! A session ends with its connection, when the member closes it, or when the member has been silent for too long; what it had
-//! acquired is then released.
+//! A session ends when its connection closes, when the member closes it, or when the member times out. Its acquired
+//! records are then released.
 
 use std::collections::HashMap;
 
@@ -16,7 +16,7 @@ const EPOCH_FINAL: i32 = -1;
 /// Partitions of one session.
 const SESSION_PARTITIONS_MAX: usize = 16 * 1024;
 
-/// A connection, as its door numbers them.
+/// The id of a connection, assigned by its listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ConnectionId(pub u64);
 
@@ -77,7 +77,8 @@ impl Sessions {
         self.by_key.is_empty()
     }
 
-    /// The partitions that a fetch is to look at, in turn; none when it closes the session, which `close` then does.
+    /// The partitions to fetch, in rotating order. Empty if the request closes the session; the caller must then call
+    /// `close`.
     pub fn fetch(&mut self, key: &SessionKey, ask: SessionAsk) -> Result<Vec<PartitionId>, SessionError> {
         match ask.epoch {
             EPOCH_FINAL => self.by_key.get(key).map(|_| Vec::new()).ok_or(SessionError::NotFound),
@@ -110,7 +111,7 @@ impl Sessions {
         }
     }
 
-    /// Whether a request that only acknowledges may.
+    /// Checks the session of a request that only acknowledges.
     pub fn acknowledge(&mut self, key: &SessionKey, epoch: i32) -> Result<(), SessionError> {
         match epoch {
             EPOCH_INITIAL => Err(SessionError::WrongEpoch),

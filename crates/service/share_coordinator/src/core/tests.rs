@@ -1,4 +1,4 @@
-//! The pure half on its own: the window by random histories, members and sessions by short stories.
+//! Tests of the pure core: random histories for the window, short scenarios for members and sessions.
 
 mod in_flight_records;
 mod members;

@@ -1,4 +1,4 @@
-//! What members say of records that they acquired.
+//! Acknowledgements of acquired records.
 
 use daybook_types::{GroupId, PartitionId};
 use futures::future::join_all;
@@ -15,17 +15,17 @@ pub struct AcknowledgeAsk {
     pub acknowledgements: Vec<Acknowledgement>,
 }
 
-/// What became of one partition's.
+/// The result of the acknowledgements for one partition.
 pub type Taken = (PartitionId, Result<(), ShareError>);
 
 impl ShareCoordinator {
-    /// Whether a request that only acknowledges is of its session.
+    /// Checks that a request that only acknowledges matches its session.
     pub fn begin_acknowledge(&self, group: &GroupId, member: &MemberId, epoch: i32) -> Result<(), ShareError> {
         let key = SessionKey { group: group.clone(), member: member.clone() };
         Ok(self.inner.sessions.lock().acknowledge(&key, epoch)?)
     }
 
-    /// Answered when all that was taken is kept.
+    /// Returns when all accepted acknowledgements are stored.
     pub async fn acknowledge(&self, group: &GroupId, member: &MemberId, asks: Vec<AcknowledgeAsk>) -> Vec<Taken> {
         let all = asks.into_iter().map(|ask| async move {
             let partition = ask.partition;
@@ -38,7 +38,7 @@ impl ShareCoordinator {
         taken
     }
 
-    /// The member has closed its session: what it still has is released.
+    /// Ends a session that the member closed, and releases its records.
     pub fn end_session(&self, group: &GroupId, member: &MemberId) {
         self.inner.end_session(&SessionKey { group: group.clone(), member: member.clone() });
     }
@@ -50,7 +50,7 @@ impl ShareCoordinator {
         partition.load(inner).await?;
         let now = inner.now();
         partition.with(|window| {
-            // What is over is over, whether or not the timer has come to it.
+            // Expire locks first, even if the timer has not fired yet.
             window.expire(&rules, now);
             window.settle(member, &ask.acknowledgements, &rules, now)
         })??;

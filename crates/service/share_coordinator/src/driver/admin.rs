@@ -1,4 +1,4 @@
-//! What administrators ask: groups, members, start offsets; and setting and forgetting the latter.
+//! Administration: lists groups, members and start offsets, and sets and deletes start offsets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,20 +35,20 @@ pub struct MemberInfo {
     pub assignment: Assignment,
 }
 
-/// How far a group has come in a partition.
+/// The progress of a group in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeptOffset {
     pub partition: PartitionId,
     pub start: Offset,
-    /// Records from the start offset to the end that aren't done with. None: the partition is gone.
+    /// The number of unfinished records from the start offset to the end. `None` if the partition was deleted.
     pub lag: Option<i64>,
 }
 
-/// What became of setting one partition's start offset.
+/// The result of setting one partition's start offset.
 pub type AlterOutcome = (PartitionId, Result<(), ShareError>);
 
 impl ShareCoordinator {
-    /// Every group that has members or has kept something.
+    /// Every group that has members or stored state.
     pub fn list(&self) -> Vec<GroupInfo> {
         let kept = self.inner.shard.share_groups().into_iter().map(|group| (group, false));
         let mut all: BTreeMap<GroupId, bool> = kept.collect();
@@ -81,7 +81,7 @@ impl ShareCoordinator {
         self.inner.shard.share_group(group).map(|_| Described::default())
     }
 
-    /// How far a group has come, by partition.
+    /// The progress of a group, by partition.
     pub fn offsets(&self, group: &GroupId) -> Result<Vec<KeptOffset>, ShareError> {
         if !self.is_known(group) {
             return Err(ShareError::UnknownGroup { group: group.clone() });
@@ -94,7 +94,7 @@ impl ShareCoordinator {
         Ok(kept.into_iter().map(offset).collect())
     }
 
-    /// Sets start offsets of a group without members. Everything from there on is delivered anew.
+    /// Sets start offsets of an empty group. All records from there on are delivered again.
     pub async fn alter_offsets(
         &self,
         group: &GroupId,
@@ -120,12 +120,12 @@ impl ShareCoordinator {
         let kept = inner.shard.share_partition(group, partition).map(|state| state.epoch);
         let epoch = kept.map_or(0, |epoch| epoch.wrapping_add(1).max(0));
         let put = target.put(inner, kept, SharePartitionState { epoch, start, runs: Vec::new() }).await;
-        // What is kept may be either, if it can't be known: it is looked at again.
+        // The outcome may be unknown, so the stored state is reloaded.
         target.forget(&mut writing);
         put
     }
 
-    /// Forgets where a group without members has come to, in some partitions or in all: it begins anew there.
+    /// Deletes the progress of an empty group in the given partitions, or in all.
     pub async fn delete(&self, group: &GroupId, partitions: Option<Vec<PartitionId>>) -> Result<(), ShareError> {
         if self.has_members(group) {
             return Err(ShareError::NotEmpty);
@@ -133,7 +133,7 @@ impl ShareCoordinator {
         let inner = &*self.inner;
         let is_named = |partition: &PartitionId| partitions.as_ref().is_none_or(|some| some.contains(partition));
         let targets = inner.partitions_of(group);
-        // In the order of partitions, so that two of these can't wait for each other.
+        // Lock in partition order to prevent deadlocks.
         let mut writing = Vec::new();
         for target in targets.iter().filter(|target| is_named(&target.partition)) {
             writing.push((target, target.writing().await));
@@ -148,7 +148,7 @@ impl ShareCoordinator {
     }
 }
 
-/// Records from the start offset on that nobody is done with.
+/// The number of unfinished records from the start offset on.
 fn lag(state: &SharePartitionState, end: Offset) -> i64 {
     let done = state.runs.iter().filter(|run| run.is_done).map(|run| run.last.0 - run.first.0 + 1).sum::<i64>();
     (end.0 - state.start.0 - done).max(0)

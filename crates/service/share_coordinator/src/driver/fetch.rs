@@ -1,7 +1,7 @@
 //! Reading and acquiring.
 //!
-//! Where there is something to acquire is read first, outside of any lock, batch by batch; then it is acquired, as far as nobody
-//! else was faster. Batches of which nothing was acquired are dropped.
+//! Available batches are read first, without a lock. Their records are then acquired, unless another member acquired
+//! them meanwhile. Batches without an acquired record are dropped.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -35,12 +35,12 @@ pub struct FetchAsk {
     pub exact: bool,
 }
 
-/// What there is to tell of a partition.
+/// The result of a fetch for one partition.
 #[derive(Debug)]
 pub struct Fetched {
     pub partition: PartitionId,
     pub outcome: Result<(), ShareError>,
-    /// Whole batches; only what is named in `acquired` is the member's.
+    /// Whole batches; the member holds only the records listed in `acquired`.
     pub pieces: Vec<Piece>,
     pub bytes: usize,
     pub acquired: Vec<Acquired>,
@@ -62,13 +62,13 @@ impl ShareCoordinator {
         let is_new = ask.epoch == 0;
         let partitions = self.inner.sessions.lock().fetch(key, ask)?;
         if is_new {
-            // A member that begins anew has forgotten what it had.
+            // A member that opens a new session no longer knows its acquired records.
             self.inner.release(key);
         }
         Ok(partitions)
     }
 
-    /// Acquires what is there, or waits for it. Tells of partitions that have something, or an error.
+    /// Acquires available records or waits for some. Returns the partitions that have records or an error.
     pub async fn fetch(&self, ask: &FetchAsk, mut stopping: watch::Receiver<bool>) -> Vec<Fetched> {
         let inner = &self.inner;
         let deadline = Instant::now() + ask.wait_max;
@@ -83,13 +83,13 @@ impl ShareCoordinator {
         let existing: Vec<PartitionId> = targets.iter().map(|target| target.partition).collect();
         let mut released = inner.released_in(&ask.group);
         loop {
-            // Both made before the look: what comes after it ends the wait.
+            // Register both before reading, so that any later change ends the wait.
             released.borrow_and_update();
             let mut watch = inner.shard.watch(&existing);
             let is_last = Instant::now() >= deadline;
             let (fetched, has_archived) = inner.look_and_acquire(ask, &targets, is_last).await;
             if has_archived && fetched.is_empty() && !is_last {
-                // What lies behind the aborted records may be there already.
+                // Records after the aborted ones may already be available.
                 continue;
             }
             if is_last || fetched.iter().any(|one| one.bytes > 0 || one.outcome.is_err()) {
@@ -114,7 +114,7 @@ impl Inner {
 
     fn released_in(&self, group: &GroupId) -> watch::Receiver<u64> {
         let mut all = self.released.lock();
-        // Before the table grows, those go whom nobody listens to.
+        // Remove entries without receivers before the map grows.
         if all.len() == all.capacity() {
             all.retain(|_, released| released.receiver_count() > 0);
         }
@@ -160,7 +160,7 @@ impl Inner {
         (told, has_archived)
     }
 
-    /// Records of aborted transactions are nobody's.
+    /// Archives records of aborted transactions, which are never delivered.
     fn archive(self: &Arc<Self>, target: &Arc<SharePartition>, aborted: &[RangeInclusive<u64>]) -> bool {
         let before = target.with(|window| window.revision()).unwrap_or(0);
         let has_archived = target.change(|window| {
@@ -173,7 +173,7 @@ impl Inner {
         has_archived
     }
 
-    /// Reads where there is something to acquire.
+    /// Reads the ranges that have available records.
     async fn look(
         self: &Arc<Self>,
         target: &Arc<SharePartition>,

@@ -1,8 +1,8 @@
-//! A share-partition in memory: its window, and the one writer of what the log keeps of it.
+//! A share-partition in memory: its window, and the single writer of its stored state.
 //!
-//! The whole state is written each time, so a write that follows has in it what one before had; whoever waits for a change is
-//! answered once a state that is at least as new is applied. The window goes ahead of what is kept: where a write fails, the
-//! change stands here and is kept with the next one, or never was after a restart. Its member was told that it failed.
+//! Each write stores the whole state, so it includes all earlier changes. A request is answered once a state that
+//! includes its change is applied. The window is ahead of the stored state: if a write fails, the member receives an
+//! error, and the change is stored with the next write or lost in a restart.
 
 use std::sync::Arc;
 
@@ -19,13 +19,13 @@ use crate::error::ShareError;
 pub(super) struct SharePartition {
     pub group: GroupId,
     pub partition: PartitionId,
-    /// None until it was read from what is kept, and again when that was changed by another hand.
+    /// `None` until loaded from the stored state, and again after that state was changed directly.
     window: Mutex<Option<Window>>,
-    /// The revision that is kept. Held while a state is written.
+    /// The stored revision. The lock is held during a write.
     written: tokio::sync::Mutex<u64>,
 }
 
-/// The right to write, and with it to change what is kept by another way than the window.
+/// The write lock, which also permits changing the stored state without the window.
 pub(super) type Writing<'a> = tokio::sync::MutexGuard<'a, u64>;
 
 impl SharePartition {
@@ -33,12 +33,12 @@ impl SharePartition {
         Self { group, partition, window: Mutex::default(), written: tokio::sync::Mutex::new(0) }
     }
 
-    /// Lets something happen to the window, if it is there.
+    /// Applies `change` to the window, if it is loaded.
     pub fn change(&self, change: impl FnOnce(&mut Window) -> bool) -> bool {
         self.window.lock().as_mut().is_some_and(change)
     }
 
-    /// The same for what has a result.
+    /// Like `change`, for an operation that returns a value.
     pub fn with<T>(&self, event: impl FnOnce(&mut Window) -> T) -> Result<T, ShareError> {
         self.window.lock().as_mut().map(event).ok_or(ShareError::Fenced)
     }
@@ -51,13 +51,13 @@ impl SharePartition {
         self.written.lock().await
     }
 
-    /// What is kept was changed by who holds the right to write.
+    /// Discards the window after the holder of the write lock changed the stored state.
     pub fn forget(&self, writing: &mut Writing<'_>) {
         **writing = 0;
         *self.window.lock() = None;
     }
 
-    /// Makes the window from what is kept. Where nothing is, its start offset is found and kept first.
+    /// Loads the window from the stored state. If there is none, first determines and stores the start offset.
     pub async fn load(&self, inner: &Inner) -> Result<(), ShareError> {
         if self.window.lock().is_some() {
             return Ok(());
@@ -79,7 +79,7 @@ impl SharePartition {
         Ok(())
     }
 
-    /// Keeps the window as it is at least.
+    /// Stores the current or a later state of the window.
     pub async fn keep(&self, inner: &Inner) -> Result<(), ShareError> {
         let asked = self.with(|window| window.revision())?;
         let mut writing = self.writing().await;
@@ -136,7 +136,7 @@ impl Inner {
             return Err(ShareError::UnknownPartition);
         }
         if partitions.len() >= self.settings.share_partitions_max {
-            // Nobody works with one that only this table holds and in which nothing is acquired.
+            // A share-partition is idle if only this map refers to it and it has no acquired records.
             partitions.retain(|_, idle| Arc::strong_count(idle) > 1 || idle.next_deadline().is_some());
             if partitions.len() >= self.settings.share_partitions_max {
                 return Err(ShareError::Full);

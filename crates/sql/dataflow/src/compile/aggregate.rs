@@ -1,4 +1,5 @@
-//! Aggregates: those that can be taken back row by row, if all of a node's are; otherwise all of them by group.
+//! Compiles aggregates. A node is updated row by row if all its calls are retractable, and otherwise recomputed per
+//! group.
 
 use std::sync::Arc;
 
@@ -67,7 +68,8 @@ impl Compiler<'_> {
         })
     }
 
-    /// One aggregate a set, each with nulls for the columns that others group by and with the set's number.
+    /// Creates one aggregate per grouping set. Each outputs the set's number, and nulls for the grouping columns that
+    /// are not in the set.
     fn grouping_sets(
         &mut self,
         aggregate: &Aggregate,
@@ -103,7 +105,7 @@ impl Compiler<'_> {
             inputs.push(self.project(expressions, Arc::clone(&output), node, None, "GROUPING SET".to_owned()));
         }
         let union = self.union(inputs, &output)?;
-        // Sets are told apart by their number, so that the groups' columns and it identify a row.
+        // The set number distinguishes the sets, so it forms a key together with the grouping columns.
         self.nodes[union].key = Some((0..=columns.len()).collect());
         Ok(union)
     }
@@ -122,14 +124,15 @@ fn masks(sets: &GroupingSet, columns: &[Expr]) -> Vec<Vec<bool>> {
     }
 }
 
-/// A call that can be taken back.
+/// An aggregate call that supports retraction.
 struct Linear<'a> {
     function: &'a AggregateFunction,
     kind: Kind,
     arguments: Vec<Expr>,
 }
 
-/// How a call can be taken back, judged by the function and by the types it goes from and to. None: it can't.
+/// Determines how to retract a call from its function, argument type and result type. Returns `None` if it is not
+/// retractable.
 fn linear<'a>(call: &'a Expr, schema: &DFSchema) -> Result<Option<Linear<'a>>, CompileError> {
     let function = match call {
         Expr::Alias(alias) => return linear(&alias.expr, schema),
@@ -176,7 +179,7 @@ fn linear<'a>(call: &'a Expr, schema: &DFSchema) -> Result<Option<Linear<'a>>, C
     Ok(Some(Linear { function, kind, arguments }))
 }
 
-/// The integer that was made a floating-point number to be averaged.
+/// The integer expression that was cast to a float for averaging.
 fn integer_inside(argument: &Expr, schema: &DFSchema) -> Result<Option<Expr>, CompileError> {
     let Expr::Cast(Cast { expr, .. }) = argument else { return Ok(None) };
     Ok(match expr.get_type(schema)? {
@@ -185,7 +188,7 @@ fn integer_inside(argument: &Expr, schema: &DFSchema) -> Result<Option<Expr>, Co
     })
 }
 
-/// Types whose bytes in the row format sort as their values do; of floating-point numbers NaN is the greatest, as in PostgreSQL.
+/// Whether the type's row encoding sorts like its values. NaN is the greatest float, as in PostgreSQL.
 fn has_one_order(data_type: &DataType) -> bool {
     use DataType::*;
     match data_type {

@@ -31,7 +31,7 @@ impl Compiler<'_> {
             Ok::<_, CompileError>(Residual { predicate, schema: Arc::clone(schema.inner()) })
         });
         let residual = residual.transpose()?;
-        // Without pairs, and without a predicate over them, a side is asked for its rows only for their own sake.
+        // Without output pairs or a residual predicate, a side's rows are only needed if they are output on their own.
         let counted = |keep| !pairs && residual.is_none() && keep == Keep::Nothing;
         let operator = JoinOperator {
             left: self.side("left", left_keys, join.left.schema(), keep_left, counted(keep_left))?,
@@ -102,7 +102,7 @@ impl Compiler<'_> {
         match join.join_type {
             JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark => left_key,
             JoinType::RightSemi | JoinType::RightAnti | JoinType::RightMark => right_key,
-            // With nulls on both sides a key need not be one any more.
+            // With null padding on both sides, a key may no longer be unique.
             JoinType::Full => None,
             JoinType::Inner | JoinType::Left | JoinType::Right => {
                 let width = self.nodes[left].schema.fields().len();
@@ -114,7 +114,7 @@ impl Compiler<'_> {
     }
 }
 
-/// Whether pairs are in the result, and what becomes of the left and the right rows for themselves.
+/// Whether the join outputs pairs, and which left and right rows it outputs on their own.
 fn kept(join_type: JoinType) -> (bool, Keep, Keep) {
     match join_type {
         JoinType::Inner => (true, Keep::Nothing, Keep::Nothing),

@@ -17,16 +17,16 @@ use crate::CompileError;
 use crate::codec::RowCodec;
 use crate::operator::top_n::TopN;
 
-/// A window that only numbers rows, of which only the first are wanted.
+/// A window that only numbers rows, where only the first rows are needed.
 pub(super) struct FirstNumbers<'a> {
     window: &'a Window,
     params: &'a WindowFunctionParams,
     count: usize,
-    /// Between the window and who wants its first rows, the uppermost first.
+    /// The projections between the window and the filter, from top to bottom.
     projections: Vec<&'a Projection>,
 }
 
-/// Whether `filter` wants the first rows of each partition by their number.
+/// Detects a `filter` that selects the first rows of each partition by row number.
 pub(super) fn first_numbers(filter: &Filter) -> Option<FirstNumbers<'_>> {
     let mut projections = Vec::new();
     let mut plan = &*filter.input;
@@ -45,7 +45,7 @@ pub(super) fn first_numbers(filter: &Filter) -> Option<FirstNumbers<'_>> {
     if call.fun.name() != "row_number" || call.params.filter.is_some() {
         return None;
     }
-    // Where the number stands in each projection, from the window upwards.
+    // Track the row number column through the projections, from the window upwards.
     let mut place = window.schema.fields().len() - 1;
     for projection in projections.iter().rev() {
         let number = &projection.input.schema().columns()[place];
@@ -58,7 +58,7 @@ pub(super) fn first_numbers(filter: &Filter) -> Option<FirstNumbers<'_>> {
     Some(FirstNumbers { window, params: &call.params, count: bounds.min()?, projections })
 }
 
-/// The greatest number for which a predicate on it can hold.
+/// The largest row number that can satisfy the predicate.
 fn bound(predicate: &Expr, number: &datafusion::common::Column) -> Option<usize> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = predicate else { return None };
     let (op, value) = match (&**left, &**right) {
@@ -78,7 +78,7 @@ fn bound(predicate: &Expr, number: &datafusion::common::Column) -> Option<usize>
     Some(usize::try_from(greatest).unwrap_or_default())
 }
 
-/// What of the rows in order is wanted.
+/// The requested range of the sorted rows.
 struct Span {
     skip: usize,
     fetch: usize,
@@ -97,7 +97,7 @@ impl Compiler<'_> {
     pub(super) fn sort(&mut self, sort: &Sort) -> Result<usize, CompileError> {
         let input = self.plan(&sort.input)?;
         match sort.fetch {
-            // The order of a result that is kept is nobody's business but the reader's.
+            // A materialized result is unordered; the reader sorts it.
             None => Ok(input),
             Some(fetch) => self.top_n(&[], &sort.expr, sort.input.schema(), Span { skip: 0, fetch }, None, input),
         }
@@ -112,7 +112,7 @@ impl Compiler<'_> {
         self.limited(&limit.input, span)
     }
 
-    /// Looks for the order below what keeps it.
+    /// Searches for the sort below order-preserving nodes.
     fn limited(&mut self, plan: &LogicalPlan, span: Span) -> Result<usize, CompileError> {
         match plan {
             LogicalPlan::Projection(projection) => {
@@ -125,7 +125,7 @@ impl Compiler<'_> {
                 let fetch = sort.fetch.map_or(span.fetch, |fetch| span.fetch.min(fetch.saturating_sub(span.skip)));
                 self.top_n(&[], &sort.expr, sort.input.schema(), Span { fetch, ..span }, None, input)
             }
-            // Without an order any rows will do; it is the least ones, so that they don't change without need.
+            // Without an order, any rows are valid. Use the smallest, so that the choice is stable.
             other => {
                 let input = self.plan(other)?;
                 self.top_n(&[], &[], other.schema(), span, None, input)
@@ -174,7 +174,7 @@ impl Compiler<'_> {
     }
 }
 
-/// The columns of the order as they sort, then all columns.
+/// Encodes the sort columns in their sort order, followed by all columns.
 fn ordered_codec(order: &[SortExpr], schema: &DFSchema) -> Result<RowCodec, CompileError> {
     use datafusion::logical_expr::ExprSchemable;
     let mut fields = Vec::new();

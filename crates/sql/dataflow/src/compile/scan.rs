@@ -1,4 +1,4 @@
-//! Scans of tables: one source for all scans of the same table, with the columns that some of them wants.
+//! Compiles table scans. All scans of a table share one source, which provides every column that any of them needs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ impl Compiler<'_> {
             return Err(CompileError::UnknownTable { table: scan.table_name.to_string() });
         };
         let kept = source.columns.clone();
-        // Filters may speak of columns that the scan doesn't give.
+        // Filters may refer to columns that the scan does not output.
         let mut input = node;
         if !scan.filters.is_empty() {
             let columns = kept.iter().map(|column| scan.source.schema().field(*column).clone()).collect::<Vec<_>>();

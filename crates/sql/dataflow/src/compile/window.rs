@@ -11,7 +11,7 @@ use crate::batch_plan;
 
 impl Compiler<'_> {
     pub(super) fn window(&mut self, window: &Window, input: usize) -> Result<usize, CompileError> {
-        // What all functions have in common: a change concerns no row with other values there.
+        // The partition expressions common to all functions. A change only affects rows with the same values for them.
         let mut partitions = window.window_expr.iter().filter_map(call).map(|call| &call.params.partition_by);
         let mut common = partitions.next().cloned().unwrap_or_default();
         for partition in partitions {

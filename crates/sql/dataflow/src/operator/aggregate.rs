@@ -1,5 +1,5 @@
-//! Aggregates that can be taken back: counts and sums by adding and subtracting, the least and the greatest by keeping all values in
-//! order. Before and after of the groups that change are the result's change.
+//! Retractable aggregates. Counts and sums add and subtract; min and max keep all values sorted. The output retracts
+//! the old row and inserts the new row of each changed group.
 
 mod call;
 mod column;
@@ -72,8 +72,8 @@ impl Operator for Aggregate {
 }
 
 impl Aggregate {
-    /// Adds the values of a group as it is to the columns. False: there is no such group. Over everything there is always one,
-    /// but for the first step, before which nothing was given.
+    /// Appends a group's current values to the columns. Returns false if the group does not exist. A global aggregate
+    /// always has a group, except before the first step.
     fn values(&mut self, key: &[u8], first: bool, columns: &mut [Column]) -> Result<bool, DataflowError> {
         let totals = self.groups.get(key)?;
         let always = self.keys.is_empty() && !first;
@@ -118,7 +118,7 @@ impl Aggregate {
     }
 }
 
-/// What a step changes, by group.
+/// The changes of one step, per group.
 struct Changes {
     keys: Arena,
     /// Sums of weights.

@@ -1,4 +1,4 @@
-//! Rows that stand in the query itself.
+//! Constant rows written in the query.
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;

@@ -22,7 +22,7 @@ impl Operator for Filter {
     }
 }
 
-/// The rows where `holds` is true; null is not.
+/// Keeps the rows where `holds` is true, treating null as false.
 pub(crate) fn keep(input: &ZBatch, holds: &BooleanArray) -> Result<ZBatch, DataflowError> {
     let holds = if holds.nulls().is_some() { prep_null_mask_filter(holds) } else { holds.clone() };
     if !holds.has_false() {

@@ -1,4 +1,5 @@
-//! Any number of rows for each row, by one of DataFusion's operators (UNNEST). The weight goes along as a last column.
+//! Maps each row to any number of rows with a DataFusion operator (UNNEST). The weight is passed through as the last
+//! column.
 
 use std::sync::Arc;
 

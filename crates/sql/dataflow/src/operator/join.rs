@@ -1,9 +1,9 @@
-//! Joins of every kind, by the rows that change: those of one side meet the rows that the other side has under their key, and then
-//! are kept for what the other side brings later.
+//! Incremental joins of all types. Changed rows of one side are matched against the other side's rows with the same
+//! key, then stored for later changes of the other side.
 //!
-//! A row of a side that is kept whether it matches or not (outer, semi, anti and mark joins) goes from unmatched to matched and back.
-//! Without a residual predicate that depends on its key only: on whether the other side has rows there. With one, each row counts
-//! the rows that match it ([`crate::state::Tally::matches`]).
+//! In outer, semi, anti and mark joins, a row can change between matched and unmatched. Without a residual predicate,
+//! this depends only on whether the other side has rows with its key. With one, each row counts its matches
+//! ([`crate::state::Tally::matches`]).
 
 mod output;
 
@@ -24,7 +24,7 @@ use crate::state::{Cache, Group, State};
 use crate::{DataflowError, ZBatch};
 use output::Output;
 
-/// Pairs that are looked at together.
+/// The number of pairs processed per batch.
 const PAIRS_MAX: usize = 16 * 1024;
 
 pub(crate) struct Join {
@@ -34,7 +34,7 @@ pub(crate) struct Join {
     pub pairs: bool,
     /// Null keys match each other.
     pub null_equals_null: bool,
-    /// What must hold for a pair beside equal keys, over the columns of the left side and then the right one's.
+    /// The join condition besides key equality, over the left columns followed by the right columns.
     pub residual: Option<Residual>,
     pub output: SchemaRef,
 }
@@ -49,16 +49,16 @@ pub(crate) struct Side {
     pub key_codec: RowCodec,
     pub codec: Arc<RowCodec>,
     pub keep: Keep,
-    /// Nobody asks for its rows, only for how many there are.
+    /// Only the number of rows is needed, not the rows themselves.
     pub counted_only: bool,
     pub rows: Cache<Group>,
 }
 
-/// What becomes of the rows of a side for themselves.
+/// Which rows of a side are output on their own, outside of pairs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
     Nothing,
-    /// Those that match nothing, with nulls for the other side.
+    /// Unmatched rows, padded with nulls for the other side.
     Extended,
     Matched,
     Unmatched,
@@ -90,7 +90,7 @@ impl Operator for Join {
 }
 
 impl Join {
-    /// One side changes; the other one is as it is.
+    /// Applies the changes of one side while the other side stays fixed.
     fn change(&mut self, which: Which, input: &ZBatch, parts: &mut Vec<ZBatch>) -> Result<(), DataflowError> {
         if input.is_empty() {
             return Ok(());
@@ -109,14 +109,14 @@ impl Join {
     }
 }
 
-/// The rows of a side that change, with what is wanted of them.
+/// The changed rows of one side, with the data derived from them.
 struct Change<'a> {
     input: &'a ZBatch,
     keys: Encoded,
     rows: Option<Encoded>,
-    /// Rows whose key can't be equal to any.
+    /// Marks the rows whose key cannot match any key.
     unequal: Vec<bool>,
-    /// Those that come before those that go: what is replaced isn't missing in between.
+    /// Insertions before retractions, so that a replaced row is never temporarily missing.
     order: Vec<usize>,
 }
 
@@ -147,7 +147,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Equal keys are all it takes to match.
+/// Matches rows by key equality alone.
 fn by_key(
     change: &Change<'_>,
     mine: &mut Side,
@@ -202,7 +202,7 @@ fn by_pair(
         for (other, tally) in theirs.rows.get(change.keys.row(index))?.into_iter().flat_map(Group::iter) {
             candidates.push(index, other, tally.weight);
         }
-        // A group is looked at whole; one of the other side is bounded by memory anyway.
+        // A group is never split; the other side's group has to fit in memory anyway.
         if candidates.indices.len() >= PAIRS_MAX {
             candidates.settle(change, theirs, pairs, residual, &mut matches, output)?;
         }
@@ -242,7 +242,7 @@ impl Candidates {
         self.weights.push(weight);
     }
 
-    /// Finds those that match, counts them on both sides, and begins anew.
+    /// Finds the matching pairs, counts them on both sides and clears the candidates.
     fn settle(
         &mut self,
         change: &Change<'_>,

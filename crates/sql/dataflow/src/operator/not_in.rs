@@ -1,5 +1,5 @@
-//! NOT IN with SQL's nulls: over no values everything is; over values with a null among them nothing is; otherwise what has no equal
-//! and is no null itself.
+//! NOT IN with SQL null semantics. If the right side is empty, all rows qualify. If it contains a null, no rows
+//! qualify. Otherwise, rows qualify if their key is not null and has no match.
 
 use datafusion::arrow::datatypes::SchemaRef;
 
@@ -12,7 +12,7 @@ use crate::state::{Cache, Group, State};
 use crate::{DataflowError, ZBatch};
 
 pub(crate) struct NotIn {
-    /// Its rows are those whose key is no null.
+    /// Rows of the left side whose key is not null.
     pub left: Side,
     pub right: Side,
     /// Rows of the left side whose key is null.
@@ -48,7 +48,8 @@ impl Operator for NotIn {
         if before == after {
             self.apply(&left, &right, after, &mut rows)?;
         } else {
-            // Seldom: the first value, the last one, or one that is null. All rows of the left side are looked at.
+            // Rare case: the first value, the last value or a null was added or removed. Scan all rows of the left
+            // side.
             self.visible(before, -1, &mut rows)?;
             self.apply(&left, &right, Values::SomeNull, &mut rows)?;
             self.visible(after, 1, &mut rows)?;
@@ -76,7 +77,8 @@ impl NotIn {
         Ok(if some_null { Values::SomeNull } else { Values::Some })
     }
 
-    /// Takes the changes in, and gives what they change while the values stay what they are.
+    /// Applies the changes and outputs their effect, assuming that the right side stays in the same case (empty, with
+    /// nulls or without).
     fn apply(
         &mut self,
         left: &Keyed<'_>,
@@ -114,7 +116,7 @@ impl NotIn {
         Ok(())
     }
 
-    /// All rows of the result while the values are such.
+    /// Outputs all result rows for the given case of the right side.
     fn visible(&mut self, values: Values, sign: i64, rows: &mut Rows) -> Result<(), DataflowError> {
         if values == Values::SomeNull {
             return Ok(());

@@ -1,5 +1,5 @@
-//! Any operator that looks at the rows of one key at a time, by DataFusion's own: what it gives for the keys that changed, before and
-//! after. Window functions by their partition and aggregates that can't be taken back by their group.
+//! Runs a DataFusion operator on the rows of each changed key, before and after the change. Used for window functions
+//! (per partition) and non-retractable aggregates (per group).
 
 use std::sync::Arc;
 
@@ -24,13 +24,13 @@ pub(crate) struct Recompute {
     pub input: SchemaRef,
     pub output_codec: RowCodec,
     pub output: SchemaRef,
-    /// It gives rows for no rows: an aggregate over everything.
+    /// Whether empty input produces output, as in a global aggregate.
     pub of_nothing: bool,
     pub rows: Cache<Group>,
 }
 
 impl Recompute {
-    /// What the operator gives for the keys as they are.
+    /// Runs the operator on the current rows of `keys`.
     fn run(&mut self, keys: &[&[u8]], sign: i64) -> Result<ZBatch, DataflowError> {
         let (mut rows, mut weights) = (Vec::new(), Vec::new());
         for key in keys {

@@ -9,19 +9,19 @@ use crate::codec::{RowCodec, batch_of};
 use crate::state::{Cache, LastRow, State};
 use crate::{DataflowError, Input, KeyedChange, SourceId, ZBatch};
 
-/// An input, and the one kind of operator that isn't fed by others.
+/// An input: the only kind of operator that does not read from other operators.
 pub(crate) struct SourceOperator {
     pub id: SourceId,
-    /// Columns of the table that some scan of it wants.
+    /// The table columns that any scan needs.
     pub columns: Vec<usize>,
-    /// Of these columns.
+    /// The schema of these columns.
     pub schema: SchemaRef,
     pub kind: SourceKind,
 }
 
 pub(crate) enum SourceKind {
     Changes,
-    /// A table that is the last row of each key: what a change replaces has to be known.
+    /// A table with the last row of each key. The row is stored so that it can be retracted when replaced.
     Keyed {
         codec: RowCodec,
         rows: Cache<LastRow>,
@@ -52,7 +52,7 @@ impl SourceOperator {
     }
 }
 
-/// Each change of a key as what it takes away and what it brings.
+/// Converts each keyed change to a retraction and an insertion.
 fn replace(
     rows: &RecordBatch,
     keys: &[KeyedChange],
@@ -63,12 +63,12 @@ fn replace(
     let encoded = codec.encode(rows.columns())?;
     let mut gone: Vec<Box<[u8]>> = Vec::new();
     let mut come: Vec<u32> = Vec::with_capacity(keys.len());
-    // Rows that are partly those before them.
+    // Rows that keep some columns of their previous version.
     let mut merged: Vec<Box<[u8]>> = Vec::new();
     let mut fault = Ok(());
     for change in keys {
         if change.clears {
-            // Seldom, so that looking at all of them is no matter.
+            // This is rare, so a full scan is acceptable.
             let begun = last.all()?.filter(|(key, last)| key.starts_with(&change.key) && last.row.is_some());
             for key in begun.map(|(key, _)| key.to_vec()).collect::<Vec<_>>() {
                 last.update(&key, |last| {
@@ -121,7 +121,7 @@ fn replace(
     Ok(ZBatch::concat(&schema, vec![decoded(gone, -1)?, come, decoded(merged, 1)?])?)
 }
 
-/// A row with some columns of the row before it.
+/// Builds a row that keeps some columns of its previous version.
 fn merge(
     rows: &RecordBatch,
     index: usize,

@@ -1,5 +1,5 @@
-//! The first rows of each partition in some order: ORDER BY … LIMIT, and ROW_NUMBER() … <= n. All rows of a partition are kept in
-//! order, so that the next one is there when one of the first goes. Rows that are equal in the order stand by their values.
+//! The first rows of each partition: ORDER BY … LIMIT, and ROW_NUMBER() … <= n. All rows of a partition are stored in
+//! order, so that the next row can replace a retracted one. Ties are ordered by the row values.
 
 use std::sync::Arc;
 
@@ -18,19 +18,19 @@ pub(crate) struct TopN {
     pub partition: Vec<Arc<dyn PhysicalExpr>>,
     pub partition_codec: RowCodec,
     pub order: Vec<Arc<dyn PhysicalExpr>>,
-    /// Of the order's columns, as they sort, and then all columns of the input.
+    /// Encodes the sort columns in their sort order, followed by all input columns.
     pub codec: RowCodec,
     pub skip: usize,
-    /// After those skipped.
+    /// The number of rows to return after the skipped ones.
     pub fetch: usize,
-    /// A last column says the how manieth a row is, from 1.
+    /// Whether the last output column is the row number, starting at 1.
     pub numbered: bool,
     pub output: SchemaRef,
     pub output_codec: RowCodec,
     pub rows: Cache<Group>,
 }
 
-/// Rows, each with its number, or with how often it is there if nothing is numbered.
+/// Rows with their row number, or with their multiplicity if rows are not numbered.
 type Head = Vec<(Box<[u8]>, i64)>;
 
 impl TopN {
@@ -91,7 +91,7 @@ impl Operator for TopN {
                 }
             })?;
             let after = self.head(partition)?;
-            // What stands at the front of both needn't be told.
+            // The common prefix is unchanged and is not output.
             let same = before.iter().zip(&after).take_while(|(before, after)| before == after).count();
             gone.extend_from_slice(&before[same..]);
             come.extend_from_slice(&after[same..]);

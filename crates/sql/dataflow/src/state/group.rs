@@ -7,9 +7,9 @@ use daybook_kv::{Table, TablesBatch};
 use super::{Entry, StateError, key_layout};
 use crate::varint;
 
-/// Up to so many rows a sorted array is faster and smaller than a tree.
+/// Up to this many rows, a sorted array is faster and smaller than a tree.
 const FEW_MAX: usize = 24;
-/// About what a row costs in memory beside its bytes.
+/// The approximate memory overhead per row.
 const ROW_BYTES: usize = 48;
 
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(crate) struct Group {
     rows: Rows,
     /// Rows whose weight isn't zero.
     live: usize,
-    /// Of all rows.
+    /// The total weight of all rows.
     weight: i64,
     bytes: usize,
     /// Rows of `Many` that changed.
@@ -123,7 +123,7 @@ impl Group {
         }
     }
 
-    /// Drops rows without weight: nobody has to be told of them any more.
+    /// Drops rows with weight zero, whose deletion no longer needs to be saved.
     fn drop_dead(&mut self) {
         match &mut self.rows {
             Rows::Few(rows) => rows.retain(|(_, tally)| tally.weight != 0),
@@ -149,7 +149,7 @@ impl Entry for Group {
             rows.push((Box::from(row), Tally { weight, matches, dirty: false }));
         }
         group.live = rows.len();
-        // Rows that stand as hashes are out of order.
+        // Rows stored under a hash are not in sorted order.
         rows.sort_by(|a, b| a.0.cmp(&b.0));
         group.rows = if rows.len() < FEW_MAX { Rows::Few(rows) } else { Rows::Many(rows.into_iter().collect()) };
         Ok(group)

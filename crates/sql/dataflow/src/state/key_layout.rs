@@ -1,5 +1,5 @@
-//! Where an entry stands in its table: the length of its key in two bytes, the key, and for an entry of many rows the row. What is
-//! too long for a key of a table stands as its hash, and whole in the value.
+//! The storage key of an entry: the key length (two bytes), the key, and the row if the entry has several rows. A part
+//! that is too long for a storage key is replaced by its hash and stored in full in the value.
 
 use std::borrow::Cow;
 
@@ -7,17 +7,17 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::varint;
 
-/// Longer keys stand as a hash.
+/// Longer keys are stored as a hash.
 const KEY_BYTES_MAX: usize = 4096;
-/// Longer rows stand as a hash.
+/// Longer rows are stored as a hash.
 const ROW_BYTES_MAX: usize = 16 * 1024;
 /// In place of a length: a hash of 16 bytes follows.
 const HASHED: u16 = u16::MAX;
-/// In front of a row: it follows, or its hash does.
+/// Tag bytes that indicate whether the row or its hash follows.
 const ROW_WHOLE: u8 = 0;
 const ROW_HASHED: u8 = 1;
 
-/// Where the key is, and its rows begin.
+/// The storage key of `key`, which is also the prefix of its rows.
 pub(crate) fn of_key(key: &[u8]) -> Vec<u8> {
     let (length, key): (u16, Cow<'_, [u8]>) = match u16::try_from(key.len()) {
         Ok(length) if key.len() <= KEY_BYTES_MAX => (length, key.into()),
@@ -29,7 +29,7 @@ pub(crate) fn of_key(key: &[u8]) -> Vec<u8> {
     place
 }
 
-/// Where a row of a key is.
+/// The storage key of one row.
 pub(crate) fn of_row(key_place: &[u8], row: &[u8]) -> Vec<u8> {
     let mut place = Vec::with_capacity(key_place.len() + 1 + row.len().min(ROW_BYTES_MAX));
     place.extend_from_slice(key_place);
@@ -43,7 +43,7 @@ pub(crate) fn of_row(key_place: &[u8], row: &[u8]) -> Vec<u8> {
     place
 }
 
-/// Begins a value: the key, if its place doesn't tell it.
+/// Starts a value, including the key if the storage key holds only its hash.
 pub(crate) fn begin_value(key: &[u8]) -> Vec<u8> {
     let mut value = Vec::new();
     if key.len() > KEY_BYTES_MAX {
@@ -52,7 +52,7 @@ pub(crate) fn begin_value(key: &[u8]) -> Vec<u8> {
     value
 }
 
-/// Ends the value of a row: the row, if its place doesn't tell it.
+/// Ends a row's value, including the row if the storage key holds only its hash.
 pub(crate) fn end_value(value: &mut Vec<u8>, row: &[u8]) {
     if row.len() > ROW_BYTES_MAX {
         value.extend_from_slice(row);
@@ -64,7 +64,7 @@ pub(crate) fn key<'a>(place: &'a [u8], value: &'a [u8]) -> Option<&'a [u8]> {
     Some(split(place, value)?.0)
 }
 
-/// The key of an entry, what follows it in the place, and the value without the key.
+/// Splits an entry into its key, the rest of the storage key and the rest of the value.
 pub(crate) fn split<'a>(place: &'a [u8], mut value: &'a [u8]) -> Option<(&'a [u8], &'a [u8], &'a [u8])> {
     let (length, rest) = place.split_at_checked(2)?;
     match u16::from_be_bytes([length[0], length[1]]) {
@@ -79,7 +79,7 @@ pub(crate) fn split<'a>(place: &'a [u8], mut value: &'a [u8]) -> Option<(&'a [u8
     }
 }
 
-/// The row of an entry, of what follows the key in its place, and the end of its value.
+/// Extracts an entry's row from the rest of its storage key or the end of its value.
 pub(crate) fn row<'a>(place: &'a [u8], value: &'a [u8]) -> Option<&'a [u8]> {
     match place.split_first()? {
         (&ROW_WHOLE, row) => Some(row),

@@ -1,15 +1,15 @@
-//! The last row of a key, and the offset that made it the last.
+//! The last row of a key and its offset.
 
 use daybook_kv::{Table, TablesBatch};
 
 use super::{Entry, StateError, key_layout};
 use crate::varint;
 
-/// Nothing was seen of a key before the first offset.
+/// The offset of a key with no changes yet, lower than any real offset.
 const NEVER: i64 = i64::MIN;
 
 pub(crate) struct LastRow {
-    /// Of the change seen last. It stays after a delete: a put that was written before it may still become visible.
+    /// The offset of the last change. It is kept after a delete, because an earlier put may become visible later.
     pub offset: i64,
     pub row: Option<Box<[u8]>>,
 }

@@ -40,7 +40,7 @@ pub(super) fn schema(nullable: bool) -> SchemaRef {
     ]))
 }
 
-/// A row of a few values: what isn't said is the same in all.
+/// A row with the given values. The other columns are constant.
 pub(super) fn row(id: i64, k: Option<i32>, g: Option<&str>, n: Option<i64>) -> Row {
     vec![
         ScalarValue::Int64(Some(id)),
@@ -54,11 +54,11 @@ pub(super) fn row(id: i64, k: Option<i32>, g: Option<&str>, n: Option<i64>) -> R
     ]
 }
 
-/// What a table is at a moment.
+/// A model of a table's current contents.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TableModel {
     pub rows: Vec<Row>,
-    /// By key: the offset that decides, and the row.
+    /// For each key: the latest offset and the row.
     pub keyed: BTreeMap<u8, (i64, Option<Row>)>,
 }
 
@@ -70,7 +70,7 @@ pub(super) struct Harness {
     dataflow: Dataflow,
     stored: Option<(tempfile::TempDir, usize)>,
     open: Option<Tables>,
-    /// The sum of what the dataflow gave, by row, with a text for people.
+    /// The accumulated dataflow output per row, with a displayable copy.
     result: BTreeMap<Vec<u8>, (i64, RecordBatch)>,
     waiting: [Vec<Change>; 2],
     runtime: tokio::runtime::Runtime,
@@ -92,7 +92,7 @@ impl Harness {
         Self::build(sql, [schema(true), schema(true)], [true; 2], None).expect("the query can be maintained")
     }
 
-    /// `memory`: state is stored, with at most so many bytes in memory.
+    /// If `memory` is set, state is stored, with at most that many bytes in memory.
     pub fn build(
         sql: &str,
         schemas: [SchemaRef; 2],
@@ -113,7 +113,7 @@ impl Harness {
         self
     }
 
-    /// Takes a row away; nothing if it isn't there.
+    /// Deletes a row if it exists.
     pub fn delete(&mut self, table: usize, row: &Row) -> &mut Self {
         let rows = &mut self.tables[table].rows;
         if let Some(at) = rows.iter().position(|other| other == row) {
@@ -136,7 +136,7 @@ impl Harness {
         &self.dataflow
     }
 
-    /// One step with what waits.
+    /// Runs one step with the pending changes.
     pub fn step(&mut self) -> ZBatch {
         let mut inputs = Vec::new();
         for table in 0..2 {
@@ -158,7 +158,7 @@ impl Harness {
         change
     }
 
-    /// Commits, and goes on from what is on disk.
+    /// Commits, then reopens from disk.
     pub fn reopen(&mut self) {
         self.commit();
         let Some((dir, memory)) = &self.stored else { return };
@@ -182,10 +182,10 @@ impl Harness {
         }
     }
 
-    /// The difference between what was given so far and the batch's answer, if there is one.
+    /// The difference between the accumulated output and the batch result, if any.
     pub fn difference(&self) -> Result<Option<String>, String> {
         let context = context(&[self.batch(0), self.batch(1)]);
-        // DataFusion overflows, and panics in a debug build, over what its aggregates leave beneath a null.
+        // DataFusion overflows on the values that its aggregates leave in null slots, which panics in debug builds.
         let answer = std::panic::catch_unwind(AssertUnwindSafe(|| {
             self.runtime.block_on(async { context.sql(&self.sql).await?.collect().await })
         }));

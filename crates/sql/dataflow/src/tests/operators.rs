@@ -84,7 +84,7 @@ fn several_steps_of_many_rows() {
 
 #[test]
 fn rows_that_are_equal_in_an_order_stay_in_theirs() {
-    // The batch may order them as it likes; what is kept must take back exactly what it gave.
+    // A batch query may order ties freely, but the dataflow must retract exactly the rows that it produced.
     let sql = "SELECT k, id, row_number() OVER (PARTITION BY k ORDER BY n) AS rn FROM a";
     let mut harness = Harness::new(sql);
     for id in 0..300 {
@@ -96,7 +96,7 @@ fn rows_that_are_equal_in_an_order_stay_in_theirs() {
     for id in (0..300).step_by(5) {
         harness.delete(0, &row(id, Some((id % 3) as i32), None, Some(id % 2))).step();
     }
-    // lines() fails where a row is there less than no times.
+    // lines() fails if a row has a negative multiplicity.
     assert_eq!(harness.lines().len(), 240);
 }
 

@@ -1,4 +1,4 @@
-//! The property that matters: after every step of any history, what a query gave so far adds up to the batch's answer.
+//! The main property: after every step of any history, the accumulated output equals the batch result.
 
 use std::{env, fmt};
 
@@ -16,11 +16,11 @@ const CASES: u32 = 48;
 #[derive(Clone)]
 enum Action {
     Insert(usize, Row),
-    /// One of the rows that are there.
+    /// Deletes an existing row.
     Delete(usize, prop::sample::Index),
-    /// A row that was there once.
+    /// Inserts a row that existed before.
     InsertAgain(usize, prop::sample::Index),
-    /// The change of a key; late: with an offset before its last one.
+    /// Changes a key. A late change has an offset below the key's last one.
     Put {
         table: usize,
         key: u8,
@@ -38,7 +38,7 @@ struct Case {
     query: String,
     nullable: [bool; 2],
     keyed: [bool; 2],
-    /// State is stored, with at most so many bytes in memory.
+    /// If set, state is stored, with at most this many bytes in memory.
     memory: Option<usize>,
     actions: Vec<Action>,
 }
@@ -139,7 +139,7 @@ fn run(case: &Case) -> Result<(), TestCaseError> {
     let schemas = case.nullable.map(schema);
     let mut harness = match Harness::build(&case.query, schemas, case.keyed, case.memory) {
         Ok(harness) => harness,
-        // What DataFusion can't plan isn't ours to keep.
+        // Queries that DataFusion cannot plan are out of scope.
         Err(CompileError::Plan(_)) => return Err(TestCaseError::reject("the query can't be planned")),
         Err(error) => return Err(TestCaseError::fail(format!("{}: {error}", case.query))),
     };

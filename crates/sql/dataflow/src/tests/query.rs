@@ -1,4 +1,4 @@
-//! Random queries. Every relation has the columns of the tables, so that all can be put into each other.
+//! Random queries. All relations have the same columns, so they can be nested freely.
 
 use proptest::prelude::*;
 
@@ -10,7 +10,7 @@ pub(super) enum Relation {
     Map(Box<Relation>, &'static str),
     /// UNION, EXCEPT and so on.
     Set(Box<Relation>, &'static str, Box<Relation>),
-    /// The rows of the first for which a subquery over the second says so.
+    /// The rows of the first relation, filtered by a subquery over the second.
     Subquery(Box<Relation>, &'static str, Box<Relation>),
     Join(Box<Relation>, &'static str, Box<Relation>, &'static str),
     Group(Box<Relation>, &'static str),
@@ -111,7 +111,7 @@ const TOPS: &[&str] = &[
     "SELECT DISTINCT ON (k) * FROM {x} ORDER BY k, n DESC, id, g, d, f, b, t",
 ];
 
-/// Whole queries, whose columns are their own.
+/// Top-level queries, which may have any columns.
 const FINALS: &[&str] = &[
     "SELECT * FROM {x}",
     "SELECT count(*), count(k), sum(n), sum(d), avg(d), avg(n), min(g), max(t), bool_and(b), sum(f) FROM {x}",

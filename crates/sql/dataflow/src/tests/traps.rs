@@ -1,4 +1,4 @@
-//! Where incremental views are known to go wrong, each by name.
+//! Known failure cases of incremental view maintenance.
 
 use datafusion::common::ScalarValue;
 
@@ -17,7 +17,7 @@ fn an_outer_join_survives_a_side_that_empties_and_fills_again() {
         for right in &rights {
             harness.delete(1, right).check();
         }
-        // To empty and back in one step, too.
+        // Also empty and refill the side within one step.
         harness.insert(1, rights[0].clone()).check();
         harness.delete(1, &rights[0]).insert(1, rights[1].clone()).check();
         harness.delete(0, &left).check();
@@ -83,7 +83,7 @@ fn min_and_max_go_back_when_their_value_goes() {
     for each in &rows {
         harness.insert(0, each.clone()).check();
     }
-    // One of two least values, the other one, the greatest; then only a null is left.
+    // Delete both minimum values, then the maximum, until only a null is left.
     harness.insert(0, row(7, Some(1), None, None)).check();
     for at in [1, 3, 2, 0, 4] {
         harness.delete(0, &rows[at]).check();
@@ -160,7 +160,7 @@ fn an_upsert_takes_back_what_it_replaces() {
     harness.put(0, 1, Some(row(1, Some(1), None, Some(5))), 1).check();
     harness.put(0, 1, Some(row(1, Some(2), None, Some(7))), 2).check();
     assert_eq!(harness.lines(), ["2|1|7"]);
-    // The same again changes nothing; one that came late neither.
+    // Neither a repeated change nor a late one has any effect.
     assert!(harness.put(0, 1, Some(row(1, Some(2), None, Some(7))), 3).check().is_empty());
     assert!(harness.put(0, 1, Some(row(1, Some(3), None, Some(8))), 2).check().is_empty());
     // Put and deleted in one step.

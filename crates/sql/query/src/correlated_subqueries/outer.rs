@@ -1,7 +1,8 @@
-//! A subquery as one relation: its rows for each outer row, beside those columns of the outer row that it refers to.
+//! Turns a correlated subquery into one relation: its rows for each outer row, together with the outer columns that it
+//! refers to.
 //!
-//! The outer rows stand where the subquery's own input begins, and go along up to its result, as in Neumann and Kemper,
-//! "Unnesting Arbitrary Queries" (2015).
+//! The outer rows are joined to the subquery's input and carried up to its result, as in Neumann and Kemper, "Unnesting
+//! Arbitrary Queries" (2015).
 
 use std::sync::Arc;
 
@@ -19,16 +20,16 @@ use crate::walk_plan::transform_expr;
 
 /// The rows that a subquery is computed for.
 pub(super) struct Outer {
-    /// Tells them apart from those of other subqueries.
+    /// Distinguishes these rows from those of other subqueries.
     number: usize,
-    /// What their relation is called; its columns are called by [`key`].
+    /// The name of the relation. Its columns are named by [`key`].
     name: String,
-    /// The same columns as the subquery knows them.
+    /// The same columns, as the subquery refers to them.
     columns: Vec<Column>,
     rows: LogicalPlan,
 }
 
-/// Whether equal outer rows stand for one. Needed if the subquery does more than look at its rows one by one.
+/// Whether outer rows are deduplicated. Required unless the subquery processes each row independently.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rows {
     Each,
@@ -44,12 +45,12 @@ impl Outer {
         Ok(Self { rows: values.alias(name.as_str())?.build()?, number, name, columns })
     }
 
-    /// The outer rows' columns, as they are called in what [`Outer::with`] gives.
+    /// The outer columns, as named in the result of [`Outer::with`].
     pub fn own(&self) -> impl Iterator<Item = Expr> + '_ {
         (0..self.columns.len()).map(|at| column(&self.name, self.number, at))
     }
 
-    /// Equality of the outer rows' columns with those that another relation has of them.
+    /// Equality conditions between the outer columns and their copies in `other`.
     fn same_as<'s>(&'s self, other: &'s str) -> impl Iterator<Item = Expr> + 's {
         let others = (0..self.columns.len()).map(|at| column(other, self.number, at));
         self.own().zip(others).map(|(own, other)| binary_expr(own, Operator::IsNotDistinctFrom, other))
@@ -64,7 +65,7 @@ impl Outer {
         self.columns.iter().position(|known| known == column)
     }
 
-    /// The expression where the outer columns are columns like others.
+    /// Replaces outer references in `expr` with ordinary columns.
     fn inside(&self, expr: &Expr) -> Result<Expr> {
         let moved = transform_expr(expr.clone(), &mut |part| {
             let place = self.place_of(&part);
@@ -77,7 +78,7 @@ impl Outer {
         exprs.iter().map(|expr| self.inside(expr)).collect()
     }
 
-    /// What `plan` gives for each of the rows: the row's own columns, then the plan's.
+    /// The result of `plan` for each outer row: the outer columns, then the plan's columns.
     pub fn with(&self, plan: &LogicalPlan) -> Result<LogicalPlan> {
         if !self.is_meant_by(plan) {
             return match plan {
@@ -118,7 +119,7 @@ impl Outer {
         }
     }
 
-    /// The plan's columns, by their places: called as the outer rows', then as in `schema`. What comes after those is dropped.
+    /// Renames columns by position: first the outer columns, then those of `schema`. Further columns are dropped.
     pub fn renamed(&self, plan: LogicalPlan, schema: &DFSchema) -> Result<LogicalPlan> {
         let mut columns: Vec<Expr> = plan.schema().columns().into_iter().map(Expr::Column).collect();
         let of_plan = columns.split_off(self.columns.len());
@@ -141,7 +142,7 @@ impl Outer {
         if !aggregate.group_expr.is_empty() || self.columns.is_empty() {
             return Ok(found);
         }
-        // Without GROUP BY there is a row even for what has none to aggregate.
+        // Without GROUP BY, an outer row gets a result even if it has no rows to aggregate.
         let side = format!("{}_found", self.name);
         let keys = self.own().enumerate().map(|(at, own)| own.alias(key(self.number, at)));
         let fields = aggregate.schema.columns();
@@ -151,7 +152,7 @@ impl Outer {
         let values =
             aggregate.aggr_expr.iter().zip(aggregate.schema.fields()).enumerate().map(|(at, (value, field))| {
                 let found = Expr::Column(Column::new(Some(side.as_str()), format!("v{at}")));
-                // Of nothing, all others are null.
+                // For empty input, all aggregates except count are null.
                 let is_count = field.data_type() == &DataType::Int64 && value.to_string().starts_with("count(");
                 if is_count { datafusion::functions::expr_fn::coalesce(vec![found, lit(0_i64)]) } else { found }
             });
@@ -160,7 +161,7 @@ impl Outer {
     }
 
     fn limit(&self, limit: &Limit, input: &LogicalPlan) -> Result<LogicalPlan> {
-        // What an order refers to may not be among the columns above it.
+        // The sort may refer to columns that the projection above it omits.
         match input {
             LogicalPlan::Projection(projection) => {
                 let rows = LogicalPlanBuilder::from(self.limit(limit, &projection.input)?);
@@ -224,7 +225,7 @@ impl Outer {
     }
 }
 
-/// All that a join asks of a pair of rows.
+/// All conditions of a join.
 pub(super) fn conditions(join: &Join) -> Vec<Expr> {
     let equality = match join.null_equality {
         NullEquality::NullEqualsNothing => Operator::Eq,
@@ -234,7 +235,7 @@ pub(super) fn conditions(join: &Join) -> Vec<Expr> {
     equal.chain(join.filter.clone()).collect()
 }
 
-/// Name of an outer column. No other relation has one of that name, so that it may stand beside all.
+/// The name of an outer column, unique across relations so that it never conflicts.
 pub(super) fn key(number: usize, at: usize) -> String {
     format!("daybook_key{number}_{at}")
 }
@@ -243,7 +244,7 @@ fn column(relation: &str, number: usize, at: usize) -> Expr {
     Expr::Column(Column::new(Some(relation), key(number, at)))
 }
 
-/// The expressions, called as the schema's columns are.
+/// Aliases the expressions with the schema's column names.
 fn named<'s>(exprs: Vec<Expr>, schema: &'s DFSchema) -> impl Iterator<Item = Expr> + 's {
     exprs
         .into_iter()

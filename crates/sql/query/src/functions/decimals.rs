@@ -1,5 +1,5 @@
-//! Products and quotients of decimals, with the digits that PostgreSQL gives them as far as 38 of them go. DataFusion's have so many
-//! digits behind the point that few are left before it.
+//! Decimal multiplication and division with PostgreSQL's scale, up to 38 digits. DataFusion uses so large a scale that
+//! few integer digits remain.
 
 use std::sync::Arc;
 
@@ -16,9 +16,9 @@ use super::Function;
 pub(crate) const PRODUCT: &str = "decimal_product";
 pub(crate) const QUOTIENT: &str = "decimal_quotient";
 
-/// The most digits behind the point that a result has; what is behind them is rounded away.
+/// The maximum scale of a result. Further digits are rounded.
 pub(crate) const SCALE_MAX: i8 = 20;
-/// The fewest that a quotient has.
+/// The minimum scale of a quotient.
 const QUOTIENT_SCALE_MIN: i8 = 16;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -68,7 +68,7 @@ fn field(scale: i8) -> FieldRef {
     Arc::new(Field::new("numeric", DataType::Decimal128(DECIMAL128_MAX_PRECISION, scale.min(SCALE_MAX)), true))
 }
 
-/// Digits behind the point of a decimal or a whole number.
+/// The scale of a decimal or integer type.
 fn scale_of(data_type: &DataType) -> i8 {
     if let DataType::Decimal128(_, scale) = data_type { *scale } else { 0 }
 }
@@ -77,8 +77,8 @@ fn power(digits: i8) -> Option<i256> {
     i256::from_i128(10).checked_pow(digits.unsigned_abs().into())
 }
 
-/// Applies to each pair of numbers what `operator` makes for the scales of the arguments and that of the result. `None`: the result
-/// has too many digits.
+/// Builds a function with `operator` from the argument and result scales, and applies it to each pair. `None` from that
+/// function means overflow.
 fn each<F: Fn(i256, i256) -> Result<Option<i256>, ArrowError>>(
     args: &ScalarFunctionArgs,
     operator: impl FnOnce((i8, i8), i8) -> F,
@@ -102,7 +102,7 @@ fn each<F: Fn(i256, i256) -> Result<Option<i256>, ArrowError>>(
     Ok(ColumnarValue::Array(Arc::new(results.with_precision_and_scale(DECIMAL128_MAX_PRECISION, scale)?)))
 }
 
-/// To the nearest, a half away from zero.
+/// Rounds to nearest, with ties away from zero.
 fn divide(dividend: i256, divisor: i256) -> Option<i256> {
     let (quotient, rest) = (dividend.checked_div(divisor)?, dividend.checked_rem(divisor)?);
     let is_half = rest.wrapping_abs() >= divisor.wrapping_abs().wrapping_sub(rest.wrapping_abs());

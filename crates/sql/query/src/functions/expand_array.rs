@@ -1,4 +1,4 @@
-//! An array's elements with their numbers, by which drivers ask for the columns of keys.
+//! Expands an array into elements and subscripts. Drivers use this to query key columns.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     ]
 }
 
-/// An element, and its number from 1.
+/// An element and its subscript, starting at 1.
 fn parts() -> Fields {
     ["x", "n"].into_iter().map(|name| Field::new(name, DataType::Int32, true)).collect()
 }
@@ -41,13 +41,13 @@ fn lists(args: &ScalarFunctionArgs) -> Result<ListArray> {
     Ok(cast(&args.args[0].to_array(args.number_rows)?, &numbers)?.as_list::<i32>().clone())
 }
 
-/// What `bound` makes of the length of each array that isn't empty.
+/// Applies `bound` to the length of each non-empty array.
 fn bounds(args: &ScalarFunctionArgs, bound: fn(i64) -> i64) -> Result<ColumnarValue> {
     let of_list = |list: Option<ArrayRef>| i64::try_from(list?.len()).ok().filter(|length| *length > 0).map(bound);
     Ok(ColumnarValue::Array(Arc::new(lists(args)?.iter().map(of_list).collect::<Int64Array>())))
 }
 
-/// From 1 to the length of each array.
+/// The subscripts of each array, from 1 to its length.
 fn places(lists: &ListArray) -> Int32Array {
     lists.offsets().windows(2).flat_map(|ends| 1..=ends[1] - ends[0]).collect()
 }

@@ -1,4 +1,4 @@
-//! Texts of types that Arrow has no reading of its own for: `x::uuid` and `x::bytea`.
+//! Input functions for types that Arrow cannot parse: `x::uuid` and `x::bytea`.
 
 use std::sync::Arc;
 

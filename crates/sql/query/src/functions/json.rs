@@ -29,7 +29,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         list("jsonb_array_elements", &["json_array_elements"]),
         list("jsonb_array_elements_text", &["json_array_elements_text"]),
         list("jsonb_object_keys", &["json_object_keys"]),
-        // What `jsonb_each` and `jsonb_each_text` have beside the keys.
+        // The value columns of `jsonb_each` and `jsonb_each_text`.
         list("jsonb_object_values", &[]),
         list("jsonb_object_values_text", &[]),
         Function::new("jsonb_build_object", variadic(), json, |args, _| build_object(&args))
@@ -39,14 +39,14 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
             .aliased(&["json_build_array"])
             .build(),
         Function::new("to_jsonb", any(1), json, |args, _| to_jsonb(&args)).aliased(&["to_json"]).build(),
-        // What `jsonb_agg` and `jsonb_object_agg` make of what `array_agg` gathers.
+        // These convert the result of `array_agg` for `jsonb_agg` and `jsonb_object_agg`.
         Function::new("jsonb_of_items", any(1), json, |args, _| gathered(&args, |items| Ok(Json::Array(items))))
             .build(),
         Function::new("jsonb_of_entries", any(1), json, |args, _| gathered(&args, object_of_entries)).build(),
     ]
 }
 
-/// `x::jsonb`: the text as jsonb writes it.
+/// `x::jsonb`: normalizes the text to jsonb's output form.
 fn jsonb_in(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let read = |text: &str| match Json::parse(text) {
         Some(value) => Ok(value.to_string()),

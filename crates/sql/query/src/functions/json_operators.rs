@@ -57,7 +57,7 @@ pub(super) fn texts_of(args: &ScalarFunctionArgs, at: usize) -> Result<StringArr
     Ok(cast(&args.args[at].to_array(args.number_rows)?, &DataType::Utf8)?.as_string::<i32>().clone())
 }
 
-/// The result of `find` for every row; what is no JSON is NULL.
+/// Applies `find` to every row. Invalid JSON gives NULL.
 fn each(documents: &StringArray, find: impl Fn(usize, &Json<'_>) -> Result<Option<String>>) -> Result<ColumnarValue> {
     let mut found = StringBuilder::with_capacity(documents.len(), documents.len() * 8);
     for (row, document) in documents.iter().enumerate() {
@@ -69,7 +69,7 @@ fn each(documents: &StringArray, find: impl Fn(usize, &Json<'_>) -> Result<Optio
     Ok(ColumnarValue::Array(Arc::new(found.finish())))
 }
 
-/// `->` and `->>`: a field by a text, an element by a number.
+/// `->` and `->>`: gets a field by name or an element by index.
 fn get(args: &ScalarFunctionArgs, text: Text) -> Result<ColumnarValue> {
     let documents = texts_of(args, 0)?;
     let is_index = args.arg_fields[1].data_type().is_integer();
@@ -87,7 +87,7 @@ fn get(args: &ScalarFunctionArgs, text: Text) -> Result<ColumnarValue> {
     })
 }
 
-/// Lists of texts, or texts that are written as lists: `{a,b}`.
+/// Reads text arrays, or array literals such as `{a,b}`.
 fn paths(args: &ScalarFunctionArgs, at: usize) -> Result<Vec<Option<Vec<String>>>> {
     let array = args.args[at].to_array(args.number_rows)?;
     match array.data_type() {
@@ -175,7 +175,7 @@ fn concat(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(joined)))
 }
 
-/// `-`: without a field, or without the element of an index.
+/// `-`: removes a field, or the element at an index.
 fn delete(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let documents = texts_of(args, 0)?;
     if let DataType::List(_) = args.arg_fields[1].data_type() {

@@ -1,4 +1,4 @@
-//! `length` of texts and of bytes, `repeat` with an end, and the patterns of `SIMILAR TO`.
+//! `length` of text and bytes, `repeat` with a size limit, and `SIMILAR TO` patterns.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::Function;
 use super::json_operators::texts_of;
 use super::text::text_field;
 
-/// All texts that one call makes for a batch of rows.
+/// The maximum total output of one call for a batch of rows.
 const REPEATED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -57,7 +57,7 @@ fn repeat(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(repeated.finish())))
 }
 
-/// The regular expression that a pattern of `SIMILAR TO` means.
+/// Converts a `SIMILAR TO` pattern to a regular expression.
 fn similar_to_escape(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let (patterns, escapes) = (texts_of(args, 0)?, texts_of(args, 1)?);
     let rewrite = |(pattern, escape): (Option<&str>, Option<&str>)| Some(similar(pattern?, escape?.chars().next()));

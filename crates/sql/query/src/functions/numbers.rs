@@ -1,4 +1,4 @@
-//! Numbers where PostgreSQL rounds and DataFusion cuts off, and its `width_bucket`.
+//! Conversions that PostgreSQL rounds but DataFusion truncates, and `width_bucket`.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     vec![round_to_even(), bucket.build()]
 }
 
-/// In which of so many equal parts between two bounds a number lies: 0 is below them, one more than there are is above.
+/// The number of the equal-width bucket that contains a value: 0 below the range, and the bucket count plus 1 above it.
 fn width_bucket(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let numbers = |at: usize| cast(&args.args[at].to_array(args.number_rows)?, &DataType::Float64);
     let columns = (0..4).map(numbers).collect::<std::result::Result<Vec<_>, _>>()?;
@@ -65,7 +65,7 @@ pub(crate) fn round_to_even() -> Arc<ScalarUDF> {
     round.build()
 }
 
-/// The nearest whole number: of floats the even one of two, of decimals the one away from zero.
+/// Rounds to the nearest integer. Ties go to even for floats and away from zero for decimals.
 fn round(args: ScalarFunctionArgs) -> Result<ColumnarValue> {
     let array = args.args[0].to_array(args.number_rows)?;
     let rounded: Arc<dyn Array> = match array.data_type() {

@@ -1,4 +1,5 @@
-//! `daybook_optional(x)` is `x`, which may be NULL: so that a subquery without rows is seen to be that, whatever its column can be.
+//! `daybook_optional(x)` returns `x` as a nullable value, so that an empty subquery gives NULL even if its column is
+//! not nullable.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What `mode()` and `percentile_disc(p)` take from the values that they are WITHIN GROUP of, which come as an ordered list.
+//! `mode()` and `percentile_disc(p)`, computed from a sorted list of the WITHIN GROUP values.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,18 +29,18 @@ fn item(args: &ReturnFieldArgs<'_>, _: &str) -> Result<FieldRef> {
     }
 }
 
-/// The most frequent value, of several the first.
+/// The most frequent value; the first one in case of a tie.
 fn mode(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let lists = args.args[0].to_array(args.number_rows)?;
     pick(lists.as_list::<i32>(), |_, values, known| {
         let groups = partition(&[values.slice(known.start, known.len())])?.ranges();
-        // The last of several greatest ones is found, so they are looked at from behind.
+        // `max_by_key` returns the last maximum, so iterate in reverse.
         let largest = groups.into_iter().rev().max_by_key(ExactSizeIterator::len);
         Ok(largest.map(|group| known.start + group.start))
     })
 }
 
-/// The first value that at least this part of all values doesn't come after.
+/// The first value whose position in the order equals or exceeds the given fraction.
 fn percentile(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let lists = args.args[0].to_array(args.number_rows)?;
     let parts = cast(&args.args[1].to_array(args.number_rows)?, &DataType::Float64)?;
@@ -58,7 +58,7 @@ fn percentile(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     })
 }
 
-/// Of each list the value at the place that `find` names among those that aren't NULL, which stand together.
+/// Picks from each list the value that `find` selects among the non-null values, which are contiguous.
 fn pick(
     lists: &ListArray,
     find: impl Fn(usize, &ArrayRef, Range<usize>) -> Result<Option<usize>>,

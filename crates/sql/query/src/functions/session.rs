@@ -1,4 +1,4 @@
-//! Functions that say who asks and where.
+//! Session information functions.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Signature, Volatility};
 use super::Function;
 use crate::QuerySettings;
 
-/// What version() says: the version of PostgreSQL whose manners these are, because clients look for it, and who it is.
+/// The result of version(): the emulated PostgreSQL version, which clients parse, and Daybook's version.
 pub const VERSION: &str = concat!("PostgreSQL 16.0 (Daybook ", env!("CARGO_PKG_VERSION"), ")");
 
 pub(super) fn functions(settings: &QuerySettings) -> Vec<Arc<ScalarUDF>> {

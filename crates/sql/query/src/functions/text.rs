@@ -1,4 +1,4 @@
-//! Values as PostgreSQL writes them: `daybook_text(x)` is what `x::text` becomes; and functions over texts.
+//! String functions, and `daybook_text(x)`, which implements `x::text` with PostgreSQL's output format.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ fn quote_ident(text: &str) -> String {
     }
 }
 
-/// `public."My Table"` as its parts.
+/// Splits a qualified name such as `public."My Table"` into its parts.
 fn parse_idents(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let mut parts = ListBuilder::new(StringBuilder::new());
     for text in &texts_of(args, 0)? {
@@ -131,7 +131,7 @@ fn split_by_regex(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
         }
         let mut from = 0;
         for found in compiled.iter().flat_map(|(_, regex)| regex.find_iter(text)) {
-            // Nothing is no part, at the ends and between characters.
+            // Ignore empty matches at the ends of the text and directly after a previous match.
             if !found.is_empty() || (found.start() > from && found.end() < text.len()) {
                 parts.values().append_value(&text[from..found.start()]);
                 from = found.end();
@@ -143,7 +143,7 @@ fn split_by_regex(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(parts.finish())))
 }
 
-/// A pattern of LIKE with another escape character, as one with a backslash.
+/// Converts a LIKE pattern with a custom escape character to one that uses a backslash.
 fn like_escape(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let (patterns, escapes) = (texts_of(args, 0)?, texts_of(args, 1)?);
     let rewrite = |(pattern, escape): (Option<&str>, Option<&str>)| {

@@ -1,4 +1,4 @@
-//! Time zones, and differences of times, as PostgreSQL has them.
+//! Time zone conversion and time differences with PostgreSQL's semantics.
 
 use std::sync::Arc;
 
@@ -17,15 +17,15 @@ use datafusion::logical_expr::{
 
 use super::{Call, Function};
 
-/// The function that the difference of two timestamps becomes.
+/// The function that implements timestamp subtraction.
 const TIMESTAMP_DIFFERENCE: &str = "daybook_difference";
 
-/// The functions that an interval times a number, and divided by one, become.
+/// The functions that multiply and divide an interval by a number.
 pub(crate) const TIMES: &str = "interval_times";
 pub(crate) const DIVIDED: &str = "interval_divided";
 
 const DAY_MICROS: i64 = 86_400_000_000;
-/// As PostgreSQL counts them where a part of a month is left.
+/// Days per month when PostgreSQL converts a fractional month.
 const MONTH_DAYS: f64 = 30.0;
 
 pub(super) fn functions(session_zone: &str) -> Vec<Arc<ScalarUDF>> {
@@ -117,7 +117,7 @@ fn scaled(name: &'static str, call: Call) -> Arc<ScalarUDF> {
     Function::new(name, signature, |_, _| Ok(Arc::new(Field::new("interval", INTERVAL, true))), call).build()
 }
 
-/// What is left of a month becomes days, what is left of a day time.
+/// A fractional month is converted to days, and a fractional day to time.
 fn scale(args: &ScalarFunctionArgs, scale: impl Fn(f64, f64) -> f64) -> Result<ColumnarValue> {
     let intervals = args.args[0].to_array(args.number_rows)?;
     let factors = args.args[1].to_array(args.number_rows)?;
@@ -137,7 +137,7 @@ fn scale(args: &ScalarFunctionArgs, scale: impl Fn(f64, f64) -> f64) -> Result<C
     Ok(ColumnarValue::Array(Arc::new(scaled)))
 }
 
-/// Without what a double adds behind the sixth digit.
+/// Rounds to six decimal places to remove floating-point error.
 fn round_micros(value: f64) -> f64 {
     (value * 1e6).round() / 1e6
 }

@@ -35,7 +35,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
 fn numbers(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let numbers = args.args[0].to_array(args.number_rows)?;
     let patterns = cast(&args.args[1].to_array(args.number_rows)?, &DataType::Utf8)?;
-    // Patterns with the numbers in as many digits as they ask for; NULL is one that has too many.
+    // Parsed patterns, each with the numbers cast to its scale. NULL marks an overflow.
     let mut known = HashMap::new();
     let mut texts = Vec::with_capacity(numbers.len());
     for (row, pattern) in patterns.as_string::<i32>().iter().enumerate() {
@@ -86,7 +86,7 @@ fn times(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(texts)))
 }
 
-/// Patterns, longer ones before those they begin with.
+/// All patterns. A pattern is listed before its prefixes.
 const PATTERNS: [&str; 45] = [
     "HH24", "HH12", "HH", "MI", "SSSSS", "SSSS", "SS", "MS", "US", "FF1", "FF2", "FF3", "FF4", "FF5", "FF6", "AM",
     "PM", "am", "pm", "A.M.", "P.M.", "Y,YYY", "YYYY", "YYY", "YY", "IYYY", "Month", "MONTH", "month", "Mon", "MON",
@@ -94,7 +94,7 @@ const PATTERNS: [&str; 45] = [
 ];
 const SHORT_PATTERNS: [&str; 6] = ["OF", "tz", "Q", "D", "W", "J"];
 
-/// Those that are written in the case of the pattern.
+/// Patterns whose output follows the letter case of the pattern.
 const NAMES: [&str; 21] = [
     "AM", "PM", "am", "pm", "A.M.", "P.M.", "Month", "MONTH", "month", "Mon", "MON", "mon", "Day", "DAY", "day", "Dy",
     "DY", "dy", "TZ", "tz", "OF",
@@ -222,7 +222,7 @@ fn write_part(pattern: &str, time: NaiveDateTime, offset_seconds: i32, zone: &st
         "WW" => write!(out, "{:02}", time.ordinal0() / 7 + 1),
         "W" => write!(out, "{}", time.day0() / 7 + 1),
         "Q" => write!(out, "{}", time.month0() / 3 + 1),
-        // Days since the start of the Julian period, which the common era's days are numbered from.
+        // The Julian day: the day of the common era plus a fixed offset.
         "J" => write!(out, "{}", time.num_days_from_ce() + 1_721_425),
         "TZ" => write!(out, "{}", zone.to_uppercase()),
         "tz" => write!(out, "{}", zone.to_lowercase()),

@@ -2,16 +2,16 @@
 
 use datafusion::common::{Result, plan_err};
 
-/// How a number is written.
+/// A parsed number pattern.
 #[derive(Debug, Default)]
 pub(super) struct Numerals {
     marks: Vec<Mark>,
-    /// Digits before the point and behind it.
+    /// The number of digits before and after the decimal point.
     whole: usize,
     pub scale: usize,
-    /// From this digit on, zeros are written where there is nothing yet.
+    /// Leading zeros are written starting at this digit.
     zeros_from: Option<usize>,
-    /// Without FM, what isn't there is a blank.
+    /// Whether FM is set. Without it, unused positions are padded with spaces.
     is_bare: bool,
     sign: Sign,
 }
@@ -23,17 +23,17 @@ enum Mark {
     },
     Group,
     Point,
-    /// `S`, `MI`, `PL` or `SG`, where it stands.
+    /// The position of `S`, `MI`, `PL` or `SG`.
     Sign,
     Text(char),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Sign {
-    /// Before the first digit, if there is one to write.
+    /// A minus sign before the first digit of a negative number.
     #[default]
     Minus,
-    /// The same, and a plus.
+    /// A minus or plus sign before the first digit.
     Either,
     Anchored,
     OnlyMinus,
@@ -102,7 +102,7 @@ impl Numerals {
         Mark::Sign
     }
 
-    /// `value` is in units of the last digit; `None` has more digits than any number.
+    /// `value` is in units of the last digit; `None` means overflow.
     pub fn write(&self, value: Option<i128>) -> String {
         let is_negative = value.is_some_and(|value| value < 0);
         let digits = value.map(|value| format!("{:0>width$}", value.unsigned_abs(), width = self.scale + 1));
@@ -110,7 +110,7 @@ impl Numerals {
         let whole = whole.trim_start_matches('0');
         let fits = value.is_some() && whole.len() <= self.whole;
         let first = self.whole - whole.len().min(self.whole);
-        // A zero alone is written, unless digits follow behind the point.
+        // A single zero is written unless fractional digits follow.
         let first = if first == self.whole && self.scale == 0 { self.whole.saturating_sub(1) } else { first };
         let from = first.min(self.zeros_from.unwrap_or(self.whole));
         let kept = if self.is_bare { self.kept(fraction) } else { self.scale };
@@ -178,7 +178,7 @@ impl Numerals {
         }
     }
 
-    /// How many digits behind the point FM leaves: to the last that is a `0` in the pattern, or isn't zero.
+    /// The number of fractional digits that FM keeps: up to the last that is nonzero or has `0` in the pattern.
     fn kept(&self, fraction: &str) -> usize {
         let behind = self.marks.iter().skip_while(|mark| **mark != Mark::Point);
         let zeros = behind.filter_map(|mark| match mark {

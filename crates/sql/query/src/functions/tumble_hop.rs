@@ -20,7 +20,7 @@ use super::Function;
 
 const DAY_MICROS: i64 = 86_400_000_000;
 
-/// Windows that one row may be in.
+/// Maximum number of windows per row.
 const HOPS_MAX: i64 = 10_000;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {

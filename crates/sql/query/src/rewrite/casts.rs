@@ -1,11 +1,11 @@
-//! Casts to integers round, and casts to text write what PostgreSQL writes.
+//! Makes casts to integers round, and casts to text use PostgreSQL's output format.
 
 use datafusion::sql::sqlparser::ast::{CastKind, CharacterLength, DataType, Expr, Parens, Value, ValueWithSpan};
 
 use super::call;
 use crate::SqlError;
 
-/// Reads the text of an array, which may be malformed, and then does what [`rewrite`] does.
+/// Parses an array literal, which may be malformed, and then calls [`rewrite`].
 pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
     if let Expr::Cast { expr: inner, data_type: DataType::Array(_), .. } = expr
         && let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) = &**inner
@@ -22,7 +22,7 @@ fn rewrite(expr: &mut Expr) {
     if let Expr::Value(value) = &mut **inner {
         super::literals::literal(data_type, &mut value.value);
     }
-    // Read as a double at once, and not by way of a decimal.
+    // Parse directly as a double, without converting to decimal first.
     if is_double(data_type)
         && let Expr::Value(value) = &mut **inner
         && let Value::Number(number, _) = &mut value.value
@@ -44,7 +44,7 @@ fn rewrite(expr: &mut Expr) {
         **inner = call("left", vec![text, Expr::value(Value::Number(length.to_string(), false))]);
         return;
     }
-    // Of a parameter the cast says what type it has; a literal is read as that type by itself.
+    // A cast declares the type of a parameter, and a literal is already parsed as that type.
     if is_literal(inner) {
         return;
     }
@@ -57,7 +57,7 @@ fn rewrite(expr: &mut Expr) {
     }
 }
 
-/// In VALUES a text is of the type that another row's cast names for its column: `VALUES ('{}'::jsonb), ('[]')`.
+/// In VALUES, a string takes the type of a cast in the same column of another row: `VALUES ('{}'::jsonb), ('[]')`.
 pub(super) fn cast_alike(rows: &mut [Parens<Vec<Expr>>]) {
     let columns = rows.iter().map(|row| row.content.len()).max().unwrap_or_default();
     for column in 0..columns {
@@ -79,7 +79,7 @@ pub(super) fn type_of(expr: &Expr) -> Option<DataType> {
     }
 }
 
-/// The function that reads a type's text, where Arrow has no such type.
+/// The input function for a type that Arrow does not have.
 fn input(data_type: &DataType) -> Option<&'static str> {
     match data_type {
         DataType::JSONB => Some("jsonb_in"),
@@ -89,7 +89,7 @@ fn input(data_type: &DataType) -> Option<&'static str> {
     }
 }
 
-/// The function that looks a name of the catalogs up, for the types that are such names.
+/// The lookup function for a type that names a catalog object.
 fn registered(data_type: &DataType) -> Option<&'static str> {
     let name = match data_type {
         DataType::Regclass => "regclass".to_owned(),
@@ -104,7 +104,7 @@ fn registered(data_type: &DataType) -> Option<&'static str> {
     }
 }
 
-/// Of texts that are cut off.
+/// The length limit of a string type that truncates.
 fn length(data_type: &DataType) -> Option<u64> {
     match data_type {
         DataType::Varchar(Some(length))

@@ -1,4 +1,4 @@
-//! Functions in FROM that give rows: as lists side by side whose elements are the rows, or as a subquery.
+//! Rewrites set-returning functions in FROM as an unnest of parallel lists, or as a subquery.
 
 use datafusion::sql::sqlparser::ast::{
     DataType, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, ObjectNamePart, TableAlias, TableAliasColumnDef,
@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::{call, casts, synonyms};
 use crate::ast::parse_query;
 
-/// Functions that return a list for what PostgreSQL returns as rows.
+/// Functions that return a list here but a set of rows in PostgreSQL.
 const ROW_FUNCTIONS: [&str; 12] = [
     "_pg_expandarray",
     "generate_series",
@@ -38,7 +38,7 @@ pub(super) fn is_row_function(name: &ObjectName) -> bool {
     last.is_some_and(|name| ROW_FUNCTIONS.iter().any(|known| name.value.eq_ignore_ascii_case(known)))
 }
 
-/// The only column of a function in FROM has the name of what stands for the function: of `generate_series(…) AS g` it is `g`.
+/// Names the only column of a function in FROM after its alias: `g` in `generate_series(…) AS g`.
 fn name_series(factor: &mut TableFactor) {
     let (name, alias) = match factor {
         TableFactor::UNNEST { array_exprs, alias: Some(alias), with_offset: false, with_ordinality: false, .. } => {
@@ -75,7 +75,8 @@ pub(super) fn name_of_elements(factor: &TableFactor) -> Option<String> {
     alias.as_ref().filter(|alias| is_elements && alias.columns.is_empty()).map(|alias| alias.name.value.to_lowercase())
 }
 
-/// `FROM f(…) AS x` of a function of rows that is no table function here: `FROM unnest(f(…)) AS x`. WITH ORDINALITY is a list beside it.
+/// Rewrites `FROM f(…) AS x` as `FROM unnest(f(…)) AS x` if `f` returns a set but is not a table function here. WITH
+/// ORDINALITY adds a parallel list.
 fn unnest(factor: &mut TableFactor) {
     let (name, mut lists, names, mut alias, is_numbered) = match factor {
         TableFactor::Table { name, args: Some(TableFunctionArgs { args, .. }), alias, with_ordinality, .. } => {
@@ -101,7 +102,7 @@ fn unnest(factor: &mut TableFactor) {
         let has_alias = alias.is_some();
         let table = alias.map_or_else(|| Ident::new(name), |alias| alias.name);
         let one = [table.value.as_str()];
-        // A single column is called as the relation is.
+        // A single column takes the relation's name.
         let names = if names.len() > 1 || (!has_alias && !names.is_empty()) { names } else { &one[..] };
         let names = names.iter().copied().chain(is_numbered.then_some("ordinality"));
         let columns = names.map(|name| TableAliasColumnDef { name: Ident::new(name), data_type: None }).collect();
@@ -116,7 +117,7 @@ fn unnest(factor: &mut TableFactor) {
     };
 }
 
-/// The name of a function of rows, the lists that stand side by side in its rows, and what their columns are called.
+/// Returns a set-returning function's name, one list per column, and the column names.
 fn lists_of(name: &ObjectName, args: &[FunctionArg]) -> Option<(String, Vec<Expr>, &'static [&'static str])> {
     let own = name.0.last()?.as_ident()?.value.to_lowercase();
     let arguments = args.iter().filter_map(|argument| match argument {
@@ -126,7 +127,7 @@ fn lists_of(name: &ObjectName, args: &[FunctionArg]) -> Option<(String, Vec<Expr
     let arguments: Vec<_> = arguments.collect();
     let list = |function: &str| call(function, arguments.clone());
     let (lists, names): (_, &[&str]) = match &*own {
-        // One of constant numbers makes its rows by itself.
+        // With constant numeric arguments it is already a table function.
         "generate_series" if arguments.iter().all(is_number) => return None,
         "generate_series" => (vec![call(&own, series(arguments))], &[]),
         "jsonb_each" | "json_each" => (vec![list("jsonb_object_keys"), list("jsonb_object_values")], &["key", "value"]),
@@ -148,7 +149,8 @@ fn is_number(expr: &Expr) -> bool {
     }
 }
 
-/// The arguments of a series, whose texts are of the first one's type, and an interval: `generate_series(date '…', '…', '1 day')`.
+/// Casts the string arguments of a series to the first argument's type and to an interval: `generate_series(date '…',
+/// '…', '1 day')`.
 fn series(mut arguments: Vec<Expr>) -> Vec<Expr> {
     let is_text =
         |expr: &Expr| matches!(expr, Expr::Value(value) if matches!(value.value, Value::SingleQuotedString(_)));

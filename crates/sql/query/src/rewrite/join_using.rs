@@ -1,5 +1,5 @@
-//! Columns that both sides of a join give, as `a` in `RIGHT JOIN … USING (a)`. They have the value of the side that has a row; the planner
-//! would give that of the left side. So who asks for one is told how to write it.
+//! Merged join columns, such as `a` in `RIGHT JOIN … USING (a)`. They should take the value of the side that has a row,
+//! but the planner always uses the left side. A query that reads one is therefore refused with a hint.
 
 use datafusion::sql::sqlparser::ast::{Expr, JoinConstraint, JoinOperator, Select, SelectItem};
 

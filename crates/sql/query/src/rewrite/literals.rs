@@ -1,4 +1,4 @@
-//! Texts of times and intervals in the ways that PostgreSQL reads and Arrow doesn't.
+//! Time and interval literals that PostgreSQL accepts but Arrow does not.
 
 use datafusion::sql::sqlparser::ast::{Array, DataType, Expr, Value};
 use daybook_types::interval_in_words;
@@ -51,7 +51,7 @@ pub(super) fn array(text: &str) -> Result<Expr, SqlError> {
     Ok(Expr::Array(Array { elem: items, named: true }))
 }
 
-/// Whether a number is one that only a double can be: `1e300`.
+/// Whether the number can only be represented as a double, such as `1e300`.
 pub(super) fn is_far(number: &str) -> bool {
     let size = number.parse::<f64>().map_or(0.0, f64::abs);
     number.contains(['e', 'E']) && size != 0.0 && !(1e-20..1e38).contains(&size)
@@ -66,7 +66,7 @@ pub(super) fn interval_literal(value: &mut Expr) {
     }
 }
 
-/// `2024-05-06 07:08` with the seconds it leaves out.
+/// Adds the missing seconds to a time such as `2024-05-06 07:08`.
 pub fn with_seconds(text: &str) -> String {
     let trimmed = text.trim();
     let Some(time) = trimmed.find([' ', 'T']).map(|at| at + 1) else { return text.to_owned() };

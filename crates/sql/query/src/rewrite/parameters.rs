@@ -1,4 +1,4 @@
-//! Parameters whose type a cast names.
+//! Parameter types declared by casts.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub fn cast_parameters(query: &Query) -> BTreeMap<usize, DataType> {
     casts
 }
 
-/// A parameter's type has no length and no precision. Names of the catalogs are texts.
+/// Removes length and precision, which parameter types do not have. Catalog name types become text.
 fn unbounded(data_type: &DataType) -> Option<DataType> {
     match data_type {
         DataType::Numeric(_) | DataType::Decimal(_) | DataType::Dec(_) => {

@@ -6,16 +6,16 @@ use datafusion::sql::sqlparser::ast::{
     CastKind, Expr, Ident, ObjectName, ObjectNamePart, Query, SelectItem, SetExpr, Value,
 };
 
-/// Stands between a name and a number where a name is there more than once, which DataFusion doesn't allow.
+/// Separates a duplicate column name from the number that makes it unique, as DataFusion requires.
 const MARK: char = '\u{1}';
 
-/// A column's name as the client is told it.
+/// The column name reported to the client.
 pub fn output_name(name: &str) -> &str {
     name.split(MARK).next().unwrap_or(name)
 }
 
-/// Gives each column of a SELECT its name, and those whose name was taken a marked one. `may_repeat`: what a wildcard stands for
-/// may have any name.
+/// Names each column of a SELECT and marks duplicates. With `may_repeat`, assumes that a wildcard can expand to any
+/// name.
 pub(super) fn name_columns(projection: &mut [SelectItem], may_repeat: bool) {
     let is_wildcard = |item: &SelectItem| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..));
     let has_wildcard = may_repeat && projection.iter().any(is_wildcard);
@@ -99,7 +99,7 @@ fn of_query(query: &Query) -> Option<String> {
     }
 }
 
-/// The name under which PostgreSQL keeps a type.
+/// PostgreSQL's internal name for a type.
 fn type_name(sql: &str) -> String {
     let bare = sql.split('(').next().unwrap_or(sql).trim().to_lowercase();
     match bare.as_str() {

@@ -1,4 +1,4 @@
-//! Subqueries in forms that the planner takes.
+//! Rewrites subqueries into forms that the planner accepts.
 
 use datafusion::sql::sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, ObjectNamePart, Query,
@@ -8,7 +8,8 @@ use datafusion::sql::sqlparser::ast::{
 use super::call;
 use crate::ast::parse_query;
 
-/// Makes `(SELECT x FROM pg_… WHERE …)` a `(SELECT min(x) …)`: the planner takes a correlated one only if it sees that there is one row.
+/// Rewrites `(SELECT x FROM pg_… WHERE …)` as `(SELECT min(x) …)`. The planner accepts a correlated scalar subquery
+/// only if it provably returns one row.
 pub(super) fn one_row(query: &mut Query) {
     if query.limit_clause.is_some() || query.order_by.is_some() {
         return;
@@ -31,10 +32,10 @@ pub(super) fn one_row(query: &mut Query) {
     }
 }
 
-/// The function around each subquery that is a value.
+/// The function that wraps each scalar subquery.
 pub(super) const OPTIONAL: &str = "daybook_optional";
 
-/// What stands beside ANY and ALL is no value.
+/// The subquery of ANY or ALL is not scalar, so it must not be wrapped.
 pub(super) fn rows_again(expr: &mut Expr) {
     if let Expr::Function(function) = expr
         && function.name.to_string() == OPTIONAL
@@ -45,7 +46,7 @@ pub(super) fn rows_again(expr: &mut Expr) {
     }
 }
 
-/// Whether the query has one row in any case, since it aggregates all there is.
+/// Whether the query is a global aggregate, which always returns one row.
 pub(super) fn is_one_row(query: &Query) -> bool {
     let SetExpr::Select(select) = &*query.body else { return false };
     let is_aggregated = |item: &SelectItem| match item {
@@ -59,7 +60,8 @@ pub(super) fn is_one_row(query: &Query) -> bool {
         && select.projection.iter().any(is_aggregated)
 }
 
-/// `(a, b) IN (SELECT x, y …)` as `EXISTS (SELECT 1 … WHERE x = a AND y = b)`. With NOT it is another matter where there are NULLs.
+/// Rewrites `(a, b) IN (SELECT x, y …)` as `EXISTS (SELECT 1 … WHERE x = a AND y = b)`. This is not valid for NOT IN,
+/// because of NULLs.
 pub(super) fn row_in(expr: &mut Expr) {
     let Expr::InSubquery { expr: row, subquery, negated: false } = &*expr else { return };
     let Expr::Tuple(items) = &**row else { return };
@@ -67,7 +69,7 @@ pub(super) fn row_in(expr: &mut Expr) {
     let equal = names.iter().zip(items).map(|(name, item)| format!("daybook_in.{name} = ({item})"));
     let equal = equal.collect::<Vec<_>>().join(" AND ");
     let select = format!("SELECT 1 FROM ({subquery}) AS daybook_in ({}) WHERE {equal}", names.join(", "));
-    // What was printed is read again; if not, the planner says what it can't take.
+    // Parse the generated text. If that fails, the planner reports the unsupported expression.
     if let Ok(query) = parse_query(&select) {
         *expr = Expr::Exists { subquery: Box::new(query), negated: false };
     }
@@ -78,13 +80,13 @@ pub(super) fn as_value(expr: &mut Expr) {
     row_in(expr);
     let (query, negated) = match expr {
         Expr::InSubquery { expr, subquery, negated } => {
-            // The column has a name that nothing in `expr` can mean.
+            // The column name cannot conflict with a name in `expr`.
             let select = format!(
                 "SELECT CASE WHEN bool_or(daybook_in.daybook_item = ({expr})) THEN true \
                              WHEN count(daybook_in.daybook_item = ({expr})) < count(*) THEN NULL ELSE false END \
                  FROM ({subquery}) AS daybook_in (daybook_item)"
             );
-            // What was printed is read again; if not, the planner says what it can't take.
+            // Parse the generated text. If that fails, the planner reports the unsupported expression.
             let Ok(query) = parse_query(&select) else { return };
             (query, *negated)
         }
@@ -98,7 +100,8 @@ pub(super) fn as_value(expr: &mut Expr) {
     *expr = if negated { Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(value) } } else { value };
 }
 
-/// Whether the query has rows, as a query; `None` if that isn't seen from what it reads: an aggregate has a row in any case.
+/// Builds a query that tests whether `query` has rows. Returns `None` if its input does not determine that, as for an
+/// aggregate that always returns a row.
 fn counted(query: &Query) -> Option<Query> {
     let mut query = query.clone();
     let SetExpr::Select(select) = &mut *query.body else { return None };
@@ -152,7 +155,7 @@ fn is_system(factor: &TableFactor) -> bool {
 fn is_aggregate(expr: &Expr) -> bool {
     const AGGREGATES: [&str; 8] = ["array_agg", "string_agg", "count", "sum", "min", "max", "bool_and", "bool_or"];
     match expr {
-        // Over a window it leaves the rows as they are.
+        // A window call does not change the number of rows.
         Expr::Function(function) if function.over.is_none() => {
             let last = function.name.0.last().and_then(ObjectNamePart::as_ident);
             last.is_some_and(|name| AGGREGATES.contains(&name.value.to_lowercase().as_str()))

@@ -1,4 +1,4 @@
-//! What DataFusion calls otherwise than PostgreSQL.
+//! Translates names and syntax that differ between PostgreSQL and DataFusion.
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CastKind, DataType, DateTimeField, Expr, Function, FunctionArg, FunctionArgExpr,
@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::call;
 
 const FUNCTIONS: [(&str, &str); 9] = [
-    // Without the ending they take the first one only.
+    // Without the `_all` suffix, these affect only the first match.
     ("array_remove", "array_remove_all"),
     ("array_replace", "array_replace_all"),
     ("ceiling", "ceil"),
@@ -21,7 +21,7 @@ const FUNCTIONS: [(&str, &str); 9] = [
     ("variance", "var_samp"),
 ];
 
-/// Gives the function its other name, or returns what stands for the call.
+/// Renames the function, or returns an expression that replaces the call.
 pub(super) fn function(function: &mut Function) -> Option<Expr> {
     let [part] = &mut function.name.0[..] else { return None };
     let own = part.as_ident()?.value.to_lowercase();
@@ -51,7 +51,7 @@ pub(super) fn function(function: &mut Function) -> Option<Expr> {
             let today = cast(call("now", vec![]), DataType::Date);
             Some(call("age", vec![today, since.clone()]))
         }
-        // A whole number would be taken for a local time.
+        // An integer would be interpreted as a local time.
         ("to_timestamp", [FunctionArg::Unnamed(FunctionArgExpr::Expr(seconds))]) => {
             let inner = std::mem::replace(seconds, Expr::value(Value::Null));
             *seconds = cast(inner, DataType::DoublePrecision);
@@ -112,7 +112,7 @@ pub(super) fn negative_index(op: &mut BinaryOperator, right: &mut Expr) {
     *right = Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(index) };
 }
 
-/// `(a, b) = (c, d)` as `a = c AND b = d`, which is right about NULLs too; and `<>` likewise.
+/// Rewrites `(a, b) = (c, d)` as `a = c AND b = d`, which also handles NULLs correctly. Likewise for `<>`.
 pub(super) fn rows_by_columns(expr: &mut Expr) {
     let Expr::BinaryOp { left, op: op @ (BinaryOperator::Eq | BinaryOperator::NotEq), right } = &*expr else { return };
     let (Expr::Tuple(left), Expr::Tuple(right)) = (&**left, &**right) else { return };

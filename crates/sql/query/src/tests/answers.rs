@@ -259,7 +259,7 @@ fn subqueries_as_values_keep_their_meaning() {
 
 #[test]
 fn subqueries_order_rows() {
-    // By what is no column of the result, whatever the columns are called.
+    // Order by an expression that is not a result column, regardless of column names.
     let least = "SELECT -a AS b FROM t WHERE a > 0 ORDER BY (SELECT count(*) FROM t AS x WHERE x.a > t.a), b";
     assert_eq!(rows(least), ["-2", "-1"]);
     let same =

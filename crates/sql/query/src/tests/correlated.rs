@@ -1,4 +1,4 @@
-//! Subqueries that refer to the rows beside them: as values, and in FROM.
+//! Correlated subqueries, scalar and in FROM.
 
 use super::{context, rows, rows_in};
 
@@ -48,7 +48,7 @@ fn objects_are_spread_in_from() {
 #[test]
 fn a_lateral_subquery_may_do_what_others_do() {
     for (lateral, expected) in [
-        // The first ones of each row.
+        // The first rows for each outer row.
         ("SELECT a AS found FROM t AS x WHERE x.a <= s.n ORDER BY a DESC LIMIT 1", vec!["1|1", "2|2", "3|2"]),
         ("SELECT a AS found FROM t AS x WHERE x.a <= s.n ORDER BY -a LIMIT 1 OFFSET 1", vec!["2|1", "3|1"]),
         ("SELECT a + s.n AS found FROM t AS x WHERE x.a < s.n", vec!["2|3", "3|4", "3|5"]),

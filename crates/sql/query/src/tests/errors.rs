@@ -1,4 +1,4 @@
-//! Errors with their SQLSTATE and place.
+//! Errors with their SQLSTATE and position.
 
 use super::{context, rows, rows_in};
 use crate::SqlError;

@@ -1,4 +1,4 @@
-//! Names of columns, views in place of their names, and what can't be kept up to date.
+//! Column names, view expansion, and queries that cannot be maintained.
 
 use datafusion::logical_expr::LogicalPlan;
 

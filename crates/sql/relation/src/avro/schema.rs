@@ -37,23 +37,23 @@ pub(super) enum Type {
     Union(Vec<TypeId>),
 }
 
-/// What a whole number means.
+/// The logical type of an integer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Integer {
     Number,
     Date,
-    /// Of the day, in this many parts of a second.
+    /// A time of day, with this many units per second.
     Time {
         per_second: i64,
     },
-    /// Since 1970, in this many parts of a second.
+    /// A time since 1970, with this many units per second.
     Timestamp {
         per_second: i64,
         is_utc: bool,
     },
 }
 
-/// What bytes mean.
+/// The logical type of bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raw {
     Bytes,
@@ -111,7 +111,7 @@ impl Reader {
         match found {
             "record" | "error" => {
                 let (name, space) = full_name(json, space)?;
-                // Its number comes first, so that its fields may refer to it.
+                // Register the type first, so that its fields can refer to it.
                 let id = self.add(Type::Null);
                 self.names.insert(name, id);
                 let fields = json.get("fields").and_then(Value::as_array).ok_or("a record has no \"fields\"")?;
@@ -150,7 +150,7 @@ impl Reader {
         }
     }
 
-    /// A primitive type with what `json` says of its meaning, or one that was defined before.
+    /// Resolves a primitive type with the logical type in `json`, or a previously defined type.
     fn named(&mut self, name: &str, json: &Value, space: &str) -> Result<TypeId, String> {
         let found = match name {
             "null" => Type::Null,
@@ -196,7 +196,7 @@ fn raw(json: &Value) -> Raw {
     }
 }
 
-/// The full name of a named type, and the namespace of what is in it.
+/// The full name of a named type, and the namespace for its nested types.
 fn full_name(json: &Value, space: &str) -> Result<(String, String), String> {
     let name = text(json, "name")?;
     if let Some((space, _)) = name.rsplit_once('.') {

@@ -7,11 +7,12 @@ use daybook_value::write_json_string;
 use super::schema::{Integer, Raw, Schema, Type, TypeId};
 use crate::value;
 
-/// As deep as JSON may be.
+/// The maximum nesting depth of the JSON output.
 const DEPTH_MAX: usize = 120;
-/// A few bytes may stand for many items, so what they become is bounded: by this much for each byte, which names of fields take, …
+/// A few input bytes can expand to many items, so the output is limited. This is the allowance per input byte, which
+/// covers field names.
 const JSON_BYTES_PER_BYTE: usize = 256;
-/// … and this much for all.
+/// The fixed output allowance per value.
 const JSON_BYTES_MIN: usize = 1024 * 1024;
 
 pub(super) struct Writer<'a> {
@@ -25,7 +26,7 @@ pub(super) struct Writer<'a> {
 type Written = Result<(), String>;
 
 impl<'a> Writer<'a> {
-    /// All of `bytes`, one value.
+    /// Converts exactly one value, which must use all of `bytes`.
     pub fn write(schema: &'a Schema, bytes: &'a [u8]) -> Result<String, String> {
         let out_max = JSON_BYTES_MIN + bytes.len() * JSON_BYTES_PER_BYTE;
         let mut writer = Self { schema, rest: bytes, out: String::with_capacity(bytes.len() * 3), out_max, depth: 0 };
@@ -176,7 +177,7 @@ impl<'a> Writer<'a> {
             Raw::Decimal { scale } => {
                 let digits = if bytes.is_empty() { Some("0".to_owned()) } else { value::digits(bytes) };
                 let digits = digits.ok_or("a decimal has too many digits")?;
-                // As a text, so that a column of texts shows it in full.
+                // Write a string, so that a text column shows all digits.
                 let _ = write!(out, "\"{}\"", value::decimal_text(&digits, scale));
             }
             Raw::Uuid if bytes.len() == 16 => {
@@ -197,7 +198,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// A variable-length number, in which small ones of either sign are short.
+    /// Reads a zigzag-encoded varint.
     fn long(&mut self) -> Result<i64, String> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {

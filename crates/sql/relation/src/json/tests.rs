@@ -112,7 +112,7 @@ proptest! {
     #[test]
     fn the_scanner_takes_what_serde_takes(text in r#"[\[\]{}",:0-9eE.\\untrfalse \-]{0,12}"#) {
         let ours = whole(&text).is_some();
-        // An exponent may be too large for a number there.
+        // serde_json may reject a valid number whose exponent is too large.
         if let Ok(theirs) = serde_json::from_str::<serde_json::Value>(&text) {
             prop_assert!(ours, "{theirs}");
         } else if ours {

@@ -1,4 +1,4 @@
-//! What a definition must hold to besides its grammar.
+//! Semantic checks of a table definition.
 
 use datafusion::arrow::datatypes::DataType;
 use daybook_text::SqlError;
@@ -22,7 +22,7 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
     for column in &definition.columns {
         check_place(column)?;
     }
-    // Fails where the schema in it can't be read.
+    // Fails if the format's schema is invalid.
     let payload = Payload::new(&definition.format)?;
     if payload.is_whole() {
         check_whole(&mut definition)?;

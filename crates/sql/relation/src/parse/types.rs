@@ -11,7 +11,7 @@ use crate::definition::PG_TYPE_KEY;
 /// `NUMERIC` without precision and scale.
 const NUMERIC: DataType = DataType::Decimal128(38, 10);
 
-/// The type in Arrow, and PostgreSQL's where that says too little.
+/// The Arrow type, and the PostgreSQL type if the Arrow type does not determine it.
 pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static str>), SqlError> {
     let plain = |data_type| Ok((data_type, None));
     let marked = |pg_type| Ok((DataType::Utf8, Some(pg_type)));

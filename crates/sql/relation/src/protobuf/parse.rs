@@ -1,4 +1,4 @@
-//! Reads a `.proto` text: messages and enums; options, services and extensions are passed over.
+//! Parses the messages and enums of a `.proto` text. Skips options, services and extensions.
 
 use std::collections::HashMap;
 
@@ -22,7 +22,7 @@ impl Schema {
 struct Parser {
     tokens: std::iter::Peekable<std::vec::IntoIter<Token>>,
     schema: Schema,
-    /// Fields that don't say otherwise are zero where they aren't there.
+    /// In proto3, absent fields default to zero unless declared otherwise.
     is_proto3: bool,
 }
 
@@ -69,7 +69,7 @@ impl Parser {
             }
             let word = self.name()?;
             match word.as_str() {
-                // A field may have a type of any name, but none of these is one.
+                // These keywords cannot be the type name of a field.
                 "message" => self.message(&name, depth + 1)?,
                 "enum" => self.read_enum(&name)?,
                 "oneof" => {
@@ -120,7 +120,7 @@ impl Parser {
         self.end_field(message, Kind::Map { key, value: Box::new(value) }, true, false)
     }
 
-    /// A field from its name on.
+    /// Parses the rest of a field, starting at its name.
     fn end_field(&mut self, message: usize, kind: Kind, is_repeated: bool, has_presence: bool) -> Parsed {
         let name = self.name()?;
         self.symbol('=')?;
@@ -161,7 +161,7 @@ impl Parser {
         Ok(())
     }
 
-    /// To the end of a statement, which is a semicolon or a block.
+    /// Skips to the end of a statement: a semicolon or a block.
     fn pass_statement(&mut self) -> Parsed {
         loop {
             match self.tokens.next().ok_or("unexpected end of input in a statement")? {

@@ -1,4 +1,4 @@
-//! Messages and enums of a `.proto` text, and how their names lead to each other.
+//! The messages and enums of a `.proto` text, and resolution of their names.
 
 use std::collections::HashMap;
 
@@ -21,7 +21,7 @@ pub(super) enum Named {
 #[derive(Debug, Default)]
 pub(super) struct Message {
     pub name: String,
-    /// By their names' order in the text.
+    /// In declaration order.
     pub fields: Vec<Field>,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Field {
     pub number: u32,
     pub kind: Kind,
     pub is_repeated: bool,
-    /// What isn't there is null, rather than zero.
+    /// Whether an absent field is null instead of zero.
     pub has_presence: bool,
 }
 
@@ -44,7 +44,7 @@ pub(super) enum Kind {
         key: Scalar,
         value: Box<Kind>,
     },
-    /// `google.protobuf.Timestamp`, `Duration`, and the messages of one scalar.
+    /// `google.protobuf.Timestamp`, `Duration` and the scalar wrapper types.
     Timestamp,
     Duration,
     Wrapper(Scalar),
@@ -81,7 +81,7 @@ impl Schema {
         self.messages.iter().map(|message| message.name.as_str())
     }
 
-    /// Turns names into what they name, from within outwards.
+    /// Resolves type names, from the innermost scope outwards.
     pub fn resolve(&mut self) -> Result<(), String> {
         let mut messages = std::mem::take(&mut self.messages);
         for message in &mut messages {

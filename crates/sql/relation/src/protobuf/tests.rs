@@ -70,7 +70,7 @@ fn every_type_is_written_as_json() {
     assert_eq!(protobuf.to_json(&registered).as_deref(), Ok(expected));
     let registered = [&[0, 0, 0, 0, 9, 4, 2, 4][..], &bytes].concat();
     assert_eq!(protobuf.to_json(&registered).as_deref(), Ok(expected));
-    // What isn't there is zero, or null where that makes a difference.
+    // An absent field is zero, or null if the field tracks presence.
     let nothing = concat!(
         r#"{"id":0,"customer":null,"state":"NEW","lines":[],"counts":{},"at":null,"numbers":[],"cash":null,"card":null,"#,
         r#""rate":0,"next":null,"maybe":null,"other":null,"took":null,"hash":0}"#
@@ -84,7 +84,7 @@ fn what_is_not_of_the_schema_is_refused() {
     for bytes in [&[0x08][..], &[0x0a, 0x01, b'x'], &[0x12, 0x05, b'a'], &[0x12, 0x01, 0xff], &[0x0b], &[0x02, 0x00]] {
         assert!(protobuf.to_json(bytes).is_err(), "{bytes:?}");
     }
-    // Messages in messages.
+    // Deeply nested messages.
     let mut deep = Vec::new();
     for _ in 0..200 {
         let mut length = Vec::new();

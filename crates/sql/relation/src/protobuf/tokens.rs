@@ -1,6 +1,6 @@
 //! The tokens of a `.proto` text.
 
-/// What a text is made of; comments and blanks are passed over.
+/// A token. Comments and whitespace are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Token {
     /// A name, with dots in it.

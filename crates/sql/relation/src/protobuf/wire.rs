@@ -1,6 +1,6 @@
-//! Fields as they stand on the wire.
+//! The wire format of fields.
 
-/// What a field holds, before its type is known.
+/// A field's value before its type is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raw<'a> {
     Varint(u64),
@@ -22,7 +22,7 @@ impl<'a> Wire<'a> {
         self.rest
     }
 
-    /// The next field: its number and what it holds. `None` at the end.
+    /// The next field's number and value, or `None` at the end.
     pub fn field(&mut self) -> Result<Option<(u32, Raw<'a>)>, String> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -65,7 +65,7 @@ impl<'a> Wire<'a> {
     }
 }
 
-/// A signed number, of which small ones of either sign are short.
+/// Decodes a zigzag-encoded integer.
 pub(super) fn zigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }

@@ -9,11 +9,12 @@ use super::schema::{Field, Kind, MessageId, Scalar, Schema};
 use super::wire::{Raw, Wire, zigzag};
 use crate::value;
 
-/// As deep as JSON may be.
+/// The maximum nesting depth of the JSON output.
 const DEPTH_MAX: usize = 100;
-/// Fields of a name of their own may make much of few bytes, so what they become is bounded: by this much for each byte, …
+/// Field names can expand a few bytes into a large output, so the output is limited. This is the allowance per input
+/// byte.
 const JSON_BYTES_PER_BYTE: usize = 256;
-/// … and this much for all.
+/// The fixed output allowance per value.
 const JSON_BYTES_MIN: usize = 1024 * 1024;
 
 type Written = Result<(), String>;
@@ -54,7 +55,7 @@ impl Writer<'_> {
             Kind::Map { key, value } => self.map(*key, value, raws, depth),
             kind if field.is_repeated => self.repeated(kind, raws, depth),
             Kind::Message(id) if raws.len() > 1 => {
-                // Its parts are merged, which is what their bytes in a row say.
+                // Concatenating the encoded parts of a message is equivalent to merging them.
                 let whole: Vec<u8> = raws.iter().flat_map(|raw| bytes_of(raw).unwrap_or_default()).copied().collect();
                 self.message(*id, &whole, depth + 1)
             }
@@ -218,12 +219,12 @@ fn bytes_of<'a>(raw: &Raw<'a>) -> Option<&'a [u8]> {
     }
 }
 
-/// What a field holds that isn't there.
+/// The default value of an absent field.
 fn zero(kind: &Kind) -> Raw<'static> {
     packed_as(kind).unwrap_or(Raw::Bytes(&[]))
 }
 
-/// How values of this kind stand in a row without tags; `None`: never.
+/// The packed encoding for this kind, or `None` if it cannot be packed.
 fn packed_as(kind: &Kind) -> Option<Raw<'static>> {
     match kind {
         Kind::Enum(_) => Some(Raw::Varint(0)),

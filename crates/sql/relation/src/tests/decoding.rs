@@ -1,4 +1,4 @@
-//! Records to rows.
+//! Decodes records into rows.
 
 use bytes::Bytes;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};

@@ -99,7 +99,7 @@ fn debezium_changes_are_read_with_and_without_their_schema() {
             (1, k(), Some(1)),
             (2, k(), Some(2)),
             (3, k(), None),
-            // The table was truncated: all keys begin with nothing.
+            // The table was truncated: the empty prefix matches all keys.
             (4, String::new(), None),
             (9, k(), None)
         ]
@@ -112,7 +112,7 @@ fn debezium_changes_are_read_with_and_without_their_schema() {
             (8, "the value is not a change event: it has no field \"op\""),
         ]
     );
-    // Without keys the primary key tells rows apart, and deletions find theirs.
+    // Without record keys, the primary key identifies rows, also for deletions.
     let without: Vec<_> =
         values[..4].iter().enumerate().map(|(at, value)| record(at as i64, None, Some(value))).collect();
     let decoded = decoder(sql).decode(&without, partition(0)).unwrap();
@@ -149,7 +149,7 @@ fn connect_schemas_tell_what_json_can_not() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// However the changes are cut into batches, what is left is the last row of each key.
+    /// The result is the last row of each key, regardless of batch boundaries.
     #[test]
     fn the_last_row_of_each_key_is_left(
         ops in proptest::collection::vec((0..6_u8, proptest::option::weighted(0.7, 0..100_i32)), 0..60), size in 1..9_usize

@@ -25,7 +25,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// Topics by name, each with so many partitions.
+    /// Creates topics from names and partition counts.
     pub fn new(topics: &[(&str, i32)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let files = PartitionStore::open(Arc::new(RealDisk::open(dir.path()).unwrap()), dir.path()).unwrap();

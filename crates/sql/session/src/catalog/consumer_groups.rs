@@ -1,4 +1,4 @@
-//! `daybook.consumer_groups`: what groups have committed, and how far behind that is.
+//! `daybook.consumer_groups`: committed offsets and lag.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -49,7 +49,7 @@ pub(super) fn consumer_groups(shared: &Arc<Shared>) -> SystemTable {
     })
 }
 
-/// The age of the first record that the group has not committed; 0 if it has all.
+/// The age of the group's first uncommitted record, or 0 if there is none.
 fn lag_seconds(shared: &Shared, partition: PartitionId, committed: Offset, end: Offset) -> Option<f64> {
     if committed >= end {
         return Some(0.0);

@@ -1,4 +1,4 @@
-//! `daybook.definitions`: what is defined, as it was written.
+//! `daybook.definitions`: all definitions with their original text.
 
 use std::sync::Arc;
 

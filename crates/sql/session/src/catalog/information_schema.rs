@@ -1,4 +1,4 @@
-//! `information_schema`, as far as drivers and tools look at it.
+//! The parts of `information_schema` that drivers and tools use.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::names::SessionNames;
 const DATABASE: &str = "daybook";
 const SCHEMAS: [&str; 4] = ["public", "daybook", "information_schema", "pg_catalog"];
 
-/// Relations of which there is nothing to say.
+/// Relations that are always empty.
 const EMPTY: [(&str, &[&str]); 9] = [
     (
         "referential_constraints",
@@ -126,7 +126,7 @@ fn tables(names: &SessionNames) -> SystemTable {
         let rows = relations.iter().map(|relation| {
             let kind = match relation.kind {
                 RelationKind::Table => "BASE TABLE",
-                // Here materialized views are said, because tools that look nowhere else would not find them.
+                // List materialized views too, because some tools only look here.
                 RelationKind::View | RelationKind::MaterializedView | RelationKind::System => "VIEW",
             };
             vec![
@@ -227,7 +227,7 @@ fn column_row(relation: &RelationInfo, at: usize, field: &Field) -> Row {
     ]
 }
 
-/// A column's type as the standard names it, and as PostgreSQL does within itself.
+/// The SQL standard name and PostgreSQL's internal name of a column's type.
 fn type_names(field: &Field) -> (&'static str, &'static str) {
     match field.metadata().get(PG_TYPE_KEY).map(String::as_str) {
         Some("jsonb") => return ("jsonb", "jsonb"),

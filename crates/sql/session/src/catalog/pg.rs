@@ -1,4 +1,4 @@
-//! `pg_catalog`, as far as clients look at it. Relations of which there is nothing to say have no rows.
+//! The parts of `pg_catalog` that clients use. Relations for unsupported features are empty.
 
 mod attribute;
 mod class;

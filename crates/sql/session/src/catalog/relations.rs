@@ -31,7 +31,8 @@ pub(crate) struct RelationInfo {
     pub select: Option<String>,
 }
 
-/// Those of the schemas `public` and `daybook`. One whose columns can't be told (its topic's table is gone) has none.
+/// The relations of the schemas `public` and `daybook`. A relation whose columns cannot be determined (its underlying
+/// table is gone) is listed without columns.
 pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
     let public = names.definitions.all().filter_map(|definition| defined(names, definition));
     let daybook = DAYBOOK.iter().map(|name| RelationInfo {
@@ -45,7 +46,7 @@ pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
     public.chain(daybook).collect()
 }
 
-/// A source is no relation.
+/// Returns `None` for a source, which is not a relation.
 fn defined(names: &SessionNames, definition: &Definition) -> Option<RelationInfo> {
     let kind = match definition.kind {
         DefinitionKind::Table => RelationKind::Table,

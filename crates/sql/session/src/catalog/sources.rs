@@ -79,7 +79,7 @@ fn statuses(shared: &Shared) -> Vec<(String, SourceStatus)> {
     definitions.of_kind(DefinitionKind::Source).map(|source| (source.name.clone(), status(&source.name))).collect()
 }
 
-/// Nothing while no rows are being copied.
+/// The values are null while no copy is running.
 fn copying(rows: Option<CopyingRows>) -> [ScalarValue; 3] {
     let Some(rows) = rows else {
         return [ScalarValue::Int64(None), ScalarValue::Int64(None), ScalarValue::Float64(None)];

@@ -22,7 +22,7 @@ use daybook_types::TopicId;
 use super::system_table::{batch, bigint, boolean, number, text, texts};
 use crate::engine::Shared;
 
-/// Streams that are read at once.
+/// Streams per page.
 const PAGE: usize = 1000;
 
 pub(super) struct Streams {
@@ -44,7 +44,7 @@ impl Streams {
         Self { schema: Arc::new(Schema::new(fields)), shared: Arc::clone(shared) }
     }
 
-    /// The event topics, by name: only the one that the filters name, if they do.
+    /// The event topics by name, restricted to one if the filters specify it.
     fn topics(&self, filters: &[Expr]) -> VecDeque<(TopicId, String)> {
         let wanted = filters.iter().find_map(topic_of);
         let catalog = self.shared.shard.catalog();

@@ -28,7 +28,7 @@ impl SystemTable {
         Self { schema: Arc::new(Schema::new(fields)), rows: Arc::new(rows) }
     }
 
-    /// A relation that is there for clients to look at, and has no rows.
+    /// An empty relation that exists for client compatibility.
     pub fn empty(fields: Vec<Field>) -> Self {
         Self::new(fields, || Ok(vec![]))
     }

@@ -79,7 +79,7 @@ fn share(done: u64, of: u64) -> f64 {
     if of == 0 { 1.0 } else { (done as f64 / of as f64).min(1.0) }
 }
 
-/// Records that didn't fit the table they were read for, as the views met them; the latest of each view.
+/// The most recent records that each view rejected because they did not match their table.
 pub(super) fn errors(shared: &Arc<Shared>) -> SystemTable {
     let fields = vec![
         text("view"),

@@ -59,7 +59,7 @@ impl Session {
         self.create(create, view.if_not_exists, tag, None).await
     }
 
-    /// Plans a view's SELECT and says which definitions it is made of, directly or not.
+    /// Plans a view's SELECT and returns the definitions that it depends on, directly or indirectly.
     fn check_select(&mut self, select: &str) -> Result<Vec<String>, SqlError> {
         let context = self.context();
         let names = Arc::new(self.names());
@@ -145,13 +145,14 @@ impl Session {
         Ok((applied.lsn, applied.answer))
     }
 
-    /// What was written is seen by the statements that follow.
+    /// Makes the write at `lsn` visible to later statements.
     pub(super) async fn saw(&mut self, lsn: Lsn) {
         let _ = tokio::time::timeout(self.settings.wait(), self.shared.shard.wait_applied(lsn)).await;
         self.last_lsn = Some(lsn);
     }
 
-    /// Until the view is known, which is at once unless the machine is busy. Its backfill goes on by itself.
+    /// Waits until the view is registered, which is immediate unless the machine is busy. The backfill continues in the
+    /// background.
     async fn wait_for_view(&mut self, name: &str) {
         let known = async {
             while self.shared.views.view(name).is_none() {

@@ -1,4 +1,4 @@
-//! EXPLAIN: what would be done, and for a running view what is done.
+//! EXPLAIN: the plan of a statement, or the dataflow of a running view.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! SELECT and COPY: a plan, a position, rows.
+//! SELECT and COPY: plans the query, chooses a position and returns rows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +22,13 @@ use crate::statement::{CopyOut, Kind, QueryStatement};
 use crate::statement_timeout::limit_planning;
 use crate::{Answer, RowsTag, TransactionState, key_lookup, output};
 
-/// Between two looks for a position that all views can be read as of.
+/// The pause between attempts to find a position at which all views are readable.
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
-/// What was asked for can't be had any more.
+/// SQLSTATE for a position that is no longer available.
 const GONE: &str = "22023";
 
-/// Rows, and what they look like.
+/// A schema and a stream of rows.
 pub(crate) type Rows = (SchemaRef, SendableRecordBatchStream);
 
 impl Session {
@@ -161,7 +161,7 @@ impl Session {
         }
     }
 
-    /// Where a statement wants to read.
+    /// The position that a statement requests.
     pub(crate) async fn wanted(
         &mut self,
         as_of: Option<&AsOf>,
@@ -195,7 +195,7 @@ impl Session {
         }
     }
 
-    /// The value of an expression that reads nothing: a whole number, or a time.
+    /// Evaluates an expression without inputs to an integer or a time.
     async fn evaluate(
         &mut self,
         text: &str,
@@ -233,7 +233,7 @@ impl Session {
     }
 }
 
-/// The error of a position that nobody looks for any more.
+/// Converts a position error to the one reported once retries have stopped.
 fn final_error(mut error: SqlError) -> SqlError {
     error.sqlstate = if error.sqlstate == NOT_YET { "57014" } else { GONE };
     error

@@ -102,8 +102,8 @@ impl Session {
     }
 }
 
-/// Whether plans, or functions in them, are made with the setting's value. The token changes with every write of a client and
-/// stands in no plan.
+/// Whether plans or their functions depend on the setting. The token changes with every client write and is not part of
+/// any plan.
 fn planning_depends_on(name: &str) -> bool {
     !name.eq_ignore_ascii_case("daybook.token")
 }

@@ -1,4 +1,4 @@
-//! Sources: defined in the log like everything else, and looked at upstream before.
+//! Source statements: checked against the upstream database, then stored in the log like other definitions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::define_error::refusal;
 use crate::session::Session;
 use crate::statement::TableOfSource;
 
-/// Between two looks at a source that is being connected.
+/// The polling interval while a source connects.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 impl Session {
@@ -45,7 +45,7 @@ impl Session {
         Ok(answer)
     }
 
-    /// Until every change from now on is taken. Returns what to say if that is not so yet.
+    /// Waits until the source captures all new changes. Returns a notice if it does not yet.
     async fn wait_for_source(&mut self, name: &str) -> Option<String> {
         let control = self.shared.sources.clone()?;
         let connected = async {
@@ -93,7 +93,8 @@ impl Session {
         self.alter(AlterDefinition { kind, name, text, uses: vec![] }, TAG).await
     }
 
-    /// What it has written stays. That its database can't be reached doesn't keep it: then somebody must clean up there.
+    /// Drops a source and keeps the data that it wrote. If its database is unreachable, the drop still succeeds and an
+    /// operator must clean up there.
     async fn drop_source(&mut self, name: &str, if_exists: bool) -> Result<Answer, SqlError> {
         const TAG: &str = "DROP SOURCE";
         self.refuse_in_transaction(TAG)?;
@@ -121,7 +122,7 @@ impl Session {
         }
     }
 
-    /// A table over the topic of one upstream, with its columns.
+    /// Creates a table over the topic of an upstream table, with the upstream columns.
     pub(super) async fn create_table_of_source(&mut self, table: &TableOfSource) -> Result<Answer, SqlError> {
         let TableOfSource { name, if_not_exists, source, table } = table;
         let source = self.defined_source(source)?;

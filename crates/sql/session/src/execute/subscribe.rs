@@ -1,7 +1,7 @@
-//! SUBSCRIBE: the changes of a query's answer, as they come.
+//! SUBSCRIBE: streams the changes to a query's result.
 //!
-//! A query that is nothing but a materialized view is followed as it is. Any other is kept up to date for as long as someone follows
-//! it, as a view that nobody has defined: it is built from the log first, and what can't be maintained is refused.
+//! A query that only selects a whole materialized view follows that view. Any other query becomes a temporary view,
+//! built from the log and maintained while the subscription lasts. Queries that cannot be maintained are refused.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::session::Session;
 use crate::statement::{Kind, Subscribe, SubscribeOptions};
 use crate::{Answer, output};
 
-/// The columns of changes: which entry, by how much, whether it is only progress; then the query's own.
+/// The schema of changes: LSN, diff and progress flag, followed by the query's columns.
 pub(super) fn schema(rows: &SchemaRef) -> SchemaRef {
     let mut fields = vec![
         Field::new("daybook_lsn", DataType::Int64, false),
@@ -97,7 +97,7 @@ fn late(error: SqlError) -> SqlError {
     if error.sqlstate == crate::relations::NOT_YET { SqlError { sqlstate: "57014", ..error } } else { error }
 }
 
-/// The view that the plan is a scan of, with all its columns.
+/// Returns the view if the plan only scans all its columns.
 fn whole_view(plan: &LogicalPlan) -> Option<ViewHandle> {
     let LogicalPlan::TableScan(scan) = plan else { return None };
     let provider = source_as_provider(&scan.source).ok()?;
@@ -114,7 +114,7 @@ struct Changes {
     /// The query's own columns.
     rows: SchemaRef,
     view: ViewHandle,
-    /// Keeps the view in being.
+    /// Keeps the temporary view alive.
     _temporary: Option<TemporaryView>,
     subscription: Option<Subscription>,
     options: SubscribeOptions,
@@ -138,7 +138,7 @@ impl Changes {
         }
     }
 
-    /// The snapshot, or nothing, and then what follows it.
+    /// Opens the snapshot, if requested, and the changes that follow it.
     async fn begin(&mut self) -> Result<(), SqlError> {
         if let Some(from) = self.from {
             self.subscription = Some(self.view.subscribe(from));
@@ -169,7 +169,7 @@ impl Changes {
                 Ok(_) => return Ok(()),
                 Err(error) => {
                     let error = snapshot_error(&error);
-                    // A view that has just gone on may have left the position behind that it still tells.
+                    // A view that has just advanced may still report a position that it has already passed.
                     if !matches!(error.sqlstate, NOT_YET | PASSED) {
                         return Err(error);
                     }

@@ -1,4 +1,4 @@
-//! BEGIN and its ends: while one is open, every statement reads at one LSN.
+//! Transaction control. Within a transaction, all statements read at the same LSN.
 
 use crate::execute::done;
 use crate::session::{Session, Transaction};

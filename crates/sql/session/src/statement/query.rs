@@ -4,11 +4,11 @@ use datafusion::sql::sqlparser::ast::Query;
 use daybook_query::{AsOf, SqlError, cut_as_of, parse_query};
 use daybook_text::{TokenCursor, tokenize};
 
-/// A query, and as of when.
+/// A query with its optional AS OF clause.
 #[derive(Debug)]
 pub(crate) struct QueryStatement {
     pub query: Box<Query>,
-    /// Its text without AS OF; what stood there is spaces, so that positions hold.
+    /// The text with AS OF replaced by spaces, so that error positions stay valid.
     pub text: String,
     pub as_of: Option<AsOf>,
 }

@@ -5,7 +5,7 @@ use daybook_text::{Token, TokenCursor};
 
 use super::Kind;
 
-/// A statement about settings, or about what the session keeps.
+/// A statement about settings or other session state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SettingStatement {
     /// `None` as value: the default. `local`: until the transaction ends.

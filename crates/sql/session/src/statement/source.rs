@@ -1,4 +1,4 @@
-//! Statements about sources, and tables made of theirs.
+//! Statements for sources and for tables created from them.
 
 use daybook_query::SqlError;
 use daybook_source::{SourceStatement, TableName};
@@ -6,7 +6,8 @@ use daybook_text::TokenCursor;
 
 use super::Kind;
 
-/// `CREATE TABLE [IF NOT EXISTS] name FROM SOURCE source TABLE schema.table`: its columns are those upstream.
+/// `CREATE TABLE [IF NOT EXISTS] name FROM SOURCE source TABLE schema.table`, which takes its columns from the upstream
+/// table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TableOfSource {
     pub name: String,
@@ -20,7 +21,7 @@ pub(crate) fn parse(words: &TokenCursor<'_>) -> Result<Kind, SqlError> {
 }
 
 impl TableOfSource {
-    /// From behind `CREATE TABLE`.
+    /// Parses the tokens after `CREATE TABLE`.
     pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
         let name = words.relation_name()?;

@@ -16,12 +16,12 @@ pub(crate) struct Subscribe {
     pub options: SubscribeOptions,
 }
 
-/// What the stream contains besides changes.
+/// Options that add output besides changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SubscribeOptions {
-    /// Begin with the rows that are there.
+    /// Start with the existing rows.
     pub snapshot: bool,
-    /// Say how far the stream has come when nothing changed.
+    /// Report the current LSN even when nothing changed.
     pub progress: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What statements are taken for.
+//! Tests of statement parsing.
 
 use daybook_query::AsOf;
 

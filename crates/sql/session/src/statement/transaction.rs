@@ -1,4 +1,4 @@
-//! BEGIN and what ends it.
+//! Parses transaction control statements.
 
 use daybook_query::SqlError;
 use daybook_text::TokenCursor;
@@ -48,7 +48,7 @@ impl TransactionStatement {
     }
 }
 
-/// Modes are accepted: every transaction reads one snapshot, which is as strict as any of them asks for.
+/// All transaction modes are accepted: every transaction reads one snapshot, which satisfies any isolation level.
 fn begin(mut words: TokenCursor<'_>) -> Result<TransactionStatement, SqlError> {
     while let Some(word) = words.peek() {
         let known = [

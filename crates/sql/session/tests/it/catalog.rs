@@ -46,7 +46,7 @@ async fn information_schema_lists_relations_and_columns() {
     assert_eq!(client.rows(keys).await, ["orders|id", "spend|customer"]);
 }
 
-/// What psql 16 sends for `\d`, `\dt`, `\l`, `\dn` and `\d orders`.
+/// The queries that psql 16 sends for `\d`, `\dt`, `\l`, `\dn` and `\d orders`.
 #[tokio::test]
 async fn psql_finds_its_way_about() {
     let (_node, _topic, mut client) = Node::with_orders().await;
@@ -109,7 +109,7 @@ async fn psql_finds_its_way_about() {
     assert_eq!(client.rows("SELECT typname FROM pg_type WHERE oid = 'numeric'::regtype").await, ["numeric"]);
 }
 
-/// The shape of the question by which Grafana fills its list of tables: those on the search path first, by their bare names.
+/// A query like the one Grafana uses to list tables: those on the search path come first, with unqualified names.
 #[tokio::test]
 async fn tables_are_listed_by_the_search_path() {
     let (_node, _topic, mut client) = Node::with_orders().await;

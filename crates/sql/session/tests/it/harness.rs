@@ -1,4 +1,4 @@
-//! An engine over a shard in a directory of its own, and a session that is asked in texts.
+//! An engine over a shard in a temporary directory, and a session that runs SQL text.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub struct Node {
     pub sql: Sql,
 }
 
-/// A session, and what it was answered last.
+/// A session and its last result.
 pub struct Client {
     pub session: Session,
 }
@@ -118,7 +118,7 @@ impl Client {
         self.rows_of(text, &[]).await.unwrap_or_else(|error| panic!("{text}: {error:?}"))
     }
 
-    /// The rows in the order of their texts.
+    /// The rows, sorted as text.
     pub async fn sorted(&mut self, text: &str) -> Vec<String> {
         let mut rows = self.rows(text).await;
         rows.sort();

@@ -16,7 +16,7 @@ async fn every_answer_tells_its_lsn_and_a_token_is_waited_for() {
     assert!(told >= lsn.0);
     let writing = async {
         tokio::time::sleep(Duration::from_millis(20)).await;
-        // The entry that the token below names is this one, or a later one of the log's own.
+        // The token below refers to this entry or to a later internal entry of the log.
         node.order(topic, 5, "dan", "1").await
     };
     client.done(&format!("SET daybook.token = '0:{}'", node.shard.applied().0 + 1)).await;
@@ -73,7 +73,7 @@ async fn before_what_a_view_keeps_it_is_computed_from_the_log() {
 #[tokio::test]
 async fn a_transaction_reads_one_lsn() {
     let (node, topic, mut client) = Node::with_orders().await;
-    // Built before, so that it can be read as of what the transaction then fixes.
+    // Build the view first, so that it is readable at the transaction's LSN.
     assert_eq!(client.rows("SELECT sum(n) FROM spend").await, ["3"]);
     client.done("BEGIN").await;
     assert_eq!(client.rows("SELECT count(*) FROM orders").await, ["3"]);

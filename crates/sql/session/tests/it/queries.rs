@@ -33,7 +33,7 @@ async fn a_view_is_looked_up_by_its_key() {
     let made = "SELECT upper(s.customer) || n AS who, 1 FROM spend AS s WHERE 'ann' = s.customer AND n > 1";
     assert_eq!(client.rows(made).await, ["ANN2|1"]);
     assert_eq!(client.rows("SELECT count(*) FROM spend WHERE customer = 'ann' AND n > 2").await, ["0"]);
-    // Told as by any other plan.
+    // The error is the same as with a regular plan.
     assert_eq!(client.error("SELECT 1 / (n - 2) FROM spend WHERE customer = 'ann'").await.sqlstate, "22012");
     let plan = client.rows("EXPLAIN SELECT total FROM spend WHERE customer = 'ann'").await.join("\n");
     assert!(plan.contains("DataSourceExec") && !plan.contains("StreamingTableExec"), "{plan}");

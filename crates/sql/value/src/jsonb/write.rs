@@ -1,12 +1,12 @@
-//! JSON as PostgreSQL's `jsonb` writes it, so that equal values are equal texts: one blank after `:` and `,`, an object's fields by
-//! length and then by bytes, each once (the last one counts), numbers without exponent.
+//! Normalizes JSON like PostgreSQL's `jsonb`, so that equal values have equal text: one space after `:` and `,`, keys
+//! sorted by length and then by bytes, only the last of duplicate keys, and no exponents.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use super::Json;
 
-/// Exponents beyond this stay as they are: written out, a few bytes would become many.
+/// Larger exponents are not expanded, because a few bytes of input would produce a large output.
 const EXPONENT_MAX: u64 = 400;
 
 impl Json<'_> {
@@ -75,7 +75,7 @@ fn write_escaped(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
     out.write_str("\"")
 }
 
-/// The number without exponent and without a minus before zero; its digits after the point stay.
+/// Removes the exponent and the sign of zero. Keeps the fractional digits.
 fn number(raw: &str) -> Cow<'_, str> {
     if !raw.starts_with("-0") && !raw.bytes().any(|byte| matches!(byte, b'e' | b'E')) {
         return Cow::Borrowed(raw);

@@ -1,4 +1,4 @@
-//! Past changes: what can be told and what goes.
+//! The change window: which LSNs are readable and which changes expire.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -20,7 +20,7 @@ fn batch(rows: &[(i64, String)]) -> RecordBatch {
     RecordBatch::try_new(schema(), vec![Arc::new(ids), Arc::new(texts)]).unwrap()
 }
 
-/// What a result holds: each row, with how often.
+/// The rows of a result with their multiplicities.
 fn contents(result: &ResultRows) -> BTreeMap<Vec<u8>, i64> {
     let (mut found, mut in_memory) = (BTreeMap::new(), Vec::new());
     result.for_each_in_memory(|place, rows| {
@@ -36,7 +36,7 @@ fn contents(result: &ResultRows) -> BTreeMap<Vec<u8>, i64> {
     found
 }
 
-/// The same changes with much memory and with none, with commits and openings in between, come to the same.
+/// The same changes give the same result with and without memory, across commits and reopens.
 #[test]
 fn memory_changes_nothing() {
     for key in [None, Some(vec![0])] {
@@ -45,7 +45,7 @@ fn memory_changes_nothing() {
         let mut expected: BTreeMap<Vec<u8>, i64> = BTreeMap::new();
         let mut kept = [(0, 0, usize::MAX), (0, 0, 0)];
         for round in 0..6_i64 {
-            // Rows come, come again, and go; some are longer than a place may be.
+            // Rows are inserted, duplicated and deleted. Some exceed the maximum storage key length.
             let rows: Vec<_> = (0..40_i64).map(|id| (id, "x".repeat((id * 61 % 1500) as usize))).collect();
             let weights: Vec<i64> = (0..40).map(|_| if round % 3 == 2 { -2 } else { 1 }).collect();
             let rows = codec.encode(&batch(&rows)).unwrap();

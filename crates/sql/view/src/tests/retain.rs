@@ -1,4 +1,4 @@
-//! How much of its past a view keeps, as it is written.
+//! Parsing of the `retain` option.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use daybook_view::ViewOptions;
 
 use crate::harness::{CLICKS, Node, ORDERS, SPEND, options, order};
 
-/// Key, value and LSN of every record, as they stand in the topic.
+/// The key, value and LSN of every record in the topic.
 fn written(node: &Node, topic: &str) -> Vec<(String, Option<String>, Option<String>)> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let lsn = |headers: &[(bytes::Bytes, Option<bytes::Bytes>)]| {
@@ -69,11 +69,11 @@ async fn nothing_is_written_twice_though_the_checkpoint_is_older() {
         node.append(orders, 0, &[("1", Some(&order("ada", amount)))]).await;
     }
     node.rows("spend").await;
-    // Its changes are in the topic when the view ends, and its checkpoint is from before.
+    // When the view is killed, the topic is ahead of its checkpoint.
     let node = node.kill_views(async |_| {}).await;
     node.append(orders, 0, &[("1", Some(&order("ada", 5)))]).await;
     node.rows("spend").await;
-    // Also where the whole state is gone, and the view leaps.
+    // The same holds if all state is lost and the view skips to the latest position.
     let few = ViewOptions { steps_behind_max: 1, ..options() };
     let node = node.without_views(few, async |node| std::fs::remove_dir_all(node.views_dir()).unwrap()).await;
     node.append(orders, 0, &[("1", None)]).await;

@@ -65,7 +65,7 @@ async fn through_transactions_over_partitions() {
     node.append_in(&mut short, orders, 0, &[("2", Some(&order("bob", 2)))]).await;
     node.append_in(&mut short, orders, 1, &[("3", Some(&order("bob", 3)))]).await;
     node.append_in(&mut aborted, orders, 1, &[("4", Some(&order("cyd", 4)))]).await;
-    // Of a key that an open transaction has below it: what comes later is what counts, also when that ends.
+    // An open transaction wrote this key at a lower offset. The later offset wins, even after that transaction ends.
     node.append(orders, 0, &[("1", Some(&order("dan", 5)))]).await;
     let before = node.shard.applied();
     let committed = node.end(&short, true).await;

@@ -1,4 +1,4 @@
-//! Subscriptions: no gap, nothing twice, and nobody is held up.
+//! Subscriptions have no gaps or duplicates and never block the view.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::batch::{texts, texts_of};
 use crate::harness::{Node, ORDERS, PATIENCE, SPEND, options, order};
 
-/// A view as someone sees it who only has its changes.
+/// A view reconstructed from its changes.
 #[derive(Default)]
 struct Seen {
     rows: BTreeMap<String, i64>,
@@ -23,7 +23,7 @@ impl Seen {
         seen
     }
 
-    /// Takes in changes until the view is known up to `lsn`.
+    /// Applies changes until progress reaches `lsn`.
     async fn follow(&mut self, subscription: &mut Subscription, lsn: Lsn) {
         loop {
             match timeout(PATIENCE, subscription.next()).await.unwrap().unwrap() {
@@ -67,12 +67,12 @@ async fn from_a_snapshot_and_from_an_lsn() {
     for amount in 2..=5 {
         steps.push(node.append(orders, 0, &[("2", Some(&order("bob", amount)))]).await);
     }
-    // It changes nothing, so nobody hears of it but by the progress.
+    // This changes no row, so only progress is reported.
     let last = node.append(orders, 0, &[("1", Some(&order("ada", 1)))]).await;
     seen.follow(&mut subscription, last).await;
     assert_eq!(seen.steps, steps);
     assert_eq!(seen.rows(), node.rows("spend").await);
-    // Another goes on from where one was.
+    // A new subscription resumes from an earlier LSN.
     let mut later = Seen::of(node.batch("spend", steps[1]).await);
     later.follow(&mut view.subscribe(steps[1]), last).await;
     assert_eq!(later.steps, steps[2..]);

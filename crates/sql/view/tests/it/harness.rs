@@ -1,4 +1,4 @@
-//! A shard with views, in a directory that stays while they come and go.
+//! A shard with views, in a directory that survives restarts.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use tempfile::TempDir;
 
 use crate::batch::{batch, texts};
 
-/// No test waits longer for anything; it is no measure of anything.
+/// An upper bound on waits in tests, not a performance requirement.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Key and value of a record.
@@ -41,7 +41,7 @@ pub struct Transactional {
     sequence: i32,
 }
 
-/// Nothing is durable unless a test says so, and nothing leaps.
+/// Options that disable automatic checkpoints and skipping.
 pub fn options() -> ViewOptions {
     ViewOptions {
         checkpoint_interval: Duration::from_secs(3600),
@@ -65,14 +65,14 @@ impl Node {
         Views::start(log.handle(), log.dir().join("views"), options.clone()).await.unwrap()
     }
 
-    /// The whole node again, as after a kill: no view keeps anything in the end.
+    /// Restarts the node as after a kill, without final view checkpoints.
     pub async fn kill(self) -> Self {
         self.views.abandon().await;
         drop(self.shard);
         Self::start_in(self.log.stop().await, self.options).await
     }
 
-    /// The views again, with these options, after they ended in order and `meanwhile` was done.
+    /// Stops the views cleanly, runs `meanwhile`, and restarts them with `options`.
     pub async fn without_views(mut self, options: ViewOptions, meanwhile: impl AsyncFnOnce(&Self)) -> Self {
         self.views.clone().close().await;
         meanwhile(&self).await;
@@ -81,7 +81,7 @@ impl Node {
         self
     }
 
-    /// The views again, as after a kill, with the options they had.
+    /// Restarts the views as after a kill, with the same options.
     pub async fn kill_views(mut self, meanwhile: impl AsyncFnOnce(&Self)) -> Self {
         self.views.clone().abandon().await;
         meanwhile(&self).await;
@@ -157,12 +157,12 @@ impl Node {
         self.define(DefinitionKind::Table, name, text, vec![]).await
     }
 
-    /// A view that is there, and can be read from now on.
+    /// Creates a view and waits until it is readable.
     pub async fn view(&self, text: &str) -> ViewHandle {
         self.create_view(text, true).await
     }
 
-    /// A view that has still to be built.
+    /// Creates a view without waiting for its backfill.
     pub async fn new_view(&self, text: &str) -> ViewHandle {
         self.create_view(text, false).await
     }
@@ -192,7 +192,7 @@ impl Node {
         assert!(matches!(applied.answer[0], Outcome::DropDefinition(Ok(_))), "{applied:?}");
     }
 
-    /// What the view shows as of now, once it has come to now.
+    /// The view's current rows, after it has caught up.
     pub async fn rows(&self, view: &str) -> Vec<String> {
         let view = self.views.view(view).unwrap();
         let lsn = self.shard.applied();
@@ -200,13 +200,14 @@ impl Node {
         texts(&view.snapshot_and_subscribe().unwrap().0.collect::<Result<Vec<_>, _>>().unwrap())
     }
 
-    /// What the view should show as of `lsn`.
+    /// The expected rows at `lsn`.
     pub async fn batch(&self, view: &str, lsn: Lsn) -> Vec<String> {
         let select = format!("SELECT * FROM {view}");
         batch(&self.shard, &select, self.shard.cut_at(lsn).unwrap()).await
     }
 
-    /// The view is what it should be as of every LSN from `from` up to now. Returns how many of them differ from the one before.
+    /// Asserts that the view equals the batch result at every LSN since `from`. Returns the number of LSNs at which it
+    /// changed.
     pub async fn assert_equal(&self, view: &str, from: Lsn) -> usize {
         let handle = self.views.view(view).unwrap();
         let now = self.shard.applied();
@@ -221,7 +222,7 @@ impl Node {
         changes
     }
 
-    /// Waits until the view is stalled, and says why.
+    /// Waits until the view stalls and returns the reason.
     pub async fn stalled(&self, view: &str) -> String {
         let view = self.views.view(view).unwrap();
         let mut seen = view.lsn();

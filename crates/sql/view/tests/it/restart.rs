@@ -1,4 +1,4 @@
-//! What becomes of a view that ends in the middle of something.
+//! Recovery of views that were interrupted.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
@@ -10,7 +10,7 @@ use daybook_world::Clock;
 
 use crate::harness::{Node, ORDERS, PATIENCE, SPEND, id, options, order};
 
-/// A clock that stands still when a view asks the `at`th time, until it is let go on.
+/// A clock that blocks on call number `at` from a view until it is released.
 #[derive(Debug)]
 struct Gate {
     asked: AtomicU64,
@@ -37,7 +37,7 @@ impl Gate {
 
 impl Clock for Gate {
     fn now_ms(&self) -> i64 {
-        // Others ask too, to tell how old something is.
+        // Other threads also read the clock, to compute ages.
         let is_view = std::thread::current().name().is_some_and(|name| name.starts_with("view "));
         if is_view && self.asked.fetch_add(1, Ordering::SeqCst) + 1 == self.at {
             let mut state = self.state.lock().unwrap();
@@ -51,7 +51,7 @@ impl Clock for Gate {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_the_middle_of_a_backfill() {
-    // A checkpoint after each part, and each asks the clock.
+    // A checkpoint follows each part, and each checkpoint reads the clock.
     let gate = Gate::new(3);
     let options = ViewOptions {
         checkpoint_interval: std::time::Duration::ZERO,
@@ -80,7 +80,7 @@ async fn in_the_middle_of_a_backfill() {
     tokio::task::spawn_blocking(move || waiting.wait_reached()).await.unwrap();
     assert!(matches!(view.snapshot(node.shard.applied()), Err(daybook_view::SnapshotError::NotYet { .. })));
     let ending = tokio::spawn(node.views.clone().abandon());
-    // It is told to stop before it may go on: it stops in between.
+    // The stop request arrives before the view is released, so it stops in the middle of a step.
     while !ending.is_finished() {
         tokio::task::yield_now().await;
         if view.is_stopping() {
@@ -94,7 +94,7 @@ async fn in_the_middle_of_a_backfill() {
         .kill_views(async |node| {
             let lsn = node.append(orders, 0, &[("5", None)]).await;
             expected = node.batch("spend", lsn).await;
-            // Its beginning is gone: whoever began there again would not have these any more.
+            // Trim the topic, so that a rebuild from the beginning would miss these records.
             let trim = TrimPartition { partition: id(orders, 0), to: Some(Offset(300)) };
             node.propose(Command::TrimPartition(trim)).await;
         })
@@ -114,7 +114,7 @@ async fn after_a_kill_it_goes_on_from_its_checkpoint() {
     node.append_in(&mut open, orders, 1, &[("2", Some(&order("ada", 2)))]).await;
     node.rows("spend").await;
     view.checkpoint_and_wait().await;
-    // After the checkpoint: once more of the same, and the end of what was open at it.
+    // After the checkpoint: write more records and end the transaction that was open at the checkpoint.
     node.append(orders, 0, &[("1", Some(&order("ada", 10))), ("3", Some(&order("bob", 3)))]).await;
     node.end(&open, true).await;
     assert_eq!(node.rows("spend").await, ["ada|2|12", "bob|1|3"]);
@@ -172,7 +172,7 @@ async fn a_dropped_view_leaves_nothing_and_its_name_is_free() {
     assert!(matches!(view.snapshot(node.shard.applied()), Err(daybook_view::SnapshotError::Dropped { .. })));
     node.view("CREATE MATERIALIZED VIEW spend AS SELECT count(*) AS n FROM orders").await;
     assert_eq!(node.rows("spend").await, ["1"]);
-    // One that was dropped while nobody looked goes at the next start.
+    // A view dropped while views were not running is removed at the next start.
     let node = node.without_views(options(), async |node| node.drop_view("spend").await).await;
     assert_eq!(std::fs::read_dir(node.views_dir()).unwrap().count(), 0);
 }

@@ -1,4 +1,4 @@
-//! What can't be kept right stops, says why, and answers nothing.
+//! A view that cannot stay correct stalls, reports the reason and refuses reads.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ async fn a_topic_trimmed_below_what_the_view_has_read() {
     let view = node.views.view("spend").unwrap();
     let refused = view.snapshot(node.shard.applied()).unwrap_err();
     assert_eq!(refused, SnapshotError::Stalled { view: "spend".into(), reason });
-    // A new one takes what is left.
+    // A new view reads the remaining records.
     node.drop_view("spend").await;
     node.view(SPEND).await;
     assert_eq!(node.rows("spend").await, ["cyd|1|1"]);

@@ -11,7 +11,7 @@ fn cut(end: i64) -> PartitionCut {
     PartitionCut { end: Offset(end), open: Vec::new() }
 }
 
-/// Begins at LSN 10, where one partition was; then it, and a new one, change in turns.
+/// Begins at LSN 10 with one partition; then it and a new one change alternately.
 fn steps() -> Steps {
     let mut steps = Steps::new(Lsn(10), [(id(1), cut(5))].into_iter()).with_steps_max(3);
     for lsn in 11..16 {

@@ -1,4 +1,4 @@
-//! How a checkpoint keeps the state of a share-partition.
+//! The checkpoint encoding of a share-partition.
 
 use bytes::Bytes;
 use daybook_codec::DecodeError;

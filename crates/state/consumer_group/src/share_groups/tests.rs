@@ -24,7 +24,7 @@ fn a_state_is_kept_by_who_knows_the_epoch_that_is_kept() {
     assert_eq!(groups.put(&put(at, Some(0), 0, 9), |_| true), Ok(()));
     let backwards = ShareRefusal::Backwards { group: GroupId::new("g"), kept: Offset(9), asked: Offset(8) };
     assert_eq!(groups.put(&put(at, Some(0), 0, 8), |_| true), Err(backwards));
-    // An administrator may.
+    // An administrator may move the start backwards.
     assert_eq!(groups.put(&put(at, Some(0), 1, 2), |_| true), Ok(()));
     assert_eq!(groups.put(&put(at, Some(0), 0, 12), |_| true), fenced(Some(0), Some(1)));
     assert_eq!(groups.partition(&GroupId::new("g"), at).unwrap().start, Offset(2));

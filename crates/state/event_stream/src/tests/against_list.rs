@@ -1,4 +1,4 @@
-//! Whatever is looked up must be what a plain list of all events says, wherever checkpoints and restarts fall.
+//! Lookups must match a plain list of all events, regardless of checkpoints and restarts.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,13 +19,13 @@ const PARTITIONS: i32 = 3;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Events of one batch: stream (`None`: of no stream), type, tags.
+    /// Events of one batch: stream (if any), type, tags.
     Post(i32, Vec<(Option<u8>, u8, Vec<u8>)>),
     /// A checkpoint begins.
     Freeze,
     /// The oldest checkpoint that began is in the store.
     Publish,
-    /// Everything is written down and read anew.
+    /// Everything is checkpointed and restored.
     Restart,
 }
 
@@ -128,7 +128,7 @@ impl Bed {
         frozen.let_go();
     }
 
-    /// Looks at everything from some places and compares it with the list.
+    /// Runs lookups from several starting points and compares them with the list.
     fn check(&self) {
         let index = self.streams.index();
         let end = self.list.len() as u64;
@@ -264,7 +264,7 @@ fn a_dropped_topic_leaves_no_stream_behind() {
     bed.run(&Step::Restart);
     assert_eq!(bed.kv.scan(daybook_kv::Space::Streams, &[]).count(), 0);
     assert_eq!(bed.kv.scan(daybook_kv::Space::Versions, &[]).count(), 0);
-    // Positions go on: those of the dropped topic stay gaps.
+    // Positions continue; those of the dropped topic remain gaps.
     assert_eq!(*bed.streams.index().end().borrow(), Position(10));
     let found = bed.streams.index().located(Position(0), Order::Ascending, 20).expect("readable");
     assert!(found.iter().all(|located| located.topic.is_none()) && found.len() == 10);

@@ -1,4 +1,4 @@
-//! Which append is taken, which is a repeat, which is refused: the table of `docs/event-store.md`.
+//! Which appends are accepted, repeated or refused: the table in `docs/event-store.md`.
 
 use std::convert::Infallible;
 
@@ -109,7 +109,7 @@ fn a_deleted_stream_takes_the_same_ids_as_new_events() {
     assert_eq!(judge_with(Some(&deleted), &stored, ExpectedVersion::Exists, &[1, 2]), Verdict::Conflict(actual));
     assert_eq!(judge_with(Some(&deleted), &stored, exact(0), &[2]), Verdict::Conflict(actual));
 
-    // Written again with the same ids; a retry of that is a repeat, of what came before it is not.
+    // Recreated with the same ids. A retry of the new append is a repeat; a retry of the old one is not.
     let stored = [1, 2, 1, 2];
     let reborn = Stream { born: StreamVersion(2), ..stream(&stored) };
     for expected in [ExpectedVersion::NoStream, ExpectedVersion::SoftDeleted, ExpectedVersion::Any, exact(1)] {

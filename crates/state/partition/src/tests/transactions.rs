@@ -1,4 +1,4 @@
-//! Transactions in one partition: what is stable, what was aborted, and what a checkpoint brings back.
+//! Transactions in one partition: the stable offset, aborted transactions and restoring from a checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -106,7 +106,7 @@ fn a_marker_of_the_same_epoch_lets_the_sequence_go_on() {
     write(&mut partition, &transactional(1, 0, 0, 2)).unwrap();
     end(&mut partition, 1, 0, true);
     assert_eq!(write(&mut partition, &transactional(1, 0, 2, 1)), Ok(3));
-    // What was written before is known, also across the marker.
+    // A retry is recognized even after the marker.
     assert_eq!(write(&mut partition, &transactional(1, 0, 0, 2)), Ok(0));
 }
 
@@ -149,7 +149,7 @@ fn aborted_transactions_are_listed_where_they_matter() {
     // In the middle of a batch, and at the marker.
     assert_eq!(aborted(&partition, 1, 2), [first]);
     assert_eq!(aborted(&partition, 3, 4), [first, second]);
-    // From here on producer 1's records are of a committed one: the list must not say otherwise.
+    // From here on, producer 1's records belong to a committed transaction and must not be listed.
     assert_eq!(aborted(&partition, 4, 7), [second]);
     assert_eq!(aborted(&partition, 6, 7), []);
     let fate = |producer, offset| partition.log().fate(ProducerId(producer), Offset(offset));
@@ -209,12 +209,12 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Against a plain list of who wrote what: stable offset, fate of every record, and what a reader of committed records makes of
-    /// the list it is told for every range.
+    /// Compares with a plain list of writes: the stable offset, the outcome of every record, and the records that a
+    /// read-committed consumer keeps for every range.
     #[test]
     fn readers_of_committed_records_see_just_those(steps in steps()) {
         let mut partition = Partition::create(PartitionId::default());
-        // Each offset: its producer, and what became of it; none for plain records and markers.
+        // For each offset, its producer and outcome; `None` for plain records and markers.
         let mut records: Vec<Option<(i64, Fate)>> = Vec::new();
         let mut markers: BTreeMap<usize, i64> = BTreeMap::new();
         let mut sequences = [0; 4];
@@ -241,7 +241,7 @@ proptest! {
                     records.push(None);
                 }
                 Step::Checkpoint => {
-                    // Only what changed is told, so all must have changed: a checkpoint of everything.
+                    // Only changes are reported, so build a checkpoint of the complete state.
                     let windows = partition.producers().into_iter().collect();
                     let index = partition.log().look(|tail| tail.aborted.clone());
                     partition = Partition::restore(PartitionId::default(), partition.stored(), windows, Default::default(), index);
@@ -282,8 +282,8 @@ proptest! {
     }
 }
 
-/// Whoever sees a transaction ended in one partition sees it ended in any other that he looks at then: as long as it can't be shown in
-/// the second, because somebody looks there, nobody gets to see the first.
+/// A reader that sees a transaction ended in one partition then sees it ended in all others. While a reader blocks the
+/// second partition, the end is not visible in the first either.
 #[test]
 fn a_transaction_ends_in_all_partitions_at_one_moment() {
     let mut partitions: Vec<Partition> = (0..2).map(|_| Partition::create(PartitionId::default())).collect();

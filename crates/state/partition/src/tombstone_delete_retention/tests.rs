@@ -39,13 +39,13 @@ fn a_pass_never_goes_back() {
     compaction.pass(Offset(10), TimestampMs(0), 100);
     compaction.pass(Offset(4), TimestampMs(50), 100);
     assert_eq!(compaction.bounds, bounds(10, 0));
-    // It may show all the same that a grace is over.
+    // The pass can still end a grace period.
     compaction.pass(Offset(10), TimestampMs(100), 100);
     assert_eq!(compaction.bounds, bounds(10, 10));
 }
 
 proptest! {
-    /// Passes at any times: no tombstone goes before its grace, and each soon after it.
+    /// With passes at arbitrary times, each tombstone is removed soon after its grace period and never before.
     #[test]
     fn grace_is_kept_and_not_much_exceeded(
         steps in proptest::collection::vec((1..50i64, 0..20_000i64), 1..200),

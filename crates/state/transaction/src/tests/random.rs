@@ -1,4 +1,4 @@
-//! Random histories of transactional ids: nobody who was fenced goes on.
+//! Random histories of transactional ids: a fenced producer can never continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ fn steps() -> impl Strategy<Value = Vec<(u8, Step)>> {
 }
 
 proptest! {
-    /// Whatever is asked by whomever: what was written ends exactly once, by the epoch that wrote it or a later one, and a zombie
+    /// For any requests, each transaction ends exactly once, in its own epoch or a later one, and a fenced producer
     /// changes nothing.
     #[test]
     fn what_is_written_ends_once(steps in steps()) {
@@ -81,7 +81,7 @@ proptest! {
                 prop_assert!(ending.epoch.0 >= epoch);
                 prop_assert_eq!(Some(ending.partitions), written.remove(&ending.producer));
             }
-            // What is looked up by agrees with what is kept.
+            // The secondary indexes match the stored state.
             let open: BTreeSet<_> = transactions.all().filter(|(_, state)| state.open().is_some()).map(|(id, _)| id.clone()).collect();
             let known: BTreeSet<_> = transactions.open.iter().map(|(_, id)| id.clone()).collect();
             prop_assert_eq!(open, known);

@@ -119,7 +119,7 @@ fn initialising_aborts_what_is_open_and_its_marker_fences() {
     bed.write(by(0, 0), true).unwrap();
     assert_eq!(bed.init(None), Ok((told(0, 1), ending(0, 1, false))));
     assert_eq!(bed.state().phase, Phase::Empty);
-    // The one before, which asks to go on, must not take it back.
+    // The previous producer must not regain the id by asking to recover.
     assert_eq!(bed.init(Some((0, 0))), Err(fenced(0, 1)));
     // Nor end what the new one has open.
     bed.write(by(0, 1), true).unwrap();
@@ -136,7 +136,7 @@ fn a_producer_goes_on_after_an_error_and_may_ask_twice() {
     assert_eq!(bed.init(Some((0, 1))), Ok((told(0, 2), None)));
     assert_eq!(bed.init(Some((0, 0))), Err(fenced(0, 2)));
     assert_eq!(bed.init(Some((5, 2))), Err(fenced(2, 2)));
-    // Another process took over: who asks to go on is not let in.
+    // Another process took over, so a recovery request is refused.
     assert_eq!(bed.init(None), Ok((told(0, 3), None)));
     assert_eq!(bed.init(Some((0, 2))), Err(fenced(2, 3)));
 }
@@ -174,7 +174,7 @@ fn with_an_epoch_a_transaction_an_end_may_be_repeated_and_the_next_begins_at_onc
         // A batch that was late.
         assert_eq!(bed.write(by(0, epoch), true), Err(fenced(epoch, epoch + 1)));
     }
-    // Once the next is open, the end before can't be asked for again.
+    // Once the next transaction is open, the previous end cannot be retried.
     bed.write(by(0, 4), true).unwrap();
     assert_eq!(bed.end(by(0, 3), false, true), Err(fenced(3, 4)));
 }
@@ -192,7 +192,7 @@ fn aborting_nothing_bumps_since_a_batch_may_be_on_its_way() {
 fn used_up_epochs_give_a_new_producer_id() {
     let mut bed = Bed::at_epoch(i16::MAX - 1);
     bed.write(by(0, i16::MAX - 1), true).unwrap();
-    // The marker has the last epoch there is, so that it fences.
+    // The marker has the maximum epoch, so that it fences the producer.
     let ended = bed.end(by(0, i16::MAX - 1), true, true);
     assert_eq!(ended, Ok((told(1, 0), ending(0, i16::MAX, true))));
     assert_eq!(bed.end(by(0, i16::MAX - 1), true, true), Ok((told(1, 0), None)));
@@ -228,10 +228,10 @@ fn a_transaction_times_out_when_its_time_is_over_and_not_before() {
     assert_eq!(out(1_020), Err(fenced(0, 1)));
     assert_eq!(bed.state().phase, Phase::Aborted);
     assert!(bed.transactions.timed_out(TimestampMs(i64::MAX), 10).is_empty());
-    // The producer learns of it, whatever it asks in the old way.
+    // With the old protocol, every request reports that the producer is fenced.
     assert_eq!(bed.end(by(0, 0), false, false), Err(fenced(0, 1)));
     assert_eq!(bed.init(Some((0, 0))), Err(fenced(0, 1)));
-    // In the new way it may take the abort for its own, as in Kafka; never a commit.
+    // With the new protocol, an abort counts as a retry, as in Kafka; a commit fails.
     assert!(matches!(bed.end(by(0, 0), true, true), Err(TransactionRefusal::InvalidState { .. })));
     assert_eq!(bed.end(by(0, 0), false, true), Ok((told(0, 1), None)));
 }
@@ -282,7 +282,7 @@ fn an_id_is_forgotten_when_it_was_not_used_and_has_nothing_open() {
     bed.transactions.forget_unused(&id(), 100, TimestampMs(130)).unwrap();
     assert!(matches!(bed.write(by(0, 0), true), Err(TransactionRefusal::UnknownId { .. })));
     assert_eq!(bed.transactions.take_changes(), [(id(), None)]);
-    // Whoever comes back gets another producer id, so nothing of the old one can be mistaken for its.
+    // A returning producer gets a new producer id, so it cannot be confused with the old one.
     assert_eq!(bed.init(None), Ok((told(1, 0), None)));
 }
 

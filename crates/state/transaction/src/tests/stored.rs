@@ -1,4 +1,4 @@
-//! What a checkpoint keeps comes back, and damage is an error.
+//! The checkpoint encoding round-trips, and damage is an error.
 
 use bytes::Bytes;
 use daybook_codec::DecodeError;

@@ -1,4 +1,4 @@
-//! Both sides, as SQL clients see them.
+//! SQL access to PostgreSQL and Daybook.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub async fn rows(client: &Client, sql: &str) -> Vec<String> {
     messages.into_iter().filter_map(row).collect()
 }
 
-/// The rows that a topic's records tell, as [`rows`] has them and in the order of the first column, a number.
+/// Reconstructs rows from a topic's records, in the format of [`rows`], sorted by the numeric first column.
 pub fn told(bootstrap: &str, topic: &str, columns: &[&str]) -> Vec<String> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap).set("group.id", "told").set("enable.partition.eof", "true");
@@ -87,7 +87,7 @@ pub fn create_source(postgres: &Postgres, options: &str) -> String {
     )
 }
 
-/// Until the source has taken everything that is committed upstream now.
+/// Waits until the source has captured everything committed upstream so far.
 pub async fn catch_up(upstream: &Client, daybook: &Client) {
     let target = rows(upstream, "SELECT pg_current_wal_lsn()").await.remove(0);
     let deadline = tokio::time::Instant::now() + PATIENCE;

@@ -1,5 +1,5 @@
-//! pgbench upstream, a source, tables and a view here; both sides are killed at random. After each kill the tables are the same, row by row, and at
-//! no moment does the view show half a transaction.
+//! Runs pgbench upstream, with a source, tables and a view in Daybook, and kills both sides at random. After each kill
+//! the tables must be equal, and the view must never show a partial transaction.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio_postgres::Client;
 
 use crate::harness::{catch_up, create_source, daybook, rows, told, upstream};
 
-/// More of them with `DAYBOOK_CAPTURE_KILLS`.
+/// The default number of kills. Override with `DAYBOOK_CAPTURE_KILLS`.
 const KILLS: u32 = 6;
 
 /// Each with its columns, the key first.
@@ -22,7 +22,7 @@ const TABLES: [(&str, &[&str]); 3] = [
     ("pgbench_branches", &["bid", "bbalance", "filler"]),
 ];
 
-/// Every transaction of pgbench adds the same to each of the three.
+/// Each pgbench transaction adds the same amount to all three sums.
 const BALANCE: &str = "CREATE MATERIALIZED VIEW balance AS SELECT a.s a, t.s t, b.s b
     FROM (SELECT sum(abalance) s FROM pgbench_accounts) a, (SELECT sum(tbalance) s FROM pgbench_tellers) t,
          (SELECT sum(bbalance) s FROM pgbench_branches) b";
@@ -33,7 +33,8 @@ async fn check_balance(here: &Client) {
     assert!(sums.iter().all(|sum| sum == &sums[0]), "half a transaction: {row}");
 }
 
-/// The tables here, and with `by_records` those that a Kafka client makes of the topics, are those of PostgreSQL, row by row.
+/// Asserts that Daybook's tables equal PostgreSQL's. With `by_records`, also checks the tables that a Kafka client
+/// reconstructs from the topics.
 async fn compare(server: &Server, postgres: &Postgres, by_records: bool) {
     let (there, here) = (upstream(postgres).await, daybook(server).await);
     catch_up(&there, &here).await;
@@ -85,7 +86,7 @@ async fn tables_are_the_same_whoever_is_killed() {
             postgres.crash();
         }
         let here = daybook(&server).await;
-        // It ends early if its database does.
+        // pgbench exits early if its database is killed.
         while pgbench.try_wait().unwrap().is_none() {
             check_balance(&here).await;
         }

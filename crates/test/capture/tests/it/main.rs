@@ -1,4 +1,4 @@
-//! A source of the built server: its tables are PostgreSQL's, whoever was killed on the way.
+//! End-to-end source tests: captured tables equal PostgreSQL's, whichever process is killed.
 #![allow(clippy::unwrap_used)]
 
 mod harness;

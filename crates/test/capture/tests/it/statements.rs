@@ -1,4 +1,4 @@
-//! What a person does with a source, from its making to its end.
+//! The lifecycle of a source, from creation to removal.
 
 use daybook_test_postgres::Postgres;
 use daybook_test_server::Launch;

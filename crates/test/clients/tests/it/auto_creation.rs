@@ -1,4 +1,4 @@
-//! Topics that are made because someone names them, if broker and client both allow it.
+//! Automatic topic creation, which both broker and client must allow.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn a_producer_makes_its_topic() {
 fn a_consumer_makes_its_topic_only_if_it_may() {
     let (allowed, forbidden) = (unique("auto-consumed"), unique("not-auto-consumed"));
     let eager = consumer(shared(), &[("allow.auto.create.topics", "true"), ("auto.offset.reset", "earliest")]);
-    // Assigned, since librdkafka never asks for the creation of what is subscribed to.
+    // Use assign, because librdkafka never requests the creation of subscribed topics.
     assign(&eager, &allowed, &[(0, Offset::Beginning)]);
     let modest = consumer(shared(), &[("allow.auto.create.topics", "false")]);
     modest.subscribe(&[&forbidden]).unwrap();

@@ -1,4 +1,4 @@
-//! Which broker the tests talk to, and what they ask of it apart from records.
+//! The broker under test, and admin operations on it.
 
 use std::future::Future;
 use std::sync::OnceLock;
@@ -13,7 +13,7 @@ use rdkafka::producer::{BaseProducer, Producer};
 use rdkafka::types::RDKafkaErrorCode;
 use tempfile::TempDir;
 
-/// How long anything may take on a machine that does much else.
+/// The timeout for any operation, allowing for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A broker to be tested instead of ours.
@@ -36,7 +36,7 @@ pub fn shared() -> &'static str {
     })
 }
 
-/// How a server of a test's own is started: groups don't wait for members that might come.
+/// Launch settings for a dedicated server, with no initial rebalance delay.
 pub fn launch(data: &TempDir) -> Launch {
     Launch::on(data.path()).set("group.initial_rebalance_delay_ms", "100")
 }
@@ -50,7 +50,7 @@ pub fn unique(name: &str) -> String {
 pub fn client(bootstrap: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap);
-    // Those who wait for a broker that comes back shouldn't wait for their own pauses.
+    // Short backoffs let clients reconnect quickly after a broker restart.
     config.set("reconnect.backoff.ms", "10").set("reconnect.backoff.max.ms", "100");
     config
 }
@@ -63,7 +63,7 @@ pub fn admin_options() -> AdminOptions {
     AdminOptions::new().request_timeout(Some(PATIENCE)).operation_timeout(Some(PATIENCE))
 }
 
-/// Runs what another thread of librdkafka will finish.
+/// Blocks on a future that a librdkafka thread completes.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async { tokio::time::timeout(2 * PATIENCE, future).await.expect("finished in time") })

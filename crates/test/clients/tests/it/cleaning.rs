@@ -38,7 +38,7 @@ fn to_the_end(consumer: &BaseConsumer, topic: &str, from: i64) -> Vec<Seen> {
     }
 }
 
-/// Three rounds of all keys, each in segments of its own, and then others which keep the last segment.
+/// Writes all keys three times, each round in separate segments, then other records to fill the last segment.
 #[test]
 fn a_compacted_topic_keeps_the_latest_of_each_key() {
     let data = TempDir::new().unwrap();
@@ -71,7 +71,7 @@ fn a_compacted_topic_keeps_the_latest_of_each_key() {
         let tombstone = keyed(TOMBSTONE, None);
         assert_eq!(latest[&tombstone.key], &tombstone, "a tombstone stays for its time of grace");
         assert_eq!(latest[&keyed(8, None).key], &keyed(8, Some("round 2")));
-        // The start of a compacted partition doesn't move; whoever comes for an offset that is gone gets the next that is there.
+        // Compaction does not move the start offset. A fetch of a removed offset returns the next existing record.
         assert_eq!(watermarks(bootstrap, &topic, 0), (0, end));
         for from in [1, 49, 50, 77, 2 * KEYS as i64 - 1, 2 * KEYS as i64, end - 1] {
             let found = to_the_end(&consumer, &topic, from);
@@ -98,7 +98,7 @@ fn deleted_records_are_gone_and_a_consumer_resets() {
         let consumer = consumer(shared(), &[("auto.offset.reset", reset)]);
         assign(&consumer, &topic, &[(0, Offset::Offset(10))]);
         if first == 100 {
-            // When it has found out that its offset is gone, it waits for what comes at the end.
+            // After finding that its offset was deleted, the consumer waits for new records at the end.
             eventually("the consumer reads what is new", PATIENCE, || {
                 write(&producer, &topic, 0, &[Content::number(100)]);
                 match consumer.poll(Duration::from_millis(200)) {

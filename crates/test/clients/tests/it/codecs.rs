@@ -1,4 +1,4 @@
-//! Compression by every codec, there and back.
+//! Round trips with every compression codec.
 
 use bytes::Bytes;
 use daybook_kafka_client::{Cluster, ClusterOptions, FetchLimits, TopicPartition};
@@ -28,7 +28,7 @@ fn material() -> Vec<Content> {
     contents
 }
 
-/// Codecs of the batches as they come over the wire, which the records can't tell.
+/// The codecs of the batches on the wire, which decoded records do not reveal.
 fn stored_codecs(topic: &str) -> Vec<Compression> {
     block_on(async {
         let mut cluster = Cluster::connect(shared(), ClusterOptions::default()).await.unwrap();
@@ -46,7 +46,7 @@ fn there_and_back(codec: &str, stored: Compression) {
     let material = material();
     write(&producer, &topic, 0, &material);
     assert!(contents(read_all(shared(), &topic, 0)) == material, "what was read differs from what was written");
-    // librdkafka leaves a batch plain when compressing it gains nothing, but this material gains.
+    // librdkafka skips compression when it saves nothing, but this data is compressible.
     assert!(stored_codecs(&topic).contains(&stored), "the batches are not {codec}: {:?}", stored_codecs(&topic));
 }
 

@@ -29,7 +29,7 @@ fn list(topic: &str, offsets: &[(i32, i64, &str)]) -> TopicPartitionList {
     list
 }
 
-/// Offset and metadata of each partition of 0..`partitions`, as a consumer started anew is told.
+/// The offset and metadata of partitions 0..`partitions`, as reported to a new consumer.
 fn committed(group: &str, topic: &str, partitions: i32) -> Vec<(Offset, String)> {
     let mut asked = TopicPartitionList::new();
     asked.add_partition_range(topic, 0, partitions - 1);
@@ -59,7 +59,7 @@ fn offsets_and_metadata_are_read_back() {
     let zero = (Offset::Offset(0), String::new());
     assert_eq!(committed(&group, &topic, 4), [first, zero.clone(), none.clone(), third.clone()]);
 
-    // Replaced, backwards too; the others stay.
+    // A commit can move an offset backwards. Other partitions are unchanged.
     consumer.commit(&list(&topic, &[(0, 3, "größer")]), CommitMode::Sync).unwrap();
     let replaced = (Offset::Offset(3), "größer".to_owned());
     assert_eq!(committed(&group, &topic, 4), [replaced, zero, none.clone(), third]);
@@ -120,7 +120,7 @@ fn a_deleted_group_has_no_offsets() {
     };
     assert_eq!(delete(), Err(RDKafkaErrorCode::NonEmptyGroup));
     assert_eq!(committed(&group, &topic, 1), [(Offset::Offset(1), String::new())]);
-    // Leaves as it closes.
+    // Closing the consumer leaves the group.
     drop(consumer);
     assert_eq!(delete(), Ok(()));
     assert_eq!(committed(&group, &topic, 1), [(Offset::Invalid, String::new())]);

@@ -1,4 +1,4 @@
-//! Many at once on one partition.
+//! Concurrent clients on one partition.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! One process a data directory, and only directories that it understands.
+//! Only one process may use a data directory, and only if it supports the format.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::broker::{create_topic, launch, stand_in};
 use crate::reading::{contents, read_all};
 use crate::writing::{Content, producer, write};
 
-/// The end of a start that must be refused.
+/// Starts a server that must fail and returns its exit.
 fn refused(data: &TempDir) -> Exit {
     match launch(data).start() {
         Err(StartError::Ended(exit)) => {
@@ -37,13 +37,13 @@ fn a_second_server_on_a_directory_is_refused() {
     assert!(exit.stderr.contains("in use"), "{}", exit.stderr);
     assert!(exit.stderr.contains(&server.pid().to_string()), "it names who has it: {}", exit.stderr);
 
-    // The first has noticed nothing.
+    // The first server is unaffected.
     assert_eq!(http_get(server.http(), "/readyz").unwrap().status, 200);
     write(&producer(&address, &[]), "t", 0, &[Content::value("after")]);
     let both = [Content::value("before"), Content::value("after")];
     assert_eq!(contents(read_all(&address, "t", 0)), both);
 
-    // A lock that its holder took along when it was killed keeps nobody out.
+    // The lock of a killed process does not prevent a restart.
     server.kill();
     let server = launch(&data).start().unwrap();
     assert_eq!(contents(read_all(server.kafka(), "t", 0)), both);
@@ -84,7 +84,7 @@ fn a_directory_of_something_else_is_refused() {
     assert_eq!(fs::read_dir(data.path()).unwrap().count(), 1, "nothing was written");
 }
 
-/// Names, lengths and contents of all files but the lock, whose content is a courtesy.
+/// The names, lengths and contents of all files except the lock file, whose content is only informational.
 fn fingerprint(dir: &Path) -> Vec<(String, Vec<u8>)> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).unwrap() {

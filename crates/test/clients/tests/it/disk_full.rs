@@ -1,5 +1,5 @@
-//! A disk that takes no more, played by a limit on the length of files: what is acknowledged stays, reads go on, writers
-//! are told to try again, and after a restart with space everything goes on.
+//! A full disk, simulated with a file size limit. Acknowledged writes survive, reads continue, writers get a retriable
+//! error, and a restart with free space recovers.
 
 use daybook_test_server::{Server, eventually, http_get};
 use rdkafka::error::KafkaError;
@@ -11,7 +11,7 @@ use crate::broker::{PATIENCE, create_topic, launch, stand_in, watermarks};
 use crate::reading::{contents, read_all};
 use crate::writing::{Content, outcome, producer, send, write};
 
-/// Sets how long a file of the server may become.
+/// Sets the server's file size limit.
 fn limit_files(server: &Server, bytes: Option<u64>) {
     let pid = i32::try_from(server.pid()).ok().and_then(Pid::from_raw);
     prlimit(pid, Resource::Fsize, Rlimit { current: bytes, maximum: None }).unwrap();
@@ -22,9 +22,9 @@ fn numbered(from: usize, count: usize) -> Vec<Content> {
     (from..from + count).map(content).collect()
 }
 
-/// Writes until the server refuses; how many records it has acknowledged.
+/// Writes until the server refuses. Returns the number of acknowledged records.
 fn write_until_refused(address: &str, from: usize) -> usize {
-    // A refusal is to be seen, not waited out.
+    // A short timeout makes the refusal visible.
     let settings = [("message.timeout.ms", "3000"), ("enable.idempotence", "false"), ("acks", "all")];
     let writer = producer(address, &settings);
     let mut acknowledged = from;
@@ -36,7 +36,7 @@ fn write_until_refused(address: &str, from: usize) -> usize {
             match outcome(delivery) {
                 Ok(_) => acknowledged += 1,
                 Err(error) => {
-                    // Retriable: librdkafka has tried until the record's time was up.
+                    // The error is retriable, so librdkafka retried until the record timed out.
                     let expected = KafkaError::MessageProduction(RDKafkaErrorCode::MessageTimedOut);
                     assert_eq!(error, expected);
                     return acknowledged;
@@ -74,7 +74,7 @@ fn acknowledged_records_survive_a_full_disk() {
     assert!(there.len() >= acknowledged, "reads go on");
     assert!(contents(there).starts_with(&numbered(0, acknowledged)));
 
-    // Space alone doesn't make it write again: what the disk has of the failed write is unknown.
+    // Free space alone does not resume writes, because the failed write left the disk in an unknown state.
     limit_files(&server, None);
     let launch = launch.at(&server);
     let exit = server.terminate();

@@ -1,8 +1,8 @@
-//! Groups whose members come and go while records flow.
+//! Groups whose members join and leave while records are produced.
 //!
-//! Members note what they are assigned and what they read in one ledger. A partition claimed while another holds it is a
-//! fault. A member commits what it has read before it gives a partition up, so over all members each record is read
-//! exactly once: a lost one shows a commit that was not given to the successor, a doubled one a commit that was lost.
+//! Members record their assignments and reads in a shared history. Two members must never own the same partition. Each
+//! member commits before giving up a partition, so every record is read exactly once. A missing record indicates a
+//! commit that was not passed to the next owner, and a duplicate indicates a lost commit.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::broker::{PATIENCE, client, new_topic, shared, unique};
 use crate::writing::{Content, producer, write};
 
 const PARTITIONS: i32 = 6;
-/// Records that flow at least, however slow the machine.
+/// The minimum number of records, regardless of machine speed.
 const RECORDS_MIN: usize = 600;
 
-/// What all members of a group have done.
+/// The recorded actions of all group members.
 #[derive(Default)]
 pub struct Ledger {
     inner: Mutex<Inner>,
@@ -34,14 +34,14 @@ pub struct Ledger {
 #[derive(Default)]
 struct Inner {
     owners: BTreeMap<i32, String>,
-    /// Of each member, where it goes on in the partitions it has read from.
+    /// The next offset for each member and partition that it has read.
     next: HashMap<(String, i32), i64>,
     read: BTreeMap<(i32, i64), usize>,
-    /// Of each member, how many partitions each revocation took.
+    /// For each member, the number of partitions in each revocation.
     revocations: HashMap<String, Vec<usize>>,
     rebalances: HashMap<String, usize>,
     faults: Vec<String>,
-    /// What happened, for whoever must find out why a test failed.
+    /// An event log for diagnosing failures.
     history: Vec<String>,
 }
 
@@ -97,7 +97,7 @@ impl Ledger {
         self.inner.lock().faults.push(fault);
     }
 
-    /// How many partitions each member has; waits until that is so.
+    /// Waits until each member owns the expected number of partitions.
     pub fn await_shares(&self, expected: &[(&Member, usize)]) {
         let expected: BTreeMap<_, _> = expected.iter().map(|(member, share)| (member.name.clone(), *share)).collect();
         eventually("the partitions are shared", PATIENCE, || {
@@ -109,8 +109,8 @@ impl Ledger {
         });
     }
 
-    /// Waits until every partition's owner has read from it. A client that loses a partition while it still looks up where to begin
-    /// goes on with that (librdkafka 2.12), and reads records twice once it is given the partition back.
+    /// Waits until every partition's owner has read from it. If librdkafka 2.12 loses a partition during its start
+    /// offset lookup, the lookup continues, and it reads records twice when it gets the partition back.
     fn await_all_read_from(&self) {
         eventually("every partition is read from by who has it", PATIENCE, || {
             let inner = self.inner.lock();
@@ -143,7 +143,7 @@ impl Ledger {
     }
 }
 
-/// What librdkafka tells one member.
+/// The librdkafka callbacks of one member.
 struct Context {
     name: String,
     topic: String,
@@ -187,7 +187,7 @@ impl Member {
         let mut config = client(shared());
         config.set("group.id", group).set("client.id", name).set("auto.offset.reset", "earliest");
         config.set("enable.auto.commit", "false").set("fetch.wait.max.ms", "100");
-        // A rebalance is learned of with the next heartbeat.
+        // Members detect a rebalance at their next heartbeat.
         config.set("session.timeout.ms", "30000").set("heartbeat.interval.ms", "100");
         for (key, value) in settings {
             config.set(*key, *value);
@@ -223,7 +223,7 @@ impl Drop for Member {
     }
 }
 
-/// Writes until told to stop; then says how many records there are.
+/// Writes until stopped, then returns the number of records.
 struct Flow {
     is_over: Arc<AtomicBool>,
     thread: JoinHandle<usize>,
@@ -320,7 +320,7 @@ fn roundrobin() {
 #[test]
 fn cooperative_sticky() {
     let ledger = come_and_go("cooperative-sticky");
-    // What the protocol is for: the second member's arrival didn't stop the first.
+    // The purpose of this protocol: the first member kept consuming when the second joined.
     let revocations = ledger.inner.lock().revocations["first"].clone();
     assert!(revocations[0] < PARTITIONS as usize, "the first member gave up {revocations:?}");
 }

@@ -1,4 +1,4 @@
-//! Exactly once from the producer's side, whatever becomes of connections.
+//! Idempotent producers write exactly once despite connection failures.
 
 use std::net::TcpListener;
 
@@ -85,7 +85,7 @@ fn through_cuts(settings: &[(&str, &str)]) {
         );
         assert!(seen.iter().zip(&expected).all(|(seen, number)| seen.content == content(*number)));
         for (seen, number) in seen.iter().zip(expected) {
-            // Of a batch that turned out to be written already a client may not learn the offset.
+            // A client may not learn the offset of a batch that was a duplicate.
             assert!(
                 [seen.offset, -1].contains(&offsets[number]),
                 "record {number} was said to be at {}",

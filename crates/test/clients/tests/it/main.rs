@@ -1,8 +1,8 @@
 //! The server as librdkafka sees it.
 //!
-//! One module a theme. Most tests share one server and keep to topics and groups of their own; those that stop, starve or
-//! misconfigure a server start one of their own. `DAYBOOK_TEST_BOOTSTRAP=HOST:PORT` lets the suite run against any other
-//! broker: what fails there is the test's fault. Tests of our own process are passed over then.
+//! One module per subject. Most tests share a server and use their own topics and groups. Tests that stop, limit or
+//! misconfigure a server start their own. `DAYBOOK_TEST_BOOTSTRAP=HOST:PORT` runs the suite against another broker to
+//! validate the tests themselves; tests of the Daybook process are then skipped.
 
 #![expect(clippy::unwrap_used, reason = "tests say what they expect by unwrapping it")]
 

@@ -1,4 +1,4 @@
-//! Topics by the hundred.
+//! Hundreds of topics.
 
 use std::collections::{HashMap, HashSet};
 

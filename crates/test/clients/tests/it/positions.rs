@@ -1,4 +1,4 @@
-//! Reading from anywhere.
+//! Reading from arbitrary offsets.
 
 use rdkafka::Offset;
 use rdkafka::consumer::Consumer;
@@ -34,7 +34,7 @@ fn seek_everywhere(codec: &str) {
         let expected: Vec<_> = (start as usize..).take(seen.len()).collect();
         assert_eq!(numbers(&seen), expected, "{codec} from {start}");
     }
-    // Back and forth on one assignment.
+    // Seek in both directions within one assignment.
     for start in [700, 3, 350, 349] {
         consumer.seek(&topic, 0, Offset::Offset(start), PATIENCE).unwrap();
         assert_eq!(numbers(&take(&consumer, 10)), (start as usize..).take(10).collect::<Vec<_>>(), "{codec}");

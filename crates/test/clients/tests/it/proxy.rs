@@ -1,4 +1,4 @@
-//! A bad network: passes bytes between clients and a broker, and cuts connections in the middle of anything.
+//! A faulty proxy that forwards bytes between clients and a broker and drops connections at random points.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// Between which counts of bytes to the broker a connection is cut: in the middle of a request, mostly.
+/// The range of request bytes after which a connection is dropped, usually within a request.
 const REQUEST_BYTES: Range<usize> = 2_000..300_000;
-/// The same for bytes from the broker. Answers are short: what they acknowledge has been done and isn't heard of.
+/// The same for response bytes. Responses are short; dropping one loses the acknowledgement of a completed write.
 const ANSWER_BYTES: Range<usize> = 1_000..2_500;
 
 pub struct Proxy {
@@ -24,7 +24,7 @@ pub struct Proxy {
 
 struct Shared {
     broker: Mutex<Option<String>>,
-    /// Where each connection is cut comes from this.
+    /// Chooses where each connection is dropped.
     dice: Mutex<StdRng>,
     is_cutting: AtomicBool,
     is_over: AtomicBool,
@@ -32,7 +32,7 @@ struct Shared {
 }
 
 impl Proxy {
-    /// Listens already, so that a broker can be told to advertise it; connections are closed until [`Self::serve`].
+    /// Binds early, so that a broker can advertise the address. Connections are closed until [`Self::serve`] is called.
     pub fn listen(seed: u64) -> Self {
         Self::listen_on(TcpListener::bind("127.0.0.1:0").unwrap(), seed)
     }
@@ -59,7 +59,7 @@ impl Proxy {
         *self.shared.broker.lock() = Some(broker.to_owned());
     }
 
-    /// Connections made from now on are cut or not.
+    /// Sets whether new connections are dropped.
     pub fn cut(&self, is_cutting: bool) {
         self.shared.is_cutting.store(is_cutting, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! Kafka's wire by hand: for bytes that no client library would send.
+//! A minimal Kafka wire client, for requests that no library would send.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

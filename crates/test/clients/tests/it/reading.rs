@@ -1,4 +1,4 @@
-//! Records on their way out.
+//! Functions for consuming records.
 
 use std::time::{Duration, Instant};
 
@@ -40,7 +40,7 @@ impl Seen {
     }
 }
 
-/// A consumer of a group that nobody else is in, which commits nothing by itself.
+/// A consumer in its own group, with automatic commits disabled.
 pub fn consumer(bootstrap: &str, settings: &[(&str, &str)]) -> BaseConsumer {
     let mut config = client(bootstrap);
     config.set("group.id", unique("reader")).set("enable.auto.commit", "false");
@@ -68,7 +68,7 @@ pub fn take(consumer: &BaseConsumer, count: usize) -> Vec<Seen> {
         match consumer.poll(Duration::from_millis(100)) {
             None => {}
             Some(Ok(message)) => seen.push(Seen::of(&message)),
-            // librdkafka tells of a broker that is away, and connects again.
+            // librdkafka reports an unreachable broker and reconnects.
             Some(Err(error)) if is_away(&error) => {}
             Some(Err(error)) => panic!("after {} of {count} records: {error}", seen.len()),
         }
@@ -101,7 +101,7 @@ pub fn contents(seen: Vec<Seen>) -> Vec<Content> {
     seen.into_iter().map(|seen| seen.content).collect()
 }
 
-/// The numbers that records written with [`Content::number`] say.
+/// The numbers in records written with [`Content::number`].
 pub fn numbers(seen: &[Seen]) -> Vec<usize> {
     let number = |seen: &Seen| std::str::from_utf8(seen.content.value.as_ref()?).ok()?.parse().ok();
     seen.iter().map(|seen| number(seen).expect("it says a number")).collect()

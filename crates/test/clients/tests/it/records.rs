@@ -83,7 +83,7 @@ fn acknowledgement_levels() {
         let producer = producer(shared(), &[("acks", acks)]);
         let written: Vec<_> = (0..500).map(Content::number).collect();
         write(&producer, &topic, 0, &written);
-        // With 0 nobody says when they are there.
+        // With acks=0 there is no acknowledgement, so poll.
         daybook_test_server::eventually("500 records are there", crate::broker::PATIENCE, || {
             match watermarks(shared(), &topic, 0) {
                 (0, 500) => Ok(()),

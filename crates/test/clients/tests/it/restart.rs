@@ -1,4 +1,4 @@
-//! What a server that was stopped, or killed, knows when it is back.
+//! The state that survives a stop or kill.
 
 use std::collections::BTreeMap;
 
@@ -77,7 +77,7 @@ fn topics_records_and_offsets_are_kept() {
             }
             write(&producer, "stamped", 0, &[Content::value(codec)]);
         }
-        // Whatever time it was given then, it keeps.
+        // The assigned timestamp must survive the restart.
         expected.insert(("stamped", 0), read_all(&address, "stamped", 0));
         let mut offsets = TopicPartitionList::new();
         offsets.add_partition_offset("kept", 1, Position::Offset(round as i64 * 10 + 1)).unwrap();

@@ -1,4 +1,4 @@
-//! Appends on the exact version, by writers that wait for each answer.
+//! Appends with an exact expected version; each writer waits for every response.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -134,7 +134,7 @@ impl Connection {
 }
 
 impl Writer {
-    /// The stream whose turn it is.
+    /// The stream to append to next.
     fn stream(&mut self) -> &mut Stream {
         let count = self.streams.len();
         &mut self.streams[self.turn % count]

@@ -1,4 +1,4 @@
-//! Many streams, without conditions: in great batches as a migration writes them, or in small ones as appends leave them.
+//! Fills many streams without conditions: in large batches like a migration, or in small ones like normal appends.
 
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ use crate::bench::report::{Counted, Report};
 use crate::progress::{Progress, Unit};
 use crate::session::Session;
 
-/// Events that wait for their answer, as far as batches are not so small that they are too many.
+/// Number of events in flight, unless small batches would make that too many requests.
 const EVENTS_IN_FLIGHT: usize = 8000;
 const BATCHES_IN_FLIGHT_MAX: usize = 64;
 
@@ -68,7 +68,7 @@ pub async fn run(
     Ok(Report::new("events fill", session, &load(bench, 1, events, batch_bytes), &counted, usage))
 }
 
-/// Numbers scattered, so that neighbours in the index are strangers in time.
+/// Scrambles the number, so that streams adjacent in the index are written at different times.
 pub(super) fn name(topic: &str, number: u64) -> String {
     format!("{topic}-{:016x}", number.wrapping_mul(0x9E37_79B9_7F4A_7C15))
 }

@@ -1,4 +1,4 @@
-//! Whole streams at random, over HTTP.
+//! Reads whole streams at random over HTTP.
 
 use std::time::{Duration, Instant};
 
@@ -61,7 +61,7 @@ async fn read(
         stream.write_all(request.as_bytes()).await?;
         receive(&mut stream, &mut body).await?;
         let now = Instant::now();
-        // Counted in the text: parsing it would be the client's cost.
+        // Count in the raw text, because parsing would cost client CPU time.
         let found = body.windows(10).filter(|window| window == b"\"version\":").count();
         ensure!(found >= events as usize, "stream {name} has {found} events, expected {events}");
         if sent_at >= begin && now < end {
@@ -74,7 +74,7 @@ async fn read(
     }
 }
 
-/// One answer with a content length.
+/// Reads one response, which must have a content length.
 async fn receive(stream: &mut BufReader<TcpStream>, body: &mut Vec<u8>) -> anyhow::Result<()> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {

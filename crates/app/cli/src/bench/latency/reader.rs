@@ -1,4 +1,4 @@
-//! Takes records as they come, and notes how long each took.
+//! Receives records and measures the latency of each.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +22,7 @@ pub struct LatencyReader {
     received: Latencies,
 }
 
-/// Also how long it takes until a reader notices that all is over.
+/// Also bounds how long a reader takes to notice the end of the run.
 const WAIT_MS_MAX: i32 = 200;
 
 impl LatencyReader {
@@ -59,7 +59,7 @@ impl LatencyReader {
             let position = self.positions.iter_mut().find(|(index, _)| *index == partition.partition);
             let Some((_, position)) = position else { continue };
             for batch in batches(partition.records) {
-                // The last batch of an answer may be cut; it comes again.
+                // The last batch of a response may be truncated; it is fetched again.
                 let Ok((header, batch)) = batch else { break };
                 for record in records(&batch).context("reading a batch")? {
                     let due = due(record.context("reading a batch")?.value.as_deref())?;
@@ -77,7 +77,7 @@ impl LatencyReader {
     }
 }
 
-/// What the writer put at the front of the value.
+/// Reads the scheduled send time from the start of the value.
 fn due(value: Option<&[u8]>) -> anyhow::Result<Duration> {
     match value.and_then(|value| value.first_chunk::<8>()) {
         Some(bytes) => Ok(Duration::from_nanos(u64::from_be_bytes(*bytes))),

@@ -21,7 +21,7 @@ pub struct LatencyWriter {
     lane: Lane,
     bench: LatencyBench,
     schedule: Schedule,
-    /// Told when something may be due.
+    /// Notified when a record may be due.
     waker: Arc<Notify>,
     next: u64,
     batches: usize,
@@ -85,7 +85,7 @@ impl LatencyWriter {
         let batch = PartitionBatch {
             topic: &self.topic.name,
             topic_id: self.topic.id,
-            // A partition a batch in turn, as producers do with records that have no key.
+            // Round-robin, one partition per batch, as producers do for records without a key.
             partition: self.lane.partitions[self.batches % self.lane.partitions.len()],
             records: &records,
         };

@@ -116,7 +116,7 @@ struct HeaderLine {
     value: Option<Data>,
 }
 
-/// Text where the bytes are text; bytes can't stand in JSON, so others are told apart.
+/// Text if the bytes are valid UTF-8. JSON cannot hold raw bytes, so other data has a separate form.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Data {

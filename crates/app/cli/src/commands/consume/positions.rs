@@ -11,14 +11,14 @@ pub enum Start {
     Beginning,
     End,
     At(Offset),
-    /// So many records before the end.
+    /// This many records before the end.
     BeforeEnd(u64),
     Time(TimestampMs),
-    /// Where the group stands, else at the beginning.
+    /// At the group's committed offset, or at the beginning if it has none.
     Committed(String),
 }
 
-/// The partitions of the topic that are wanted; all when none is named.
+/// Returns the requested partitions of the topic, or all if none is specified.
 pub async fn select(
     cluster: &mut Cluster,
     topic: &str,
@@ -45,7 +45,7 @@ pub async fn find(
         Start::Beginning => at(cluster, partitions, OffsetQuery::Earliest).await?,
         Start::End => ends(cluster, partitions).await?,
         Start::At(offset) => {
-            // Outside of what there is, the nearest end of it.
+            // Clamp the offset to the available range.
             let starts = at(cluster, partitions, OffsetQuery::Earliest).await?;
             let ends = ends(cluster, partitions).await?;
             each(&|partition| (*offset).max(starts[partition]).min(ends[partition]))
@@ -56,7 +56,7 @@ pub async fn find(
             let count = i64::try_from(*count).unwrap_or(i64::MAX);
             each(&|partition| Offset(ends[partition].0.saturating_sub(count)).max(starts[partition]))
         }
-        // After the newest record stands none: reading starts at the end.
+        // If the time is after the newest record, reading starts at the end.
         Start::Time(time) => at(cluster, partitions, OffsetQuery::AtOrAfter(*time)).await?,
         Start::Committed(group) => {
             let starts = at(cluster, partitions, OffsetQuery::Earliest).await?;
@@ -73,7 +73,7 @@ pub async fn ends(
     at(cluster, partitions, OffsetQuery::Latest).await
 }
 
-/// What the query finds in each partition; where it finds nothing, the end.
+/// Returns the offset that the query finds in each partition, or the end offset if it finds none.
 pub async fn at(
     cluster: &mut Cluster,
     partitions: &[TopicPartition],

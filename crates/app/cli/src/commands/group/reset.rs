@@ -14,7 +14,7 @@ use crate::values::{self, TopicSelection};
 #[derive(Debug, Args)]
 pub struct ResetArguments {
     group: String,
-    /// Topic, or one partition of it, to move; may be repeated. Unless given, all the group has offsets of.
+    /// Topic or partition to reset; may be repeated. By default, all for which the group has offsets.
     #[arg(long = "topic", value_name = "TOPIC[:PARTITION]")]
     topics: Vec<TopicSelection>,
     #[command(flatten)]
@@ -33,7 +33,7 @@ struct Target {
     /// After the newest record.
     #[arg(long)]
     to_latest: bool,
-    /// To this offset, or the nearest there is.
+    /// To this offset, or the nearest valid one.
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true, value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
     /// To the first record at or after this time: RFC 3339, or milliseconds since 1970.
@@ -99,7 +99,7 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &ResetArgu
     if session.is_json { print_json(&reset) } else { print_reset(&reset) }
 }
 
-/// The server refuses the commit too, but can't say whom to stop.
+/// The server would also refuse the commit, but without listing the members to stop.
 async fn refuse_if_in_use(cluster: &mut Cluster, group: &str) -> anyhow::Result<()> {
     match cluster.describe_group(group).await {
         Ok(description) if !description.members.is_empty() => {

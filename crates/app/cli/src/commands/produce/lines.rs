@@ -1,4 +1,4 @@
-//! Lines of a file or of standard input, read by a thread of their own, because neither can be awaited.
+//! Reads lines from a file or standard input on a separate thread, because both block.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -8,19 +8,19 @@ use anyhow::{Context, bail};
 use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 
-/// Longest line; more without an end is no text.
+/// Maximum line length; longer input is probably not text.
 const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Read at once.
+/// Size of one read.
 const READ_BYTES: usize = 256 * 1024;
-/// Chunks that wait to be sent; with them the thread stops reading.
+/// Maximum number of queued chunks; at this limit the thread stops reading.
 const CHUNKS_MAX: usize = 4;
 
-/// Lines that were there together.
+/// Lines that were read together.
 #[derive(Debug, Default)]
 pub struct Chunk {
-    /// Without their ends.
+    /// Without line terminators.
     pub lines: Vec<Bytes>,
-    /// With their ends.
+    /// Including line terminators.
     pub bytes: u64,
 }
 
@@ -63,13 +63,13 @@ impl Lines {
         self.chunks.recv().await.transpose()
     }
 
-    /// Whether nothing has been read that isn't taken yet.
+    /// Whether no chunk is waiting in the queue.
     pub fn is_idle(&self) -> bool {
         self.chunks.is_empty()
     }
 }
 
-/// What one read gives, as whole lines; `rest` keeps the beginning of a line that isn't whole yet. `None` at the end.
+/// Returns the complete lines of one read, or `None` at the end of input. `rest` keeps an incomplete last line.
 pub(crate) fn read_chunk(source: &mut impl BufRead, rest: &mut BytesMut) -> anyhow::Result<Option<Chunk>> {
     let mut chunk = Chunk::default();
     let read = source.fill_buf().context("reading the input")?;
@@ -81,11 +81,11 @@ pub(crate) fn read_chunk(source: &mut impl BufRead, rest: &mut BytesMut) -> anyh
         if rest.is_empty() {
             return Ok(None);
         }
-        // The last line needs no end.
+        // The last line needs no terminator.
         chunk.lines.push(rest.split().freeze());
         return Ok(Some(chunk));
     }
-    // Only what is new can hold an end of a line.
+    // Only the new bytes can contain a line terminator.
     let mut from = rest.len() - count;
     while let Some(at) = rest[from..].iter().position(|byte| *byte == b'\n') {
         let mut line = rest.split_to(from + at + 1);

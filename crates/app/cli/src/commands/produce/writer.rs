@@ -1,4 +1,4 @@
-//! Gathers records into batches, a batch a partition, and sends them.
+//! Collects records into one batch per partition and sends them.
 
 use anyhow::{Context, bail};
 use daybook_kafka_client::{Acks, ClientError, Cluster, ProducerIdentity, TopicView, WireError, partition_of_key};
@@ -10,19 +10,19 @@ use serde::Serialize;
 pub struct WriterOptions {
     pub acks: Acks,
     pub compression: Compression,
-    /// `None`: by the key, else in turn.
+    /// `None`: chosen by key, or round-robin without a key.
     pub partition: Option<PartitionIndex>,
     pub batch_bytes: usize,
-    /// Of every record.
+    /// Applies to every record.
     pub headers: Vec<RecordHeader>,
 }
 
-/// What was written to a partition.
+/// Summary of the writes to a partition.
 #[derive(Debug, Serialize)]
 pub struct PartitionEnd {
     partition: i32,
     records: u64,
-    /// `None` where the server didn't say.
+    /// `None` if the server did not report it.
     last_offset: Option<i64>,
 }
 
@@ -40,7 +40,7 @@ pub struct RecordWriter<'a> {
     cluster: &'a mut Cluster,
     topic: String,
     options: WriterOptions,
-    /// `None` where answers aren't waited for, so that nothing is ever repeated, or the server knows no such thing.
+    /// `None` with acks 0, where nothing is retried, or if the server does not support idempotence.
     identity: Option<ProducerIdentity>,
     /// By partition.
     lanes: Vec<Lane>,
@@ -121,7 +121,7 @@ impl<'a> RecordWriter<'a> {
         Ok(())
     }
 
-    /// Records written in all, and to each partition that got any.
+    /// Returns the total number of records written, and a summary for each partition written to.
     pub fn finish(self) -> (u64, Vec<PartitionEnd>) {
         let written = self.lanes.into_iter().filter(|lane| lane.records > 0).map(|lane| PartitionEnd {
             partition: lane.partition.0,

@@ -1,4 +1,4 @@
-//! A connection to the SQL door: one query at a time, its messages to the printer as they come.
+//! An SQL connection. Runs one query at a time and passes results to the printer as they arrive.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 * 1024;
 const DATABASE: &str = "daybook";
 
-/// The server's SQL door can't be reached.
+/// The server's SQL listener is unreachable.
 #[derive(Debug, Error)]
 #[error("can't connect to {address}")]
 pub struct Unreachable {
@@ -26,7 +26,7 @@ pub struct Unreachable {
     source: io::Error,
 }
 
-/// What the server says is wrong.
+/// An error reported by the server.
 #[derive(Clone, Debug, Default, Error)]
 #[error("{message}")]
 pub struct ServerError {
@@ -35,9 +35,9 @@ pub struct ServerError {
     pub message: String,
     pub detail: Option<String>,
     pub hint: Option<String>,
-    /// The character of the text it is about, from 1.
+    /// 1-based character position of the error in the text.
     pub position: Option<usize>,
-    /// The text it is about.
+    /// The text that caused the error.
     pub text: String,
 }
 
@@ -48,7 +48,7 @@ pub struct Client {
     canceller: Canceller,
 }
 
-/// Asks the server to give up what a connection runs.
+/// Asks the server to cancel the running statement of a connection.
 #[derive(Clone, Debug)]
 pub struct Canceller {
     address: String,
@@ -76,7 +76,7 @@ impl Client {
         let mut request = BytesMut::new();
         frontend::startup_message(parameters, &mut request)?;
         client.socket.write_all(&request)?;
-        // What listens there may speak another protocol, and wait for more.
+        // The peer may use another protocol and wait for more input.
         client.socket.set_read_timeout(Some(CONNECT_TIMEOUT))?;
         loop {
             match client.message().with_context(|| format!("{address} does not respond as an SQL listener"))? {
@@ -99,7 +99,7 @@ impl Client {
         self.canceller.clone()
     }
 
-    /// Runs a text and shows what comes. The last error is the result.
+    /// Runs `text` and prints the results. Returns the last error, if any.
     pub fn query(&mut self, text: &str, printer: &mut Printer) -> anyhow::Result<()> {
         let mut request = BytesMut::new();
         frontend::query(text, &mut request)?;

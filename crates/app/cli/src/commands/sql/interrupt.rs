@@ -1,16 +1,16 @@
-//! Ctrl-C: cancels the statement that runs; ends the program when none does.
+//! Ctrl-C cancels the running statement, or exits if none is running.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use super::client::Canceller;
 
-/// What a shell tells of a program that was interrupted.
+/// The conventional exit code of an interrupted program.
 const INTERRUPTED: i32 = 130;
 
 static RUNNING: AtomicBool = AtomicBool::new(false);
 
-/// While it lives, a statement runs.
+/// Marks a statement as running until dropped.
 pub struct Running;
 
 pub fn running() -> Running {
@@ -24,7 +24,7 @@ impl Drop for Running {
     }
 }
 
-/// A second Ctrl-C while a statement doesn't end is another request.
+/// Installs the handler. Each Ctrl-C during a statement sends another cancel request.
 pub fn install(canceller: Canceller) {
     thread::spawn(move || {
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };

@@ -1,8 +1,8 @@
-//! A line as it is typed: what each key does to it, and the lines before it.
+//! Line editing: key handling and history.
 
 use console::Key;
 
-/// Lines that are remembered.
+/// Maximum number of lines in the history.
 pub const HISTORY_MAX: usize = 1000;
 
 const CTRL_B: char = '\u{2}';
@@ -15,24 +15,24 @@ const CTRL_P: char = '\u{10}';
 const CTRL_U: char = '\u{15}';
 const CTRL_W: char = '\u{17}';
 
-/// What a key led to.
+/// The result of a key press.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Edited,
     /// The line is ready.
     Entered,
-    /// The line is thrown away.
+    /// The line is discarded.
     Abandoned,
     /// There will be no more lines.
     Ended,
 }
 
-/// The line that is typed.
+/// The line being edited.
 #[derive(Debug, Default)]
 pub struct Line {
     chars: Vec<char>,
     cursor: usize,
-    /// Which line of the history is shown, and what was typed before it was looked for.
+    /// Index of the history entry shown, and the input from before the history was opened.
     recalled: Option<(usize, Vec<char>)>,
 }
 

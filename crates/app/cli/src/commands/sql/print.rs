@@ -1,4 +1,4 @@
-//! What the server answers, as it comes, on standard output.
+//! Prints results to standard output as they arrive.
 
 use std::io::{self, BufWriter, Stdout, Write};
 use std::time::Instant;
@@ -6,9 +6,9 @@ use std::time::Instant;
 use super::client::ServerError;
 use super::table::Columns;
 
-/// So many rows are looked at for one table's widths; more begin another, so that memory stays bounded.
+/// Maximum rows used to compute column widths. Further rows start a new table, so that memory stays bounded.
 const TABLE_ROWS_MAX: usize = 10_000;
-/// A subscription's columns are at least so wide, because what comes later is not known.
+/// Minimum column width for a subscription, whose future rows are unknown.
 const LIVE_WIDTH: usize = 8;
 /// The first column of a subscription.
 const LIVE_COLUMN: &str = "daybook_lsn";
@@ -31,13 +31,13 @@ pub struct Printer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Table,
-    /// An object a row and line.
+    /// One JSON object per row, each on its own line.
     Json,
     Collect,
     Silent,
 }
 
-/// What was collected.
+/// The collected output.
 #[derive(Debug)]
 pub enum Shown {
     Nothing,
@@ -50,7 +50,7 @@ struct Table {
     columns: Columns,
     oids: Vec<u32>,
     waiting: Vec<Vec<Option<String>>>,
-    /// Of the part that was printed.
+    /// Column widths of the rows already printed.
     widths: Option<Vec<usize>>,
     count: usize,
     is_live: bool,
@@ -115,7 +115,7 @@ impl Printer {
         }
     }
 
-    /// The server has to be waited for: what is live is shown.
+    /// Prints pending subscription rows. Called before waiting for the server.
     pub fn pause(&mut self) -> io::Result<()> {
         match &mut self.table {
             Some(table) if table.is_live && !table.waiting.is_empty() => table.print(&mut self.out)?,
@@ -146,7 +146,7 @@ impl Printer {
         self.out.flush()
     }
 
-    /// A statement begins, of which the time is told.
+    /// Starts timing a statement.
     pub fn start_clock(&mut self) {
         self.started = Instant::now();
     }
@@ -175,7 +175,7 @@ impl Table {
     fn print(&mut self, out: &mut impl Write) -> io::Result<()> {
         let least = if self.is_live { LIVE_WIDTH } else { 0 };
         let widths = match (&self.widths, self.is_live) {
-            // A live table has one head; what is wider later stands out.
+            // A subscription prints its header once; wider values overflow their column.
             (Some(widths), true) => widths.clone(),
             _ => {
                 let widths = self.columns.widths(&self.waiting, least);
@@ -191,7 +191,7 @@ impl Table {
     }
 }
 
-/// Numbers, truth and JSON as JSON has them; all else as text.
+/// Formats numbers, booleans and JSON as JSON values, and everything else as strings.
 fn object(table: &Table, cells: &[Option<String>]) -> String {
     let members = table.columns.names().iter().zip(&table.oids).zip(cells).map(|((name, oid), cell)| {
         let value = match cell.as_deref() {

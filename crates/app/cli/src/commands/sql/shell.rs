@@ -9,7 +9,7 @@ use super::{Work, meta};
 use crate::advice;
 
 const PROMPT: &str = "daybook=> ";
-/// A statement has begun and is not ended.
+/// The prompt while a statement is incomplete.
 const MORE_PROMPT: &str = "daybook-> ";
 
 pub fn run(work: &mut Work) -> anyhow::Result<()> {
@@ -21,7 +21,7 @@ pub fn run(work: &mut Work) -> anyhow::Result<()> {
             splitter = Splitter::default();
             continue;
         };
-        // A line of its own is a command whatever was typed before, so that one gets out of an open quote.
+        // A backslash line is always a command, so that the user can escape from an open quote.
         if let Some(command) = line.trim_start().strip_prefix('\\') {
             match meta::run(work, command) {
                 Ok(ControlFlow::Break(())) => return Ok(()),
@@ -29,7 +29,7 @@ pub fn run(work: &mut Work) -> anyhow::Result<()> {
             }
             continue;
         }
-        // As in psql, where nothing else was begun.
+        // As in psql, these words apply only outside a statement.
         match line.trim().trim_end_matches(';') {
             "exit" | "quit" if splitter.is_blank() => return Ok(()),
             "help" if splitter.is_blank() => {
@@ -55,7 +55,7 @@ fn tell(result: anyhow::Result<()>) {
     }
 }
 
-/// As psql tells it: the line, and a mark below the place.
+/// Formats an error as psql does: the line, with a mark below the error position.
 pub fn explain(error: &ServerError) -> String {
     let mut out = format!("{}:  {}\n", error.severity, error.message);
     if let Some((number, line, column)) = error.position.and_then(|position| place(&error.text, position)) {
@@ -70,7 +70,7 @@ pub fn explain(error: &ServerError) -> String {
     out
 }
 
-/// Number and text of the line that a character is on, and how many stand before it there.
+/// Returns the line number, line text and 0-based column of a character position.
 fn place(text: &str, position: usize) -> Option<(usize, &str, usize)> {
     let mut before = position.checked_sub(1)?;
     for (at, line) in text.split('\n').enumerate() {

@@ -1,6 +1,6 @@
-//! A text to statements, as it is typed: a semicolon ends one unless it stands in quotes or a comment.
+//! Splits input into statements. A semicolon ends a statement unless it is in quotes or a comment.
 
-/// Gathers text and gives it back statement by statement.
+/// Buffers text and returns it one statement at a time.
 #[derive(Debug, Default)]
 pub struct Splitter {
     text: String,
@@ -11,7 +11,7 @@ impl Splitter {
         self.text.push_str(text);
     }
 
-    /// The next whole statement, without its semicolon. A line that begins with a backslash is one of its own.
+    /// The next complete statement, without its semicolon. A line that begins with a backslash is a separate statement.
     pub fn next_statement(&mut self) -> Option<String> {
         let start = self.text.len() - skip_blank(&self.text).len();
         let rest = &self.text[start..];
@@ -19,14 +19,14 @@ impl Splitter {
             true => rest.find('\n').map(|end| (end, end + 1))?,
             false => end_of_statement(rest).map(|end| (end, end + 1))?,
         };
-        // Comments before a statement stay with it, so that a position in an error is found.
+        // Keep leading comments with the statement, so that error positions match.
         let from = if rest.starts_with('\\') { start } else { 0 };
         let statement = self.text[from..start + end].to_owned();
         self.text.drain(..start + after);
         Some(statement)
     }
 
-    /// What is left, which no semicolon has ended.
+    /// The remaining text, which has no terminating semicolon.
     pub fn rest(&mut self) -> String {
         let rest = std::mem::take(&mut self.text);
         if skip_blank(&rest).is_empty() { String::new() } else { rest }
@@ -58,7 +58,7 @@ fn end_of_statement(text: &str) -> Option<usize> {
     None
 }
 
-/// Bytes of the comment at the start; `None`: it has no end.
+/// Length in bytes of the leading comment; `None` if it is unterminated.
 fn comment(text: &str) -> Option<usize> {
     if text.starts_with("--") {
         return text.find('\n').map(|end| end + 1);
@@ -80,7 +80,7 @@ fn comment(text: &str) -> Option<usize> {
     Some(at)
 }
 
-/// Bytes of `$tag$ … $tag$` at the start, or of the `$` alone when it quotes nothing; `None`: it has no end.
+/// Length in bytes of a leading `$tag$ … $tag$`, or of a `$` that starts no quote; `None` if unterminated.
 fn dollar_quoted(text: &str) -> Option<usize> {
     let tag_end = text[1..].find(|c: char| !c.is_alphanumeric() && c != '_').map(|end| end + 1);
     match tag_end {
@@ -92,7 +92,7 @@ fn dollar_quoted(text: &str) -> Option<usize> {
     }
 }
 
-/// Without spaces, empty statements and comments at the start.
+/// Skips leading spaces, empty statements and comments.
 pub fn skip_blank(text: &str) -> &str {
     let mut rest = text;
     loop {

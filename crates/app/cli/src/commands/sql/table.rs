@@ -1,6 +1,6 @@
-//! Rows as psql shows them: aligned, or a line a column.
+//! Formats rows as psql does: aligned, or one line per column.
 
-/// Columns whose values stand right: numbers, dates' lengths being equal anyway.
+/// Types that are right-aligned: numbers. Dates have equal lengths anyway.
 const RIGHT_OIDS: [u32; 8] = [20, 21, 23, 26, 700, 701, 790, 1700];
 
 #[derive(Clone, Debug)]
@@ -17,7 +17,7 @@ impl Columns {
         }
     }
 
-    /// As wide as what is in them, and at least `least`.
+    /// Column widths that fit the contents, with a minimum of `least`.
     pub fn widths(&self, rows: &[Vec<Option<String>>], least: usize) -> Vec<usize> {
         let cell_width = |row: &Vec<Option<String>>, at: usize| {
             row.get(at).and_then(Option::as_ref).map_or(0, |cell| cell.split('\n').map(width).max().unwrap_or(0))
@@ -36,7 +36,7 @@ impl Columns {
         format!("{names}\n{rule}\n")
     }
 
-    /// A cell of several lines has a `+` behind each but the last.
+    /// In a multi-line cell, every line but the last ends with `+`.
     pub fn row(&self, cells: &[Option<String>], widths: &[usize]) -> String {
         let lines: Vec<Vec<&str>> =
             cells.iter().map(|cell| cell.as_deref().unwrap_or_default().split('\n').collect()).collect();
@@ -60,7 +60,7 @@ impl Columns {
         out
     }
 
-    /// A line a column.
+    /// One line per column.
     pub fn expanded(&self, cells: &[Option<String>], number: usize) -> String {
         let wide = self.names.iter().map(|name| width(name)).max().unwrap_or(0);
         let mut out = format!("-[ RECORD {number} ]{}\n", "-".repeat(wide.saturating_sub(10)));

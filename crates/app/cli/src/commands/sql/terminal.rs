@@ -1,4 +1,4 @@
-//! Lines from a terminal, with the ones before them within reach, also those of earlier sessions.
+//! Reads lines from a terminal, with a history that persists across sessions.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -10,7 +10,7 @@ use console::{Term, measure_text_width};
 use super::line::{Effect, HISTORY_MAX, Line};
 
 const HISTORY_FILE: &str = ".daybook_history";
-/// Statements may name what is nobody else's business.
+/// Statements may contain confidential data.
 const HISTORY_MODE: u32 = 0o600;
 
 #[derive(Debug)]
@@ -23,14 +23,15 @@ pub struct Terminal {
 impl Terminal {
     pub fn open() -> Self {
         let file = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(HISTORY_FILE));
-        // Without a file of the past there is no past.
+        // Without a history file, the history is empty.
         let text = file.as_ref().and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
         let history = lines[lines.len().saturating_sub(HISTORY_MAX)..].to_vec();
         Self { term: Term::stdout(), history, file }
     }
 
-    /// The next line; `None` at the end. `Some(None)`: what was typed is thrown away, and with it what came before.
+    /// The next line; `None` at the end of input. `Some(None)` means the user discarded the line and any incomplete
+    /// statement.
     pub fn read_line(&mut self, prompt: &str) -> io::Result<Option<Option<String>>> {
         let mut line = Line::default();
         loop {
@@ -67,7 +68,7 @@ impl Terminal {
         self.term.move_cursor_left(measure_text_width(&after))
     }
 
-    /// The file is for the next session: that it can't be written is no reason to stop this one.
+    /// Adds a line to the history. A failure to write the history file does not stop the session.
     fn remember(&mut self, line: &str) {
         if line.trim().is_empty() || self.history.last().is_some_and(|last| last == line) {
             return;

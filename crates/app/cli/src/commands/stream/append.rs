@@ -15,22 +15,22 @@ use crate::commands::produce::lines::Lines;
 use crate::output::{print_json, print_line};
 use crate::session::Session;
 
-/// An append is sent once it has so many events or bytes of data, unless all have to be in one.
+/// An append is sent when it reaches this many events or data bytes, unless it must be atomic.
 const APPEND_EVENTS_MAX: usize = 1000;
 const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Once an append went well, a server that goes away is waited for, as a producer waits.
+/// How long to wait for an unreachable server after the first successful append, as a producer does.
 const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub struct AppendArguments {
-    /// Name of the stream, e.g. order-10491: stream of the category order.
+    /// Name of the stream; for example, order-10491 is a stream in the category order.
     stream: String,
     /// Type of the events.
     #[arg(long = "type", value_name = "TYPE")]
     event_type: String,
-    /// What the stream has to be: any, none, exists, deleted, or the version of its last event. Lines that are appended
-    /// later expect what was appended before them.
+    /// Expected state of the stream: any, none, exists, deleted, or the version of its last event. Later appends of the
+    /// same run expect the version written before them.
     #[arg(long, default_value = "any", allow_hyphen_values = true)]
     expected: String,
     /// Data of an event, instead of lines; may be repeated.
@@ -39,19 +39,19 @@ pub struct AppendArguments {
     /// Read this file instead of standard input.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Media type of the data; only lines of JSON are taken unless it is another one.
+    /// Media type of the data; with a JSON type, every line must be valid JSON.
     #[arg(long, default_value = "application/json", value_name = "TYPE")]
     content_type: String,
     /// Tag of every event; may be repeated.
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
-    /// When the events were true, RFC 3339, if that is not now.
+    /// When the events occurred, RFC 3339; by default, now.
     #[arg(long)]
     time: Option<String>,
     /// Metadata of every event, JSON.
     #[arg(long, value_name = "JSON")]
     metadata: Option<String>,
-    /// Append all lines at once, or none of them. Otherwise lines that are there together are appended together.
+    /// Append all lines or none. By default, lines that are read together are appended together.
     #[arg(long)]
     atomic: bool,
 }
@@ -100,7 +100,7 @@ pub async fn run(session: &Session, client: Client, arguments: AppendArguments) 
                 number += 1;
                 writer.add(&line, &format!("line {number}"))?;
             }
-            // The input pauses: what is here is all that can be sent.
+            // No more input is ready, so send the buffered records.
             if lines.is_idle() && !arguments.atomic {
                 writer.flush()?;
             }
@@ -118,7 +118,7 @@ pub async fn run(session: &Session, client: Client, arguments: AppendArguments) 
 struct Writer<'a> {
     client: Client,
     path: String,
-    /// What the next append expects.
+    /// Expected version for the next append.
     expected: String,
     is_json: bool,
     metadata: Option<Value>,
@@ -149,7 +149,7 @@ impl Writer<'_> {
 
     fn event(&self, data: &[u8]) -> anyhow::Result<String> {
         let mut event = Map::new();
-        // Made here, so that an append that is sent again is known.
+        // The client generates the id, so that the server recognizes a retry.
         event.insert("id".to_owned(), Uuid::new_v4().to_string().into());
         event.insert("type".to_owned(), self.arguments.event_type.as_str().into());
         event.insert("content_type".to_owned(), self.arguments.content_type.as_str().into());
@@ -164,7 +164,7 @@ impl Writer<'_> {
             event.insert("data_base64".to_owned(), super::event::base64(data).into());
             return Ok(Value::Object(event).to_string());
         }
-        // As text, so that the data stay as they were typed.
+        // Keep the raw text, so that the data is stored exactly as entered.
         let Ok(json) = serde_json::from_slice::<&RawValue>(data) else {
             bail!("not valid JSON; use --content-type text/plain to append plain text");
         };
@@ -181,7 +181,7 @@ impl Writer<'_> {
         let expected = json!(self.expected);
         let body = format!("{{\"expected\":{expected},\"events\":[{}]}}", self.events.join(","));
         let answer = self.send(&body)?;
-        // Whatever was expected of the stream before, now it ends with what was appended.
+        // The next append expects the version just written.
         if self.expected != "any" {
             self.expected = answer.last_version.to_string();
         }
@@ -206,7 +206,7 @@ impl Writer<'_> {
         }
     }
 
-    /// What was done is told even when the rest failed.
+    /// Adds the number of events already appended to the error.
     fn told(&self, error: HttpError) -> anyhow::Error {
         match &self.last {
             Some(answer) => {
@@ -243,7 +243,7 @@ impl Writer<'_> {
     }
 }
 
-/// Whether a media type is JSON's, or one of those built on it: what the server takes as such.
+/// Whether the media type is JSON or JSON-based, by the same rule as the server.
 fn is_json(content_type: &str) -> bool {
     let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     essence == "application/json" || (essence.starts_with("application/") && essence.ends_with("+json"))

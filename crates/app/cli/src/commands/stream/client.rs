@@ -13,9 +13,9 @@ use ureq::{Agent, Body};
 use crate::arguments::HTTP_VARIABLE;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Until an answer begins. An append waits for the disk, and a read for its token.
+/// Time until a response begins. An append waits for the disk, and a read for its token.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Largest answer; a page is far smaller, except of a few huge events.
+/// Maximum response size. A page is far smaller unless it contains very large events.
 const ANSWER_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 #[derive(Debug, Args)]
@@ -33,17 +33,17 @@ pub struct Client {
 
 #[derive(Debug, Error)]
 pub enum HttpError {
-    /// Nothing is known of what became of the request.
+    /// The outcome of the request is unknown.
     #[error("request to the server at {address} failed: {source}")]
     Unreachable { address: String, source: ureq::Error },
-    /// The server says what is wrong.
+    /// The server reported an error.
     #[error("{}", problem_text(.title, .detail))]
     Problem { status: u16, kind: String, title: String, detail: String },
     #[error("the server at {address} returned {status}, which is not a Daybook response")]
     Foreign { address: String, status: u16 },
 }
 
-/// What every problem document has, as far as people need it.
+/// The fields of a problem document that are shown to the user.
 #[derive(Deserialize)]
 struct ProblemDocument {
     #[serde(rename = "type")]
@@ -59,7 +59,7 @@ fn problem_text(title: &str, detail: &str) -> String {
 }
 
 impl HttpError {
-    /// Whether the same request may go better later.
+    /// Whether a retry may succeed.
     pub fn may_pass(&self) -> bool {
         match self {
             Self::Unreachable { .. } => true,
@@ -68,10 +68,10 @@ impl HttpError {
         }
     }
 
-    /// The problem of this document.
+    /// Parses a problem document.
     pub fn of_document(document: &[u8]) -> Option<Self> {
         let ProblemDocument { kind, title, status, detail } = serde_json::from_slice(document).ok()?;
-        // The part of the name that tells problems apart.
+        // The last part of the name identifies the problem.
         let kind = kind.rsplit(':').next().unwrap_or_default().to_owned();
         Some(Self::Problem { status, kind, title, detail })
     }
@@ -81,12 +81,12 @@ impl Client {
     pub fn new(server: &HttpArguments) -> Self {
         let config = Agent::config_builder()
             .http_status_as_error(false)
-            // A server of this machine or network is asked itself, whatever the environment says of the world's.
+            // The server is usually local, so ignore proxy settings in the environment.
             .proxy(None)
             .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_recv_response(Some(ANSWER_TIMEOUT))
             .build();
-        // People paste what stands in their browser.
+        // Accept a URL pasted from a browser.
         let address = server.http.trim_start_matches("http://").trim_end_matches('/').to_owned();
         Self { agent: config.into(), address }
     }
@@ -104,7 +104,7 @@ impl Client {
         self.answer(self.agent.delete(self.url(path)).call())
     }
 
-    /// Begins an event stream, after the message of this id.
+    /// Opens a stream of server-sent events, starting after `last_event_id`.
     pub fn follow(&self, path: &str, last_event_id: Option<u64>) -> Result<BufReader<impl Read + use<>>, HttpError> {
         let mut request = self.agent.get(self.url(path)).header("accept", "text/event-stream");
         if let Some(id) = last_event_id {
@@ -142,7 +142,7 @@ impl Client {
     }
 }
 
-/// Text as a part of a path or of a query.
+/// Percent-encodes text for a URL path or query.
 pub fn encoded(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -154,7 +154,7 @@ pub fn encoded(text: &str) -> String {
     encoded
 }
 
-/// A path and what is asked of it.
+/// A URL path with its query parameters.
 #[derive(Debug)]
 pub struct Target {
     path: String,

@@ -10,10 +10,10 @@ use crate::session::Session;
 #[derive(Debug, Args)]
 pub struct DeleteArguments {
     stream: String,
-    /// What the stream has to be: any, exists, or the version of its last event.
+    /// Expected state of the stream: any, exists, or the version of its last event.
     #[arg(long, default_value = "any", allow_hyphen_values = true)]
     expected: String,
-    /// For ever: the stream can't be written again. Otherwise it can, and its versions go on.
+    /// Delete permanently. By default, the stream can be written again and its versions continue.
     #[arg(long)]
     tombstone: bool,
 }

@@ -1,11 +1,11 @@
-//! An event as the server answers it, and how it is shown.
+//! An event as returned by the server, and its display format.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-/// The members that are shown; `--json` shows all, as they came.
+/// The fields shown in a table; `--json` prints all fields unchanged.
 #[derive(Debug, Deserialize)]
 pub struct Event {
     pub stream: Option<String>,
@@ -26,12 +26,12 @@ impl Event {
         Ok(serde_json::from_str(json.get())?)
     }
 
-    /// When it was true: when it was recorded unless its writer said otherwise.
+    /// When the event occurred: the time its writer gave, or else when it was recorded.
     pub fn time(&self) -> &str {
         self.time.as_deref().unwrap_or(&self.recorded)
     }
 
-    /// The data in one line: as they are if they are text, else how many there are of what.
+    /// The data as one line if it is text, otherwise its size and content type.
     pub fn data_line(&self) -> String {
         if let Some(json) = &self.data {
             return one_line(json.get());
@@ -46,7 +46,8 @@ impl Event {
     }
 }
 
-/// Ends of lines, and blanks before the next line, become one blank; other control characters, which a terminal could obey, are escaped.
+/// Replaces each line break and the following indentation with one space. Escapes other control characters, which a
+/// terminal could interpret.
 fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for part in text.split(['\r', '\n']).map(str::trim).filter(|part| !part.is_empty()) {
@@ -67,7 +68,7 @@ pub fn base64(bytes: &[u8]) -> String {
     BASE64.encode(bytes)
 }
 
-/// At most so many characters.
+/// Truncates the text to a maximum number of characters.
 pub fn shortened(text: &str, length_max: usize) -> String {
     match text.char_indices().nth(length_max) {
         Some(_) => text.chars().take(length_max.saturating_sub(1)).chain(['…']).collect(),

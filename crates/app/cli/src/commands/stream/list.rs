@@ -7,7 +7,7 @@ use super::client::{Client, Target};
 use crate::output::{Column, Table, print_json};
 use crate::session::Session;
 
-/// What the server answers at once, at most.
+/// The server's maximum page size.
 const PAGE_MAX: u64 = 1000;
 
 #[derive(Debug, Args)]
@@ -18,7 +18,7 @@ pub struct ListArguments {
     /// Only streams after this name.
     #[arg(long, value_name = "NAME")]
     after: Option<String>,
-    /// Stop after so many streams.
+    /// Stop after this many streams.
     #[arg(long, default_value_t = 1000, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     max: u64,
 }

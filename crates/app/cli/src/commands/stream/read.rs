@@ -13,26 +13,26 @@ use super::source::SourceArguments;
 use crate::output::{Column, Table};
 use crate::session::Session;
 
-/// A table has at most so many characters of data a row; `--json` shows all.
+/// Maximum characters of data per table row; `--json` shows all.
 const DATA_LENGTH_MAX: usize = 72;
-/// What the server answers at once, at most.
+/// The server's maximum page size.
 const PAGE_MAX: u64 = 1000;
 
 #[derive(Debug, Args)]
 pub struct ReadArguments {
     #[command(flatten)]
     source: SourceArguments,
-    /// Where to begin: start, end, or the version (of all events: the position) of an event. Unless given, at the
-    /// start, or backwards at the end.
+    /// Where to begin: start, end, or an event's version (its position when reading several streams). The default is
+    /// start, or end with --backwards.
     #[arg(long, value_name = "PLACE")]
     from: Option<String>,
-    /// The newest first.
+    /// Newest first.
     #[arg(long)]
     backwards: bool,
-    /// Stop after so many events.
+    /// Stop after this many events.
     #[arg(long, default_value_t = 100, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     max: u64,
-    /// Wait until the server has applied this write, of which `stream append` told the token.
+    /// Wait until the server has applied the write with this token, as printed by `stream append`.
     #[arg(long)]
     token: Option<String>,
 }
@@ -74,7 +74,7 @@ fn target(arguments: &ReadArguments, from: Option<&str>, limit: u64) -> anyhow::
     Ok(if arguments.backwards { target.with("direction", "backwards") } else { target })
 }
 
-/// Events on their way to the terminal: a document a line, or a table at the end.
+/// Prints events: one JSON document per line, or a table at the end.
 struct Shown {
     is_json: bool,
     is_one_stream: bool,

@@ -16,18 +16,18 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub struct ScavengeArguments {
-    /// Begin it and don't wait for its end.
+    /// Start the scavenge and do not wait for it to finish.
     #[arg(long)]
     no_wait: bool,
-    /// Only show how far the one that is running has come, or how the last one ended.
+    /// Only show the progress of the running scavenge, or the result of the last one.
     #[arg(long, conflicts_with = "no_wait")]
     show: bool,
-    /// End the one that is running. What it has done stays done.
+    /// Stop the running scavenge. Completed work is kept.
     #[arg(long, conflicts_with_all = ["no_wait", "show"])]
     stop: bool,
 }
 
-/// A run; `state` alone if there was none.
+/// The status of a run. Only `state` is set if there has been no run.
 #[derive(Debug, Deserialize, Serialize)]
 struct Report {
     state: String,

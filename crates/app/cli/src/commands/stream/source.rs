@@ -1,4 +1,4 @@
-//! What is read or followed: a stream, a category or all events, and which of them.
+//! Selects the events to read or follow: a stream, a category or all events, with filters.
 
 use anyhow::bail;
 use clap::Args;
@@ -16,22 +16,22 @@ pub struct SourceArguments {
     /// Instead of one stream, all events.
     #[arg(long, conflicts_with_all = ["stream", "category"])]
     all: bool,
-    /// Only events of this type; may be repeated. Not for one stream, as all that follow.
+    /// Only events of this type; may be repeated. This and the following filters need --category or --all.
     #[arg(long = "type", value_name = "TYPE")]
     types: Vec<String>,
-    /// Only events whose type begins so; may be repeated.
+    /// Only events whose type has this prefix; may be repeated.
     #[arg(long = "type-prefix", value_name = "TEXT")]
     type_prefixes: Vec<String>,
-    /// Only events of streams whose name begins so; may be repeated.
+    /// Only events of streams whose name has this prefix; may be repeated.
     #[arg(long = "stream-prefix", value_name = "TEXT")]
     stream_prefixes: Vec<String>,
-    /// Only events of streams whose name has a match of this regular expression.
+    /// Only events of streams whose name matches this regular expression.
     #[arg(long, value_name = "REGEX")]
     stream_regex: Option<String>,
-    /// Only events with this tag; may be repeated, then with all of them.
+    /// Only events with this tag; if repeated, events must have all the tags.
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
-    /// Leave out what the system writes.
+    /// Exclude system events.
     #[arg(long)]
     no_system: bool,
 }

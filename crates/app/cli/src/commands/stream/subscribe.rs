@@ -12,7 +12,7 @@ use super::client::{Client, HttpError, Target};
 use super::event::Event;
 use super::source::SourceArguments;
 
-/// A server that goes away is waited for.
+/// How long to wait for an unreachable server.
 const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(250);
 /// Longest line of an event stream.
@@ -22,10 +22,10 @@ const LINE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 pub struct SubscribeArguments {
     #[command(flatten)]
     source: SourceArguments,
-    /// Where to begin: start, end, or the version (of all events: the position) of an event.
+    /// Where to begin: start, end, or an event's version (its position when following several streams).
     #[arg(long, default_value = "start", value_name = "PLACE")]
     from: String,
-    /// Stop after so many events.
+    /// Stop after this many events.
     #[arg(long, value_name = "COUNT")]
     max: Option<u64>,
 }
@@ -42,7 +42,7 @@ pub struct Message {
 pub fn run(is_json: bool, client: &Client, arguments: &SubscribeArguments) -> anyhow::Result<()> {
     let target = arguments.source.target()?;
     let from = match arguments.from.as_str() {
-        // Found once, so that nothing is missed between two connections.
+        // Resolve the end only once, so that no event is missed when reconnecting.
         "end" => end(client, arguments)?,
         from => from.to_owned(),
     };
@@ -72,7 +72,7 @@ pub fn run(is_json: bool, client: &Client, arguments: &SubscribeArguments) -> an
     Ok(())
 }
 
-/// Where the events end now.
+/// The current end of the selected events.
 fn end(client: &Client, arguments: &SubscribeArguments) -> anyhow::Result<String> {
     #[derive(Deserialize)]
     struct Info {
@@ -99,15 +99,15 @@ struct Follower {
     is_one_stream: bool,
     /// Events still to be shown.
     rest: u64,
-    /// What a new connection goes on after.
+    /// The id after which a new connection resumes.
     last_id: Option<u64>,
     last_heard: Instant,
 }
 
 impl Follower {
-    /// Shows what comes until the stream ends. An error is what can't be mended by a new connection.
+    /// Prints events until the stream ends. Returns an error only if reconnecting would not help.
     fn take(&mut self, stream: &mut impl BufRead) -> anyhow::Result<()> {
-        // An end in the midst of a message is a connection that broke; the message comes again.
+        // An incomplete message means the connection broke; the message will be sent again.
         while let Ok(Some(message)) = next_message(stream) {
             self.last_heard = Instant::now();
             self.show(&message)?;
@@ -130,7 +130,7 @@ impl Follower {
                 Some(error) => Err(error.into()),
                 None => Ok(()),
             },
-            // What programs read is events only.
+            // JSON output contains only events.
             _ if self.is_json => Ok(()),
             "caught-up" => {
                 eprintln!("caught up; waiting for more");
@@ -145,7 +145,7 @@ impl Follower {
     }
 
     fn show_event(&self, data: &str) -> anyhow::Result<()> {
-        // Locked for each event and flushed: whoever watches sees it now.
+        // Lock and flush for each event, so that it appears immediately.
         let mut out = io::stdout().lock();
         if self.is_json {
             writeln!(out, "{data}")?;

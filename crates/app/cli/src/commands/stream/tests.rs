@@ -1,4 +1,4 @@
-//! What needs no server: URLs, messages of event streams, data in one line.
+//! Tests that need no server: URLs, server-sent events and one-line formatting.
 
 use serde_json::value::RawValue;
 

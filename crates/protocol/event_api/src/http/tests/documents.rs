@@ -1,4 +1,4 @@
-//! The description that is served, and the form of every refusal.
+//! The OpenAPI document and the format of errors.
 
 use std::collections::BTreeSet;
 

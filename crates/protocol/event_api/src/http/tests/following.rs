@@ -37,7 +37,7 @@ async fn a_stream_is_followed_from_history_to_what_comes() {
     node.fill("s-1", 2, 2).await;
     assert_eq!(events(&mut messages, 2).await, [(2, 2), (3, 3)]);
 
-    // Where a client that was cut off goes on; also if its URL says otherwise.
+    // Last-Event-ID takes precedence over the URL.
     let mut messages = node.follow("/streams/s-1?from=0", &[("last-event-id", "2")]).await;
     assert_eq!(events(&mut messages, 1).await, [(3, 3)]);
     let mut messages = node.follow("/streams/s-1?from=2", &[]).await;
@@ -70,7 +70,7 @@ async fn all_events_are_followed_by_position_with_checkpoints() {
     assert_eq!((name.as_str(), id, data), ("checkpoint", Some(5), json!({"position": 5})));
     assert_eq!(caught_up(&mut messages).await, 5);
 
-    // What has been looked at isn't again: there is nothing to tell after the checkpoint but that.
+    // Scanned events are not scanned again: only caught-up follows the checkpoint.
     let mut messages = node.follow("/all?category=a", &[("last-event-id", "5")]).await;
     assert_eq!(caught_up(&mut messages).await, 5);
     node.fill("a-9", 9, 1).await;
@@ -93,7 +93,7 @@ async fn a_query_is_followed_too() {
     caught_up(&mut messages).await;
     node.post("/streams/a-1", event("x", "one", 3)).await.json(StatusCode::CREATED);
     node.post("/streams/b-1", event("y", "one", 4)).await.json(StatusCode::CREATED);
-    // A checkpoint may stand before it, for what was looked at and not wanted.
+    // A checkpoint for filtered events may come first.
     let found = loop {
         let (name, id, data) = messages.message().await;
         if name.is_empty() {

@@ -15,7 +15,7 @@ use tower::ServiceExt;
 
 use crate::http::{HttpOptions, routes};
 
-/// No test waits longer for anything; it is no measure of anything.
+/// An upper bound on waits in tests, not a performance requirement.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Node {

@@ -72,7 +72,7 @@ async fn a_record_of_a_kafka_producer_is_an_event() {
         headers.into_iter().map(|(name, value)| (name.into(), value.map(Bytes::from_static))).collect();
     let mut batch = BatchBuilder::new(Compression::None);
     batch.push(TimestampMs(1_700_000_000_123), Some(b"order-1"), Some(b"{\"a\":1}"), &headers);
-    // What says that it is JSON need not be, and most records say nothing.
+    // Data labelled as JSON may be invalid, and most records have no content type.
     batch.push(TimestampMs(1_700_000_000_123), Some(b"order-1"), Some(b"{\"a\":"), &headers[..1]);
     batch.push(TimestampMs(1_700_000_000_123), Some(b"order-1"), Some(b"plain"), &[]);
     batch.push(TimestampMs(1_700_000_000_123), None, Some(b"without a key"), &[]);
@@ -258,7 +258,7 @@ async fn a_read_with_a_token_of_a_write_to_come_sees_it() {
     let request = Request::get(format!("/streams/s-1?token=0:{}", lsn + 1)).body(Body::empty()).expect("a request");
     let read = tokio::spawn(async move { tower::ServiceExt::oneshot(waiting, request).await.expect("an answer") });
     while !read.is_finished() {
-        // Other entries stand in the log too, so that the next one is the token's is not sure; some later one is.
+        // The log has other entries too, so it may take several writes to reach the token.
         node.post("/streams/s-1", json!([{"type": "t"}])).await.json(StatusCode::CREATED);
     }
     let answer = read.await.expect("no panic");

@@ -1,4 +1,4 @@
-//! Giving back space by HTTP.
+//! Scavenging over HTTP.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Lists, what a stream is, what it keeps.
+//! Stream lists, states and settings.
 
 use axum::http::StatusCode;
 use serde_json::{Value, json};

@@ -30,7 +30,7 @@ pub(super) fn of_append(error: &AppendError) -> Status {
         | AppendError::Metadata { .. }
         | AppendError::ReservedHeader { .. }
         | AppendError::NoEventTopic { .. } => bad_request(&error.to_string()),
-        // Nobody knows whether it happened: this protocol's word for that.
+        // This protocol reports an unknown outcome as a timeout.
         AppendError::Propose(ProposeError::Unknown) => timeout(),
         AppendError::PartlyRepeated { .. }
         | AppendError::ConditionFailed { .. }
@@ -86,7 +86,7 @@ fn unknown(message: &str) -> Status {
     Status { message: message.to_owned(), ..status(Code::Unknown, "Unknown", &Unknown {}) }
 }
 
-/// `name`: the message's, and the text that clients are used to.
+/// `name` is both the name of the message and the text that clients expect.
 fn status(code: Code, name: &str, detail: &impl Message) -> Status {
     let type_url = format!("type.googleapis.com/event_store.client.{name}");
     Status {

@@ -1,4 +1,4 @@
-//! What is known of a subscription, in the words of the protocol.
+//! Converts the statistics of a subscription to protocol messages.
 
 use daybook_persistent_subscription::{Connection, Info, Rate, StartFrom};
 

@@ -1,4 +1,4 @@
-//! Which subscription a request is about, in each of the messages that say it.
+//! Extracts the subscription name from each kind of request.
 
 use daybook_persistent_subscription::{ALL, SubscriptionName};
 use tonic::Status;
@@ -31,7 +31,7 @@ pub(super) fn to_get_info(request: GetInfoReq) -> Result<SubscriptionName, Statu
     Ok(SubscriptionName::new(&stream, &options.group_name))
 }
 
-/// The stream; `None` for subscriptions of all.
+/// The stream whose subscriptions are listed; `None` lists all subscriptions.
 pub(super) fn to_list(request: ListReq) -> Result<Option<String>, Status> {
     use list_req::{options::ListOption, stream_option::StreamOption};
     let options = request.options.ok_or_else(no_options)?;

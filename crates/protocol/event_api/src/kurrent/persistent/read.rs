@@ -1,4 +1,4 @@
-//! One consumer: events go out, what is said of them comes in.
+//! The call of one consumer: sends events and receives acknowledgements.
 //!
 //! Clients settle events by id. Ids may repeat in `$all`; then the oldest that the consumer holds is meant.
 
@@ -27,10 +27,10 @@ use super::messages::{ReadReq, ReadResp};
 use super::{name, refusal};
 use crate::proto::event_store::client;
 
-/// Where a client says what it calls itself.
+/// The metadata key for a client's connection name.
 const CONNECTION_NAME: &str = "connection-name";
 
-/// Joins the group before anything is answered, so that a refusal is the answer.
+/// Joins the group before responding, so that a refusal becomes the status of the call.
 pub(super) async fn read(
     subscriptions: &Subscriptions,
     options: &Options,
@@ -85,7 +85,7 @@ impl Session {
     async fn run(self, requests: Streaming<ReadReq>, answers: Answers<ReadResp>) -> Result<(), End> {
         let confirmation = SubscriptionConfirmation { subscription_id: self.name.to_string() };
         answers.send(ReadResp { content: Some(Content::SubscriptionConfirmation(confirmation)) }).await?;
-        // Apart from each other: a client that doesn't take events is still heard, and the other way round.
+        // The two directions run independently, so that neither blocks the other.
         tokio::select! {
             end = self.deliver(&answers) => end,
             end = self.listen(requests) => end,
@@ -101,9 +101,10 @@ impl Session {
         }
     }
 
-    /// A client that has said all it had to say can't settle anything any more: it leaves, and others get what it holds.
+    /// A client that closes its request stream can no longer acknowledge, so it leaves and its events go to other
+    /// consumers.
     async fn listen(&self, mut requests: Streaming<ReadReq>) -> Result<(), End> {
-        // The connection is gone, or the client gave up: nobody is left to be told.
+        // The connection is closed or the call was cancelled, so no status can be sent.
         while let Some(request) = requests.message().await.map_err(|_| Gone)? {
             match request.content {
                 Some(Asked::Ack(ack)) => {
@@ -139,7 +140,7 @@ fn action(nack: &read_req::Nack) -> Result<Nack, Status> {
     }
 }
 
-/// By which ids the consumer knows what it holds.
+/// Maps event ids to the items that the consumer holds.
 pub(super) struct Held {
     slots: usize,
     items: Mutex<HashMap<Uuid, VecDeque<ItemId>>>,
@@ -150,7 +151,7 @@ impl Held {
         Self { slots, items: Mutex::default() }
     }
 
-    /// What the consumer no longer holds, because its time was over, is forgotten now and then.
+    /// Adds an item, and occasionally removes items that have timed out.
     pub(super) fn add(&self, id: Uuid, item: ItemId, holds: impl Fn(ItemId) -> bool) {
         let mut items = self.items.lock();
         if items.len() > self.slots.saturating_mul(2) {
@@ -160,7 +161,7 @@ impl Held {
             });
         }
         let same = items.entry(id).or_default();
-        // Delivered once more to the one who had it.
+        // The item may be redelivered to the same consumer.
         same.retain(|other| *other != item && holds(*other));
         same.push_back(item);
     }
@@ -170,7 +171,7 @@ impl Held {
         self.items.lock().len()
     }
 
-    /// Ids that mean nothing, or not any more, are left out.
+    /// Unknown and expired ids are skipped.
     pub(super) fn take(&self, ids: &[client::Uuid]) -> Result<Vec<ItemId>, Status> {
         let mut items = self.items.lock();
         let mut taken = Vec::with_capacity(ids.len());
@@ -187,9 +188,9 @@ impl Held {
     }
 }
 
-/// How this client is shown events.
+/// How events are presented to this client.
 struct Show {
-    /// The stream that exists in reads only, if the group consumes one.
+    /// The virtual stream, if the group consumes one.
     stream: Option<Virtual>,
     follow_links: bool,
     id_form: IdForm,

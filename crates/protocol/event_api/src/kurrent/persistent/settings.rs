@@ -1,4 +1,4 @@
-//! Definitions as clients write them.
+//! Converts client requests to subscription definitions.
 
 use daybook_persistent_subscription::{
     ConsumerStrategy, Definition, FilterText, Settings, Source, StartFrom, SubscriptionName,
@@ -175,7 +175,7 @@ fn as_of_create(asked: update_req::Settings) -> create_req::Settings {
     }
 }
 
-/// The window says how often a reader is told how far it has come; this one keeps count itself.
+/// The window is ignored: it sets the checkpoint interval of a reader, and a persistent subscription has its own.
 fn filter_text(options: FilterOptions) -> Result<FilterText, Status> {
     let parts = |expression: Expression| {
         let regex = Some(expression.regex).filter(|regex| !regex.is_empty());
@@ -206,7 +206,7 @@ fn at(revision: u64) -> StartFrom {
     }
 }
 
-/// Both are one number here.
+/// Commit and prepare positions are the same number here.
 fn at_position(commit: u64, prepare: u64) -> Result<StartFrom, Status> {
     if prepare > commit {
         return Err(error_code::invalid("the prepare position is after the commit position"));

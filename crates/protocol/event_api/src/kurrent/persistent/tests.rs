@@ -179,7 +179,7 @@ fn an_id_that_stands_twice_means_the_older_one() {
     assert_eq!(held.take(std::slice::from_ref(&message)).unwrap(), [ItemId::main(1)]);
     assert_eq!(held.take(std::slice::from_ref(&message)).unwrap(), [ItemId::main(5)]);
     assert_eq!(held.take(std::slice::from_ref(&message)).unwrap(), []);
-    // What it lost meanwhile is not meant.
+    // An item that the consumer no longer holds is skipped.
     held.add(id, ItemId::main(6), |_| true);
     held.add(id, ItemId::main(7), |item| item != ItemId::main(6));
     assert_eq!(held.take(&[message]).unwrap(), [ItemId::main(7)]);

@@ -114,7 +114,7 @@ async fn an_append_whose_time_is_over_is_answered_so() {
     assert_eq!(error.code(), rpc::Code::DeadlineExceeded);
     assert!(Timeout::decode(&error.details.as_ref().unwrap().value[..]).is_ok());
 
-    // One whose rest does not come, on a call that stays open.
+    // An append that stays incomplete, on a call that stays open.
     let mut soon = options("s-1", ExpectedStreamPosition::Any(()));
     soon.as_mut().unwrap().deadline_option =
         Some(DeadlineOption::Deadline(prost_types::Duration { seconds: 0, nanos: 50_000_000 }));

@@ -1,4 +1,4 @@
-//! What clients ask before they do anything.
+//! The calls that clients make when they connect.
 
 use daybook_event_api::kurrent::{Endpoint, Options, routes};
 use daybook_event_api::proto::event_store::client::Empty;

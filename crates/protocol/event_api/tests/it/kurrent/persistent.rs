@@ -162,7 +162,7 @@ impl Call {
     }
 }
 
-/// By which a client settles it.
+/// The id by which a client acknowledges the event.
 fn id_of(event: &read_resp::ReadEvent) -> Uuid {
     event.link.as_ref().or(event.event.as_ref()).unwrap().id.clone().unwrap()
 }
@@ -240,7 +240,7 @@ async fn a_client_that_is_gone_leaves_its_events_to_others() {
     info_when(&mut client, "order-1", |info| info.connections.is_empty()).await;
     let mut second = Call::begin(&mut client, "order-1", 5).await.unwrap();
     assert_eq!(retry_of(&second.event().await), 1);
-    // It says that it has nothing more to say.
+    // The consumer closes its request stream.
     second.requests.close_channel();
     assert_eq!(second.next().await.err().map(|over| over.code()), Some(Code::Ok));
     let mut third = Call::begin(&mut client, "order-1", 5).await.unwrap();
@@ -313,7 +313,7 @@ async fn a_change_keeps_what_it_does_not_name() {
     let info = client.get_info(about_all.clone()).await.unwrap().into_inner().subscription_info.unwrap();
     assert_eq!((info.max_retry_count, info.named_consumer_strategy.as_str()), (77, "Pinned"));
     assert_eq!(info.start_from, "C:0/P:0");
-    // Nothing was reached before: the new start counts.
+    // There was no checkpoint, so the new start applies.
     let mut call = Call::begin(&mut client, "$all", 5).await.unwrap();
     let event = call.event().await;
     assert_eq!(type_of(&event), "a");

@@ -1,4 +1,4 @@
-//! Subscriptions: history, then what comes.
+//! Subscriptions: existing events, then new ones.
 
 use daybook_event_api::kurrent::{Options, routes};
 use daybook_event_api::proto::event_store::client::Empty;
@@ -34,7 +34,7 @@ async fn subscribe(streams: &mut Streams, options: read_req::Options) -> Streami
     answers
 }
 
-/// The numbers of events up to the word that all history has been sent, and that word.
+/// The event numbers before the caught-up message, and the revision and position in that message.
 async fn history(answers: &mut Streaming<ReadResp>) -> (Vec<u64>, Option<i64>, Option<Position>) {
     let mut found = Vec::new();
     loop {
@@ -120,7 +120,7 @@ async fn all_is_followed_after_a_position() {
 async fn a_filtered_subscription_says_how_far_it_has_looked() {
     let node = Node::start().await;
     let mut streams = streams(&node);
-    // The second looks ahead, so it is applied in the door, not in the store.
+    // The second uses look-ahead, so the protocol layer applies it, not the store.
     for regex in ["^wanted$", "^(?!t$)"] {
         let start = node.store.end().0;
         let from = match start.checked_sub(1) {

@@ -1,4 +1,4 @@
-//! The bytes of a fetch answer around the records.
+//! Encodes the parts of a fetch response around the records.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -14,7 +14,7 @@ const FLEXIBLE_FROM: i16 = 12;
 const TAG_CURRENT_LEADER: u32 = 1;
 const TAG_NODE_ENDPOINTS: u32 = 0;
 
-/// A partition that the answer tells of.
+/// A partition that is included in the response.
 pub(super) struct Told<'a> {
     pub at: &'a PartitionRef,
     pub gathered: Gathered,
@@ -26,14 +26,14 @@ struct Context<'a> {
     leader_epoch: i32,
 }
 
-/// An answer that tells of no partition.
+/// An error response without partitions.
 pub(super) fn encode_error(version: i16, correlation_id: i32, error: ErrorCode) -> Answer {
     let mut out = head(version, correlation_id, 0, Some(error), NO_SESSION, 0);
     out.no_tags();
     with_length(vec![AnswerPiece::Memory(out.split())])
 }
 
-/// An answer that has nothing but the time to wait.
+/// A response with only a throttle time.
 pub(super) fn encode_throttled(version: i16, correlation_id: i32, throttle_ms: u32, session_id: i32) -> Answer {
     let mut out = head(version, correlation_id, throttle_ms, None, session_id, 0);
     out.no_tags();
@@ -86,7 +86,8 @@ impl Told<'_> {
     }
 }
 
-/// How many runs of one topic there are. A topic may have several, after a session has put its partitions in another order.
+/// The number of runs of partitions of one topic. A topic may have several after a session has reordered its
+/// partitions.
 fn topics(told: &[Told<'_>]) -> usize {
     told.chunk_by(|one, next| one.at.topic == next.at.topic).count()
 }

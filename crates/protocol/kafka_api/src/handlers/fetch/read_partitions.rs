@@ -1,4 +1,4 @@
-//! One pass over the partitions of a fetch: what the reader has for each, within the limits.
+//! Reads the partitions of a fetch once, within the limits.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::topic_ref::PartitionRef;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// Of records in the whole answer.
+    /// Maximum bytes of records in the whole response.
     pub bytes_max: usize,
     pub leader_epoch: LeaderEpoch,
     pub isolation: Isolation,
@@ -28,11 +28,11 @@ pub(super) struct Target {
     bytes_max: usize,
 }
 
-/// What there is to tell of a partition.
+/// The result of a fetch for one partition.
 #[derive(Debug)]
 pub(super) struct Gathered {
     pub error: Option<ErrorCode>,
-    /// -1, as in Kafka, beside an error; so are the next two.
+    /// -1 on error, as in Kafka; the same applies to the next two fields.
     pub high_watermark: i64,
     pub last_stable_offset: i64,
     pub log_start_offset: i64,
@@ -40,7 +40,7 @@ pub(super) struct Gathered {
     pub pieces: Vec<AnswerPiece>,
     /// The offset after the last of these records.
     next_offset: Offset,
-    /// Transactions whose records among these don't count, for whoever reads committed records only.
+    /// Aborted transactions among these records, for consumers that read only committed records.
     pub aborted: Option<Vec<AbortedTransaction>>,
 }
 
@@ -94,7 +94,7 @@ fn find(
     Ok(partition)
 }
 
-/// Reads all targets; gives them back for the next pass. Goes to another thread if a disk may have to be asked.
+/// Reads all targets and returns them for the next pass. Uses a blocking thread if disk access may be needed.
 pub(super) async fn gather(shard: &ShardHandle, targets: Vec<Target>, limits: Limits) -> (Vec<Target>, Vec<Gathered>) {
     let hot = |target: &Target| target.partition.map_or(true, |partition| shard.is_hot(partition, target.from));
     if targets.iter().all(hot) {
@@ -115,14 +115,15 @@ pub(super) async fn gather(shard: &ShardHandle, targets: Vec<Target>, limits: Li
 
 fn read_all(shard: &ShardHandle, targets: &[Target], limits: Limits) -> Vec<Gathered> {
     let mut bytes_left = limits.bytes_max;
-    // The first records of an answer are sent whatever their size: else a batch above the limit would stop its consumer for good.
+    // The first batch of a response is sent regardless of its size; otherwise an oversized batch would block its
+    // consumer permanently.
     let mut is_empty = true;
     let mut read = |target: &Target| {
         let gathered = match target.partition {
             Ok(partition) => {
                 let bytes_max = target.bytes_max.min(bytes_left);
                 let mut gathered = read(shard, partition, target, limits.isolation, bytes_max, is_empty);
-                // After the reads: what they gave was decided before.
+                // Look this up after the reads, so that all transactions in the returned records are already decided.
                 if limits.isolation == Isolation::Committed && gathered.error.is_none() {
                     let offsets = target.from..gathered.next_offset;
                     let has_records = gathered.bytes > 0;
@@ -139,7 +140,7 @@ fn read_all(shard: &ShardHandle, targets: &[Target], limits: Limits) -> Vec<Gath
     targets.iter().map(&mut read).collect()
 }
 
-/// A read may end where file and memory meet; what follows is asked for while there is room.
+/// A read may stop at the boundary between file and memory, so read again while there is room.
 fn read(
     shard: &ShardHandle,
     partition: PartitionId,
@@ -165,7 +166,7 @@ fn read(
                 }
                 from = fetched.next_offset;
             }
-            // What was read before is good; the consumer meets the fault when it comes for the rest.
+            // Return the records read so far; the consumer gets the error with its next fetch.
             Err(_) if gathered.bytes > 0 => return gathered,
             Err(fault) => {
                 if !matches!(fault, ReadError::UnknownPartition { .. } | ReadError::OffsetOutOfRange { .. }) {

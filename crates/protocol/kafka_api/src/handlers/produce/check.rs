@@ -1,5 +1,5 @@
-//! May this batch be written to this topic? The checks of Kafka's `ProduceRequest` and `LogValidator`, as far as they need no
-//! record decoded; records are looked at only where the topic or the batch demands it.
+//! Validates a batch for a topic, with those checks of Kafka's `ProduceRequest` and `LogValidator` that need no decoded
+//! records. Records are inspected only if the topic or the batch requires it.
 
 use bytes::Bytes;
 use daybook_catalog::{TimestampKind, Topic, TopicSettings};
@@ -15,12 +15,12 @@ use crate::error_code::{self, ErrorCode};
 /// First version in which batches may be compressed with zstd (KIP-110).
 const ZSTD_FROM: i16 = 7;
 
-/// Why a partition's records weren't taken.
+/// Why the records for a partition were refused.
 #[derive(Debug)]
 pub(super) struct Refusal {
     pub error: ErrorCode,
     pub message: Option<String>,
-    /// Numbers in their batch of the records at fault, where it is not the batch as a whole.
+    /// Indexes of the invalid records in their batch; empty if the whole batch is invalid.
     pub records: Vec<i32>,
 }
 
@@ -83,10 +83,10 @@ fn only_batch(records: Option<Bytes>) -> Result<(usize, Bytes), Refusal> {
     }
 }
 
-/// Walks the records: of a batch that isn't compressed always, since that costs some 20 ns a record and keeps out those whose header
-/// counts other records than there are. Decompressing costs far more, so compressed ones are looked into only for a compacted topic,
-/// where each record needs a key, and where the largest timestamp can't be true: some clients leave it unset, and look-ups by time
-/// depend on it.
+/// Inspects the records. Uncompressed batches are always inspected: it costs about 20 ns per record and detects a wrong
+/// record count in the header. Decompression costs far more, so compressed batches are inspected only for a compacted
+/// topic, where each record needs a key, or if the maximum timestamp is invalid: some clients leave it unset, and
+/// lookups by time depend on it.
 fn look_at_records(
     settings: &TopicSettings,
     batch: Bytes,
@@ -109,7 +109,7 @@ fn look_at_records(
     Ok((with_max_timestamp(&batch, max_timestamp), BatchHeader { max_timestamp, ..header }))
 }
 
-/// Every record of an event topic goes into the index of streams, so it must be readable; and so must what it expects of its stream.
+/// Every record of an event topic is indexed, so the record and its expected version must be readable.
 fn check_events(batch: &Bytes) -> Result<(), Refusal> {
     Facts::of_batch(batch).map(drop).map_err(|fault| match &fault {
         BatchFactsFault::Batch(batch) => Refusal::new(error_code::of_batch(batch), fault.to_string()),

@@ -1,4 +1,4 @@
-//! The bytes of a share fetch answer around the records; versions 1 and 2 are alike.
+//! Encodes the parts of a share fetch response around the records; versions 1 and 2 are the same.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use daybook_share_coordinator::core::Acquired;
@@ -10,7 +10,7 @@ use crate::broker::{Broker, Endpoint};
 use crate::error_code::{self, ErrorCode};
 use crate::wire::{LENGTH_BYTES, Writer, uuid};
 
-/// What the answer tells of a partition.
+/// The response for one partition.
 #[derive(Default)]
 pub(super) struct Told {
     pub error: Option<ErrorCode>,
@@ -20,7 +20,7 @@ pub(super) struct Told {
     pub acquired: Vec<Acquired>,
 }
 
-/// An answer that tells of no partition.
+/// An error response without partitions.
 pub(super) fn encode_error(correlation_id: i32, throttle_ms: u32, error: ErrorCode, message: Option<&str>) -> Answer {
     let mut out = head(correlation_id, throttle_ms);
     outcome(&mut out, Some(error), message, 0, 0);
@@ -38,7 +38,7 @@ pub(super) fn encode(
 ) -> Answer {
     let leader = &broker.advertised;
     let leader_epoch = broker.shards.of_whole_request().leader_epoch().0;
-    // Partitions of a topic stand together; a stable sort keeps their turn.
+    // Group the partitions by topic; the stable sort preserves their order.
     told.sort_by(|one, _, other, _| one.topic.cmp(&other.topic));
     let topics = told.as_slice().keys().collect::<Vec<_>>().chunk_by(|one, next| one.topic == next.topic).count();
     let names_leader = told.values().any(|told| told.error.is_some_and(error_code::asks_for_leader));

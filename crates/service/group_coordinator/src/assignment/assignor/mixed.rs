@@ -1,5 +1,6 @@
-//! Members want different topics: who has a partition keeps it, what is free goes to whoever has least, and then partitions
-//! move from who has most to who has least, topic by topic, until no move makes the group more even.
+//! Assignment for members with different subscriptions. Members keep their partitions, and unassigned partitions go to
+//! the least loaded subscriber. Partitions then move from the most to the least loaded subscriber, topic by topic,
+//! until no move improves the balance.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +10,7 @@ use daybook_types::{PartitionId, PartitionIndex, TopicId};
 use super::AssignedMember;
 use crate::assignment::Partitions;
 
-/// Rounds over all topics. Each but the last makes some move, so this ends sooner in all but contrived groups.
+/// Maximum rounds over all topics. Balancing stops after a round without moves, so realistic groups finish earlier.
 const ROUNDS_MAX: usize = 16;
 
 pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
@@ -35,7 +36,7 @@ pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
             }
         }
     }
-    // Topics with the most partitions a subscriber first: they leave the least choice.
+    // Topics with the most partitions per subscriber come first, because they leave the least choice.
     let mut topics: Vec<Topic> = topics.into_values().collect();
     topics.sort_by_key(|topic| {
         let per_subscriber = topic.owners.len() * 1_000 / topic.subscribers.len();
@@ -63,7 +64,7 @@ pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
 
 struct Topic {
     id: TopicId,
-    /// By place among the members. Not empty.
+    /// Indexes into the members. Not empty.
     subscribers: Vec<usize>,
     owners: Vec<Option<usize>>,
 }
@@ -77,7 +78,7 @@ impl Topic {
         self.subscribers.iter().map(|member| (loads[*member], *member)).collect()
     }
 
-    /// Gives what nobody has to whoever has least.
+    /// Assigns each unassigned partition to the least loaded subscriber.
     fn fill(&mut self, loads: &mut [usize]) {
         let mut by_load = self.by_load(loads);
         for owner in self.owners.iter_mut().filter(|owner| owner.is_none()) {
@@ -88,7 +89,7 @@ impl Topic {
         }
     }
 
-    /// Moves partitions of this topic from who has most to who has least. Returns how many.
+    /// Moves partitions of this topic from the most to the least loaded subscriber. Returns the number of moves.
     fn balance(&mut self, loads: &mut [usize]) -> usize {
         let mut owned: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (partition, owner) in self.owners.iter().enumerate() {
@@ -114,7 +115,8 @@ impl Topic {
             receivers.insert((least + 1, receiver));
             givers.remove(&(most, giver));
             givers.insert((most - 1, giver));
-            // It gives again only what it had before: one that gets has least, and gives nothing.
+            // The receiver stays a candidate for giving only if it was one before; as the least loaded member it gives
+            // nothing now.
             if givers.remove(&(least, receiver)) {
                 givers.insert((least + 1, receiver));
             }

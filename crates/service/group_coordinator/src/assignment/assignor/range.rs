@@ -1,4 +1,5 @@
-//! Runs of neighbouring partitions of each topic, in the order of instances and ids. Not sticky by itself: the order is.
+//! Assigns contiguous ranges of each topic, in order of instance and member ids. The result is stable only because that
+//! order is.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use crate::assignment::Partitions;
 
 pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
     let mut order: Vec<usize> = (0..members.len()).collect();
-    // Static members first, by instance, so that their numbers outlast a restart; then the others by id.
+    // Static members first, by instance id, so that they keep their partitions across a restart; then the others by
+    // member id.
     order.sort_by_key(|index| {
         let member = &members[*index];
         (member.instance.is_none(), member.instance.unwrap_or(member.id))

@@ -1,4 +1,5 @@
-//! All members want the same topics: each gets its share of all partitions and keeps what it has up to that.
+//! Assignment for members with equal subscriptions: each gets an equal share and keeps its current partitions up to
+//! that share.
 
 use daybook_types::{PartitionId, PartitionIndex};
 
@@ -14,7 +15,7 @@ pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
         .collect();
     let (quota, mut extra) = (free.len() / members.len(), free.len() % members.len());
 
-    // Who has most is first asked to keep one more than the least: then the fewest partitions move.
+    // The members with the most partitions get the larger shares, so that the fewest partitions move.
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.sort_by_key(|index| std::cmp::Reverse(members[*index].target.len()));
     let mut targets = vec![Partitions::new(); members.len()];
@@ -24,7 +25,7 @@ pub(super) fn assign(members: &[AssignedMember<'_>]) -> Vec<Partitions> {
         extra = extra.saturating_sub(1);
         let mut kept = Partitions::new();
         for partition in members[index].target.iter() {
-            // A partition that is gone, or not wanted any more, isn't free.
+            // A partition that was deleted or is no longer subscribed to is not in `free`.
             if kept.len() < share && free.remove(partition) {
                 kept.insert(*partition);
             }

@@ -1,4 +1,4 @@
-//! What the task takes in, what it does for the group, and the jobs that run beside it.
+//! The task's handling of incoming events, effects of the group, and background jobs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,12 +25,12 @@ const RETRY_MAX: Duration = Duration::from_secs(10);
 /// Parked events with their numbers, and where the next page begins.
 pub(super) type ReplayPage = Result<(Vec<(u64, Option<Item>)>, u64), ReadError>;
 
-/// The end of a job.
+/// The result of a job.
 pub(super) enum Done {
     Parked(ItemId),
     Kept(Lane, u64),
     Followed(u64, Box<Result<Item, ReadError>>),
-    /// Where the parked begin and end.
+    /// The version range of the parked stream.
     ReplayRange(Option<u64>, oneshot::Sender<Result<(), ManageError>>, Result<(u64, u64), ReadError>),
     ReplayPage(ReplayPage),
     Nothing,
@@ -198,7 +198,7 @@ impl Task {
         self.replay_end = self.replay_end.max(wanted);
     }
 
-    /// Reads on in what was parked, if that is wanted and there is room.
+    /// Reads more parked events if a replay is active and there is room.
     pub(super) fn go_on_replaying(&mut self) {
         let from = self.group.next_number(Lane::Replay);
         let room = self.group.room().min(REPLAY_PAGE_MAX);
@@ -214,7 +214,7 @@ impl Task {
     fn on_replay_page(&mut self, page: ReplayPage) {
         self.is_reading_parked = false;
         match page {
-            // Nothing there and nothing further on: it can't be what was asked for, and would be asked for again for ever.
+            // The read made no progress, so end the replay to avoid an endless loop.
             Ok((_, next)) if next <= self.group.next_number(Lane::Replay) => self.replay_end = 0,
             Ok((mut items, next)) => {
                 items.retain(|(version, _)| *version < self.replay_end);
@@ -226,7 +226,7 @@ impl Task {
                         }
                     }
                 }
-                // Those whose event is gone have had their turn too.
+                // Also skip the links whose event was deleted.
                 let effects = self.group.pass(Lane::Replay, next.min(self.replay_end), self.now());
                 self.perform(effects);
             }

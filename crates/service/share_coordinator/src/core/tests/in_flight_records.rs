@@ -1,4 +1,4 @@
-//! Random histories of a window, beside the plainest books there are: for each record what became of it and who holds it.
+//! Compares random histories of a window with a simple model that stores the state and holder of each record.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ enum Step {
     Pass(u64),
     Leave(u8),
     Trim(u64),
-    /// The server is killed and comes back with what was kept.
+    /// The server is killed and restarts from the stored state.
     Restart,
 }
 
@@ -69,7 +69,7 @@ enum Fate {
     Done,
 }
 
-/// What must be true of a window, by record.
+/// The expected state of a window, per record.
 #[derive(Default)]
 struct Plain {
     fates: BTreeMap<u64, Fate>,
@@ -133,7 +133,7 @@ impl Plain {
         }
     }
 
-    /// The first record that isn't done with; where the window hasn't come to yet, nothing is.
+    /// The first unfinished record. All records beyond the window are unfinished.
     fn start(&self, opened: u64) -> u64 {
         (self.log_start..opened).find(|offset| self.fate(*offset) != Fate::Done).unwrap_or(opened.max(self.log_start))
     }
@@ -181,7 +181,7 @@ fn play(plain: &mut Plain, window: &mut Window, step: Step) -> Result<(), TestCa
                 };
                 plain.fates.insert(offset, fate);
             }
-            // Another member can't, whatever it says.
+            // Another member cannot acknowledge the records.
             let stranger = member(by + 1);
             let again = window.settle(&stranger, &said(first, last, &[Verdict::Accept]), &RULES, now);
             let is_before_start = last < window.start();
@@ -209,7 +209,7 @@ fn play(plain: &mut Plain, window: &mut Window, step: Step) -> Result<(), TestCa
             let state = window.state();
             *window = Window::restore(&state);
             prop_assert_eq!(window.state(), state);
-            // What was being delivered never was.
+            // Deliveries in progress are not counted after a restart.
             for fate in plain.fates.values_mut() {
                 if let Fate::Held { deliveries, .. } = *fate {
                     *fate = Fate::Ready { deliveries: deliveries - 1 };
@@ -233,7 +233,7 @@ proptest! {
             let touched = plain.fates.keys().next_back().map_or(0, |last| last + 1);
             prop_assert_eq!(start, plain.start(touched));
         }
-        // In the end everything is delivered until it is settled, and the start comes to the end.
+        // Finally every record is delivered until it is settled, and the start offset reaches the end.
         plain.now += RULES.lock_ms;
         window.expire(&RULES, MonotonicMs(plain.now));
         let now = plain.now;

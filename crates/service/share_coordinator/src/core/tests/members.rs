@@ -1,4 +1,4 @@
-//! Membership of a share group: who is in, at which epoch, with which partitions.
+//! Members of a share group, their epochs and their partitions.
 
 use std::collections::BTreeMap;
 
@@ -39,10 +39,10 @@ fn members_come_share_and_go() {
     assert_eq!(send(&mut group, beat("a", 1, &["t4"]), 0), Err(HeartbeatError::UnknownMember));
     assert_eq!(send(&mut group, beat("a", 0, &["t4"]), 0), Ok((1, Some(4))));
     assert_eq!(send(&mut group, beat("b", 0, &["t4"]), 0), Ok((2, Some(2))));
-    // The first one is told with its next heartbeat, once.
+    // The first member receives the change once, with its next heartbeat.
     assert_eq!(send(&mut group, beat("a", 1, &[]), 1), Ok((2, Some(2))));
     assert_eq!(send(&mut group, beat("a", 2, &[]), 1), Ok((2, None)));
-    // The answer was lost: it comes with the epoch before, and is told again.
+    // The response was lost: the member sends the previous epoch and receives the assignment again.
     assert_eq!(send(&mut group, beat("a", 1, &[]), 1), Ok((2, Some(2))));
     assert_eq!(send(&mut group, beat("a", 7, &[]), 1), Err(HeartbeatError::FencedEpoch));
     assert_eq!(send(&mut group, beat("b", -1, &[]), 1), Ok((-1, None)));
@@ -73,7 +73,7 @@ fn the_silent_are_put_out_and_a_full_group_takes_nobody() {
     assert_eq!(send(&mut group, beat("d", 0, &["t6"]), 600), Err(HeartbeatError::GroupFull));
     assert_eq!(group.next_deadline(), Some(MonotonicMs(1_000)));
     assert_eq!(group.expire(&topic, MonotonicMs(1_000)), [MemberId::new("a")]);
-    // It joined as the second; since then one came and one went.
+    // It was the second to join; since then one member joined and one left.
     assert_eq!(send(&mut group, beat("b", 2, &["t6"]), 1_000), Ok((4, Some(3))));
 }
 

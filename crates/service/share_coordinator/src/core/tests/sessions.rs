@@ -49,7 +49,7 @@ fn a_session_that_is_not_there_is_refused() {
     assert_eq!(sessions.fetch(&key("a"), with_acknowledgements), Err(SessionError::Invalid));
     sessions.fetch(&key("a"), ask(0, &[1], &[])).unwrap();
     assert_eq!(sessions.fetch(&key("b"), ask(0, &[1], &[])), Err(SessionError::LimitReached));
-    // Its own member may begin anew.
+    // The same member may open its session again.
     sessions.fetch(&key("a"), ask(0, &[1], &[])).unwrap();
     assert!(sessions.close(&key("a")));
     assert!(sessions.is_empty());

@@ -1,4 +1,4 @@
-//! The calls of an aggregate, and what the rows of a step add to each.
+//! Aggregate calls, and the contribution of a step's rows to each.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(crate) struct Call {
     pub filter: Option<Arc<dyn PhysicalExpr>>,
 }
 
-/// What a call computes, with the type of its result where there is a choice.
+/// The function that a call computes, with its result type where that varies.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Kind {
     Count,
@@ -31,7 +31,7 @@ pub(crate) enum Kind {
         scale: i8,
     },
     SumFloat,
-    /// Of integers, as a floating-point number.
+    /// The average of integers, as a float.
     AvgInt,
     AvgDecimal {
         precision: u8,
@@ -41,18 +41,18 @@ pub(crate) enum Kind {
     AvgFloat,
     BoolAnd,
     BoolOr,
-    /// min or max; `at` is its place among the extremes.
+    /// min or max; `at` is its index among the extremes.
     Extreme {
         at: usize,
         greatest: bool,
     },
-    /// How many different values there are; `at` as for an extreme.
+    /// The number of distinct values; `at` is its index among the extremes.
     CountDistinct {
         at: usize,
     },
 }
 
-/// The values that one call looks at, by group.
+/// The stored input values of one call, per group.
 pub(crate) struct Extreme {
     pub codec: RowCodec,
     pub data_type: DataType,
@@ -70,14 +70,14 @@ impl Extreme {
     }
 }
 
-/// Values of the rows of a step, each with how often it comes or goes; zero: it doesn't count.
+/// The values of a step's rows with their weights. A value with weight zero is ignored.
 pub(super) struct Values {
     pub rows: Encoded,
     pub counts: Vec<i64>,
 }
 
 impl Call {
-    /// What the rows add to each group's sum. Nothing for calls without sums.
+    /// The rows' contribution to each group's sum. Empty for calls without sums.
     pub(super) fn sums(&self, input: &ZBatch, groups: &[u32], count: usize) -> Result<Vec<Sum>, DataflowError> {
         if matches!(self.kind, Kind::Extreme { .. } | Kind::CountDistinct { .. }) {
             return Ok(Vec::new());
@@ -92,7 +92,7 @@ impl Call {
             return Ok(sums);
         }
         let rows = pairs.enumerate();
-        // Values under a null count zero times.
+        // Null slots have weight zero.
         match self.kind {
             Kind::BoolAnd | Kind::BoolOr => {
                 let values = arguments[0].as_boolean();
@@ -141,7 +141,8 @@ impl Call {
         Ok(Some(Values { rows: extremes[at].codec.encode(&arguments)?, counts }))
     }
 
-    /// How often each row counts: its weight, or zero if an argument is null or the filter doesn't hold. None: its weight throughout.
+    /// The effective weight of each row: zero if an argument is null or the filter rejects it. `None` means that all
+    /// weights are unchanged.
     fn counts(&self, arguments: &[ArrayRef], input: &ZBatch) -> Result<Option<Vec<i64>>, DataflowError> {
         let valid = arguments.iter().map(|argument| argument.logical_nulls());
         let mut valid = valid.fold(None, |valid, other| NullBuffer::union(valid.as_ref(), other.as_ref()));
@@ -157,7 +158,7 @@ impl Call {
     }
 }
 
-/// Adds rows, each its count of times.
+/// Adds each row multiplied by its count.
 fn add(sums: &mut [Sum], rows: impl Iterator<Item = (usize, (usize, i64))>, value: impl Fn(usize) -> i128) {
     for (index, (group, count)) in rows {
         let sum = &mut sums[group];

@@ -68,14 +68,14 @@ impl Column {
         }
     }
 
-    /// Whether the last value is that before it.
+    /// Whether the last two values are equal.
     pub fn ends_equal(&self) -> bool {
         fn equal<T: PartialEq>(values: &[T]) -> bool {
             matches!(values, [.., before, after] if before == after)
         }
         match self {
             Self::Integer(values) => equal(values),
-            // By bits: a NaN equals itself.
+            // Compare bits, so that NaN equals itself.
             Self::Float(values) => {
                 matches!(&values[..], [.., a, b] if a.map(f64::to_bits) == b.map(f64::to_bits))
             }

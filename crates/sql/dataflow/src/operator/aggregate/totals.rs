@@ -1,4 +1,4 @@
-//! What is kept of a group.
+//! The stored totals of a group.
 
 use daybook_kv::{Table, TablesBatch};
 
@@ -8,16 +8,16 @@ use crate::varint;
 
 #[derive(Default)]
 pub(crate) struct Totals {
-    /// Rows of the group. Without any there is no group.
+    /// The number of rows. A group with no rows does not exist.
     pub rows: i64,
     /// One for each call; none before the first row.
     pub sums: Box<[Sum]>,
 }
 
-/// What is kept for one call.
+/// The stored totals of one call.
 #[derive(Clone, Debug)]
 pub(crate) struct Sum {
-    /// Rows that count; for bool_and and bool_or those that are true.
+    /// The number of contributing rows; for bool_and and bool_or, the number of true values.
     pub count: i64,
     /// Their sum as an integer, wrapping; for bool_and and bool_or the count of those that are false.
     pub integer: i128,

@@ -19,9 +19,9 @@ pub(super) struct Output<'a> {
     keep: Keep,
     their_keep: Keep,
     pairs: Pairs,
-    /// Rows of the change for themselves, with their weights and whether they match.
+    /// Changed rows that are output on their own, with their weights and match flags.
     mine: (Vec<u32>, Vec<i64>, Vec<bool>),
-    /// Rows of the other side for themselves.
+    /// Rows of the other side that are output on their own.
     theirs: (Arena, Vec<i64>, Vec<bool>),
     parts: Vec<ZBatch>,
 }
@@ -60,7 +60,7 @@ impl<'a> Output<'a> {
         self.pairs.weights.push(weight);
     }
 
-    /// Makes rows of the pairs so far if they are many.
+    /// Converts the buffered pairs to rows if the buffer is full.
     pub fn flush_full(&mut self) -> Result<(), DataflowError> {
         if self.pairs.weights.len() < PAIRS_MAX { Ok(()) } else { self.flush() }
     }
@@ -75,13 +75,13 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Matching pairs that are rows already.
+    /// Adds matching pairs that are already decoded.
     pub fn whole_pairs(&mut self, pairs: ZBatch) -> Result<(), DataflowError> {
         self.parts.push(pairs.with_schema(self.schema)?);
         Ok(())
     }
 
-    /// A row of the change that matches something, or not.
+    /// Adds a changed row with its match flag.
     pub fn mine(&mut self, index: usize, weight: i64, matched: bool) {
         let given = match self.keep {
             Keep::Nothing => false,
@@ -96,7 +96,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// A row of the other side that begins to match something, or ceases to.
+    /// Adds a row of the other side whose match flag has changed.
     pub fn theirs(&mut self, row: &[u8], weight: i64, matched: bool) {
         let mut give = |weight: i64, matched: bool| {
             self.theirs.0.push(row);
@@ -132,7 +132,7 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Rows of one side, as the result has them.
+    /// Converts rows of one side to the output schema.
     fn alone(
         &self,
         mut columns: Vec<ArrayRef>,

@@ -1,4 +1,4 @@
-//! Completed texts.
+//! Tests of completing abbreviated literals.
 
 use super::with_seconds;
 

@@ -78,7 +78,7 @@ fn row(relation: i32, at: usize, field: &Field) -> Row {
         flag(false),
         flag(true),
         small(0),
-        // The number of the collation "default".
+        // The OID of the collation "default".
         int(if is_text { 100 } else { 0 }),
         small(-1),
         ScalarValue::Utf8(None),

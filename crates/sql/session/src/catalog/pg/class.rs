@@ -11,9 +11,9 @@ use crate::catalog::system_table::{Row, SystemTable, boolean, float, integer, li
 use crate::catalog::{RelationInfo, RelationKind, relations};
 use crate::names::SessionNames;
 
-/// The number of everybody: there are no roles.
+/// The owner OID of all objects, since there are no roles.
 const OWNER: i32 = 10;
-/// The access method of indexes that have an order.
+/// The OID of the B-tree access method.
 const BTREE: i32 = 403;
 
 fn smallint(name: &str) -> Field {
@@ -77,7 +77,7 @@ pub(super) fn pg_class(names: &SessionNames) -> SystemTable {
     })
 }
 
-/// The index that a primary key would be.
+/// The row for the index that PostgreSQL would create for a primary key.
 fn key_class_row(relation: &RelationInfo, oid: i32, oids: &Oids) -> Row {
     let mut row = class_row(relation, oids);
     let columns = i16::try_from(relation.key.len()).unwrap_or(i16::MAX);

@@ -1,4 +1,4 @@
-//! Relations that clients join and that have no rows here. What stands before a colon says a type other than text.
+//! Empty relations that clients join. A column is text unless it has a `type:` prefix.
 
 use datafusion::arrow::datatypes::{DataType, Field};
 

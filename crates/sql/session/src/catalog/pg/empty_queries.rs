@@ -1,4 +1,4 @@
-//! Answers to what clients ask of relations that never have rows, in words that the planner doesn't know.
+//! Answers client queries over always-empty relations that use syntax the planner does not support.
 
 use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectNamePart, Query,
@@ -8,8 +8,7 @@ use daybook_query::{column_names, visit_expressions};
 
 use super::empty;
 
-/// A query of the same columns without rows, if that is what the query's answer is whatever its conditions: each of its SELECTs
-/// begins with a relation that never has rows.
+/// Returns an empty query with the same columns if every SELECT in `query` starts from an always-empty relation.
 pub(crate) fn nothing(query: &Query) -> Option<String> {
     if query.with.is_some() {
         return None;
@@ -21,8 +20,8 @@ pub(crate) fn nothing(query: &Query) -> Option<String> {
     Some(format!("SELECT {} WHERE false", columns.join(", ")))
 }
 
-/// Puts NULL in the place of scalar subqueries and `ARRAY(…)` over relations that never have rows: clients correlate them in ways
-/// that the planner doesn't know.
+/// Replaces scalar subqueries and `ARRAY(…)` over always-empty relations with NULL. Clients correlate them in ways that
+/// the planner does not support.
 pub(crate) fn fill(query: &mut Query) {
     visit_expressions(query, &mut |expr| {
         let (subquery, data_type) = match expr {
@@ -69,7 +68,7 @@ fn walk<'a>(body: &'a SetExpr, first: &mut Option<&'a Select>) -> Option<()> {
     }
 }
 
-/// Storage options of a relation, which none has.
+/// Whether `arg` refers to a relation's storage options, which are always empty.
 fn is_options(arg: &FunctionArg) -> bool {
     let FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::CompoundIdentifier(path))) = arg else { return false };
     path.last().is_some_and(|column| column.value == "reloptions")

@@ -1,4 +1,4 @@
-//! Numbers by which pg_catalog's relations refer to each other.
+//! The OIDs that link the relations of pg_catalog.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,7 +8,7 @@ use daybook_query::PG_TYPE_KEY;
 
 use crate::catalog::RelationInfo;
 
-/// The first number that isn't PostgreSQL's own.
+/// The first OID that PostgreSQL does not reserve.
 const FIRST: u32 = 16_384;
 
 pub(crate) const PG_CATALOG: i32 = 11;
@@ -23,7 +23,7 @@ pub(crate) fn schema_oid(name: &str) -> i32 {
     SCHEMAS.iter().find(|(known, _)| *known == name).map_or(PUBLIC, |(_, oid)| *oid)
 }
 
-/// Relations' numbers: by name, so that they stay as they are while others come and go.
+/// Relation OIDs, derived from names so that they stay stable when other relations are created or dropped.
 pub(crate) struct Oids {
     by_name: HashMap<(&'static str, String), i32>,
 }
@@ -48,19 +48,19 @@ impl Oids {
         self.by_name.get(&(relation.schema_name, relation.name.clone())).copied().unwrap_or(0)
     }
 
-    /// The number of its primary key: of the constraint and of the index that PostgreSQL would have.
+    /// The OID of the relation's primary key, used for both the constraint and the index.
     pub fn key_of(&self, relation: &RelationInfo) -> Option<i32> {
         let name = (!relation.key.is_empty()).then(|| key_name(relation))?;
         self.by_name.get(&(relation.schema_name, name)).copied()
     }
 }
 
-/// What PostgreSQL calls a primary key that nobody named.
+/// PostgreSQL's default name for a primary key.
 pub(crate) fn key_name(relation: &RelationInfo) -> String {
     format!("{}_pkey", relation.name)
 }
 
-/// FNV-1a over the name, in the range of numbers that are free.
+/// The FNV-1a hash of the name, mapped to the unreserved OID range.
 fn hashed(schema: &str, name: &str) -> u32 {
     let hash = schema
         .bytes()
@@ -70,7 +70,7 @@ fn hashed(schema: &str, name: &str) -> u32 {
     FIRST + hash % (i32::MAX.unsigned_abs() - FIRST)
 }
 
-/// A field that holds such numbers.
+/// A field of type `oid`.
 pub(crate) fn oid(name: &str) -> Field {
     let metadata = [(PG_TYPE_KEY.to_owned(), "oid".to_owned()), ("pg.oid_alias".to_owned(), "oid".to_owned())];
     Field::new(name, DataType::Int32, true).with_metadata(metadata.into())
@@ -86,7 +86,7 @@ pub(crate) fn int(value: i32) -> ScalarValue {
     ScalarValue::Int32(Some(value))
 }
 
-/// A column's type: its number, the bytes of a value or -1, and what else is said of it (precision and scale).
+/// A column's type OID, size in bytes (or -1) and type modifier (precision and scale).
 pub(crate) fn pg_type(field: &Field) -> (i32, i16, i32) {
     let (oid, length, modifier) = match field.metadata().get(PG_TYPE_KEY).map(String::as_str) {
         Some("jsonb") => (3802, -1, -1),

@@ -170,7 +170,7 @@ pub(super) fn pg_settings(names: &SessionNames) -> SystemTable {
     })
 }
 
-/// Nothing is told of other sessions.
+/// Other sessions are not reported.
 pub(super) fn pg_stat_activity() -> SystemTable {
     SystemTable::empty(vec![
         oid("datid"),

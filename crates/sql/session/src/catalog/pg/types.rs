@@ -6,7 +6,7 @@ use datafusion::scalar::ScalarValue;
 use super::oids::{PG_CATALOG, int, name, oid};
 use crate::catalog::system_table::{Row, SystemTable, boolean, integer, list, text, texts};
 
-/// Number, name, bytes of a value, category, number of the array, name as the standard has it.
+/// OID, name, size in bytes, category, array OID and SQL standard name.
 type Type = (i32, &'static str, i16, &'static str, i32, &'static str);
 
 const TYPES: [Type; 34] = [
@@ -46,7 +46,7 @@ const TYPES: [Type; 34] = [
     (2276, "any", 4, "P", 0, "\"any\""),
 ];
 
-/// What `format_type` says; of a numeric with its precision and scale.
+/// The result of `format_type`, including precision and scale for a numeric.
 pub(crate) fn type_name(oid: i32, modifier: i32) -> String {
     if oid == 0 {
         return "-".to_owned();
@@ -66,7 +66,7 @@ pub(crate) fn type_name(oid: i32, modifier: i32) -> String {
     }
 }
 
-/// The number of a type by any of its names.
+/// Looks up a type's OID by any of its names.
 pub(crate) fn type_oid(name: &str) -> Option<i32> {
     let name = name.trim().trim_start_matches("pg_catalog.").to_lowercase();
     let known = |name: &str| TYPES.iter().find(|known| known.1 == name || known.5 == name);
