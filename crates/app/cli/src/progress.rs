@@ -14,7 +14,7 @@ pub enum Unit {
 
 /// A bar that appears after a second.
 #[derive(Debug)]
-pub struct Progress {
+pub struct ProgressDisplay {
     bar: ProgressBar,
     starts_at: Instant,
     is_drawn: bool,
@@ -24,7 +24,7 @@ pub struct Progress {
 
 const QUIET: Duration = Duration::from_secs(1);
 
-impl Progress {
+impl ProgressDisplay {
     /// `total` is `None` if unknown.
     pub fn new(unit: Unit, total: Option<u64>) -> Self {
         let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::hidden());

@@ -18,7 +18,7 @@ impl Session {
     }
 
     /// Connects for long-running work: retries across a server restart, like Kafka's producer (`delivery.timeout.ms`).
-    pub async fn connect_patiently(&self) -> anyhow::Result<Cluster> {
+    pub async fn connect_with_retries(&self) -> anyhow::Result<Cluster> {
         let options = ClusterOptions { retry_timeout_ms: 30_000, ..ClusterOptions::default() };
         Ok(Cluster::connect(&self.bootstrap, options).await?)
     }

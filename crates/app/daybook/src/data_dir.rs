@@ -20,7 +20,7 @@ pub const SHARD: ShardId = ShardId(0);
 const NODE_FILE: &str = "node.toml";
 const LOCK_FILE: &str = "lock";
 /// How long a process may take to end.
-const ENDING: Duration = Duration::from_secs(4);
+const PROCESS_EXIT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A data directory, locked until this value is dropped.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl DataDir {
         fs::create_dir_all(path).map_err(fail("create directory", path))?;
         let node_file = path.join(NODE_FILE);
         let is_new = !node_file.try_exists().map_err(fail("inspect", &node_file))?;
-        if is_new && Self::holds_strange_files(path).map_err(fail("list", path))? {
+        if is_new && Self::has_unknown_files(path).map_err(fail("list", path))? {
             return Err(DataDirError::Foreign { path: path.to_owned() });
         }
         let lock = Self::lock(path)?;
@@ -130,10 +130,10 @@ impl DataDir {
         let mut lock =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&lock_file).map_err(io)?;
         // A process that was just killed holds the lock until its memory is released.
-        let until = Instant::now() + ENDING;
+        let until = Instant::now() + PROCESS_EXIT_TIMEOUT;
         let mut taken = lock.try_lock();
         while matches!(taken, Err(TryLockError::WouldBlock)) && Instant::now() < until {
-            thread::sleep(ENDING / 40);
+            thread::sleep(PROCESS_EXIT_TIMEOUT / 40);
             taken = lock.try_lock();
         }
         match taken {
@@ -150,7 +150,7 @@ impl DataDir {
         }
     }
 
-    fn holds_strange_files(path: &Path) -> io::Result<bool> {
+    fn has_unknown_files(path: &Path) -> io::Result<bool> {
         for entry in fs::read_dir(path)? {
             let name = entry?.file_name();
             // A fresh file system has `lost+found`; the other files remain from an interrupted first start.

@@ -21,7 +21,7 @@ use crate::options::Options;
 use crate::upgrade::upgrade_rules;
 
 /// Maximum events that one [`Daybook::read_all`] scans, whether or not they match the filter.
-const LOOK_MAX: usize = 20_000;
+const EVENTS_SCANNED_MAX: usize = 20_000;
 /// Events scanned between two checkpoints of a filtered subscription.
 const CHECKPOINT_INTERVAL: usize = 1000;
 
@@ -101,8 +101,8 @@ impl Daybook {
             Ok::<_, OpenError>((data, storage, state))
         });
         let (data, storage, state) =
-            opening.await.map_err(|error| OpenError::BrokenOff { cause: error.to_string() })??;
-        let handle = ShardHandle::read_only(SHARD, state.posted(), Arc::clone(&storage.files));
+            opening.await.map_err(|error| OpenError::OpenInterrupted { cause: error.to_string() })??;
+        let handle = ShardHandle::read_only(SHARD, state.derived(), Arc::clone(&storage.files));
         let shard = Shard::start(storage, state, Arc::new(RealClock), options.shard()).await?;
         let handle = handle.connected(shard.sender(), shard.status());
         if let Err(error) = upgrade_rules(&handle).await {
@@ -274,7 +274,7 @@ impl Daybook {
         filter: &Filter,
         max: usize,
     ) -> Result<Page, ReadError> {
-        self.store.read_all(from, direction, filter, max, LOOK_MAX).await
+        self.store.read_all(from, direction, filter, max, EVENTS_SCANNED_MAX).await
     }
 
     /// Follows a stream, a category or all events: existing events first, then new ones, without gaps or duplicates. A

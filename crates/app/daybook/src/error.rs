@@ -27,5 +27,5 @@ pub enum OpenError {
     #[error("cannot upgrade the apply rules: {0}")]
     UpgradeRules(#[source] ProposeError),
     #[error("opening was interrupted: {cause}; try again")]
-    BrokenOff { cause: String },
+    OpenInterrupted { cause: String },
 }

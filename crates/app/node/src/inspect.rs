@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use daybook::{DataDir, SHARD};
-use daybook_apply::{Posted, ShardState};
+use daybook_apply::{DerivedState, ShardState};
 use daybook_command::{Command, Entry};
 use daybook_kv::Store;
 use daybook_segment::PartitionStore;
@@ -63,9 +63,9 @@ pub fn verify(path: &Path, mut progress: impl FnMut(u64)) -> anyhow::Result<Veri
 
     let shard = data.path.join(Storage::shard_dir(SHARD));
     let (kv, files) =
-        Storage::open_posted(&disk, &data.path, &Storage::shard_dir(SHARD), daybook_kv::Options::default())
+        Storage::open_derived_state(&disk, &data.path, &Storage::shard_dir(SHARD), daybook_kv::Options::default())
             .with_context(|| format!("can't open {}", shard.display()))?;
-    verify_posted(&kv, &files, &mut verified, &mut progress)?;
+    verify_derived_state(&kv, &files, &mut verified, &mut progress)?;
     if let Some(first) = verified.first_lsn {
         ensure!(
             first <= verified.checkpoint.next(),
@@ -117,20 +117,20 @@ fn verify_wal(disk: &dyn Disk, verified: &mut Verified, progress: &mut impl FnMu
     Ok(())
 }
 
-fn verify_posted(
+fn verify_derived_state(
     kv: &Arc<Store>,
     files: &PartitionStore,
     verified: &mut Verified,
     progress: &mut impl FnMut(u64),
 ) -> anyhow::Result<()> {
     let state = ShardState::restore(kv).context("can't read the checkpoint's state")?;
-    let posted = state.posted();
-    verified.checkpoint = *posted.applied().borrow();
-    for topic in posted.catalog().topics() {
+    let derived = state.derived();
+    verified.checkpoint = *derived.applied().borrow();
+    for topic in derived.catalog().topics() {
         verified.topics += 1;
         for id in topic.partition_ids() {
             verified.partitions += 1;
-            let log = posted.log(id).context("a partition of a topic has no state")?;
+            let log = derived.log(id).context("a partition of a topic has no state")?;
             let (start, end, compaction) = log.look(|tail| (tail.start, tail.end, tail.compaction));
             let Some(partition) = files.get(id) else {
                 ensure!(
@@ -165,14 +165,14 @@ fn verify_posted(
             verified.index_entries += found.index_entries;
         }
     }
-    verify_streams(&posted, verified)
+    verify_streams(&derived, verified)
 }
 
 /// Checks the stream index: positions have no gaps, every location is within its partition, and every stream has one
 /// location per version.
-fn verify_streams(posted: &Posted, verified: &mut Verified) -> anyhow::Result<()> {
+fn verify_streams(derived: &DerivedState, verified: &mut Verified) -> anyhow::Result<()> {
     const BLOCK: usize = 1000;
-    let index = posted.streams();
+    let index = derived.streams();
     let mut next = Position(0);
     loop {
         let found = index.located(next, Order::Ascending, BLOCK)?;
@@ -183,7 +183,7 @@ fn verify_streams(posted: &Posted, verified: &mut Verified) -> anyhow::Result<()
             ensure!(located.position == next, "the stream index has no event at position {next}");
             next = next.next();
             let Some(id) = located.partition_id() else { continue };
-            let end = posted.log(id).context("the stream index refers to an unknown partition")?.look(|tail| tail.end);
+            let end = derived.log(id).context("the stream index refers to an unknown partition")?.look(|tail| tail.end);
             ensure!(
                 located.offset < end,
                 "position {}: partition {id} ends before offset {}",

@@ -1,8 +1,8 @@
 //! One node: starts the engine and its listeners, and stops them in order. Wiring only.
 
-mod event_door;
+mod event_routes;
 pub mod inspect;
 mod node;
-mod sql_door;
+mod sql_frontend;
 
 pub use node::{Node, serve};

@@ -23,8 +23,8 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::event_door;
-use crate::sql_door::SqlDoor;
+use crate::event_routes;
+use crate::sql_frontend::SqlFrontend;
 
 /// How often histogram samples are aggregated. Otherwise they accumulate until `/metrics` is requested.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
@@ -37,9 +37,9 @@ pub struct Node {
     /// The persistent subscriptions, for a program that embeds the node.
     pub subscriptions: ServiceHandle<Subscriptions>,
     services: Services,
-    sql_door: SqlDoor,
+    sql_frontend: SqlFrontend,
     engine: Daybook,
-    doors: Vec<JoinHandle<()>>,
+    listener_tasks: Vec<JoinHandle<()>>,
     stop: watch::Sender<bool>,
 }
 
@@ -73,21 +73,21 @@ impl Node {
         let subscriptions = services.add(SubscriptionService(store.clone()));
         let sources = Sources::new(store.clone()).context("can't start the sources")?;
         sources.declare(defined_sources(settings)?).await?;
-        let sql_door = SqlDoor::open(settings, shards.of_metadata().clone(), sources.clone(), &stopped).await?;
+        let sql_frontend = SqlFrontend::open(settings, shards.of_metadata().clone(), sources.clone(), &stopped).await?;
         let routes = daybook_admin_api::routes(operator)
-            .merge(event_door::routes(store, subscriptions.clone(), &stopped))
-            .merge(sql_door.routes(settings, &stopped));
+            .merge(event_routes::routes(store, subscriptions.clone(), &stopped))
+            .merge(sql_frontend.routes(settings, &stopped));
 
         services.add(sources);
         services.add(Cleaner { clock: Arc::new(RealClock), options: cleaner_options(settings) });
         let id_expiration_ms = settings.transaction.id_expiration_ms as i64;
         services.add(TransactionTimeout { clock: Arc::new(RealClock), id_expiration_ms });
-        let (kafka_addr, http_addr, sql_addr) = (kafka.local_addr(), http.local_addr(), sql_door.address());
+        let (kafka_addr, http_addr, sql_addr) = (kafka.local_addr(), http.local_addr(), sql_frontend.address());
         let until_stopped = |mut stopped: watch::Receiver<bool>| async move {
             // An error means that the node was dropped, which also stops its listeners.
             let _ = stopped.wait_for(|stopped| *stopped).await;
         };
-        let doors = vec![
+        let listener_tasks = vec![
             tokio::spawn(kafka.run(until_stopped(stopped.clone()))),
             tokio::spawn(http.run(routes, until_stopped(stopped.clone()))),
             tokio::spawn(keep_up_metrics(metrics, stopped)),
@@ -98,9 +98,9 @@ impl Node {
             sql: sql_addr,
             subscriptions,
             services,
-            sql_door,
+            sql_frontend,
             engine,
-            doors,
+            listener_tasks,
             stop,
         })
     }
@@ -108,12 +108,12 @@ impl Node {
     /// Closes the listeners, completes accepted requests and writes a final checkpoint.
     pub async fn stop(self) {
         self.stop.send_replace(true);
-        for door in self.doors {
+        for door in self.listener_tasks {
             if let Err(error) = door.await {
                 tracing::error!(%error, "a listener task failed");
             }
         }
-        self.sql_door.close().await;
+        self.sql_frontend.close().await;
         // Before the log closes, so that services can save their progress.
         self.services.stop().await;
         self.engine.close().await;
@@ -125,7 +125,7 @@ pub fn serve(settings: &Settings) -> anyhow::Result<()> {
     // Queries that come by HTTP are planned on these threads.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .thread_name("door")
+        .thread_name("protocol")
         .thread_stack_size(STACK_BYTES)
         .build()?;
     runtime.block_on(async {

@@ -71,7 +71,7 @@ impl Layers {
     }
 
     /// The effective settings.
-    pub fn settle(&self) -> Result<Settings, SettingsError> {
+    pub fn resolve_settings(&self) -> Result<Settings, SettingsError> {
         let mut entries: Vec<Entry> = KEYS.iter().map(default_entry).collect();
         let mut sources = BTreeMap::new();
         if let Some((path, text)) = &self.file {

@@ -15,7 +15,7 @@ fn with_environment(variables: &[(&str, &str)]) -> Result<Settings, SettingsErro
     let mut layers = Layers::default();
     let variables = variables.iter().map(|(name, value)| (OsString::from(name), OsString::from(value)));
     layers.take_environment(variables, &["DAYBOOK_BOOTSTRAP"])?;
-    layers.settle()
+    layers.resolve_settings()
 }
 
 fn message(result: Result<Settings, SettingsError>) -> String {
@@ -27,7 +27,7 @@ fn sources_are_taken_from_the_file_as_they_are() {
     let mut layers = Layers::default();
     let text = "[source.shop]\nconnection = 'host=db'\npartitions = 3\n[source.\"a.b\"]\ntables = 'x'";
     layers.set_file("daybook.toml".as_ref(), text.to_owned());
-    let sources = layers.settle().expect("every key is known").sources;
+    let sources = layers.resolve_settings().expect("every key is known").sources;
     let names: Vec<_> = sources.iter().map(|source| source.name.as_str()).collect();
     assert_eq!(names, ["a.b", "shop"]);
     let mut found: Vec<_> =
@@ -65,7 +65,7 @@ fn flags_win_over_environment_over_file_over_defaults() {
     let variables = [("DAYBOOK_KAFKA_LISTEN", "h:2"), ("DAYBOOK_KAFKA_DEFAULT_PARTITIONS", "4"), ("HOME", "/root")];
     layers.take_environment(variables.map(|(k, v)| (k.into(), v.into())), &[]).expect("text");
     layers.set_flag("kafka.listen", "h:3", "--kafka");
-    let settings = layers.settle().expect("all accepted");
+    let settings = layers.resolve_settings().expect("all accepted");
 
     let source = |key: &str| settings.entry(key).expect("known").source.to_string();
     assert_eq!(settings.kafka.listen.port, 3);
@@ -81,7 +81,8 @@ fn flags_win_over_environment_over_file_over_defaults() {
 
 #[test]
 fn values_are_shown_in_their_normal_form() {
-    let settings = with_file("kafka.request_bytes_max = 1_048_576\nshard.in_flight_bytes_max = \"2048 KiB\"").settle();
+    let settings =
+        with_file("kafka.request_bytes_max = 1_048_576\nshard.in_flight_bytes_max = \"2048 KiB\"").resolve_settings();
     let settings = settings.expect("accepted");
     assert_eq!(settings.entry("kafka.request_bytes_max").expect("known").value, "1MiB");
     assert_eq!(settings.shard.in_flight_bytes_max, ByteSize(2 << 20));
@@ -89,11 +90,11 @@ fn values_are_shown_in_their_normal_form() {
 
 #[test]
 fn an_unknown_key_names_the_nearest() {
-    let text = message(with_file("\n[kafka]\nlisen = \"h:1\"").settle());
+    let text = message(with_file("\n[kafka]\nlisen = \"h:1\"").resolve_settings());
     assert!(text.contains("\"kafka.lisen\" (daybook.toml:3)") && text.contains("\"kafka.listen\""), "{text}");
-    let text = message(with_file("[wal]\nsegment_byte = 1").settle());
+    let text = message(with_file("[wal]\nsegment_byte = 1").resolve_settings());
     assert!(text.contains("\"wal.segment_bytes\""), "{text}");
-    let text = message(with_file("[wall]\nsync = \"os\"").settle());
+    let text = message(with_file("[wall]\nsync = \"os\"").resolve_settings());
     assert!(text.contains("\"wal.sync\""), "{text}");
     let text = message(with_environment(&[("DAYBOOK_KAFKA_LISTN", "h:1")]));
     assert!(text.contains("DAYBOOK_KAFKA_LISTN;") && text.contains("DAYBOOK_KAFKA_LISTEN,"), "{text}");
@@ -109,7 +110,7 @@ fn variables_of_others_are_left_alone() {
 
 #[test]
 fn a_bad_value_names_key_value_source_and_what_is_accepted() {
-    let text = message(with_file("[wal]\nsync = \"never\"").settle());
+    let text = message(with_file("[wal]\nsync = \"never\"").resolve_settings());
     assert_eq!(text, "wal.sync = \"never\" (daybook.toml:2) is invalid; expected \"always\" or \"os\"");
     let text = message(with_environment(&[("DAYBOOK_KAFKA_DEFAULT_PARTITIONS", "0")]));
     assert!(text.contains("DAYBOOK_KAFKA_DEFAULT_PARTITIONS") && text.contains("from 1 to 10000"), "{text}");
@@ -129,7 +130,7 @@ fn a_bad_value_names_key_value_source_and_what_is_accepted() {
         "log.level = \"loud\"",
         "node.id = 4294967296",
     ] {
-        let error = with_file(document).settle().expect_err(document);
+        let error = with_file(document).resolve_settings().expect_err(document);
         assert!(
             matches!(error, SettingsError::BadValue { .. } | SettingsError::UnknownKey { .. }),
             "{document}: {error}"
@@ -139,7 +140,7 @@ fn a_bad_value_names_key_value_source_and_what_is_accepted() {
 
 #[test]
 fn a_broken_file_names_the_line() {
-    let text = message(with_file("data = \"x\"\nwal.sync =\n").settle());
+    let text = message(with_file("data = \"x\"\nwal.sync =\n").resolve_settings());
     assert!(text.starts_with("daybook.toml:2: not valid TOML"), "{text}");
     let mut layers = Layers::default();
     let text = layers.read_file(Path::new("/nonexistent/daybook.toml")).expect_err("no such file").to_string();
@@ -148,13 +149,14 @@ fn a_broken_file_names_the_line() {
 
 #[test]
 fn keys_that_contradict_each_other_are_refused() {
-    let text = message(with_file("kafka.listen = \"0.0.0.0:9092\"").settle());
+    let text = message(with_file("kafka.listen = \"0.0.0.0:9092\"").resolve_settings());
     assert!(text.contains("kafka.advertised"), "{text}");
-    let both = with_file("kafka.listen = \"[::]:9092\"\nkafka.advertised = \"log.example:9092\"").settle();
+    let both = with_file("kafka.listen = \"[::]:9092\"\nkafka.advertised = \"log.example:9092\"").resolve_settings();
     assert_eq!(both.expect("advertised").kafka.advertised.expect("set").host, "log.example");
-    let text = message(with_file("group.session_timeout_min_ms = 10\ngroup.session_timeout_max_ms = 9").settle());
+    let text =
+        message(with_file("group.session_timeout_min_ms = 10\ngroup.session_timeout_max_ms = 9").resolve_settings());
     assert!(text.contains("group.session_timeout_max_ms = 9"), "{text}");
-    let text = message(with_file("group.share_record_lock_duration_ms = 2000").settle());
+    let text = message(with_file("group.share_record_lock_duration_ms = 2000").resolve_settings());
     assert!(text.contains("group.share_record_lock_duration_min_ms = 15000"), "{text}");
 }
 

@@ -56,7 +56,7 @@ pub enum BatchFactsFault {
 }
 
 /// Maximum number of records to preallocate for.
-const COUNT_BELIEVED_MAX: usize = 1024;
+const PREALLOCATED_RECORDS_MAX: usize = 1024;
 
 /// The hash that represents an event id in the index. Never 0.
 pub fn event_hash(id: &[u8]) -> u64 {
@@ -74,7 +74,7 @@ impl Facts {
         let (base, body) = (records.header().base_offset, records.body().clone());
         // The count is untrusted input.
         let count = usize::try_from(records.header().record_count).unwrap_or_default();
-        let mut facts = Vec::with_capacity(count.min(COUNT_BELIEVED_MAX));
+        let mut facts = Vec::with_capacity(count.min(PREALLOCATED_RECORDS_MAX));
         while let Some(record) = records.next_borrowed() {
             let record = record?;
             let found = Self::of_parts(&record, |part| body.slice_ref(part));

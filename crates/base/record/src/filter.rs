@@ -13,7 +13,7 @@ use crate::{BatchError, BatchHeader, HEADER_BYTES, Record, TimestampType, compre
 
 /// A batch whose records were filtered.
 #[derive(Debug)]
-pub struct Sifted {
+pub struct FilteredBatch {
     header: BatchHeader,
     /// All records, decompressed.
     body: Bytes,
@@ -25,21 +25,25 @@ pub struct Sifted {
 }
 
 /// Calls `keep` for every record of `batch`, in order.
-pub fn sift<E: From<BatchError>>(batch: &Bytes, mut keep: impl FnMut(&Record) -> Result<bool, E>) -> Result<Sifted, E> {
+pub fn filter_batch<E: From<BatchError>>(
+    batch: &Bytes,
+    mut keep: impl FnMut(&Record) -> Result<bool, E>,
+) -> Result<FilteredBatch, E> {
     let mut records = records(batch)?;
     let (header, body) = (*records.header(), records.body().clone());
-    let mut sifted = Sifted { header, body, kept: Vec::new(), kept_records: 0, max_timestamp: TimestampMs::NONE };
+    let mut filtered =
+        FilteredBatch { header, body, kept: Vec::new(), kept_records: 0, max_timestamp: TimestampMs::NONE };
     loop {
         let from = records.consumed();
         let Some(record) = records.next().transpose()? else { break };
         if keep(&record)? {
-            sifted.take(from..records.consumed(), record.timestamp);
+            filtered.take(from..records.consumed(), record.timestamp);
         }
     }
-    Ok(sifted)
+    Ok(filtered)
 }
 
-impl Sifted {
+impl FilteredBatch {
     fn take(&mut self, range: Range<usize>, timestamp: TimestampMs) {
         match self.kept.last_mut() {
             Some(last) if last.end == range.start => last.end = range.end,
@@ -58,7 +62,7 @@ impl Sifted {
     }
 
     /// Size of the filtered batch, or 0 if no record is kept. An estimate if the batch is compressed.
-    pub fn bytes_about(&self) -> usize {
+    pub fn estimated_bytes(&self) -> usize {
         if self.kept_records == 0 {
             return 0;
         }

@@ -6,7 +6,7 @@
 //! - to assign offsets: [`stamp`], since the CRC covers neither base offset nor leader epoch;
 //! - to read files: [`verify`]; to read records: [`records`], [`offset_for_timestamp`], [`latest_record`];
 //! - to end transactions: [`Marker`];
-//! - to build batches: [`BatchBuilder`]; to remove records from them: [`sift`].
+//! - to build batches: [`BatchBuilder`]; to remove records from them: [`filter_batch`].
 //!
 //! Invalid input causes an error, never a panic, and allocations are bounded by [`RECORDS_BYTES_MAX`]. The format is
 //! described in Kafka's documentation, "Record Batch" under "Message Format".
@@ -29,7 +29,7 @@ pub use builder::BatchBuilder;
 pub use check::{Batches, CheckedRecords, CrcCheck, WITHOUT_KEY_MAX, batches, check, check_records, verify};
 pub use compression::Compression;
 pub use error::{BatchError, RecordFault};
-pub use filter::{Sifted, sift};
+pub use filter::{FilteredBatch, filter_batch};
 pub use header::{
     Attributes, BatchHeader, HEADER_BYTES, NO_SEQUENCE, STAMP_BYTES, TimestampType, sequence_plus, stamp,
 };

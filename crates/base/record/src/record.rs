@@ -31,7 +31,7 @@ pub fn records(batch: &Bytes) -> Result<Records, BatchError> {
     }
     let body = batch.slice(HEADER_BYTES..header.batch_bytes);
     let body = compression::decompress(header.compression(), &body, RECORDS_BYTES_MAX)?;
-    Ok(Records { header, body, place: Place { at: 0, index: 0, ended: false } })
+    Ok(Records { header, body, place: RecordCursor { at: 0, index: 0, ended: false } })
 }
 
 /// The records of a batch. A clone continues from the same position and shares the bytes.
@@ -39,12 +39,12 @@ pub fn records(batch: &Bytes) -> Result<Records, BatchError> {
 pub struct Records {
     header: BatchHeader,
     body: Bytes,
-    place: Place,
+    place: RecordCursor,
 }
 
 /// How far records were read.
 #[derive(Clone, Debug)]
-struct Place {
+struct RecordCursor {
     at: usize,
     index: i32,
     ended: bool,
@@ -79,7 +79,7 @@ impl Records {
     /// Skips the records before `offset` by their lengths, without reading or checking their contents.
     pub fn skip_to(&mut self, offset: Offset) -> Result<(), BatchError> {
         let delta = offset.0.saturating_sub(self.header.base_offset.0);
-        let Place { at, index, ended } = &mut self.place;
+        let RecordCursor { at, index, ended } = &mut self.place;
         if !*ended {
             let is_before = |offset_delta| i64::from(offset_delta) < delta;
             let skipped = record_reader::skip(&self.body, at, index, self.header.record_count, is_before);
@@ -103,7 +103,7 @@ impl Iterator for Records {
     }
 }
 
-impl Place {
+impl RecordCursor {
     /// The next record, with each part converted by `make`.
     fn next<'a, P>(
         &mut self,

@@ -19,12 +19,12 @@ fn main() {
 const ROLL: Roll = Roll { segment_bytes: 1 << 30, segment_ms: i64::MAX, index_interval_bytes: 4096 };
 const BATCH_BYTES: usize = 16 * 1024;
 
-struct Bed {
+struct Fixture {
     dir: TempDir,
     store: PartitionStore,
 }
 
-impl Bed {
+impl Fixture {
     fn new() -> Self {
         let dir = TempDir::new().expect("a directory for the bench");
         let store = open(dir.path());
@@ -53,8 +53,8 @@ fn batches(from: i64, count: i64) -> Vec<StampedBatch> {
     (from..from + count).map(batch).collect()
 }
 
-fn filled(bed: &Bed, megabytes: i64) -> (Arc<PartitionFiles>, FileEnds) {
-    let files = bed.store.get_or_create(partition(0));
+fn filled(fixture: &Fixture, megabytes: i64) -> (Arc<PartitionFiles>, FileEnds) {
+    let files = fixture.store.get_or_create(partition(0));
     for step in 0..megabytes {
         files.append(&batches(step * 64, 64), ROLL).expect("appends");
     }
@@ -67,8 +67,8 @@ fn filled(bed: &Bed, megabytes: i64) -> (Arc<PartitionFiles>, FileEnds) {
 /// Excludes the fsync, which depends on the disk.
 #[divan::bench(sample_count = 50)]
 fn append_16_mib(bencher: Bencher<'_, '_>) {
-    let bed = Bed::new();
-    let files = bed.store.get_or_create(partition(0));
+    let fixture = Fixture::new();
+    let files = fixture.store.get_or_create(partition(0));
     let mut next = 0;
     bencher
         .counter(BytesCount::new(1_024 * BATCH_BYTES))
@@ -85,11 +85,11 @@ fn append_16_mib(bencher: Bencher<'_, '_>) {
 /// A checkpoint of many partitions with little data each. The cost is two fsyncs per partition.
 #[divan::bench(args = [1, 16, 128], sample_count = 10)]
 fn append_and_sync_partitions(bencher: Bencher<'_, '_>, partitions: i32) {
-    let bed = Bed::new();
+    let fixture = Fixture::new();
     let mut next = 0;
     bencher.bench_local(|| {
         for index in 0..partitions {
-            let files = bed.store.get_or_create(partition(index));
+            let files = fixture.store.get_or_create(partition(index));
             files.append(&batches(next, 2), ROLL).expect("appends");
             files.sync().expect("syncs");
             files.publish();
@@ -100,8 +100,8 @@ fn append_and_sync_partitions(bencher: Bencher<'_, '_>, partitions: i32) {
 
 #[divan::bench]
 fn look_up_an_offset(bencher: Bencher<'_, '_>) {
-    let bed = Bed::new();
-    let (files, _) = filled(&bed, 256);
+    let fixture = Fixture::new();
+    let (files, _) = filled(&fixture, 256);
     let mut offset = 0;
     bencher.bench_local(|| {
         offset = (offset + 7_919) % (256 * 64);
@@ -112,11 +112,11 @@ fn look_up_an_offset(bencher: Bencher<'_, '_>) {
 /// The cost that checking adds to sendfile at the first fetch of a range.
 #[divan::bench]
 fn check_64_mib_of_unread_data(bencher: Bencher<'_, '_>) {
-    let bed = Bed::new();
-    let (_, ends) = filled(&bed, 64);
+    let fixture = Fixture::new();
+    let (_, ends) = filled(&fixture, 64);
     bencher
         .counter(BytesCount::new(64 * 64 * BATCH_BYTES))
-        .with_inputs(|| open(bed.dir.path()).restore(partition(0), &ends).expect("restores"))
+        .with_inputs(|| open(fixture.dir.path()).restore(partition(0), &ends).expect("restores"))
         .bench_local_values(|files| {
             let mut from = Offset(0);
             while let Some(slice) = files.read(from, 1 << 20).expect("reads") {

@@ -8,7 +8,7 @@ use daybook_record::{BatchHeader, HEADER_BYTES, STAMP_BYTES};
 use daybook_types::{Offset, TimestampMs};
 use daybook_world::{DiskError, DiskFile};
 
-use crate::file_names::{Kind, SegmentName};
+use crate::file_names::{FileKind, SegmentName};
 use crate::files::Segment;
 use crate::index::{ENTRY_BYTES, Entry};
 use crate::{PartitionFiles, ReadError, SegmentEnds};
@@ -49,7 +49,7 @@ pub struct Roll {
 
 /// Data appended since the last publication.
 #[derive(Debug, Default)]
-pub(crate) struct Pending {
+pub(crate) struct UnpublishedAppends {
     /// The last visible segment as it is now, if it was appended to, and those after it.
     pub segments: Vec<SegmentEnds>,
     /// Where the last indexed batch of the last segment begins.
@@ -59,7 +59,7 @@ pub(crate) struct Pending {
     /// Segments begun because the one before was old.
     aged_segments: usize,
     /// Files with bytes that aren't durable.
-    unsynced: Vec<(SegmentName, Kind)>,
+    unsynced: Vec<(SegmentName, FileKind)>,
     /// Approximate bytes of unsynced records.
     unsynced_bytes: u64,
     /// Whether the directory has names that aren't durable.
@@ -67,7 +67,7 @@ pub(crate) struct Pending {
 }
 
 /// The data that an append adds to one segment.
-struct Gain<'a> {
+struct SegmentAppend<'a> {
     batches: Vec<&'a StampedBatch>,
     entries: Vec<u8>,
     ends: SegmentEnds,
@@ -135,32 +135,34 @@ impl PartitionFiles {
 
     fn cut(&self, to: &SegmentEnds, from: &SegmentEnds) -> Result<(), DiskError> {
         if from.data_bytes > to.data_bytes {
-            self.file(to.name(), Kind::Data)?.set_len(to.data_bytes)?;
+            self.file(to.name(), FileKind::Data)?.set_len(to.data_bytes)?;
         }
         if from.index_bytes > to.index_bytes && to.index_bytes > 0 {
-            self.file(to.name(), Kind::Index)?.set_len(to.index_bytes)?;
+            self.file(to.name(), FileKind::Index)?.set_len(to.index_bytes)?;
         }
         Ok(())
     }
 
-    fn begin(&self) -> Result<Pending, DiskError> {
-        let Some(ends) = self.visible.read().last().map(|segment| segment.ends) else { return Ok(Pending::default()) };
+    fn begin(&self) -> Result<UnpublishedAppends, DiskError> {
+        let Some(ends) = self.visible.read().last().map(|segment| segment.ends) else {
+            return Ok(UnpublishedAppends::default());
+        };
         if self.is_closed(ends.name()) {
             // The next append starts a new segment.
-            return Ok(Pending::default());
+            return Ok(UnpublishedAppends::default());
         }
         let indexed_at = match ends.index_bytes {
             0 => 0,
             bytes => self.last_indexed(&ends, bytes)?,
         };
         let first_timestamp = self.time_of_first_batch(&ends)?;
-        Ok(Pending { segments: vec![ends], indexed_at, first_timestamp, ..Pending::default() })
+        Ok(UnpublishedAppends { segments: vec![ends], indexed_at, first_timestamp, ..UnpublishedAppends::default() })
     }
 
     /// Where the last indexed batch begins; the end of the data if that can't be read, which only makes the next entry come later.
     fn last_indexed(&self, ends: &SegmentEnds, index_bytes: u64) -> Result<u64, DiskError> {
         let mut entry = [0; ENTRY_BYTES];
-        let file = self.file(ends.name(), Kind::Index)?;
+        let file = self.file(ends.name(), FileKind::Index)?;
         file.read_at(&mut entry, index_bytes.saturating_sub(ENTRY_BYTES as u64))?;
         Ok(Entry::from_bytes(&entry).map_or(ends.data_bytes, |entry| entry.at.into()))
     }
@@ -177,11 +179,11 @@ impl PartitionFiles {
     /// `None` where it can't be read: then the segment counts as new.
     fn time_of_first_batch(&self, ends: &SegmentEnds) -> Result<Option<TimestampMs>, DiskError> {
         let mut bytes = [0; HEADER_BYTES];
-        let read = self.file(ends.name(), Kind::Data)?.read_at(&mut bytes, 0)?;
+        let read = self.file(ends.name(), FileKind::Data)?.read_at(&mut bytes, 0)?;
         Ok(BatchHeader::read(&bytes[..read]).ok().map(|header| header.max_timestamp))
     }
 
-    fn begin_segment(&self, pending: &mut Pending, base: Offset) -> Result<(), DiskError> {
+    fn begin_segment(&self, pending: &mut UnpublishedAppends, base: Offset) -> Result<(), DiskError> {
         if self.visible.read().is_empty() && pending.segments.is_empty() {
             self.shared.disk.create_dir_all(&self.dir())?;
         }
@@ -191,15 +193,15 @@ impl PartitionFiles {
         pending.indexed_at = 0;
         pending.first_timestamp = None;
         pending.names_unsynced = true;
-        self.create_file(ends.name(), Kind::Data)?;
+        self.create_file(ends.name(), FileKind::Data)?;
         Ok(())
     }
 
-    fn write(&self, pending: &mut Pending, gain: Gain<'_>) -> Result<(), DiskError> {
+    fn write(&self, pending: &mut UnpublishedAppends, gain: SegmentAppend<'_>) -> Result<(), DiskError> {
         let Some(ends) = pending.segments.last().copied() else { return Ok(()) };
         let name = ends.name();
-        pending.touch(name, Kind::Data);
-        let data = self.file(name, Kind::Data)?;
+        pending.touch(name, FileKind::Data);
+        let data = self.file(name, FileKind::Data)?;
         write_batches(&data, &gain.batches, ends.data_bytes)?;
         pending.unsynced_bytes += gain.ends.data_bytes - ends.data_bytes;
         if pending.unsynced_bytes >= BYTES_PER_SYNC {
@@ -207,12 +209,12 @@ impl PartitionFiles {
             pending.unsynced_bytes = 0;
         }
         if !gain.entries.is_empty() {
-            pending.touch(name, Kind::Index);
+            pending.touch(name, FileKind::Index);
             let index = if ends.index_bytes == 0 {
                 pending.names_unsynced = true;
-                self.create_file(name, Kind::Index)?
+                self.create_file(name, FileKind::Index)?
             } else {
-                self.file(name, Kind::Index)?
+                self.file(name, FileKind::Index)?
             };
             index.write_all_at(&[IoSlice::new(&gain.entries)], ends.index_bytes)?;
         }
@@ -223,7 +225,7 @@ impl PartitionFiles {
     }
 }
 
-impl Pending {
+impl UnpublishedAppends {
     /// Whether the last segment is too old for a batch to go there.
     fn is_aged(&self, header: &BatchHeader, roll: Roll) -> bool {
         let age = |first: TimestampMs| header.max_timestamp.0.saturating_sub(first.0);
@@ -231,7 +233,7 @@ impl Pending {
         self.aged_segments < AGED_SEGMENTS_MAX && known.is_some_and(|first| age(first) > roll.segment_ms)
     }
 
-    fn touch(&mut self, segment: SegmentName, kind: Kind) {
+    fn touch(&mut self, segment: SegmentName, kind: FileKind) {
         if !self.unsynced.contains(&(segment, kind)) {
             self.unsynced.push((segment, kind));
         }
@@ -239,10 +241,10 @@ impl Pending {
 }
 
 /// Takes from `left` the batches that fit in the last segment; an empty segment takes at least one.
-fn take<'a>(left: &mut &'a [StampedBatch], pending: &mut Pending, roll: Roll) -> Gain<'a> {
+fn take<'a>(left: &mut &'a [StampedBatch], pending: &mut UnpublishedAppends, roll: Roll) -> SegmentAppend<'a> {
     let mut ends = *pending.segments.last().expect("append has created a segment");
     let begin = ends.data_bytes;
-    let mut gain = Gain { batches: Vec::new(), entries: Vec::new(), ends };
+    let mut gain = SegmentAppend { batches: Vec::new(), entries: Vec::new(), ends };
     while let Some((batch, rest)) = left.split_first() {
         let header = &batch.header;
         let has_room = ends.data_bytes + header.batch_bytes as u64 <= bytes_max(roll);

@@ -6,7 +6,7 @@ use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId};
 
 /// Which of a segment's two files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Kind {
+pub(crate) enum FileKind {
     Data,
     Index,
 }
@@ -20,10 +20,10 @@ pub(crate) struct SegmentName {
 }
 
 /// `<base offset, 20 digits>.seg` or `.idx`; of a rewritten segment `<base offset>.<generation>.seg` or `.idx`.
-pub(crate) fn file(segment: SegmentName, kind: Kind) -> PathBuf {
+pub(crate) fn file(segment: SegmentName, kind: FileKind) -> PathBuf {
     let end = match kind {
-        Kind::Data => "seg",
-        Kind::Index => "idx",
+        FileKind::Data => "seg",
+        FileKind::Index => "idx",
     };
     let SegmentName { base, generation } = segment;
     match generation {

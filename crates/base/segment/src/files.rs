@@ -9,8 +9,8 @@ use daybook_types::{Offset, PartitionId};
 use daybook_world::{Disk, DiskError, DiskFile};
 use parking_lot::{Mutex, RwLock};
 
-use crate::append::Pending;
-use crate::file_names::{self, Kind, SegmentName};
+use crate::append::UnpublishedAppends;
+use crate::file_names::{self, FileKind, SegmentName};
 use crate::index::{Blocks, Heads};
 use crate::open_file_cache::{Handles, Key};
 use crate::rewrite::Rewrites;
@@ -37,7 +37,7 @@ pub struct PartitionFiles {
     /// Ascending.
     pub(crate) visible: RwLock<Vec<Segment>>,
     /// Appended but not yet visible. The appending thread holds the lock during the append.
-    pub(crate) pending: Mutex<Option<Box<Pending>>>,
+    pub(crate) pending: Mutex<Option<Box<UnpublishedAppends>>>,
     /// Lock order: `pending`, then this, then `visible`.
     pub(crate) rewrites: Mutex<Rewrites>,
     pub(crate) removed: AtomicBool,
@@ -47,12 +47,12 @@ pub struct PartitionFiles {
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     pub ends: SegmentEnds,
-    pub seen: Arc<Seen>,
+    pub seen: Arc<ReadCache>,
 }
 
 /// Information cached from earlier reads of a segment.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ReadCache {
     /// Byte ranges that have been verified.
     pub checked: Mutex<Ranges>,
     pub index_heads: Heads,
@@ -179,7 +179,7 @@ impl PartitionFiles {
     pub(crate) fn remove_segment(&self, ends: &SegmentEnds) -> Result<(), DiskError> {
         let name = ends.name();
         self.shared.handles.forget(|key| key.partition == self.id && key.segment == name);
-        for kind in [Kind::Data, Kind::Index] {
+        for kind in [FileKind::Data, FileKind::Index] {
             match self.shared.disk.remove(&self.path(name, kind)) {
                 // A small segment has no index, and a removal may be repeated after one that failed half way.
                 Err(error) if !error.is_missing() => return Err(error),
@@ -197,22 +197,22 @@ impl PartitionFiles {
         self.shared.root.join(self.id.to_string())
     }
 
-    pub(crate) fn path(&self, segment: SegmentName, kind: Kind) -> PathBuf {
+    pub(crate) fn path(&self, segment: SegmentName, kind: FileKind) -> PathBuf {
         self.dir().join(file_names::file(segment, kind))
     }
 
     /// An existing file.
-    pub(crate) fn file(&self, segment: SegmentName, kind: Kind) -> Result<Arc<dyn DiskFile>, DiskError> {
+    pub(crate) fn file(&self, segment: SegmentName, kind: FileKind) -> Result<Arc<dyn DiskFile>, DiskError> {
         self.shared.handles.get(self.key(segment, kind), || self.shared.disk.open(&self.path(segment, kind)))
     }
 
-    pub(crate) fn create_file(&self, segment: SegmentName, kind: Kind) -> Result<Arc<dyn DiskFile>, DiskError> {
+    pub(crate) fn create_file(&self, segment: SegmentName, kind: FileKind) -> Result<Arc<dyn DiskFile>, DiskError> {
         let file = self.shared.disk.create(&self.path(segment, kind))?;
         self.shared.handles.put(self.key(segment, kind), file.clone());
         Ok(file)
     }
 
-    pub(crate) fn key(&self, segment: SegmentName, kind: Kind) -> Key {
+    pub(crate) fn key(&self, segment: SegmentName, kind: FileKind) -> Key {
         Key { partition: self.id, segment, kind }
     }
 }

@@ -57,7 +57,7 @@ impl Entry {
 
 /// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum IndexSearchResult {
     Entry(Entry),
     /// The target is before the first entry.
     Before,
@@ -112,7 +112,7 @@ pub(crate) struct Index<'a> {
 
 impl Index<'_> {
     /// The last entry for which `below` holds. `below` must hold for a prefix of the entries.
-    pub(crate) fn last_where(&self, below: impl Fn(&Entry) -> bool) -> Result<Found, DiskError> {
+    pub(crate) fn last_where(&self, below: impl Fn(&Entry) -> bool) -> Result<IndexSearchResult, DiskError> {
         // Find the last block whose first entry satisfies `below`, or else the first block.
         let (mut low, mut high) = (1, (self.bytes / ENTRY_BYTES as u64).div_ceil(BLOCK_ENTRIES));
         while low < high {
@@ -120,10 +120,10 @@ impl Index<'_> {
             match self.heads.of_block(self.file, middle)? {
                 Some(head) if below(&head) => low = middle + 1,
                 Some(_) => high = middle,
-                None => return Ok(Found::Unreadable),
+                None => return Ok(IndexSearchResult::Unreadable),
             }
         }
-        let Some(block) = self.block(low - 1)? else { return Ok(Found::Unreadable) };
+        let Some(block) = self.block(low - 1)? else { return Ok(IndexSearchResult::Unreadable) };
         // Ignore newer entries that another read has cached.
         let entries = &block[..self.entries_of(low - 1)];
         // Only the entries looked at are checked: a checksum costs more than the comparison.
@@ -134,10 +134,10 @@ impl Index<'_> {
             match Entry::from_bytes(&entries[middle]) {
                 Some(entry) if below(&entry) => (low, found) = (middle + 1, Some(entry)),
                 Some(_) => high = middle,
-                None => return Ok(Found::Unreadable),
+                None => return Ok(IndexSearchResult::Unreadable),
             }
         }
-        Ok(found.map_or(Found::Before, Found::Entry))
+        Ok(found.map_or(IndexSearchResult::Before, IndexSearchResult::Entry))
     }
 
     fn entries_of(&self, block: u64) -> usize {

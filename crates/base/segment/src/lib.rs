@@ -35,6 +35,6 @@ pub use error::{Damage, ReadError, RestoreError};
 pub use files::PartitionFiles;
 pub use open_file_cache::FILES_OPEN_MAX;
 pub use read::FileSlice;
-pub use rewrite::{BatchDecision, RewriteError, Rewritten, Sieve};
+pub use rewrite::{BatchDecision, RewriteError, RewriteFilter, Rewritten};
 pub use store::PartitionStore;
 pub use verify::Verified;

@@ -7,7 +7,7 @@ use daybook_types::PartitionId;
 use daybook_world::{DiskError, DiskFile};
 use parking_lot::Mutex;
 
-use crate::file_names::{Kind, SegmentName};
+use crate::file_names::{FileKind, SegmentName};
 
 /// Maximum cached open files per shard. Files being sent to a socket are open in addition.
 pub const FILES_OPEN_MAX: usize = 512;
@@ -16,7 +16,7 @@ pub const FILES_OPEN_MAX: usize = 512;
 pub(crate) struct Key {
     pub partition: PartitionId,
     pub segment: SegmentName,
-    pub kind: Kind,
+    pub kind: FileKind,
 }
 
 /// The most recently used files.

@@ -13,9 +13,9 @@ use daybook_record::{BatchError, BatchHeader, CrcCheck, HEADER_BYTES, verify};
 use daybook_types::{Offset, TimestampMs};
 use daybook_world::{DiskError, DiskFile};
 
-use crate::file_names::{Kind, SegmentName};
-use crate::files::{Seen, Segment};
-use crate::index::{Entry, Found, Index};
+use crate::file_names::{FileKind, SegmentName};
+use crate::files::{ReadCache, Segment};
+use crate::index::{Entry, Index, IndexSearchResult};
 use crate::{Damage, PartitionFiles, ReadError, SegmentEnds};
 
 /// Read size when scanning headers: about one index interval plus a batch.
@@ -115,7 +115,7 @@ impl PartitionFiles {
                 visible.get(choose(&visible)).cloned()
             };
             let Some(Segment { ends, seen }) = chosen else { return Ok(None) };
-            match self.file(ends.name(), Kind::Data) {
+            match self.file(ends.name(), FileKind::Data) {
                 Ok(data) => return Ok(Some(View { files: self, ends, seen, data })),
                 // Trimmed, rewritten or removed between the choice and the opening: choose again.
                 Err(error) if error.is_missing() && !self.has(ends.name()) => {}
@@ -127,7 +127,7 @@ impl PartitionFiles {
     /// Opens a segment listed earlier; `None` if it was trimmed or rewritten since.
     pub(crate) fn open_segment(&self, segment: &Segment) -> Result<Option<View<'_>>, ReadError> {
         let Segment { ends, seen } = segment.clone();
-        match self.file(ends.name(), Kind::Data) {
+        match self.file(ends.name(), FileKind::Data) {
             Ok(data) => Ok(Some(View { files: self, ends, seen, data })),
             Err(_) if self.is_removed() => Err(ReadError::Removed),
             Err(error) if error.is_missing() && !self.has(ends.name()) => Ok(None),
@@ -144,18 +144,18 @@ impl PartitionFiles {
 pub(crate) struct View<'a> {
     files: &'a PartitionFiles,
     pub ends: SegmentEnds,
-    seen: Arc<Seen>,
+    seen: Arc<ReadCache>,
     data: Arc<dyn DiskFile>,
 }
 
 /// A batch in a segment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Placed {
+pub(crate) struct LocatedBatch {
     pub at: u64,
     pub header: BatchHeader,
 }
 
-impl Placed {
+impl LocatedBatch {
     pub(crate) fn end(&self) -> u64 {
         self.at + self.header.batch_bytes as u64
     }
@@ -189,7 +189,7 @@ impl View<'_> {
     }
 
     /// The batch that contains `from`, or the next one.
-    fn first_from(&self, scan: &mut Scan<'_>, from: Offset) -> Result<Placed, ReadError> {
+    fn first_from(&self, scan: &mut Scan<'_>, from: Offset) -> Result<LocatedBatch, ReadError> {
         while let Some(placed) = scan.next()? {
             if placed.header.next_offset() > from {
                 return Ok(placed);
@@ -201,7 +201,7 @@ impl View<'_> {
     }
 
     /// Bytes from `first` up to the batch that begins at `until` or after it.
-    fn bytes_below(&self, first: Placed, until: Offset) -> Result<usize, ReadError> {
+    fn bytes_below(&self, first: LocatedBatch, until: Offset) -> Result<usize, ReadError> {
         if until >= self.ends.next_offset {
             return Ok(usize::MAX);
         }
@@ -218,7 +218,7 @@ impl View<'_> {
     }
 
     /// Returns the end of the last complete batch within `bytes_max` of the start of `first`, and the next offset.
-    fn end_of_slice(&self, first: Placed, bytes_max: usize) -> Result<(u64, Offset), ReadError> {
+    fn end_of_slice(&self, first: LocatedBatch, bytes_max: usize) -> Result<(u64, Offset), ReadError> {
         let limit = first.at.saturating_add(bytes_max as u64).max(first.end());
         if limit >= self.ends.data_bytes {
             return Ok((self.ends.data_bytes, self.ends.next_offset));
@@ -291,7 +291,7 @@ impl View<'_> {
         Ok(latest)
     }
 
-    pub(crate) fn batch(&self, placed: Placed) -> Result<Bytes, ReadError> {
+    pub(crate) fn batch(&self, placed: LocatedBatch) -> Result<Bytes, ReadError> {
         // Verify the batch before trusting its length.
         self.check(placed.at..placed.end(), placed.header.next_offset())?;
         let mut bytes = vec![0; placed.header.batch_bytes];
@@ -303,9 +303,9 @@ impl View<'_> {
     fn scan_from(&self, below: impl Fn(&Entry) -> bool) -> Result<Scan<'_>, ReadError> {
         let start = self.scan(0, self.ends.base_offset);
         let entry = match self.search_index(below)? {
-            Found::Entry(entry) => entry,
-            Found::Before => return Ok(start),
-            Found::Unreadable => {
+            IndexSearchResult::Entry(entry) => entry,
+            IndexSearchResult::Before => return Ok(start),
+            IndexSearchResult::Unreadable => {
                 self.note_bad_index();
                 return Ok(start);
             }
@@ -319,27 +319,27 @@ impl View<'_> {
         Ok(start)
     }
 
-    fn search_index(&self, below: impl Fn(&Entry) -> bool) -> Result<Found, ReadError> {
+    fn search_index(&self, below: impl Fn(&Entry) -> bool) -> Result<IndexSearchResult, ReadError> {
         let bytes = self.ends.index_bytes;
         if bytes == 0 || self.seen.index_is_bad.load(Ordering::Relaxed) {
-            return Ok(Found::Before);
+            return Ok(IndexSearchResult::Before);
         }
-        match self.files.file(self.ends.name(), Kind::Index) {
+        match self.files.file(self.ends.name(), FileKind::Index) {
             Ok(file) => {
-                let key = self.files.key(self.ends.name(), Kind::Index);
+                let key = self.files.key(self.ends.name(), FileKind::Index);
                 let blocks = &self.files.shared.index_blocks;
                 Ok(Index { key, file: &*file, bytes, heads: &self.seen.index_heads, blocks }.last_where(below)?)
             }
             // Trimmed or rewritten since this read began; the data is still open.
-            Err(error) if error.is_missing() && !self.files.has(self.ends.name()) => Ok(Found::Before),
-            Err(error) if error.is_missing() => Ok(Found::Unreadable),
+            Err(error) if error.is_missing() && !self.files.has(self.ends.name()) => Ok(IndexSearchResult::Before),
+            Err(error) if error.is_missing() => Ok(IndexSearchResult::Unreadable),
             Err(error) => Err(error.into()),
         }
     }
 
     fn note_bad_index(&self) {
         if !self.seen.index_is_bad.swap(true, Ordering::Relaxed) && !self.files.is_removed() {
-            let file = self.files.path(self.ends.name(), Kind::Index);
+            let file = self.files.path(self.ends.name(), FileKind::Index);
             tracing::warn!(file = %file.display(), "segment index is damaged, scanning instead");
         }
     }
@@ -414,12 +414,12 @@ impl View<'_> {
     }
 
     /// Parses the batch that begins with `bytes`, which may be incomplete. The batch must end at or before `end`.
-    fn placed(&self, bytes: &[u8], at: u64, end: u64) -> Result<Placed, Damage> {
+    fn placed(&self, bytes: &[u8], at: u64, end: u64) -> Result<LocatedBatch, Damage> {
         let header = BatchHeader::read(bytes).map_err(Damage::Batch)?;
         if header.batch_bytes as u64 > end - at {
             return Err(Damage::Overlong { batch_bytes: header.batch_bytes });
         }
-        Ok(Placed { at, header })
+        Ok(LocatedBatch { at, header })
     }
 
     pub(crate) fn fill(&self, buffer: &mut [u8], at: u64, offset: Offset) -> Result<(), ReadError> {
@@ -430,15 +430,15 @@ impl View<'_> {
         Ok(())
     }
 
-    fn undecodable(&self, placed: Placed, fault: BatchError) -> ReadError {
+    fn undecodable(&self, placed: LocatedBatch, fault: BatchError) -> ReadError {
         self.damaged(placed.at, placed.header.base_offset, Damage::Batch(fault))
     }
 
     pub(crate) fn damaged(&self, at: u64, offset: Offset, damage: Damage) -> ReadError {
-        ReadError::Damaged { file: self.file(Kind::Data), at, offset, damage }
+        ReadError::Damaged { file: self.file(FileKind::Data), at, offset, damage }
     }
 
-    pub(crate) fn file(&self, kind: Kind) -> PathBuf {
+    pub(crate) fn file(&self, kind: FileKind) -> PathBuf {
         self.files.path(self.ends.name(), kind)
     }
 }
@@ -455,7 +455,7 @@ pub(crate) struct Scan<'a> {
 }
 
 impl Scan<'_> {
-    pub(crate) fn next(&mut self) -> Result<Option<Placed>, ReadError> {
+    pub(crate) fn next(&mut self) -> Result<Option<LocatedBatch>, ReadError> {
         let placed = self.peek()?;
         if let Some(placed) = placed {
             self.at = placed.end();
@@ -465,7 +465,7 @@ impl Scan<'_> {
         Ok(placed)
     }
 
-    fn peek(&mut self) -> Result<Option<Placed>, ReadError> {
+    fn peek(&mut self) -> Result<Option<LocatedBatch>, ReadError> {
         let (view, end) = (self.view, self.view.ends);
         if self.at >= end.data_bytes {
             if self.expected != end.next_offset {
@@ -490,7 +490,7 @@ impl Scan<'_> {
     }
 
     /// The whole batch, if it was read with the headers.
-    fn read_already(&self, placed: Placed) -> Option<&[u8]> {
+    fn read_already(&self, placed: LocatedBatch) -> Option<&[u8]> {
         let from = usize::try_from(placed.at.checked_sub(self.window_at)?).ok()?;
         self.window.get(from..)?.get(..placed.header.batch_bytes)
     }

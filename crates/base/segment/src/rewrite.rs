@@ -14,7 +14,7 @@ mod writer;
 use std::ops::Range;
 
 use bytes::Bytes;
-use daybook_record::{BatchError, BatchHeader, Record, sift, verify};
+use daybook_record::{BatchError, BatchHeader, Record, filter_batch, verify};
 use daybook_types::Offset;
 use daybook_world::DiskError;
 use thiserror::Error;
@@ -25,7 +25,7 @@ use self::writer::Writer;
 use crate::append::SEGMENT_BYTES_MAX;
 use crate::file_names::SegmentName;
 use crate::files::Segment;
-use crate::read::{Placed, View};
+use crate::read::{LocatedBatch, View};
 use crate::{Damage, PartitionFiles, ReadError, SegmentEnds};
 
 /// A segment that would shrink by less than this is not worth rewriting.
@@ -34,7 +34,7 @@ const SAVED_PERCENT_MIN: u64 = 5;
 const FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// Decides what a rewrite keeps, and how fast it goes.
-pub trait Sieve {
+pub trait RewriteFilter {
     type Error;
 
     /// Whether to keep a record. Called in up to two passes, each in offset order. The answer for a record may change
@@ -44,7 +44,7 @@ pub trait Sieve {
     /// Decides on a whole batch before its records are examined, under the same rules. By default, control batches are
     /// kept.
     fn batch(&mut self, batch: &BatchHeader) -> Result<BatchDecision, Self::Error> {
-        Ok(if batch.is_control() { BatchDecision::Stays } else { BatchDecision::Judged })
+        Ok(if batch.is_control() { BatchDecision::KeepBatch } else { BatchDecision::FilterRecords })
     }
 
     /// Whether to rewrite even if the segment would shrink only slightly.
@@ -60,10 +60,10 @@ pub trait Sieve {
 /// What to do with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchDecision {
-    Stays,
-    Goes,
+    KeepBatch,
+    RemoveBatch,
     /// Filter each record separately.
-    Judged,
+    FilterRecords,
 }
 
 /// The result of rewriting a segment, or of merging several.
@@ -88,29 +88,29 @@ pub enum RewriteError<E> {
     #[error("rewriting a segment needs {need} bytes, but the disk has {free} free; free disk space first")]
     NoRoom { need: u64, free: u64 },
     #[error("{0}")]
-    Sieve(E),
+    RewriteFilter(E),
 }
 
 impl PartitionFiles {
     /// Rewrites the segment that begins at `base` without the records that the filter rejects, if that saves enough
     /// space. `None` if the segment does not exist. The result takes effect once a checkpoint has adopted it. Reads the
     /// segment once to estimate the savings, and again to rewrite it.
-    pub fn rewrite<S: Sieve>(
+    pub fn rewrite<S: RewriteFilter>(
         &self,
         base: Offset,
         index_interval_bytes: u64,
-        sieve: &mut S,
+        record_filter: &mut S,
     ) -> Result<Option<Rewritten>, RewriteError<S::Error>> {
-        self.rewrite_run(base..base.next(), index_interval_bytes, sieve)
+        self.rewrite_run(base..base.next(), index_interval_bytes, record_filter)
     }
 
     /// Like [`Self::rewrite`], but merges all segments that begin in `bases`. Two or more segments are always
     /// rewritten. The caller must ensure that their total size fits in one segment.
-    pub fn rewrite_run<S: Sieve>(
+    pub fn rewrite_run<S: RewriteFilter>(
         &self,
         bases: Range<Offset>,
         index_interval_bytes: u64,
-        sieve: &mut S,
+        record_filter: &mut S,
     ) -> Result<Option<Rewritten>, RewriteError<S::Error>> {
         let (run, has_last) = self.run(&bases);
         let bytes_before = run.iter().map(|segment| segment.ends.data_bytes).sum();
@@ -118,9 +118,9 @@ impl PartitionFiles {
         let mut need = bytes_before;
         if let [segment] = run.as_slice() {
             let Some(view) = self.open_segment(segment)? else { return Ok(None) };
-            let thorough = sieve.is_thorough();
-            let mut expected = Survey::default();
-            each_batch(&view, has_last, sieve, |left| expected.add(&left, thorough))?;
+            let thorough = record_filter.is_thorough();
+            let mut expected = RewriteEstimate::default();
+            each_batch(&view, has_last, record_filter, |left| expected.add(&left, thorough))?;
             if !expected.is_worth(bytes_before, thorough) {
                 return Ok(Some(unchanged));
             }
@@ -134,7 +134,7 @@ impl PartitionFiles {
         assert!(bytes_before <= SEGMENT_BYTES_MAX, "a segment's index has 31 bits for a position");
         self.has_room(need)?;
         let Some((closed, has_last)) = self.close_run(&bases, &run)? else { return Ok(None) };
-        let result = self.write_anew(&closed, has_last, index_interval_bytes, sieve);
+        let result = self.write_replacement(&closed, has_last, index_interval_bytes, record_filter);
         self.rewrites.lock().running.clear();
         result
     }
@@ -207,16 +207,16 @@ impl PartitionFiles {
         rewrites.running.contains(&segment) || rewrites.closing == Some(segment) || rewrites.is_done(segment)
     }
 
-    fn write_anew<S: Sieve>(
+    fn write_replacement<S: RewriteFilter>(
         &self,
         old: &[Segment],
         has_last: bool,
         index_interval_bytes: u64,
-        sieve: &mut S,
+        record_filter: &mut S,
     ) -> Result<Option<Rewritten>, RewriteError<S::Error>> {
         let old_ends: Vec<SegmentEnds> = old.iter().map(|segment| segment.ends).collect();
         let mut writer = Writer::new(self, &old_ends, index_interval_bytes);
-        let written = self.write_all(&mut writer, old, has_last, sieve);
+        let written = self.write_all(&mut writer, old, has_last, record_filter);
         let records_removed = match written {
             Ok(Some(removed)) => removed,
             Ok(None) => {
@@ -233,7 +233,11 @@ impl PartitionFiles {
         let bytes_before = old_ends.iter().map(|ends| ends.data_bytes).sum();
         // The estimated savings may be wrong for compressed batches, so check the actual size.
         let is_worth = old.len() > 1
-            || if sieve.is_thorough() { records_removed > 0 || new.is_none() } else { pays(bytes_after, bytes_before) };
+            || if record_filter.is_thorough() {
+                records_removed > 0 || new.is_none()
+            } else {
+                saves_enough(bytes_after, bytes_before)
+            };
         if !is_worth {
             writer.remove();
             return Ok(Some(Rewritten { bytes_before, bytes_after: bytes_before, ..Rewritten::default() }));
@@ -246,17 +250,17 @@ impl PartitionFiles {
     }
 
     /// Returns the number of removed records; `None` if a segment was trimmed meanwhile.
-    fn write_all<S: Sieve>(
+    fn write_all<S: RewriteFilter>(
         &self,
         writer: &mut Writer<'_>,
         old: &[Segment],
         has_last: bool,
-        sieve: &mut S,
+        record_filter: &mut S,
     ) -> Result<Option<u64>, RewriteError<S::Error>> {
         let mut removed = 0;
         for (number, segment) in old.iter().enumerate() {
             let Some(view) = self.open_segment(segment)? else { return Ok(None) };
-            removed += writer.run(&view, has_last && number + 1 == old.len(), sieve)?;
+            removed += writer.run(&view, has_last && number + 1 == old.len(), record_filter)?;
         }
         writer.flush()?;
         writer.finish()?;
@@ -293,31 +297,31 @@ impl PartitionFiles {
     }
 }
 
-fn pays(after: u64, before: u64) -> bool {
+fn saves_enough(after: u64, before: u64) -> bool {
     after.saturating_mul(100) <= before.saturating_mul(100 - SAVED_PERCENT_MIN)
 }
 
 /// What is left of a batch.
-enum Left {
+enum BatchRemainder {
     All(BatchHeader, Bytes),
-    Some(daybook_record::Sifted),
+    Some(daybook_record::FilteredBatch),
     /// This many records were removed.
     Nothing(u64),
 }
 
 /// The estimated result of a rewrite.
 #[derive(Default)]
-struct Survey {
+struct RewriteEstimate {
     bytes: u64,
     has_removed: bool,
 }
 
-impl Survey {
-    fn add<E>(&mut self, left: &Left, until_removed: bool) -> Result<Step, RewriteError<E>> {
+impl RewriteEstimate {
+    fn add<E>(&mut self, left: &BatchRemainder, until_removed: bool) -> Result<Step, RewriteError<E>> {
         let (bytes, removed) = match left {
-            Left::All(header, _) => (header.batch_bytes, false),
-            Left::Some(sifted) => (sifted.bytes_about(), true),
-            Left::Nothing(_) => (0, true),
+            BatchRemainder::All(header, _) => (header.batch_bytes, false),
+            BatchRemainder::Some(filtered) => (filtered.estimated_bytes(), true),
+            BatchRemainder::Nothing(_) => (0, true),
         };
         self.bytes += bytes as u64;
         self.has_removed |= removed;
@@ -325,7 +329,7 @@ impl Survey {
     }
 
     fn is_worth(&self, before: u64, thorough: bool) -> bool {
-        if thorough { self.has_removed } else { pays(self.bytes, before) }
+        if thorough { self.has_removed } else { saves_enough(self.bytes, before) }
     }
 }
 
@@ -337,11 +341,11 @@ enum Step {
 }
 
 /// Passes each filtered batch to `each`, which returns the number of bytes it wrote.
-fn each_batch<S: Sieve>(
+fn each_batch<S: RewriteFilter>(
     view: &View<'_>,
     keeps_last: bool,
-    sieve: &mut S,
-    mut each: impl FnMut(Left) -> Result<Step, RewriteError<S::Error>>,
+    record_filter: &mut S,
+    mut each: impl FnMut(BatchRemainder) -> Result<Step, RewriteError<S::Error>>,
 ) -> Result<(), RewriteError<S::Error>> {
     let mut scan = view.scan(0, view.ends.base_offset);
     while let Some(placed) = scan.next()? {
@@ -350,29 +354,29 @@ fn each_batch<S: Sieve>(
         let header = verify(&bytes).map_err(|fault| damaged(view, placed, fault))?;
         let is_last = placed.end() == view.ends.data_bytes;
         let fate = if keeps_last && is_last {
-            BatchDecision::Stays
+            BatchDecision::KeepBatch
         } else {
-            sieve.batch(&header).map_err(RewriteError::Sieve)?
+            record_filter.batch(&header).map_err(RewriteError::RewriteFilter)?
         };
         let left = match fate {
-            BatchDecision::Stays => Left::All(header, bytes),
-            BatchDecision::Goes => Left::Nothing(u64::from(header.record_count.unsigned_abs())),
-            BatchDecision::Judged => {
-                let sifted =
-                    sift(&bytes, |record| sieve.keep(record).map_err(Stop::Sieve)).map_err(|stop| match stop {
-                        Stop::Batch(fault) => RewriteError::Read(damaged(view, placed, fault)),
-                        Stop::Sieve(error) => RewriteError::Sieve(error),
-                    })?;
-                match (sifted.removed_records(), sifted.kept_records()) {
-                    (0, _) => Left::All(header, bytes),
-                    (removed, 0) => Left::Nothing(u64::from(removed.unsigned_abs())),
-                    _ => Left::Some(sifted),
+            BatchDecision::KeepBatch => BatchRemainder::All(header, bytes),
+            BatchDecision::RemoveBatch => BatchRemainder::Nothing(u64::from(header.record_count.unsigned_abs())),
+            BatchDecision::FilterRecords => {
+                let filtered = filter_batch(&bytes, |record| record_filter.keep(record).map_err(Stop::RewriteFilter))
+                    .map_err(|stop| match stop {
+                    Stop::Batch(fault) => RewriteError::Read(damaged(view, placed, fault)),
+                    Stop::RewriteFilter(error) => RewriteError::RewriteFilter(error),
+                })?;
+                match (filtered.removed_records(), filtered.kept_records()) {
+                    (0, _) => BatchRemainder::All(header, bytes),
+                    (removed, 0) => BatchRemainder::Nothing(u64::from(removed.unsigned_abs())),
+                    _ => BatchRemainder::Some(filtered),
                 }
             }
         };
         let step = each(left)?;
         let Step::Wrote(written) = step else { return Ok(()) };
-        sieve.worked(header.batch_bytes as u64 + written).map_err(RewriteError::Sieve)?;
+        record_filter.worked(header.batch_bytes as u64 + written).map_err(RewriteError::RewriteFilter)?;
     }
     Ok(())
 }
@@ -380,7 +384,7 @@ fn each_batch<S: Sieve>(
 /// Why filtering a batch stopped early.
 enum Stop<E> {
     Batch(BatchError),
-    Sieve(E),
+    RewriteFilter(E),
 }
 
 impl<E> From<BatchError> for Stop<E> {
@@ -389,6 +393,6 @@ impl<E> From<BatchError> for Stop<E> {
     }
 }
 
-fn damaged(view: &View<'_>, placed: Placed, fault: BatchError) -> ReadError {
+fn damaged(view: &View<'_>, placed: LocatedBatch, fault: BatchError) -> ReadError {
     view.damaged(placed.at, placed.header.base_offset, Damage::Batch(fault))
 }

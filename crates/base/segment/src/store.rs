@@ -9,7 +9,7 @@ use daybook_types::PartitionId;
 use daybook_world::{Disk, DiskError};
 use parking_lot::{Mutex, RwLock};
 
-use crate::file_names::{self, Kind};
+use crate::file_names::{self, FileKind};
 use crate::files::Shared;
 use crate::index::Blocks;
 use crate::open_file_cache::Handles;
@@ -46,7 +46,7 @@ impl PartitionStore {
         let dir = files.dir();
         let mut present = self.shared.disk.list(&dir)?;
         for segment in &ends.segments {
-            for (kind, end) in [(Kind::Data, segment.data_bytes), (Kind::Index, segment.index_bytes)] {
+            for (kind, end) in [(FileKind::Data, segment.data_bytes), (FileKind::Index, segment.index_bytes)] {
                 let name = file_names::file(segment.name(), kind);
                 let found = present.iter().position(|present| Path::new(present) == name);
                 if end == 0 {
@@ -151,7 +151,7 @@ impl PartitionStore {
     /// The paths of a segment's files, for messages.
     pub fn paths(&self, id: PartitionId, segment: &SegmentEnds) -> [PathBuf; 2] {
         let dir = self.shared.root.join(id.to_string());
-        [Kind::Data, Kind::Index].map(|kind| dir.join(file_names::file(segment.name(), kind)))
+        [FileKind::Data, FileKind::Index].map(|kind| dir.join(file_names::file(segment.name(), kind)))
     }
 }
 

@@ -3,9 +3,9 @@
 use daybook_record::{BatchError, verify};
 use daybook_types::TimestampMs;
 
-use crate::file_names::Kind;
+use crate::file_names::FileKind;
 use crate::index::{ENTRY_BYTES, Entry};
-use crate::read::{Placed, View};
+use crate::read::{LocatedBatch, View};
 use crate::{Damage, PartitionFiles, ReadError};
 
 /// Summary of the data that was verified without finding damage.
@@ -50,7 +50,7 @@ impl PartitionFiles {
     }
 }
 
-fn verify_batch(view: &View<'_>, placed: Placed) -> Result<(), ReadError> {
+fn verify_batch(view: &View<'_>, placed: LocatedBatch) -> Result<(), ReadError> {
     let damaged = |fault: BatchError| view.damaged(placed.at, placed.header.base_offset, Damage::Batch(fault));
     let mut bytes = vec![0; placed.header.batch_bytes];
     view.fill(&mut bytes, placed.at, placed.header.base_offset)?;
@@ -70,7 +70,7 @@ impl IndexWalk {
         let end = view.ends.index_bytes;
         let mut bytes = vec![0; end as usize];
         if end > 0 {
-            let read = files.file(view.ends.name(), Kind::Index)?.read_at(&mut bytes, 0)?;
+            let read = files.file(view.ends.name(), FileKind::Index)?.read_at(&mut bytes, 0)?;
             if (read as u64) < end {
                 return Err(damaged(view, read, Damage::Short { end }));
             }
@@ -82,7 +82,7 @@ impl IndexWalk {
     }
 
     /// `latest` is the largest timestamp before the batch.
-    fn pass(&mut self, view: &View<'_>, placed: Placed, latest: TimestampMs) -> Result<(), ReadError> {
+    fn pass(&mut self, view: &View<'_>, placed: LocatedBatch, latest: TimestampMs) -> Result<(), ReadError> {
         let Some(entry) = self.bytes[self.next * ENTRY_BYTES..].first_chunk() else { return Ok(()) };
         let at = self.next * ENTRY_BYTES;
         let entry = Entry::from_bytes(entry).ok_or_else(|| damaged(view, at, Damage::EntryCrc))?;
@@ -111,5 +111,5 @@ impl IndexWalk {
 }
 
 fn damaged(view: &View<'_>, at: usize, damage: Damage) -> ReadError {
-    ReadError::Damaged { file: view.file(Kind::Index), at: at as u64, offset: view.ends.base_offset, damage }
+    ReadError::Damaged { file: view.file(FileKind::Index), at: at as u64, offset: view.ends.base_offset, damage }
 }

@@ -61,7 +61,7 @@ impl<M: ApplyTarget> Consensus<M> {
     /// Starts the group's only voter and waits until it leads and everything in the WAL is applied.
     ///
     /// `meta` is the consensus metadata of the last checkpoint, if any.
-    pub async fn start(node: NodeId, wal: Arc<Wal>, posted: M, meta: Option<Bytes>) -> Result<Self, StartError> {
+    pub async fn start(node: NodeId, wal: Arc<Wal>, derived: M, meta: Option<Bytes>) -> Result<Self, StartError> {
         let config = Config {
             cluster_name: "daybook".to_owned(),
             heartbeat_interval: 500,
@@ -78,7 +78,7 @@ impl<M: ApplyTarget> Consensus<M> {
         };
         let config = Arc::new(config.validate().map_err(|error| StartError::Engine { cause: error.to_string() })?);
         let log = LogStore::open(Arc::clone(&wal)).map_err(StartError::Storage)?;
-        let machine = Machine::new(posted, meta, log.clone()).map_err(StartError::Storage)?;
+        let machine = Machine::new(derived, meta, log.clone()).map_err(StartError::Storage)?;
         let next = machine.applied().map_or(Lsn(0), Lsn::next);
         let first = wal.purged().map_or(Lsn(0), |(_, purged)| purged.next());
         if first > next {

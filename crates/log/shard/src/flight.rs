@@ -13,13 +13,13 @@ const BYTES_MAX: usize = 16 * 1024 * 1024;
 pub(crate) const FULL_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Default)]
-pub(crate) struct Flight {
+pub(crate) struct InFlightEntries {
     entries: AtomicUsize,
     bytes: AtomicUsize,
-    landed: Notify,
+    entry_completed: Notify,
 }
 
-impl Flight {
+impl InFlightEntries {
     /// Whether an entry of `bytes` may be proposed now.
     pub fn has_room_for(&self, bytes: usize) -> bool {
         let entries = self.entries.load(Ordering::Acquire);
@@ -34,29 +34,29 @@ impl Flight {
     }
 
     /// Counts an entry as in flight until the returned guard is dropped.
-    pub fn take_off(self: &Arc<Self>, bytes: usize) -> Landing {
+    pub fn begin_entry(self: &Arc<Self>, bytes: usize) -> InFlightGuard {
         self.entries.fetch_add(1, Ordering::AcqRel);
         self.bytes.fetch_add(bytes, Ordering::AcqRel);
-        Landing { flight: Arc::clone(self), bytes }
+        InFlightGuard { flight: Arc::clone(self), bytes }
     }
 
     /// Waits until an entry completes. Returns immediately if one has completed since the last call.
-    pub async fn landed(&self) {
-        self.landed.notified().await;
+    pub async fn entry_completed(&self) {
+        self.entry_completed.notified().await;
     }
 }
 
 /// Dropped when the entry is answered or given up.
 #[derive(Debug)]
-pub(crate) struct Landing {
-    flight: Arc<Flight>,
+pub(crate) struct InFlightGuard {
+    flight: Arc<InFlightEntries>,
     bytes: usize,
 }
 
-impl Drop for Landing {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.flight.entries.fetch_sub(1, Ordering::AcqRel);
         self.flight.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
-        self.flight.landed.notify_one();
+        self.flight.entry_completed.notify_one();
     }
 }

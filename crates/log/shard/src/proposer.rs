@@ -14,11 +14,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::apply::Applier;
-use crate::flight::Flight;
+use crate::flight::InFlightEntries;
 use crate::shard::ShardOptions;
 
 /// How often WAL growth is checked when no entry completes.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Checkpoint delay after a rewrite. Until the checkpoint, the replaced files still use disk space.
 const REWRITTEN_INTERVAL: Duration = Duration::from_secs(1);
 /// During a checkpoint, the WAL may grow to this multiple of the checkpoint threshold; then writers wait.
@@ -48,7 +48,7 @@ pub(crate) struct Stop(pub watch::Receiver<bool>);
 
 /// Commands that wait to become an entry.
 #[derive(Default)]
-struct Gathering {
+struct NextEntry {
     /// The term in which this node leads. Without one, every proposal is refused.
     term: Option<Term>,
     commands: Vec<Command>,
@@ -82,29 +82,29 @@ impl<M: StateMachine> Proposer<M> {
     }
 
     async fn serve(&mut self) -> Result<(), Stopped> {
-        let flight = Arc::new(Flight::default());
-        let mut gathering = Gathering { term: self.publish_role(), ..Gathering::default() };
+        let flight = Arc::new(InFlightEntries::default());
+        let mut next_entry = NextEntry { term: self.publish_role(), ..NextEntry::default() };
         let mut time = TimestampMs(0);
         let mut checkpoint = CheckpointClock { running_to: None, last: Instant::now() };
         let mut look_at = Instant::now();
         // A proposal that did not fit the entry before it.
         let mut left_over: Option<Proposal> = None;
         loop {
-            gathering.fill(&mut left_over, &mut self.inbox);
-            let too_far = self.look_at_checkpoint(&mut checkpoint, &mut look_at).await?;
-            if !gathering.is_empty() && !too_far && flight.has_room_for(gathering.bytes) {
+            next_entry.fill(&mut left_over, &mut self.inbox);
+            let too_far = self.checkpoint_if_due(&mut checkpoint, &mut look_at).await?;
+            if !next_entry.is_empty() && !too_far && flight.has_room_for(next_entry.bytes) {
                 time = time.max(TimestampMs(self.clock.now_ms()));
-                self.propose(&mut gathering, time, &flight).await?;
+                self.propose(&mut next_entry, time, &flight).await?;
                 continue;
             }
-            let may_gather = left_over.is_none() && gathering.bytes < ENTRY_BYTES_MAX;
+            let may_gather = left_over.is_none() && next_entry.bytes < ENTRY_BYTES_MAX;
             tokio::select! {
                 biased;
-                () = self.stop.told() => break,
-                Some(change) = self.role_changes.recv() => self.change_role(change, &mut gathering, &flight).await?,
-                () = flight.landed() => {}
+                () = self.stop.requested() => break,
+                Some(change) = self.role_changes.recv() => self.change_role(change, &mut next_entry, &flight).await?,
+                () = flight.entry_completed() => {}
                 proposal = self.inbox.proposals.recv(), if may_gather => match proposal {
-                    Some(proposal) => gathering.add(proposal),
+                    Some(proposal) => next_entry.add(proposal),
                     None => break,
                 },
                 written = checkpointed(&self.consensus, checkpoint.running_to) => written?,
@@ -115,37 +115,42 @@ impl<M: StateMachine> Proposer<M> {
         // Requests that were already accepted are still processed.
         self.inbox.proposals.close();
         loop {
-            gathering.fill(&mut left_over, &mut self.inbox);
-            if gathering.is_empty() && flight.is_empty() {
+            next_entry.fill(&mut left_over, &mut self.inbox);
+            if next_entry.is_empty() && flight.is_empty() {
                 return Ok(());
             }
-            if !gathering.is_empty() {
-                self.propose(&mut gathering, time, &flight).await?;
+            if !next_entry.is_empty() {
+                self.propose(&mut next_entry, time, &flight).await?;
             } else {
                 tokio::select! {
-                    () = flight.landed() => {}
+                    () = flight.entry_completed() => {}
                     stopped = self.consensus.failed() => return Err(stopped),
                 }
             }
         }
     }
 
-    async fn change_role(&self, change: RoleChange, gathering: &mut Gathering, flight: &Flight) -> Result<(), Stopped> {
+    async fn change_role(
+        &self,
+        change: RoleChange,
+        next_entry: &mut NextEntry,
+        flight: &InFlightEntries,
+    ) -> Result<(), Stopped> {
         if change.leads {
             self.consensus.campaign().await?;
         } else {
             // Entries in flight are decided first, so that every caller learns whether its proposal was applied.
             while !flight.is_empty() {
                 tokio::select! {
-                    () = flight.landed() => {}
+                    () = flight.entry_completed() => {}
                     stopped = self.consensus.failed() => return Err(stopped),
                 }
             }
             self.consensus.step_down().await?;
         }
         let term = self.publish_role();
-        if term != gathering.term {
-            let stale = std::mem::replace(gathering, Gathering { term, ..Gathering::default() });
+        if term != next_entry.term {
+            let stale = std::mem::replace(next_entry, NextEntry { term, ..NextEntry::default() });
             stale.waiters.into_iter().for_each(|waiter| waiter.answer(Err(ProposeError::NotLeader)));
         }
         let _ = change.done.send(());
@@ -165,17 +170,22 @@ impl<M: StateMachine> Proposer<M> {
         term
     }
 
-    async fn propose(&self, gathering: &mut Gathering, time: TimestampMs, flight: &Arc<Flight>) -> Result<(), Stopped> {
-        let Gathering { term, commands, waiters, bytes } = std::mem::take(gathering);
-        gathering.term = term;
+    async fn propose(
+        &self,
+        next_entry: &mut NextEntry,
+        time: TimestampMs,
+        flight: &Arc<InFlightEntries>,
+    ) -> Result<(), Stopped> {
+        let NextEntry { term, commands, waiters, bytes } = std::mem::take(next_entry);
+        next_entry.term = term;
         let term = term.expect("only a leader gathers proposals");
         metrics::counter!("daybook_entries_total").increment(1);
         metrics::counter!("daybook_commands_total").increment(commands.len() as u64);
         metrics::counter!("daybook_entry_bytes_total").increment(bytes as u64);
-        let landing = flight.take_off(bytes);
+        let in_flight_guard = flight.begin_entry(bytes);
         let entry = Entry { time, commands };
         let done = move |result: Result<(Lsn, Vec<_>), daybook_consensus::ProposalFailure>| {
-            let _landing = landing;
+            let _in_flight_guard = in_flight_guard;
             match result {
                 Ok((lsn, outcomes)) => {
                     let mut outcomes = outcomes.into_iter();
@@ -193,7 +203,7 @@ impl<M: StateMachine> Proposer<M> {
     }
 
     /// Requests a checkpoint if one is due. Returns whether writers must wait for the running one.
-    async fn look_at_checkpoint(
+    async fn checkpoint_if_due(
         &self,
         checkpoint: &mut CheckpointClock,
         look_at: &mut Instant,
@@ -207,7 +217,7 @@ impl<M: StateMachine> Proposer<M> {
         }
         let wal_bytes = self.wal.bytes_after(status.checkpoint);
         if now >= *look_at {
-            *look_at = now + LOOK_INTERVAL;
+            *look_at = now + CHECK_INTERVAL;
             metrics::gauge!("daybook_wal_bytes_since_checkpoint").set(wal_bytes as f64);
             metrics::gauge!("daybook_applied_lsn").set(status.applied.0 as f64);
         }
@@ -244,7 +254,7 @@ impl<M: StateMachine> Proposer<M> {
     async fn refuse(&mut self, stopped: &Stopped) {
         loop {
             let proposal = tokio::select! {
-                () = self.stop.told() => return,
+                () = self.stop.requested() => return,
                 proposal = self.inbox.proposals.recv() => proposal,
             };
             let Some(proposal) = proposal else { return };
@@ -266,13 +276,13 @@ async fn checkpointed<M: StateMachine>(
 }
 
 impl Stop {
-    async fn told(&mut self) {
+    async fn requested(&mut self) {
         // An error means that the handle was dropped.
-        let _ = self.0.wait_for(|told| *told).await;
+        let _ = self.0.wait_for(|requested| *requested).await;
     }
 }
 
-impl Gathering {
+impl NextEntry {
     fn is_empty(&self) -> bool {
         self.commands.is_empty() && self.waiters.is_empty()
     }

@@ -59,14 +59,14 @@ impl Storage {
         dir: &Path,
         options: StorageOptions,
     ) -> Result<Self, OpenStorageError> {
-        let (kv, files) = Self::open_posted(disk, root, dir, options.kv)?;
+        let (kv, files) = Self::open_derived_state(disk, root, dir, options.kv)?;
         let (wal, _) = Wal::open(Arc::clone(disk), &Self::wal_dir(dir), options.wal)?;
         let raft_meta = kv.get(Space::Meta, key::RAFT)?;
         Ok(Self { kv, files, wal, raft_meta })
     }
 
     /// Opens only the derived state: the index store, and the partition files truncated to the last checkpoint.
-    pub fn open_posted(
+    pub fn open_derived_state(
         disk: &Arc<dyn Disk>,
         root: &Path,
         dir: &Path,

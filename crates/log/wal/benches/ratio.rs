@@ -55,8 +55,9 @@ fn main() {
                 let start = Instant::now();
                 let done = done.clone();
                 let record = RecordRef { term: Term(1), lsn: next, kind: 0, parts: &parts };
-                let tell = move |result| done.send(result).unwrap();
-                if alone { wal.append_alone(&[record], tell) } else { wal.append(&[record], tell) }.unwrap();
+                let notify_durable = move |result| done.send(result).unwrap();
+                if alone { wal.append_alone(&[record], notify_durable) } else { wal.append(&[record], notify_durable) }
+                    .unwrap();
                 result.recv().unwrap().unwrap();
                 times[1 + usize::from(alone)].push(start.elapsed());
                 next = next.next();

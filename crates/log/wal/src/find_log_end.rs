@@ -15,7 +15,7 @@ use daybook_world::DiskError;
 
 use crate::error::{Damage, DamageReason, OpenError};
 use crate::format::{
-    ALIGN, LogId, RECORD_HEADER_BYTES, RecordHeader, SEGMENT_HEADER_BYTES, Seed, SegmentHeader, Seq, What, u64_at,
+    ALIGN, LogId, RECORD_HEADER_BYTES, RecordHeader, RecordType, SEGMENT_HEADER_BYTES, Seed, SegmentHeader, Seq, u64_at,
 };
 use crate::segment_reader::{Reader, Source};
 
@@ -134,7 +134,7 @@ impl<'a> Walk<'a> {
                     self.current += 1;
                     self.at = SEGMENT_HEADER_BYTES;
                 }
-                _ => return self.judge(),
+                _ => return self.classify_end(),
             }
         }
     }
@@ -155,20 +155,20 @@ impl<'a> Walk<'a> {
     fn log_end_after(&self, header: &RecordHeader) -> Result<Option<LogId>, Damage> {
         let last_lsn = self.last.map(|(_, lsn)| lsn);
         let fits = match (header.what, header.log_id) {
-            (What::Entry, Some((_, lsn))) => last_lsn.is_none_or(|last| last.next() == lsn),
-            (What::Truncate, to) => to.is_none_or(|(_, lsn)| last_lsn.is_some_and(|last| lsn <= last)),
-            (What::Purge, log_id) => log_id.is_some(),
-            (What::Mark, log_id) => log_id.is_none(),
-            (What::Entry, None) => false,
+            (RecordType::Entry, Some((_, lsn))) => last_lsn.is_none_or(|last| last.next() == lsn),
+            (RecordType::Truncate, to) => to.is_none_or(|(_, lsn)| last_lsn.is_some_and(|last| lsn <= last)),
+            (RecordType::Purge, log_id) => log_id.is_some(),
+            (RecordType::Mark, log_id) => log_id.is_none(),
+            (RecordType::Entry, None) => false,
         };
         if !fits {
             let file = &self.segments[self.current].path;
             return Err(Damage::new(file, self.at, self.missing_lsn(), DamageReason::OutOfPlace));
         }
         Ok(match header.what {
-            What::Entry | What::Truncate => header.log_id,
-            What::Purge if last_lsn < header.log_id.map(|(_, lsn)| lsn) => header.log_id,
-            What::Purge | What::Mark => self.last,
+            RecordType::Entry | RecordType::Truncate => header.log_id,
+            RecordType::Purge if last_lsn < header.log_id.map(|(_, lsn)| lsn) => header.log_id,
+            RecordType::Purge | RecordType::Mark => self.last,
         })
     }
 
@@ -179,7 +179,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Determines whether the records end cleanly, with a torn tail, or because of damage.
-    fn judge(&mut self) -> Result<Step, OpenError> {
+    fn classify_end(&mut self) -> Result<Step, OpenError> {
         let here = &self.segments[self.current];
         let (at, lsn) = (self.at, self.missing_lsn());
         let damage = |reason| OpenError::from(Damage::new(&here.path, at, lsn, reason));
@@ -193,9 +193,9 @@ impl<'a> Walk<'a> {
             .filter(|header| header.seq == self.next_seq && header.prev == self.prev && header.synced < header.seq);
         let found = search(&mut self.reader, here, self.at, self.next_seq)?;
         match found.verdict {
-            Verdict::Lost { proof_byte } => return Err(lost(&here.path, proof_byte)),
-            Verdict::Undecidable => return Err(damage(DamageReason::Undecidable)),
-            Verdict::NothingLost => {}
+            SearchOutcome::Lost { proof_byte } => return Err(lost(&here.path, proof_byte)),
+            SearchOutcome::Undecidable => return Err(damage(DamageReason::Undecidable)),
+            SearchOutcome::NothingLost => {}
         }
         for later in &self.segments[self.current + 1..] {
             if later.header.synced >= self.next_seq {
@@ -205,9 +205,9 @@ impl<'a> Walk<'a> {
                 return Err(Damage::new(&later.path, 0, self.missing_lsn(), DamageReason::SegmentTwice).into());
             }
             match search(&mut later.reader(), later, SEGMENT_HEADER_BYTES, self.next_seq)?.verdict {
-                Verdict::Lost { proof_byte } => return Err(lost(&later.path, proof_byte)),
-                Verdict::Undecidable => return Err(damage(DamageReason::Undecidable)),
-                Verdict::NothingLost => {}
+                SearchOutcome::Lost { proof_byte } => return Err(lost(&later.path, proof_byte)),
+                SearchOutcome::Undecidable => return Err(damage(DamageReason::Undecidable)),
+                SearchOutcome::NothingLost => {}
             }
         }
 
@@ -223,13 +223,13 @@ impl<'a> Walk<'a> {
 
 #[derive(Debug)]
 struct Search {
-    verdict: Verdict,
+    verdict: SearchOutcome,
     /// Where the last whole record that was found ends.
     end: Option<u64>,
 }
 
 #[derive(Debug)]
-enum Verdict {
+enum SearchOutcome {
     NothingLost,
     Lost { proof_byte: u64 },
     Undecidable,
@@ -269,7 +269,7 @@ fn search(reader: &mut Reader<'_>, segment: &FoundSegment<'_>, from: u64, missin
         };
         if reader.is_whole(at, &header, &segment.seed)? {
             if header.synced >= missing {
-                return Ok(Search { verdict: Verdict::Lost { proof_byte: at }, end });
+                return Ok(Search { verdict: SearchOutcome::Lost { proof_byte: at }, end });
             }
             at += header.record_bytes();
             end = Some(at);
@@ -277,11 +277,11 @@ fn search(reader: &mut Reader<'_>, segment: &FoundSegment<'_>, from: u64, missin
             at += ALIGN;
             match bytes_to_check.checked_sub(header.record_bytes()) {
                 Some(left) => bytes_to_check = left,
-                None => return Ok(Search { verdict: Verdict::Undecidable, end }),
+                None => return Ok(Search { verdict: SearchOutcome::Undecidable, end }),
             }
         }
     }
-    Ok(Search { verdict: Verdict::NothingLost, end })
+    Ok(Search { verdict: SearchOutcome::NothingLost, end })
 }
 
 #[cfg(test)]

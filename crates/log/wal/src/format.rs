@@ -130,7 +130,7 @@ impl SegmentHeader {
 /// The type of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum What {
+pub(crate) enum RecordType {
     /// An entry of the log: its own term and LSN.
     Entry = 1,
     /// Truncates the log after the entry with this term and LSN.
@@ -150,7 +150,7 @@ pub(crate) struct RecordHeader {
     pub payload_bytes: u32,
     /// Checksum of the record before.
     pub prev: u32,
-    pub what: What,
+    pub what: RecordType,
     /// For an entry, the kind that the caller supplied.
     pub kind: u8,
     pub seq: Seq,
@@ -186,10 +186,10 @@ impl RecordHeader {
     /// Decodes the fields if they are valid. Does not verify the checksum.
     pub(crate) fn decode(bytes: &[u8; RECORD_HEADER_BYTES as usize]) -> Option<Self> {
         let what = match bytes[12] {
-            1 => What::Entry,
-            2 => What::Truncate,
-            3 => What::Purge,
-            4 => What::Mark,
+            1 => RecordType::Entry,
+            2 => RecordType::Truncate,
+            3 => RecordType::Purge,
+            4 => RecordType::Mark,
             _ => return None,
         };
         let payload_bytes = u32_at(bytes, 4);

@@ -8,7 +8,7 @@ use daybook_world::Disk;
 use crate::directory::{Listing, find_segments};
 use crate::error::OpenError;
 use crate::find_log_end::{Step, Walk};
-use crate::format::What;
+use crate::format::RecordType;
 use crate::hard_state;
 use crate::read_entries::Record;
 use crate::recovery::Cut;
@@ -75,12 +75,12 @@ impl Scan {
             }
         };
         let content = match (header.what, header.log_id) {
-            (What::Entry, Some((term, lsn))) => {
+            (RecordType::Entry, Some((term, lsn))) => {
                 Content::Entry(Record { term, lsn, kind: header.kind, payload: walk.reader().payload(at, &header)? })
             }
-            (What::Truncate, last) => Content::Truncated { last },
-            (What::Purge, Some(through)) => Content::Purged { through },
-            (What::Mark | What::Entry | What::Purge, _) => Content::Mark,
+            (RecordType::Truncate, last) => Content::Truncated { last },
+            (RecordType::Purge, Some(through)) => Content::Purged { through },
+            (RecordType::Mark | RecordType::Entry | RecordType::Purge, _) => Content::Mark,
         };
         Ok(Some(Scanned { file: walk.segments()[segment].path.clone(), byte: at, content }))
     }

@@ -139,7 +139,7 @@ impl Spares {
                 let keep = oldest.capacity == self.segment_bytes && state.ready.len() < self.spares_max;
                 let number = keep.then(|| state.number());
                 drop(state);
-                let taken_back = self.take_back(&oldest, number);
+                let taken_back = self.recycle(&oldest, number);
                 state = self.state.lock();
                 match taken_back {
                     Ok(spare) => {
@@ -189,10 +189,10 @@ impl Spares {
     }
 
     /// Creates a zero-filled file; `None` if stopped. The file is removed after a stop or failure.
-    fn make(&self, number: u64, bytes: u64, go_on: impl Fn() -> bool) -> Result<Option<Spare>, DiskError> {
+    fn make(&self, number: u64, bytes: u64, should_continue: impl Fn() -> bool) -> Result<Option<Spare>, DiskError> {
         let path = spare_path(&self.dir, number);
         let file = self.disk.create(&path)?;
-        match write_zeros(&*file, bytes, go_on) {
+        match write_zeros(&*file, bytes, should_continue) {
             Ok(true) => Ok(Some(Spare { path, file })),
             stopped => {
                 if let Err(error) = self.disk.remove(&path) {
@@ -203,7 +203,7 @@ impl Spares {
         }
     }
 
-    fn take_back(&self, segment: &SegmentFile, number: Option<u64>) -> Result<Option<Spare>, DiskError> {
+    fn recycle(&self, segment: &SegmentFile, number: Option<u64>) -> Result<Option<Spare>, DiskError> {
         let path = number.map(|number| spare_path(&self.dir, number));
         let gone = match &path {
             Some(path) => self.disk.rename(&segment.path, path),
@@ -235,12 +235,12 @@ impl State {
 }
 
 /// False if it was stopped.
-fn write_zeros(file: &dyn DiskFile, bytes: u64, go_on: impl Fn() -> bool) -> Result<bool, DiskError> {
+fn write_zeros(file: &dyn DiskFile, bytes: u64, should_continue: impl Fn() -> bool) -> Result<bool, DiskError> {
     let zeros = vec![0; PIECE_BYTES.min(usize::try_from(bytes).unwrap_or(usize::MAX))];
     let mut at = 0;
     let mut pieces = 0;
     while at < bytes {
-        if !go_on() {
+        if !should_continue() {
             return Ok(false);
         }
         let count = zeros.len().min(usize::try_from(bytes - at).unwrap_or(usize::MAX));

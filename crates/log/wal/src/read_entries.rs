@@ -8,7 +8,7 @@ use daybook_types::{Lsn, Term};
 use parking_lot::RwLock;
 
 use crate::error::{Damage, DamageReason, ReadError};
-use crate::format::{RECORD_HEADER_BYTES, RecordHeader, What};
+use crate::format::{RECORD_HEADER_BYTES, RecordHeader, RecordType};
 use crate::index::{Index, Run};
 use crate::segment_reader::whole_record;
 
@@ -78,7 +78,7 @@ fn read_run(run: &Run, bytes_max: usize, records: &mut Vec<Record>) -> Result<()
         let offset = (u64::from(*position) - start) as usize;
         let record = buffer.get(offset..).and_then(|bytes| whole_record(bytes, &run.segment.seed));
         let expected = record
-            .filter(|header| header.what == What::Entry && header.seq >= run.segment.first_seq)
+            .filter(|header| header.what == RecordType::Entry && header.seq >= run.segment.first_seq)
             .and_then(|header| header.log_id.filter(|(_, found)| *found == lsn).map(|(term, _)| (term, header)));
         let Some((term, header)) = expected else {
             let byte = u64::from(*position);

@@ -18,7 +18,7 @@ use daybook_world::{Disk, DiskError};
 use crate::directory::inspect;
 use crate::error::OpenError;
 use crate::find_log_end::{FoundSegment, Step, TornTail, Walk};
-use crate::format::{LogId, SEGMENT_HEADER_BYTES, Seq, What};
+use crate::format::{LogId, RecordType, SEGMENT_HEADER_BYTES, Seq};
 use crate::index::{Index, SegmentFile};
 use crate::segment_reader::Source;
 
@@ -64,7 +64,7 @@ pub(crate) struct Resumed {
 }
 
 /// The result of walking the whole log.
-struct Gathered {
+struct WalkSummary {
     index: Index,
     at: u64,
     marked: bool,
@@ -165,9 +165,9 @@ fn segment_file(segment: &FoundSegment<'static>) -> Option<Arc<SegmentFile>> {
     }))
 }
 
-fn gather(walk: &mut Walk<'static>, files: &[Arc<SegmentFile>]) -> Result<Gathered, OpenError> {
+fn gather(walk: &mut Walk<'static>, files: &[Arc<SegmentFile>]) -> Result<WalkSummary, OpenError> {
     let before = walk.segments().first().and_then(|segment| segment.header.before);
-    let mut gathered = Gathered {
+    let mut gathered = WalkSummary {
         index: Index::after(before),
         at: SEGMENT_HEADER_BYTES,
         marked: false,
@@ -192,13 +192,13 @@ fn gather(walk: &mut Walk<'static>, files: &[Arc<SegmentFile>]) -> Result<Gather
                 gathered.strides.pass(header.seq, segment, at, walk.synced());
                 let end = at + header.record_bytes();
                 match (header.what, header.log_id) {
-                    (What::Entry, Some(log_id)) => {
+                    (RecordType::Entry, Some(log_id)) => {
                         gathered.index.add_entry(log_id, at, end);
                         gathered.entries += 1;
                     }
                     (what, log_id) => apply_control(&mut gathered.index, what, log_id, end),
                 }
-                gathered.marked = header.what == What::Mark;
+                gathered.marked = header.what == RecordType::Mark;
                 gathered.bytes += header.record_bytes();
                 gathered.at = end;
             }
@@ -219,12 +219,12 @@ fn gather(walk: &mut Walk<'static>, files: &[Arc<SegmentFile>]) -> Result<Gather
     }
 }
 
-fn apply_control(index: &mut Index, what: What, log_id: Option<LogId>, end: u64) {
+fn apply_control(index: &mut Index, what: RecordType, log_id: Option<LogId>, end: u64) {
     index.add_control(end);
     match (what, log_id) {
-        (What::Truncate, last) => index.truncate(last),
-        (What::Purge, Some(purged)) => index.purge(purged),
-        (What::Purge | What::Mark | What::Entry, _) => {}
+        (RecordType::Truncate, last) => index.truncate(last),
+        (RecordType::Purge, Some(purged)) => index.purge(purged),
+        (RecordType::Purge | RecordType::Mark | RecordType::Entry, _) => {}
     }
 }
 
@@ -264,14 +264,14 @@ pub fn recover_bytes(bytes: &[u8]) -> Result<Recovered, OpenError> {
     loop {
         match walk.step()? {
             Step::Record { header, .. } => {
-                report.entries += u64::from(header.what == What::Entry);
+                report.entries += u64::from(header.what == RecordType::Entry);
                 report.bytes += header.record_bytes();
                 let end = walk.last().map(|(_, lsn)| lsn);
                 let purged = report.purged.map(|(_, lsn)| lsn);
                 let moves = match header.what {
-                    What::Purge => purged < header.log_id.map(|(_, lsn)| lsn),
-                    What::Truncate => end < purged,
-                    What::Entry | What::Mark => false,
+                    RecordType::Purge => purged < header.log_id.map(|(_, lsn)| lsn),
+                    RecordType::Truncate => end < purged,
+                    RecordType::Entry | RecordType::Mark => false,
                 };
                 if moves {
                     report.purged = header.log_id;

@@ -221,7 +221,7 @@ impl Syncer {
                 if !state.waiting.is_empty() {
                     std::mem::swap(&mut batch.waiting, &mut state.waiting);
                     drop(state);
-                    tell(&mut batch.waiting, &Err(failure.clone()));
+                    notify_durable(&mut batch.waiting, &Err(failure.clone()));
                     state = self.state.lock();
                     continue;
                 }
@@ -247,7 +247,7 @@ impl Syncer {
             }
             Err(error) => Err(self.fail(error)),
         };
-        tell(&mut batch.waiting, &result);
+        notify_durable(&mut batch.waiting, &result);
         // Clear the flag only now, so that callbacks of a later sync cannot run before those of this one.
         self.state.lock().syncing = false;
     }
@@ -303,7 +303,7 @@ impl Batch {
     }
 }
 
-fn tell(waiting: &mut Vec<OnDurable>, result: &Result<(), Failure>) {
+fn notify_durable(waiting: &mut Vec<OnDurable>, result: &Result<(), Failure>) {
     for on_durable in waiting.drain(..) {
         // The other callbacks must run even if one panics.
         if catch_unwind(AssertUnwindSafe(|| on_durable(result.clone()))).is_err() {

@@ -16,7 +16,7 @@ use parking_lot::RwLock;
 use crate::directory::segment_path;
 use crate::error::Failure;
 use crate::format::{
-    LogId, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordHeader, SEGMENT_HEADER_BYTES, SegmentHeader, Seq, What,
+    LogId, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordHeader, RecordType, SEGMENT_HEADER_BYTES, SegmentHeader, Seq,
     padding, record_bytes,
 };
 use crate::index::{Index, SegmentFile};
@@ -128,7 +128,7 @@ impl Writer {
     /// The log ends with `last` from now on.
     pub(crate) fn truncate(&mut self, last: Option<LogId>) -> Result<(), Failure> {
         let shared = self.shared.clone();
-        self.control(What::Truncate, last, || {
+        self.control(RecordType::Truncate, last, || {
             shared.index.write().truncate(last);
             shared.syncer.note_truncated(last.map(|(_, lsn)| lsn));
         })
@@ -137,7 +137,7 @@ impl Writer {
     /// Nothing at or below `purged` is kept from now on. Returns the segments that are free once this is durable.
     pub(crate) fn purge(&mut self, purged: LogId) -> Result<Vec<Arc<SegmentFile>>, Failure> {
         let shared = self.shared.clone();
-        self.control(What::Purge, Some(purged), || shared.index.write().purge(purged))?;
+        self.control(RecordType::Purge, Some(purged), || shared.index.write().purge(purged))?;
         Ok(self.shared.index.write().take_free())
     }
 
@@ -147,12 +147,12 @@ impl Writer {
         if self.marked || self.next_seq == Seq::FIRST || self.at + record_bytes(0) > self.active.capacity {
             return Ok(false);
         }
-        self.control(What::Mark, None, || {})?;
+        self.control(RecordType::Mark, None, || {})?;
         self.marked = true;
         Ok(true)
     }
 
-    fn control(&mut self, what: What, log_id: Option<LogId>, apply: impl FnOnce()) -> Result<(), Failure> {
+    fn control(&mut self, what: RecordType, log_id: Option<LogId>, apply: impl FnOnce()) -> Result<(), Failure> {
         if self.at + record_bytes(0) > self.active.capacity {
             self.next_segment(record_bytes(0))?;
         }
@@ -187,7 +187,7 @@ impl Writer {
         let mut at = start;
         for record in records {
             let log_id = (record.term, record.lsn);
-            let (bytes, header) = self.encode(What::Entry, record.kind, Some(log_id), record.parts);
+            let (bytes, header) = self.encode(RecordType::Entry, record.kind, Some(log_id), record.parts);
             let end = at + header.record_bytes();
             self.headers.push(bytes);
             self.places.push((log_id, at, end));
@@ -222,7 +222,7 @@ impl Writer {
     /// Encodes the next record's header and advances the checksum chain.
     fn encode(
         &mut self,
-        what: What,
+        what: RecordType,
         kind: u8,
         log_id: Option<LogId>,
         parts: &[Bytes],
@@ -256,7 +256,7 @@ impl Writer {
     fn next_segment(&mut self, least: u64) -> Result<(), Failure> {
         if self.at == SEGMENT_HEADER_BYTES {
             // Otherwise two segments would begin with the same number, and their order would be ambiguous.
-            self.control(What::Mark, None, || {})?;
+            self.control(RecordType::Mark, None, || {})?;
         }
         let bytes = self.shared.segment_bytes.max(SEGMENT_HEADER_BYTES + least);
         let made = begin_segment(&self.shared, bytes, self.next_seq, self.prev);

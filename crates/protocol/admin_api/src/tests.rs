@@ -42,7 +42,7 @@ fn get_of(path: &str) -> Request<Body> {
 }
 
 #[tokio::test]
-async fn readiness_tells_each_shards_contract_and_state() {
+async fn readiness_reports_sync_mode_and_state_of_each_shard() {
     let (status_code, _, text) = ask(router(&[status(true, None)]), get_of("/readyz")).await;
     assert_eq!(status_code, StatusCode::OK);
     assert_eq!(text, "ready\nshard 0: wal.sync=always, term 0, checkpoint lsn 0\n");
@@ -56,7 +56,7 @@ async fn readiness_tells_each_shards_contract_and_state() {
 }
 
 #[tokio::test]
-async fn where_nothing_is_served_each_protocol_is_told_in_its_own_way() {
+async fn unknown_paths_get_an_error_in_the_format_of_each_protocol() {
     let (status_code, headers, text) = ask(router(&[]), get_of("/nowhere")).await;
     assert_eq!(status_code, StatusCode::NOT_FOUND);
     assert_eq!(headers[header::CONTENT_TYPE], "application/problem+json");

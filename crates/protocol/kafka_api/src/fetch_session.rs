@@ -27,7 +27,7 @@ const PARTITIONS_MAX: usize = 512 * 1024;
 
 /// The fetch parameters for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct PartitionFetch {
     pub fetch_offset: i64,
     pub bytes_max: i32,
     /// -1: not checked.
@@ -40,7 +40,7 @@ pub(crate) struct Ask {
     pub session_id: i32,
     pub epoch: i32,
     pub by_id: bool,
-    pub wanted: Vec<(PartitionRef, Wanted)>,
+    pub wanted: Vec<(PartitionRef, PartitionFetch)>,
     pub forgotten: Vec<PartitionRef>,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Ask {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fetching {
     kind: Kind,
-    pub partitions: Vec<(PartitionRef, Wanted)>,
+    pub partitions: Vec<(PartitionRef, PartitionFetch)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub(crate) struct Found {
 pub(crate) struct Reply {
     pub session_id: i32,
     /// For each partition of the `Fetching`, whether the response includes it.
-    pub told: Vec<bool>,
+    pub reported: Vec<bool>,
 }
 
 /// All sessions of a node.
@@ -105,9 +105,9 @@ struct Session {
 
 #[derive(Debug)]
 struct Remembered {
-    wanted: Wanted,
+    wanted: PartitionFetch,
     /// The high watermark and log start offset last sent to the consumer; `None` if they must be sent again.
-    told: Option<(i64, i64)>,
+    reported: Option<(i64, i64)>,
 }
 
 impl FetchSessions {
@@ -185,10 +185,10 @@ impl Sessions {
     ) -> Result<Reply, ErrorCode> {
         let all = vec![true; fetching.partitions.len()];
         match fetching.kind {
-            Kind::Without => Ok(Reply { session_id: NO_SESSION, told: all }),
+            Kind::Without => Ok(Reply { session_id: NO_SESSION, reported: all }),
             Kind::Full { by_id } => {
                 let session_id = self.create(by_id, &fetching.partitions, found, now_ms, new_id);
-                Ok(Reply { session_id, told: all })
+                Ok(Reply { session_id, reported: all })
             }
             Kind::Incremental { session_id, epoch } => {
                 let session = self.by_id.get_mut(&session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
@@ -196,8 +196,9 @@ impl Sessions {
                 if session.epoch != epoch {
                     return Err(ErrorCode::InvalidFetchSessionEpoch);
                 }
-                let told = fetching.partitions.iter().zip(found).map(|((at, _), found)| session.tell(at, found));
-                Ok(Reply { session_id, told: told.collect() })
+                let reported =
+                    fetching.partitions.iter().zip(found).map(|((at, _), found)| session.should_report(at, found));
+                Ok(Reply { session_id, reported: reported.collect() })
             }
         }
     }
@@ -206,7 +207,7 @@ impl Sessions {
     fn create(
         &mut self,
         by_id: bool,
-        partitions: &[(PartitionRef, Wanted)],
+        partitions: &[(PartitionRef, PartitionFetch)],
         found: &[Found],
         now_ms: u64,
         mut new_id: impl FnMut() -> i32,
@@ -227,7 +228,7 @@ impl Sessions {
         let remembered = partitions
             .iter()
             .zip(found)
-            .map(|((at, wanted), found)| (at.clone(), Remembered { wanted: *wanted, told: found.to_remember() }))
+            .map(|((at, wanted), found)| (at.clone(), Remembered { wanted: *wanted, reported: found.to_remember() }))
             .collect::<IndexMap<_, _>>();
         self.partitions += remembered.len();
         let epoch = next_epoch(EPOCH_INITIAL);
@@ -262,12 +263,12 @@ impl Sessions {
 }
 
 impl Session {
-    fn update(&mut self, wanted: Vec<(PartitionRef, Wanted)>, forgotten: &[PartitionRef]) {
+    fn update(&mut self, wanted: Vec<(PartitionRef, PartitionFetch)>, forgotten: &[PartitionRef]) {
         for (at, wanted) in wanted {
             match self.partitions.get_mut(&at) {
                 Some(remembered) => remembered.wanted = wanted,
                 None => {
-                    self.partitions.insert(at, Remembered { wanted, told: None });
+                    self.partitions.insert(at, Remembered { wanted, reported: None });
                 }
             }
         }
@@ -276,7 +277,7 @@ impl Session {
         }
     }
 
-    fn in_turn(&self) -> Vec<(PartitionRef, Wanted)> {
+    fn in_turn(&self) -> Vec<(PartitionRef, PartitionFetch)> {
         let count = self.partitions.len();
         let first = if self.first < count { self.first } else { 0 };
         let of = |index: usize| {
@@ -287,15 +288,15 @@ impl Session {
     }
 
     /// Whether the response must include a partition. Records the values that are sent.
-    fn tell(&mut self, at: &PartitionRef, found: &Found) -> bool {
+    fn should_report(&mut self, at: &PartitionRef, found: &Found) -> bool {
         let Some((index, _, remembered)) = self.partitions.get_full_mut(at) else { return true };
         let now = found.to_remember();
-        let told = found.bytes > 0 || now.is_none() || remembered.told != now;
-        remembered.told = now;
+        let reported = found.bytes > 0 || now.is_none() || remembered.reported != now;
+        remembered.reported = now;
         if found.bytes > 0 {
             self.first = index + 1;
         }
-        told
+        reported
     }
 }
 

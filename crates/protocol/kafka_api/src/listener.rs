@@ -128,7 +128,7 @@ impl Kafka {
     fn log_end(&self, peer: SocketAddr, end: &End) {
         if end.is_fault_of_ours() {
             self.about_bad_peer(|suppressed| error!(%peer, cause = %end, suppressed, "closed a connection"));
-        } else if end.is_worth_a_line() {
+        } else if end.should_be_logged() {
             self.about_bad_peer(|suppressed| warn!(%peer, cause = %end, suppressed, "closed a connection"));
         } else {
             debug!(%peer, cause = %end, "closed a connection");

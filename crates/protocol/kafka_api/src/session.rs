@@ -191,7 +191,7 @@ impl Session {
         let answer = tokio::select! {
             biased;
             answer = handlers::answer(&self.broker, &caller, head, body) => answer?,
-            () = hung_up(&self.stream) => return Err(End::PeerClosed),
+            () = peer_closed(&self.stream) => return Err(End::PeerClosed),
         };
         trace!(peer = %self.peer, correlation_id = head.correlation_id, bytes = answer.bytes(), "answer");
         self.send(&answer.pieces).await?;
@@ -312,7 +312,7 @@ async fn stopped(stopping: &mut watch::Receiver<bool>) {
 }
 
 /// Resolves when the peer has closed the connection. A close after further unread requests is not detected.
-async fn hung_up(stream: &TcpStream) {
+async fn peer_closed(stream: &TcpStream) {
     loop {
         let peeked = stream.try_io(Interest::READABLE, || {
             let (read, _) = rustix::net::recv(stream, &mut [0u8; 1], RecvFlags::PEEK)?;

@@ -102,11 +102,11 @@ impl Cluster {
                 return Ok(topic);
             }
             // Wait only while the topic may still be created automatically.
-            if is_unknown && may_create && creation.again().await {
+            if is_unknown && may_create && creation.back_off().await {
                 continue;
             }
             let is_hopeless = is_unknown || (topic.code != KafkaCode::NONE && !topic.code.is_retriable());
-            if is_hopeless || !retry.again().await {
+            if is_hopeless || !retry.back_off().await {
                 return match topic.partitions.iter().find(|p| p.leader.is_none()) {
                     Some(p) => Err(ClientError::NoLeader { topic: name.to_owned(), partition: p.partition }),
                     None => Err(ClientError::Topic { topic: name.to_owned(), code: topic.code, message: None }),
@@ -139,7 +139,7 @@ impl Cluster {
                         epoch: daybook_types::ProducerEpoch(answer.producer_epoch),
                     });
                 }
-                Err(code) if code.is_retriable() && retry.again().await => {}
+                Err(code) if code.is_retriable() && retry.back_off().await => {}
                 Err(code) => return Err(ClientError::Request { api: "InitProducerId", code }),
             }
         }
@@ -160,7 +160,7 @@ impl Cluster {
                 Ok(offset) => return Ok(offset),
                 Err(error) => error,
             };
-            if !error.may_pass() || !retry.again().await {
+            if !error.may_pass() || !retry.back_off().await {
                 return Err(error);
             }
             self.forget_topic(topic);
@@ -177,7 +177,7 @@ impl Cluster {
         let mut retry = Retry::new(self.options.retry_timeout_ms);
         loop {
             match self.fetch_once(limits, positions).await {
-                Err(error) if error.may_pass() && retry.again().await => {
+                Err(error) if error.may_pass() && retry.back_off().await => {
                     positions.keys().for_each(|partition| self.forget_topic(&partition.topic));
                 }
                 result => return result,
@@ -401,7 +401,7 @@ impl Cluster {
                     self.coordinators.insert(group.to_owned(), found);
                     return Ok(found);
                 }
-                (Err(code), _) if code.is_retriable() && retry.again().await => {}
+                (Err(code), _) if code.is_retriable() && retry.back_off().await => {}
                 (Err(code), _) => return Err(ClientError::Group { group: group.to_owned(), code, message: None }),
                 (Ok(()), None) => {
                     return Err(ClientError::Incomplete { api: "FindCoordinator", what: format!("node of {group}") });

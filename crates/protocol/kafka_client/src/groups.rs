@@ -56,7 +56,7 @@ impl Cluster {
                 let answer = self.call_node(node, &ListGroupsRequest::default()).await?;
                 match KafkaCode::check(answer.error_code) {
                     Ok(()) => break answer,
-                    Err(code) if code.is_retriable() && retry.again().await => {}
+                    Err(code) if code.is_retriable() && retry.back_off().await => {}
                     Err(code) => return Err(ClientError::Request { api: "ListGroups", code }),
                 }
             };
@@ -90,7 +90,7 @@ impl Cluster {
                 Err(error) => error,
                 Ok(description) => return Ok(description),
             };
-            if !error.code().is_some_and(KafkaCode::is_retriable) || !retry.again().await {
+            if !error.code().is_some_and(KafkaCode::is_retriable) || !retry.back_off().await {
                 return Err(error);
             }
             self.forget_coordinator(group);
@@ -161,7 +161,7 @@ impl Cluster {
             let coordinator = self.coordinator(group).await?;
             let answer = self.call_node(coordinator, &request).await?;
             let code = answer.results.first().map_or(0, |row| row.error_code);
-            if KafkaCode(code).is_retriable() && retry.again().await {
+            if KafkaCode(code).is_retriable() && retry.back_off().await {
                 self.forget_coordinator(group);
                 continue;
             }

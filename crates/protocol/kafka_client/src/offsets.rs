@@ -87,7 +87,7 @@ impl Cluster {
                 }
             }
             let Some((TopicPartition { topic, partition }, code)) = last else { return Ok(found) };
-            if !code.is_retriable() || !retry.again().await {
+            if !code.is_retriable() || !retry.back_off().await {
                 return Err(ClientError::Partition { topic, partition, code, message: None });
             }
             self.forget_topic(&topic);
@@ -178,7 +178,7 @@ impl Cluster {
             }
             match KafkaCode::check(code) {
                 Ok(()) => return Ok(committed),
-                Err(code) if code.is_retriable() && retry.again().await => self.forget_coordinator(group),
+                Err(code) if code.is_retriable() && retry.back_off().await => self.forget_coordinator(group),
                 Err(code) => return Err(ClientError::Group { group: group.to_owned(), code, message: None }),
             }
         }
@@ -214,7 +214,7 @@ impl Cluster {
             let mut rows = answer.topics.iter().flat_map(|topic| &topic.partitions);
             match KafkaCode::check(rows.find(|row| row.error_code != 0).map_or(0, |row| row.error_code)) {
                 Ok(()) => return Ok(()),
-                Err(code) if code.is_retriable() && retry.again().await => self.forget_coordinator(group),
+                Err(code) if code.is_retriable() && retry.back_off().await => self.forget_coordinator(group),
                 Err(code) => return Err(ClientError::Group { group: group.to_owned(), code, message: None }),
             }
         }

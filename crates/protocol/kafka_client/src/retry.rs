@@ -20,7 +20,7 @@ impl Retry {
     }
 
     /// Waits before another attempt; false when the time is up.
-    pub async fn again(&mut self) -> bool {
+    pub async fn back_off(&mut self) -> bool {
         if Instant::now() + self.pause > self.deadline {
             return false;
         }

@@ -31,7 +31,7 @@ pub(crate) fn until(tail: &Tail, isolation: Isolation) -> Offset {
 impl ShardHandle {
     /// Transactions that were aborted and have records or a marker in `offsets`, by the order of their markers.
     pub fn aborted(&self, id: PartitionId, offsets: Range<Offset>) -> Vec<AbortedTransaction> {
-        self.posted.log(id).map(|log| log.aborted(offsets)).unwrap_or_default()
+        self.derived.log(id).map(|log| log.aborted(offsets)).unwrap_or_default()
     }
 
     /// Whether the transaction in which `producer` wrote `offset` is committed at the cut `at`. False for an unknown partition.

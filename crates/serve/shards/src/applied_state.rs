@@ -32,48 +32,48 @@ pub struct PartitionEnds {
 impl ShardHandle {
     /// The topics as they are now.
     pub fn catalog(&self) -> Arc<Catalog> {
-        self.posted.catalog()
+        self.derived.catalog()
     }
 
     pub fn leader_epoch(&self) -> LeaderEpoch {
-        self.posted.leader_epoch()
+        self.derived.leader_epoch()
     }
 
     /// The version of the apply rules that is in force.
     pub fn rules(&self) -> RulesVersion {
-        self.posted.rules()
+        self.derived.rules()
     }
 
     /// The last entry that reads see.
     pub fn applied(&self) -> Lsn {
-        *self.posted.applied().borrow()
+        *self.derived.applied().borrow()
     }
 
     /// Waits until reads see `lsn`.
     pub async fn wait_applied(&self, lsn: Lsn) {
         // An error means that nothing more will be applied. Callers have their own timeouts.
-        if self.posted.applied().wait_for(|applied| *applied >= lsn).await.is_err() {
+        if self.derived.applied().wait_for(|applied| *applied >= lsn).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
     /// The current SQL definitions.
     pub fn definitions(&self) -> Arc<Definitions> {
-        Arc::clone(&self.posted.definitions().borrow())
+        Arc::clone(&self.derived.definitions().borrow())
     }
 
     /// Watches the SQL definitions.
     pub fn watch_definitions(&self) -> watch::Receiver<Arc<Definitions>> {
-        self.posted.definitions()
+        self.derived.definitions()
     }
 
     /// Watches the LSN of the last entry visible to reads.
     pub fn watch_applied(&self) -> watch::Receiver<Lsn> {
-        self.posted.applied()
+        self.derived.applied()
     }
 
     pub fn partition(&self, id: PartitionId) -> Option<PartitionEnds> {
-        let log = self.posted.log(id)?;
+        let log = self.derived.log(id)?;
         Some(log.look(|tail| PartitionEnds {
             start_offset: tail.start,
             end_offset: tail.end,
@@ -83,12 +83,12 @@ impl ShardHandle {
 
     /// The partition's shared state, for services that maintain its files.
     pub fn log(&self, id: PartitionId) -> Option<Arc<PartitionLog>> {
-        self.posted.log(id)
+        self.derived.log(id)
     }
 
     /// Approximate size of the partition in bytes, in files and in memory.
     pub fn partition_bytes(&self, id: PartitionId) -> Option<u64> {
-        let log = self.posted.log(id)?;
+        let log = self.derived.log(id)?;
         let files = self.files.get(id);
         let (in_files, next) = files.map_or((0, None), |files| (files.bytes(), files.next_offset()));
         let in_memory = log.look(|tail| {
@@ -101,56 +101,56 @@ impl ShardHandle {
 
     /// Create the watch before reading and await it afterwards, so that no change is missed.
     pub fn watch(&self, partitions: &[PartitionId]) -> Watch {
-        Watch::new(partitions.iter().filter_map(|id| self.posted.log(*id)))
+        Watch::new(partitions.iter().filter_map(|id| self.derived.log(*id)))
     }
 
     pub fn group_offsets(&self, group: &GroupId) -> Option<GroupOffsets> {
-        self.posted.group_offsets(group)
+        self.derived.group_offsets(group)
     }
 
     /// Partitions for which open transactions wait to commit an offset of the group.
     pub fn unstable_offsets(&self, group: &GroupId) -> BTreeSet<PartitionId> {
-        self.posted.unstable_offsets(group)
+        self.derived.unstable_offsets(group)
     }
 
     /// Calls `look` with the transactional ids. Writes are blocked meanwhile, so keep it short.
-    pub fn look_at_transactions<T>(&self, look: impl FnOnce(&Transactions) -> T) -> T {
-        self.posted.look_at_transactions(look)
+    pub fn inspect_transactions<T>(&self, look: impl FnOnce(&Transactions) -> T) -> T {
+        self.derived.inspect_transactions(look)
     }
 
     /// The partition's known producers, with their latest batches.
     pub fn producers(&self, id: PartitionId) -> Option<Vec<(ProducerId, ProducerWindow)>> {
-        Some(self.posted.log(id)?.producers())
+        Some(self.derived.log(id)?.producers())
     }
 
     /// Every group that has committed something, with its protocol type.
     pub fn groups(&self) -> Vec<(GroupId, String)> {
-        self.posted.groups()
+        self.derived.groups()
     }
 
     /// The stored state of a share group for one partition.
     pub fn share_partition(&self, group: &GroupId, partition: PartitionId) -> Option<SharePartitionState> {
-        self.posted.share_partition(group, partition)
+        self.derived.share_partition(group, partition)
     }
 
     /// The stored state of a share group, by partition.
     pub fn share_group(&self, group: &GroupId) -> Option<SharePartitions> {
-        self.posted.share_group(group)
+        self.derived.share_group(group)
     }
 
     /// Every share group with stored state.
     pub fn share_groups(&self) -> Vec<GroupId> {
-        self.posted.share_groups()
+        self.derived.share_groups()
     }
 
     /// The configs that were set for a group, of any kind.
     pub fn group_configs(&self, group: &GroupId) -> ConfigsOfGroup {
-        self.posted.group_configs(group)
+        self.derived.group_configs(group)
     }
 
     /// The groups that have configs.
     pub fn groups_with_configs(&self) -> Vec<GroupId> {
-        self.posted.groups_with_configs()
+        self.derived.groups_with_configs()
     }
 
     /// The partition files, for services that maintain them.
@@ -160,16 +160,16 @@ impl ShardHandle {
 
     /// The index of streams.
     pub fn streams(&self) -> &Arc<StreamIndex> {
-        self.posted.streams()
+        self.derived.streams()
     }
 
     /// Every persistent subscription by name, as its engine stored it.
     pub fn subscriptions(&self) -> Vec<(String, Bytes)> {
-        self.posted.subscriptions()
+        self.derived.subscriptions()
     }
 
     /// The progress of a source; step 0 if it has none yet.
     pub fn source_progress(&self, source: &str) -> Progress {
-        self.posted.source_progress(source)
+        self.derived.source_progress(source)
     }
 }

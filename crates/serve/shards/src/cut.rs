@@ -102,25 +102,26 @@ impl ShardHandle {
 
     /// All partitions as of `lsn`. `None` if it isn't applied yet or no longer remembered.
     pub fn cut_at(&self, lsn: Lsn) -> Option<Cut> {
-        let (partitions, time) = self.posted.look_at_steps(|steps| Some((steps.at(lsn, None)?, steps.time_at(lsn))))?;
+        let (partitions, time) =
+            self.derived.inspect_steps(|steps| Some((steps.at(lsn, None)?, steps.time_at(lsn))))?;
         Some(Cut::new(lsn, time, partitions))
     }
 
     /// All partitions as of the latest LSN whose entries were all proposed at `time` or before.
     pub fn cut_at_time(&self, time: TimestampMs) -> Option<Cut> {
-        let lsn = self.posted.look_at_steps(|steps| steps.lsn_at_time(time))?;
+        let lsn = self.derived.inspect_steps(|steps| steps.lsn_at_time(time))?;
         self.cut_at(lsn)
     }
 
     /// The oldest and the latest LSN available to [`Self::cut_at`].
     pub fn cut_range(&self) -> (Lsn, Lsn) {
-        self.posted.look_at_steps(|steps| steps.range())
+        self.derived.inspect_steps(|steps| steps.range())
     }
 
     /// Cuts of `topics` after `lsn`: one per LSN at which any of them changed, oldest first, at most `max`. `None` if
     /// the history after `lsn` is no longer available; continue from [`Self::cut_of`].
     pub fn cuts_after(&self, lsn: Lsn, topics: &[TopicId], max: usize) -> Option<Vec<Cut>> {
-        let (mut partitions, changes) = self.posted.look_at_steps(|steps| {
+        let (mut partitions, changes) = self.derived.inspect_steps(|steps| {
             let (oldest, latest) = steps.range();
             let before = steps.at(lsn.min(latest), Some(topics)).filter(|_| lsn >= oldest)?;
             Some((before, steps.changes_after(lsn, topics, max)))
@@ -133,7 +134,7 @@ impl ShardHandle {
     }
 
     fn latest_cut(&self, topics: Option<&[TopicId]>) -> Cut {
-        let (lsn, time, partitions) = self.posted.look_at_steps(|steps| {
+        let (lsn, time, partitions) = self.derived.inspect_steps(|steps| {
             let (_, latest) = steps.range();
             (latest, steps.time_at(latest), steps.at(latest, topics).unwrap_or_default())
         });

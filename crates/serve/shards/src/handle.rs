@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use daybook_apply::Posted;
+use daybook_apply::DerivedState;
 use daybook_catalog::Topic;
 use daybook_command::{
     CreateTopic, Leadership, Pending, Proposable, ProposalSender, ProposeError, ShardStatus, StatusWatch,
@@ -16,7 +16,7 @@ use uuid::Uuid;
 #[derive(Clone, Debug)]
 pub struct ShardHandle {
     id: ShardId,
-    pub(crate) posted: Arc<Posted>,
+    pub(crate) derived: Arc<DerivedState>,
     pub(crate) files: Arc<PartitionStore>,
     log: Arc<LogChannels>,
     /// If set, proposals are accepted only in this term.
@@ -31,9 +31,9 @@ struct LogChannels {
 
 impl ShardHandle {
     /// A handle to state without a running log. It never leads, and its proposals fail with `Closed`.
-    pub fn read_only(id: ShardId, posted: Arc<Posted>, files: Arc<PartitionStore>) -> Self {
+    pub fn read_only(id: ShardId, derived: Arc<DerivedState>, files: Arc<PartitionStore>) -> Self {
         let log = LogChannels { sender: ProposalSender::new(0).0, status: watch::channel(ShardStatus::default()).1 };
-        Self { id, posted, files, log: Arc::new(log), term: None }
+        Self { id, derived, files, log: Arc::new(log), term: None }
     }
 
     /// Connects the handle to the running log that applies to its state.

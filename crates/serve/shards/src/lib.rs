@@ -21,7 +21,7 @@ pub use applied_state::PartitionEnds;
 pub use cut::Cut;
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, SharePartitions};
 pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress};
-pub use daybook_event_stream::{Located, Order, Place, Stream, StreamId, StreamIndex};
+pub use daybook_event_stream::{EventLocation, Located, Order, Stream, StreamId, StreamIndex};
 pub use daybook_partition::{AbortedTransaction, PartitionCut, ProducerWindow};
 pub use daybook_segment::FileSlice;
 pub use daybook_transaction::{Open, Phase, Transactional, Transactions};

@@ -62,7 +62,7 @@ impl ReadError {
 impl ShardHandle {
     /// Whether `read` from here answers from memory, without touching the disk.
     pub fn is_hot(&self, id: PartitionId, from: Offset) -> bool {
-        self.posted
+        self.derived
             .log(id)
             .is_none_or(|log| log.look(|tail| from >= tail.memory_start || from < tail.start || from > tail.end))
     }
@@ -110,7 +110,7 @@ impl ShardHandle {
         at_least_one: bool,
         until: impl Fn(&Tail) -> Offset,
     ) -> Result<Fetched, ReadError> {
-        let log = self.posted.log(id).ok_or(ReadError::UnknownPartition { partition: id })?;
+        let log = self.derived.log(id).ok_or(ReadError::UnknownPartition { partition: id })?;
         loop {
             let looked = log.look(|tail| {
                 let (start, end) = (tail.start, tail.end);
@@ -155,7 +155,7 @@ impl ShardHandle {
 
     /// The batch that holds `offset`, if it is in memory.
     pub(crate) fn tail_batch(&self, id: PartitionId, offset: Offset) -> Option<TailBatch> {
-        self.posted.log(id)?.look(|tail| {
+        self.derived.log(id)?.look(|tail| {
             let batch = tail.batches.get(tail.batch_at(offset))?;
             (tail.start <= offset && batch.base_offset <= offset).then(|| batch.clone())
         })
@@ -163,7 +163,7 @@ impl ShardHandle {
 
     /// The batch that holds `offset`, or comes after it, if files have it.
     pub(crate) fn file_batch(&self, id: PartitionId, offset: Offset) -> Result<Option<Bytes>, ReadError> {
-        let start = self.posted.log(id).map(|log| log.look(|tail| tail.start));
+        let start = self.derived.log(id).map(|log| log.look(|tail| tail.start));
         match self.files.get(id) {
             Some(files) if start.is_some_and(|start| offset >= start) => Ok(files.read_one(offset)?),
             _ => Ok(None),
@@ -176,7 +176,7 @@ impl ShardHandle {
         id: PartitionId,
         at: TimestampMs,
     ) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
-        let log = self.posted.log(id).ok_or(ReadError::UnknownPartition { partition: id })?;
+        let log = self.derived.log(id).ok_or(ReadError::UnknownPartition { partition: id })?;
         let (start, memory_start) = log.look(|tail| (tail.start, tail.memory_start));
         if start < memory_start {
             let found = self.files.get(id).map(|files| files.offset_for_timestamp(at, start)).transpose()?.flatten();
@@ -191,7 +191,7 @@ impl ShardHandle {
 
     /// The record with the largest timestamp, the first one if several have it. May read files.
     pub fn max_timestamp(&self, id: PartitionId) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
-        let log = self.posted.log(id).ok_or(ReadError::UnknownPartition { partition: id })?;
+        let log = self.derived.log(id).ok_or(ReadError::UnknownPartition { partition: id })?;
         let (start, latest) = log.look(|tail| (tail.start, tail.max_timestamp));
         let Some((timestamp, _)) = latest else { return Ok(None) };
         let found = self.offset_for_timestamp(id, timestamp)?;

@@ -7,7 +7,7 @@ use daybook_types::IllegalName;
 use thiserror::Error;
 
 #[derive(Debug, Error)]
-pub(crate) enum Ended {
+pub(crate) enum SourceTaskError {
     #[error(transparent)]
     Capture(#[from] CaptureError),
     #[error("cannot write to the log: {0}")]

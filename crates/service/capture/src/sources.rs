@@ -23,7 +23,7 @@ use crate::writer::topic;
 /// A query can block a thread until upstream transactions end; other sources must continue meanwhile.
 const THREADS: usize = 4;
 /// How long a source may take to end.
-const ENDS_WITHIN: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A handle to the running sources. Clones are cheap and share the same state.
 #[derive(Clone)]
@@ -179,7 +179,7 @@ impl Inner {
             false
         });
         let Some(mut task) = ending else { return };
-        if tokio::time::timeout(ENDS_WITHIN, &mut task).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT, &mut task).await.is_err() {
             error!(source = name, "the source did not stop in time");
             task.abort();
         }
@@ -217,7 +217,7 @@ impl SourceControl for Sources {
         // The source reads from its slot until its task has ended.
         let mut running = self.inner.running.subscribe();
         let ended = running.wait_for(|all| !all.contains_key(&source.name));
-        let _ = tokio::time::timeout(ENDS_WITHIN, ended).await;
+        let _ = tokio::time::timeout(STOP_TIMEOUT, ended).await;
         let source = source.clone();
         self.inner.blocking(move || daybook_postgres::drop_upstream(&source)).await
     }

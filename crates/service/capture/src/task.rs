@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
-use crate::error::Ended;
+use crate::error::SourceTaskError;
 use crate::meter::Meter;
 use crate::writer::{PendingStep, Writer, check};
 
@@ -20,7 +20,7 @@ const STEPS_IN_FLIGHT_MAX: usize = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// After running this long, a failure is treated as unrelated to earlier failures.
-const SOUND_AFTER: Duration = Duration::from_secs(60);
+const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 
 pub(crate) struct Task {
     pub store: EventStore,
@@ -43,8 +43,8 @@ impl Task {
             let Err(ended) = self.capture().await else { return };
             let (reason, remedy, stops) = match ended {
                 // The log is closed.
-                Ended::Propose(ProposeError::Closed | ProposeError::NotLeader) => return,
-                Ended::Capture(error) => (error.what, error.remedy, error.stops),
+                SourceTaskError::Propose(ProposeError::Closed | ProposeError::NotLeader) => return,
+                SourceTaskError::Capture(error) => (error.what, error.remedy, error.stops),
                 other => (other.to_string(), None, false),
             };
             if stops {
@@ -55,7 +55,7 @@ impl Task {
             }
             warn!(source = name, reason, remedy, "restarting the source");
             self.is(SourceState::Retrying { reason, remedy });
-            if started.elapsed() > SOUND_AFTER {
+            if started.elapsed() > HEALTHY_AFTER {
                 pause = PAUSE_MIN;
             }
             tokio::select! {
@@ -76,7 +76,7 @@ impl Task {
     }
 
     /// Returns `Ok` only after a stop request; all of its proposals are then decided.
-    async fn capture(&mut self) -> Result<(), Ended> {
+    async fn capture(&mut self) -> Result<(), SourceTaskError> {
         let mut writer = Writer::open(self.store.clone(), Arc::clone(&self.source)).await?;
         let mut capture = Capture::open(&self.source, &writer.progress(), self.status.clone())?;
         let (sender, answers) = mpsc::channel(STEPS_IN_FLIGHT_MAX);
@@ -119,7 +119,7 @@ async fn keep(
     mut answers: mpsc::Receiver<(Mark, PendingStep)>,
     keeper: Keeper,
     status: watch::Sender<SourceStatus>,
-) -> Result<(), Ended> {
+) -> Result<(), SourceTaskError> {
     while let Some((mark, pending)) = answers.recv().await {
         check(pending.await?.answer)?;
         keeper.kept(mark);
@@ -128,9 +128,9 @@ async fn keep(
     Ok(())
 }
 
-fn joined(ended: Result<Result<(), Ended>, tokio::task::JoinError>) -> Ended {
+fn joined(ended: Result<Result<(), SourceTaskError>, tokio::task::JoinError>) -> SourceTaskError {
     match ended {
         Ok(Err(ended)) => ended,
-        _ => Ended::Internal,
+        _ => SourceTaskError::Internal,
     }
 }

@@ -15,7 +15,7 @@ use daybook_record::{BatchBuilder, Compression, partition_of_key};
 use daybook_source::SourceDefinition;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TopicName, TransactionalId};
 
-use crate::error::Ended;
+use crate::error::SourceTaskError;
 
 /// Records are gathered into batches of about this size: what Kafka's consumers fetch by default.
 const BATCH_BYTES: usize = 512 * 1024;
@@ -41,7 +41,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Resumes after the last step in the log. Aborts a transaction that was left open.
-    pub async fn open(store: EventStore, source: Arc<SourceDefinition>) -> Result<Self, Ended> {
+    pub async fn open(store: EventStore, source: Arc<SourceDefinition>) -> Result<Self, SourceTaskError> {
         let transactional_id = TransactionalId::new(&format!("daybook.source.{}", source.name));
         // No timeout: the transaction ends with its last step, however long the upstream transaction is.
         let init = InitProducer { transactional_id: transactional_id.clone(), timeout_ms: i32::MAX, expected: None };
@@ -66,7 +66,7 @@ impl Writer {
 
     /// Proposes a step. Returns `None` if the step is already applied and did not advance the source. Steps are applied
     /// in the order of the calls; if one is refused, all later ones are refused too.
-    pub async fn write(&mut self, step: Step) -> Result<Option<PendingStep>, Ended> {
+    pub async fn write(&mut self, step: Step) -> Result<Option<PendingStep>, SourceTaskError> {
         let Step { records, events, is_open, progress, .. } = step;
         let mut appends = Vec::with_capacity(events.len());
         for event in events {
@@ -112,7 +112,7 @@ impl Writer {
         batches: Vec<AppendBatch>,
         events: Vec<AppendEvents>,
         end: Option<EndTransaction>,
-    ) -> Result<PendingStep, Ended> {
+    ) -> Result<PendingStep, SourceTaskError> {
         self.step += 1;
         let advance = AdvanceSource {
             source: self.source.name.clone(),
@@ -130,7 +130,7 @@ impl Writer {
         &mut self,
         records: &[Record],
         producer: Option<&TransactionalProducer>,
-    ) -> Result<Vec<(PartitionId, Bytes)>, Ended> {
+    ) -> Result<Vec<(PartitionId, Bytes)>, SourceTaskError> {
         let mut open: BTreeMap<PartitionId, BatchBuilder> = BTreeMap::new();
         let mut done = Vec::new();
         let mut last: Option<Arc<Topic>> = None;
@@ -170,12 +170,12 @@ impl Writer {
                 if batch.bytes() >= BATCH_BYTES
                     && let Some(full) = open.remove(&id)
                 {
-                    done.push((id, full.build().map_err(|_| Ended::TooLarge)?));
+                    done.push((id, full.build().map_err(|_| SourceTaskError::TooLarge)?));
                 }
             }
         }
         for (id, batch) in open {
-            done.push((id, batch.build().map_err(|_| Ended::TooLarge)?));
+            done.push((id, batch.build().map_err(|_| SourceTaskError::TooLarge)?));
         }
         self.written.extend(done.iter().map(|(partition, _)| partition.topic));
         Ok(done)
@@ -190,7 +190,7 @@ impl Writer {
         self.written.contains(&topic.id) || (0..topic.partitions).any(has_any)
     }
 
-    async fn event(&self, event: OutboxEvent) -> Result<AppendEvents, Ended> {
+    async fn event(&self, event: OutboxEvent) -> Result<AppendEvents, SourceTaskError> {
         let stream = event.stream;
         let event = NewEvent {
             id: event.id,
@@ -206,14 +206,18 @@ impl Writer {
 }
 
 /// Returns the source's topic of that name, creating it if necessary.
-pub(crate) async fn topic(store: &EventStore, source: &SourceDefinition, name: &str) -> Result<Arc<Topic>, Ended> {
+pub(crate) async fn topic(
+    store: &EventStore,
+    source: &SourceDefinition,
+    name: &str,
+) -> Result<Arc<Topic>, SourceTaskError> {
     let partitions = if name == source.description_topic() { 1 } else { source.partitions as i32 };
     // Unlimited retention, because tables are derived from these records.
     Ok(store.shard().ensure_topic(&TopicName::new(name)?, partitions, &[("retention.ms", "-1")]).await?)
 }
 
 /// Checks that all proposed commands were accepted. An event that its stream refuses is logged and skipped.
-pub(crate) fn check(answer: Result<Advanced, AdvanceRefusal>) -> Result<(), Ended> {
+pub(crate) fn check(answer: Result<Advanced, AdvanceRefusal>) -> Result<(), SourceTaskError> {
     for refusal in answer?.events.iter().filter_map(|event| event.as_ref().err()) {
         tracing::error!(%refusal, "an event of an outbox was refused by its stream");
     }

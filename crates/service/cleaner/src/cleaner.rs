@@ -10,7 +10,7 @@ use daybook_types::PartitionId;
 use daybook_world::Clock;
 use tokio::runtime::Handle;
 
-use crate::error::Broken;
+use crate::error::CleanerError;
 
 /// Check intervals and resource limits.
 #[derive(Clone, Debug)]
@@ -79,7 +79,7 @@ struct StopOnDrop(Stop);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
-        self.0.tell();
+        self.0.request_stop();
     }
 }
 
@@ -107,7 +107,7 @@ impl Worker {
         }
     }
 
-    fn serve(&mut self) -> Result<(), Broken> {
+    fn serve(&mut self) -> Result<(), CleanerError> {
         let mut retain_at = Instant::now() + self.options.retention_interval;
         loop {
             if Instant::now() >= retain_at {

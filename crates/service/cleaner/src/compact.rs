@@ -19,9 +19,9 @@ use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
 use crate::cleaner::Worker;
-use crate::compaction_filter::{Bounds, KeySieve, is_aborted};
+use crate::compaction_filter::{Bounds, CompactionFilter, is_aborted};
 use crate::compaction_plan::{Compactable, Dirty, Plan, groups, plan};
-use crate::error::Broken;
+use crate::error::CleanerError;
 use crate::key_map::KeyMap;
 
 /// Bytes per read while the key map is built.
@@ -55,7 +55,7 @@ struct Due {
 impl Worker {
     /// Compacts the partition that needs it most, if any. A failure is logged, and that partition is skipped for a
     /// while.
-    pub fn compact(&mut self) -> Result<Option<Compacted>, Broken> {
+    pub fn compact(&mut self) -> Result<Option<Compacted>, CleanerError> {
         let Some(Due { topic, partition, plan }) = self.most_due() else { return Ok(None) };
         metrics::gauge!("daybook_compaction_running").set(1.0);
         let began = Instant::now();
@@ -120,7 +120,7 @@ impl Worker {
         plan(&topic.settings, look, |base| files.first_timestamp(base).ok().flatten())
     }
 
-    fn compact_partition(&self, topic: &Topic, partition: PartitionId, plan: &Plan) -> Result<Compacted, Broken> {
+    fn compact_partition(&self, topic: &Topic, partition: PartitionId, plan: &Plan) -> Result<Compacted, CleanerError> {
         let gone = Compacted { partition, ..Compacted::default() };
         let (Some(files), Some(log)) = (self.shard.files().get(partition), self.shard.log(partition)) else {
             return Ok(gone);
@@ -168,7 +168,7 @@ impl Worker {
         log: &PartitionLog,
         dirty: Dirty,
         pace: &mut Pace,
-    ) -> Result<(KeyMap, Offset), Broken> {
+    ) -> Result<(KeyMap, Offset), CleanerError> {
         let mut keys = KeyMap::new(self.options.key_map_bytes_max);
         let mut at = dirty.from;
         while at < dirty.to {
@@ -193,7 +193,7 @@ impl Worker {
                             return if to > dirty.from {
                                 Ok((keys, to))
                             } else {
-                                Err(Broken::MapTooSmall { partition: files.id(), offset: header.base_offset })
+                                Err(CleanerError::MapTooSmall { partition: files.id(), offset: header.base_offset })
                             };
                         }
                     }
@@ -205,7 +205,12 @@ impl Worker {
     }
 
     /// Returns `None` if the topic was deleted or is no longer compacted.
-    fn decide(&self, partition: PartitionId, to: Offset, done_to: Offset) -> Result<Option<CompactionBounds>, Broken> {
+    fn decide(
+        &self,
+        partition: PartitionId,
+        to: Offset,
+        done_to: Offset,
+    ) -> Result<Option<CompactionBounds>, CleanerError> {
         let answer = self.runtime.block_on(self.shard.propose(CompactedTo { partition, to, done_to }))?;
         Ok(answer.inspect_err(|refusal| tracing::info!(%partition, %refusal, "a compaction was refused")).ok())
     }
@@ -218,10 +223,10 @@ impl Worker {
         bounds: Bounds<'_>,
         keys: &KeyMap,
         pace: &mut Pace,
-    ) -> Result<Option<Rewritten>, Broken> {
+    ) -> Result<Option<Rewritten>, CleanerError> {
         for _ in 0..BUSY_TRIES_MAX {
-            let mut sieve = KeySieve { keys, bounds, pace };
-            return match files.rewrite_run(bases.clone(), index_interval_bytes, &mut sieve) {
+            let mut record_filter = CompactionFilter { keys, bounds, pace };
+            return match files.rewrite_run(bases.clone(), index_interval_bytes, &mut record_filter) {
                 Ok(rewritten) => Ok(rewritten),
                 Err(RewriteError::Busy) => {
                     self.stop.sleep(BUSY_INTERVAL)?;
@@ -229,12 +234,12 @@ impl Worker {
                 }
                 // The topic was deleted.
                 Err(RewriteError::Read(daybook_segment::ReadError::Removed)) => Ok(None),
-                Err(RewriteError::Sieve(error)) => Err(error),
-                Err(RewriteError::NoRoom { need, free }) => Err(Broken::NoRoom { need, free }),
+                Err(RewriteError::RewriteFilter(error)) => Err(error),
+                Err(RewriteError::NoRoom { need, free }) => Err(CleanerError::NoRoom { need, free }),
                 Err(RewriteError::Read(error)) => Err(error.into()),
                 Err(RewriteError::Disk(error)) => Err(error.into()),
             };
         }
-        Err(Broken::Busy { partition: files.id() })
+        Err(CleanerError::Busy { partition: files.id() })
     }
 }

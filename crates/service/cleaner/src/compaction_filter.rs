@@ -2,17 +2,17 @@
 //! `delete.retention.ms`. Records of aborted transactions are removed; transaction markers are removed when they are no
 //! longer needed.
 
-use daybook_partition::{Fate, PartitionLog};
+use daybook_partition::{PartitionLog, TransactionOutcome};
 use daybook_record::{BatchHeader, Record};
 use daybook_rewrite::Pace;
-use daybook_segment::{BatchDecision, Sieve};
+use daybook_segment::{BatchDecision, RewriteFilter};
 use daybook_types::Offset;
 
-use crate::error::Broken;
+use crate::error::CleanerError;
 use crate::key_map::KeyMap;
 
 /// Filters the records of one partition.
-pub(crate) struct KeySieve<'a> {
+pub(crate) struct CompactionFilter<'a> {
     pub keys: &'a KeyMap,
     pub bounds: Bounds<'a>,
     pub pace: &'a mut Pace,
@@ -31,10 +31,10 @@ pub(crate) struct Bounds<'a> {
     pub tombstones_below: Offset,
 }
 
-impl Sieve for KeySieve<'_> {
-    type Error = Broken;
+impl RewriteFilter for CompactionFilter<'_> {
+    type Error = CleanerError;
 
-    fn keep(&mut self, record: &Record) -> Result<bool, Broken> {
+    fn keep(&mut self, record: &Record) -> Result<bool, CleanerError> {
         let Bounds { log: _, start, to, tombstones_below } = self.bounds;
         if record.offset >= to {
             return Ok(true);
@@ -45,19 +45,23 @@ impl Sieve for KeySieve<'_> {
         Ok(is_latest && (record.value.is_some() || record.offset >= tombstones_below))
     }
 
-    fn batch(&mut self, batch: &BatchHeader) -> Result<BatchDecision, Broken> {
+    fn batch(&mut self, batch: &BatchHeader) -> Result<BatchDecision, CleanerError> {
         let Bounds { log, start: _, to, tombstones_below } = self.bounds;
         let base = batch.base_offset;
         if base >= to {
-            return Ok(BatchDecision::Stays);
+            return Ok(BatchDecision::KeepBatch);
         }
         if batch.is_control() {
             // Consumers look for the marker of each aborted transaction reported to them, so it is kept while the
             // transaction is still reported.
-            let is_told = log.aborted(base..base.next()).iter().any(|aborted| aborted.last_offset == base);
-            return Ok(if base < tombstones_below && !is_told { BatchDecision::Goes } else { BatchDecision::Stays });
+            let is_reported = log.aborted(base..base.next()).iter().any(|aborted| aborted.last_offset == base);
+            return Ok(if base < tombstones_below && !is_reported {
+                BatchDecision::RemoveBatch
+            } else {
+                BatchDecision::KeepBatch
+            });
         }
-        Ok(if is_aborted(log, batch) { BatchDecision::Goes } else { BatchDecision::Judged })
+        Ok(if is_aborted(log, batch) { BatchDecision::RemoveBatch } else { BatchDecision::FilterRecords })
     }
 
     /// A tombstone may be removed only if no earlier record of its key remains, so superseded records are removed even
@@ -66,12 +70,12 @@ impl Sieve for KeySieve<'_> {
         true
     }
 
-    fn worked(&mut self, bytes: u64) -> Result<(), Broken> {
+    fn worked(&mut self, bytes: u64) -> Result<(), CleanerError> {
         Ok(self.pace.worked(bytes)?)
     }
 }
 
 /// Whether the batch is of a transaction that was aborted. Below the last stable offset all are decided.
 pub(crate) fn is_aborted(log: &PartitionLog, batch: &BatchHeader) -> bool {
-    batch.is_transactional() && log.fate(batch.producer_id, batch.base_offset) == Fate::Aborted
+    batch.is_transactional() && log.fate(batch.producer_id, batch.base_offset) == TransactionOutcome::Aborted
 }

@@ -9,7 +9,7 @@ use daybook_world::DiskError;
 use thiserror::Error;
 
 #[derive(Debug, Error)]
-pub enum Broken {
+pub enum CleanerError {
     #[error(transparent)]
     Stopped(#[from] Stopped),
     #[error(transparent)]
@@ -34,7 +34,7 @@ pub enum Broken {
     NoRoom { need: u64, free: u64 },
 }
 
-impl Broken {
+impl CleanerError {
     /// Whether this is a normal end and not a failure: a stop was requested, or the shard has closed.
     pub fn is_end(&self) -> bool {
         matches!(

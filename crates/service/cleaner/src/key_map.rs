@@ -16,7 +16,7 @@ pub const ENTRY_BYTES_MAX: u64 = 86;
 #[derive(Debug)]
 pub struct KeyMap {
     hashers: [RandomState; 2],
-    latest: HashMap<KeyHash, Offset, BuildHasherDefault<AsIs>>,
+    latest: HashMap<KeyHash, Offset, BuildHasherDefault<IdentityHasher>>,
     keys_max: usize,
 }
 
@@ -26,7 +26,7 @@ struct KeyHash([u64; 2]);
 
 /// An identity hasher for values that are already hashes.
 #[derive(Clone, Copy, Debug, Default)]
-struct AsIs(u64);
+struct IdentityHasher(u64);
 
 /// There is no room for another key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ impl Hash for KeyHash {
     }
 }
 
-impl Hasher for AsIs {
+impl Hasher for IdentityHasher {
     fn write(&mut self, bytes: &[u8]) {
         bytes.iter().for_each(|byte| self.0 = self.0.rotate_left(8) ^ u64::from(*byte));
     }

@@ -21,7 +21,7 @@ mod transaction_timeout;
 pub use cleaner::{Cleaner, Options, Worker};
 pub use compact::Compacted;
 pub use compaction_plan::{Compactable, Dirty, Plan, groups, plan};
-pub use error::Broken;
+pub use error::CleanerError;
 pub use key_map::{ENTRY_BYTES_MAX, KeyMap};
 pub use retention::{Limits, start_kept};
 pub use transaction_timeout::TransactionTimeout;

@@ -4,7 +4,7 @@ use daybook_command::TrimPartition;
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
 use crate::cleaner::Worker;
-use crate::error::Broken;
+use crate::error::CleanerError;
 use crate::retention::{Limits, start_kept};
 
 /// Partitions trimmed by one entry.
@@ -12,7 +12,7 @@ const TRIMS_MAX: usize = 500;
 
 impl Worker {
     /// Checks every partition once. Returns the number of partitions whose start advanced.
-    pub fn retain(&mut self) -> Result<usize, Broken> {
+    pub fn retain(&mut self) -> Result<usize, CleanerError> {
         let now = TimestampMs(self.clock.now_ms());
         let mut trims = Vec::new();
         for topic in self.shard.catalog().topics() {

@@ -42,7 +42,7 @@ async fn run(shard: ShardHandle, timeout: TransactionTimeout) {
     let mut forget_at = Instant::now() + FORGET_INTERVAL;
     loop {
         sleep(LOOK_INTERVAL).await;
-        let due = shard.look_at_transactions(|all| all.timed_out(TimestampMs(timeout.clock.now_ms()), SWEEPS_MAX));
+        let due = shard.inspect_transactions(|all| all.timed_out(TimestampMs(timeout.clock.now_ms()), SWEEPS_MAX));
         sweep(&shard, due).await;
         if Instant::now() >= forget_at {
             forget_unused(&shard, &timeout).await;
@@ -58,7 +58,7 @@ async fn forget_unused(shard: &ShardHandle, timeout: &TransactionTimeout) {
         let look = |all: &daybook_shards::Transactions| {
             all.unused(TimestampMs(timeout.clock.now_ms()), unused_ms, after.as_ref(), IDS_LOOKED_MAX)
         };
-        let (unused, looked_to) = shard.look_at_transactions(look);
+        let (unused, looked_to) = shard.inspect_transactions(look);
         sweep(shard, unused).await;
         if looked_to.is_none() {
             return;

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use crate::clock::MonotonicMs;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place<H> {
+pub enum DeliveryStatus<H> {
     /// Waits for a holder.
     Ready,
     /// Held by a consumer, with or without a deadline.
@@ -27,16 +27,16 @@ pub struct Run<H> {
     pub affinity: Option<u64>,
     /// How often it was delivered, the present delivery included.
     pub deliveries: u32,
-    pub place: Place<H>,
+    pub place: DeliveryStatus<H>,
 }
 
 #[derive(Debug)]
-pub struct Ledger<H> {
+pub struct DeliveryState<H> {
     open: BTreeMap<u64, Run<H>>,
     next: u64,
 }
 
-impl<H: Clone + Eq> Ledger<H> {
+impl<H: Clone + Eq> DeliveryState<H> {
     pub fn new(start: u64) -> Self {
         Self { open: BTreeMap::new(), next: start }
     }
@@ -64,7 +64,7 @@ impl<H: Clone + Eq> Ledger<H> {
     pub fn open(&mut self, number: u64, affinity: Option<u64>) -> bool {
         // `u64::MAX` has no successor.
         let Some(next) = number.checked_add(1).filter(|_| number >= self.next) else { return false };
-        self.open.insert(number, Run { last: number, affinity, deliveries: 0, place: Place::Ready });
+        self.open.insert(number, Run { last: number, affinity, deliveries: 0, place: DeliveryStatus::Ready });
         self.next = next;
         true
     }
@@ -72,7 +72,7 @@ impl<H: Clone + Eq> Ledger<H> {
     /// Opens all numbers below `end` that can still be opened.
     pub fn open_below(&mut self, end: u64) {
         if end > self.next {
-            let run = Run { last: end - 1, affinity: None, deliveries: 0, place: Place::Ready };
+            let run = Run { last: end - 1, affinity: None, deliveries: 0, place: DeliveryStatus::Ready };
             self.open.insert(self.next, run);
             self.next = end;
         }

@@ -10,7 +10,7 @@ mod clock;
 mod delivery_state;
 
 pub use clock::MonotonicMs;
-pub use delivery_state::{Ledger, Place, Run};
+pub use delivery_state::{DeliveryState, DeliveryStatus, Run};
 
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use crate::{Ledger, MonotonicMs, Place};
+use crate::{DeliveryState, DeliveryStatus, MonotonicMs};
 
 const NUMBERS: u64 = 40;
 
@@ -33,10 +33,10 @@ fn step() -> impl Strategy<Value = Step> {
 /// Deliveries and holder of each open number.
 type Plain = Vec<Option<(u32, Option<u8>)>>;
 
-fn lots(ledger: &Ledger<u8>) -> Plain {
+fn lots(delivery_state: &DeliveryState<u8>) -> Plain {
     let lot = |number| {
-        ledger.get(number).map(|run| match run.place {
-            Place::Held { by, .. } => (run.deliveries, Some(by)),
+        delivery_state.get(number).map(|run| match run.place {
+            DeliveryStatus::Held { by, .. } => (run.deliveries, Some(by)),
             _ => (run.deliveries, None),
         })
     };
@@ -46,48 +46,48 @@ fn lots(ledger: &Ledger<u8>) -> Plain {
 proptest! {
     #[test]
     fn runs_are_as_good_as_single_numbers(steps in prop::collection::vec(step(), 0..60)) {
-        let mut ledger = Ledger::new(0);
+        let mut delivery_state = DeliveryState::new(0);
         let mut plain: Plain = vec![None; NUMBERS as usize];
         let mut next = 0;
         let mut floor = 0;
         for step in steps {
             match step {
                 Step::Open(number) => {
-                    prop_assert_eq!(ledger.open(number, None), number >= next);
+                    prop_assert_eq!(delivery_state.open(number, None), number >= next);
                     if number >= next {
                         plain[number as usize] = Some((0, None));
                         next = number + 1;
                     }
                 }
                 Step::OpenBelow(end) => {
-                    ledger.open_below(end);
+                    delivery_state.open_below(end);
                     (next..end).for_each(|number| plain[number as usize] = Some((0, None)));
                     next = next.max(end);
                 }
                 Step::Pass(to) => {
-                    ledger.pass(to);
+                    delivery_state.pass(to);
                     next = next.max(to);
                 }
                 Step::Hold(first, last, by) => {
-                    ledger.change(first..=last, |_, run| {
+                    delivery_state.change(first..=last, |_, run| {
                         run.deliveries += 1;
-                        run.place = Place::Held { by, until: Some(MonotonicMs(1)) };
+                        run.place = DeliveryStatus::Held { by, until: Some(MonotonicMs(1)) };
                     });
                     let held = plain.iter_mut().enumerate().filter(|(at, _)| (first..=last).contains(&(*at as u64)));
                     held.flat_map(|(_, lot)| lot).for_each(|lot| *lot = (lot.0 + 1, Some(by)));
                 }
                 Step::Finish(number) => {
-                    prop_assert_eq!(ledger.finish(number).is_some(), plain[number as usize].is_some());
+                    prop_assert_eq!(delivery_state.finish(number).is_some(), plain[number as usize].is_some());
                     plain[number as usize] = None;
                 }
                 Step::FinishAll(first, last) => {
                     let any = (first..=last).any(|number| plain[number as usize].is_some());
-                    prop_assert_eq!(ledger.finish_all(first..=last), any);
+                    prop_assert_eq!(delivery_state.finish_all(first..=last), any);
                     (first..=last).for_each(|number| plain[number as usize] = None);
                 }
                 Step::Join => {
-                    ledger.join();
-                    let runs: Vec<_> = ledger.iter().collect();
+                    delivery_state.join();
+                    let runs: Vec<_> = delivery_state.iter().collect();
                     let apart = |pair: &[(_, &crate::Run<u8>)]| {
                         let ((one, before), (two, after)): (&(std::ops::RangeInclusive<u64>, _), &(_, _)) =
                             (&pair[0], &pair[1]);
@@ -98,10 +98,10 @@ proptest! {
                     prop_assert!(runs.windows(2).all(apart));
                 }
             }
-            prop_assert_eq!(&lots(&ledger), &plain);
-            prop_assert_eq!(ledger.next(), next);
-            prop_assert!(ledger.floor() >= floor, "the floor fell");
-            floor = ledger.floor();
+            prop_assert_eq!(&lots(&delivery_state), &plain);
+            prop_assert_eq!(delivery_state.next(), next);
+            prop_assert!(delivery_state.floor() >= floor, "the floor fell");
+            floor = delivery_state.floor();
             let lowest = plain.iter().position(Option::is_some).map_or(next, |at| at as u64);
             prop_assert_eq!(floor, lowest);
         }
@@ -109,10 +109,10 @@ proptest! {
 
     #[test]
     fn a_look_at_a_range_shows_what_is_open_in_it(ends in prop::collection::vec(1..NUMBERS, 1..6), first in 0..NUMBERS, last in 0..NUMBERS) {
-        let mut ledger = Ledger::<u8>::new(0);
-        ends.iter().for_each(|end| ledger.open_below(*end));
+        let mut delivery_state = DeliveryState::<u8>::new(0);
+        ends.iter().for_each(|end| delivery_state.open_below(*end));
         let open = *ends.iter().max().unwrap();
-        let seen: Vec<u64> = ledger.within(first..=last).flat_map(|(part, _)| part).collect();
+        let seen: Vec<u64> = delivery_state.within(first..=last).flat_map(|(part, _)| part).collect();
         let wanted: Vec<u64> = (first..=last).filter(|number| *number < open).collect();
         prop_assert_eq!(seen, wanted);
     }

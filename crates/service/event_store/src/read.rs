@@ -4,7 +4,7 @@ use bytes::Bytes;
 use daybook_event::{Event, StreamName, StreamSettings};
 use daybook_kv::KvError;
 use daybook_record::Record;
-use daybook_shards::{Located, Order, Place, RecordPicker, Stream, StreamId};
+use daybook_shards::{EventLocation, Located, Order, RecordPicker, Stream, StreamId};
 use daybook_types::{FaultKind, Lsn, Offset, PartitionId, Position, StreamVersion, TimestampMs, TopicId};
 use regex::Regex;
 use thiserror::Error;
@@ -263,7 +263,7 @@ impl EventStore {
 
     /// The first version of the stream whose record still exists. Topic retention does not update the index.
     fn first_kept(&self, topic: TopicId, name: &StreamName, stream: &Stream) -> Result<StreamVersion, ReadError> {
-        let start_of = |place: &Place| {
+        let start_of = |place: &EventLocation| {
             let partition = self.shard.partition(PartitionId { topic, index: place.partition });
             partition.map_or(Offset(0), |partition| partition.start_offset)
         };

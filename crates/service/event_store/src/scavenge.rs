@@ -24,7 +24,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use self::filter::StreamSieve;
+use self::filter::ScavengeFilter;
 use crate::append::now;
 use crate::store::EventStore;
 
@@ -174,7 +174,7 @@ impl EventStore {
         if self.scavenge_report().is_none_or(|report| report.state != ScavengeState::Running) {
             return None;
         }
-        self.scavenger.stop.tell();
+        self.scavenger.stop.request_stop();
         self.scavenged().await
     }
 
@@ -196,7 +196,7 @@ impl EventStore {
 
 /// Why a run ended early.
 #[derive(Debug, Error)]
-pub(crate) enum Broken {
+pub(crate) enum ScavengeError {
     #[error(transparent)]
     Stopped(#[from] Stopped),
     #[error(transparent)]
@@ -222,8 +222,10 @@ impl Run {
         let state = match result {
             Ok(()) => ScavengeState::Finished,
             // A closed shard also stops the run.
-            Err(Broken::Stopped(_) | Broken::Takeover(TakeoverError::Stopped(_))) => ScavengeState::Stopped,
-            Err(Broken::Takeover(TakeoverError::Propose(ProposeError::Closed | ProposeError::NotLeader))) => {
+            Err(ScavengeError::Stopped(_) | ScavengeError::Takeover(TakeoverError::Stopped(_))) => {
+                ScavengeState::Stopped
+            }
+            Err(ScavengeError::Takeover(TakeoverError::Propose(ProposeError::Closed | ProposeError::NotLeader))) => {
                 ScavengeState::Stopped
             }
             Err(error) => ScavengeState::Failed { cause: error.to_string() },
@@ -251,7 +253,7 @@ impl Run {
         });
     }
 
-    fn every_topic(&mut self) -> Result<(), Broken> {
+    fn every_topic(&mut self) -> Result<(), ScavengeError> {
         let catalog = self.store.shard.catalog();
         let topics: Vec<Arc<Topic>> = catalog.topics().filter(|topic| self.is_ready(topic.id)).cloned().collect();
         let partitions: usize = topics.iter().map(|topic| topic.partition_ids().count()).sum();
@@ -272,7 +274,7 @@ impl Run {
         self.store.shard.streams().topic(topic).is_some_and(|topic| topic.is_ready())
     }
 
-    fn partition(&mut self, id: PartitionId, index_interval_bytes: u64) -> Result<(), Broken> {
+    fn partition(&mut self, id: PartitionId, index_interval_bytes: u64) -> Result<(), ScavengeError> {
         let Some(files) = self.store.shard.files().get(id) else { return Ok(()) };
         if files.has_unpublished_rewrites() {
             // Install the rewritten segments left by a stopped run.
@@ -309,15 +311,17 @@ impl Run {
         files: &PartitionFiles,
         base: Offset,
         index_interval_bytes: u64,
-    ) -> Result<Option<Rewritten>, Broken> {
+    ) -> Result<Option<Rewritten>, ScavengeError> {
         let partition = files.id();
         for _ in 0..BUSY_TRIES_MAX {
             let pace = Pace::new(SCAVENGE_BYTES_PER_SECOND_MAX, self.store.scavenger.stop.clone());
-            let Some(mut sieve) = StreamSieve::new(&self.store.shard, partition, now(), pace) else { return Ok(None) };
-            match files.rewrite(base, index_interval_bytes, &mut sieve) {
+            let Some(mut record_filter) = ScavengeFilter::new(&self.store.shard, partition, now(), pace) else {
+                return Ok(None);
+            };
+            match files.rewrite(base, index_interval_bytes, &mut record_filter) {
                 Ok(rewritten) => return Ok(rewritten),
                 Err(RewriteError::Busy) => self.store.scavenger.stop.sleep(BUSY_INTERVAL)?,
-                Err(RewriteError::Sieve(error)) => return Err(error),
+                Err(RewriteError::RewriteFilter(error)) => return Err(error),
                 Err(error @ RewriteError::NoRoom { .. }) => {
                     tracing::warn!(%partition, base = base.0, %error, "a segment was not scavenged");
                     self.report(|report| report.segments_skipped += 1);
@@ -325,7 +329,7 @@ impl Run {
                 }
                 // The topic was deleted.
                 Err(RewriteError::Read(daybook_segment::ReadError::Removed)) => return Ok(None),
-                Err(error) => return Err(Broken::Files(error.to_string())),
+                Err(error) => return Err(ScavengeError::Files(error.to_string())),
             }
         }
         tracing::info!(%partition, base = base.0, "a segment was not scavenged because it is continuously appended to");

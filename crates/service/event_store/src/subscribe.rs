@@ -72,7 +72,7 @@ enum Follow {
 }
 
 /// The result of one read of the log.
-struct Looked {
+struct ScanResult {
     events: Vec<Recorded>,
     at_end: bool,
     checkpoint: Option<Position>,
@@ -113,7 +113,7 @@ impl Subscription {
         }
     }
 
-    async fn look(&mut self) -> Result<Looked, ReadError> {
+    async fn look(&mut self) -> Result<ScanResult, ReadError> {
         match &mut self.follow {
             Follow::Stream { name, next } => {
                 let page = loop {
@@ -131,18 +131,18 @@ impl Subscription {
                     }
                     // Every event written from now on is new to this subscription.
                     *next = StreamFrom::Version(next_version(*next, &info));
-                    return Ok(Looked { events: Vec::new(), at_end: true, checkpoint: None });
+                    return Ok(ScanResult { events: Vec::new(), at_end: true, checkpoint: None });
                 };
                 let end = next_version(*next, &page.info);
                 *next = StreamFrom::Version(page.next.unwrap_or(end));
-                Ok(Looked { events: page.events, at_end: page.next.is_none(), checkpoint: None })
+                Ok(ScanResult { events: page.events, at_end: page.next.is_none(), checkpoint: None })
             }
             Follow::All { filter, next, checkpoint_interval, looked } => {
                 let before = *next;
                 let page = self.store.read_all(*next, Direction::Forwards, filter, PAGE, *checkpoint_interval).await?;
                 *next = page.next;
                 let (AllFrom::Position(to), from) = (page.next, before) else {
-                    return Ok(Looked { events: page.events, at_end: page.at_end, checkpoint: None });
+                    return Ok(ScanResult { events: page.events, at_end: page.at_end, checkpoint: None });
                 };
                 let from = match from {
                     AllFrom::Position(position) => position,
@@ -154,7 +154,7 @@ impl Subscription {
                     *looked = 0;
                 }
                 let checkpoint = is_due.then(|| Position(to.0 - 1));
-                Ok(Looked { events: page.events, at_end: page.at_end, checkpoint })
+                Ok(ScanResult { events: page.events, at_end: page.at_end, checkpoint })
             }
         }
     }

@@ -44,9 +44,9 @@ mod timers;
 pub use crate::ident::WaiterId;
 
 pub(crate) use member::duration_ms;
-use member_list::Roster;
+use member_list::MemberList;
 pub(crate) use migration::{HandOver, HandedMember};
-pub(crate) use protocols::{Protocols, Tally};
+pub(crate) use protocols::{ProtocolCounts, Protocols};
 use timers::{Timer, Timers};
 
 /// The protocol type of classic groups of consumers.
@@ -87,9 +87,9 @@ pub struct Group {
     protocol_type: Option<Arc<str>>,
     /// While there is a generation with members.
     protocol_name: Option<Arc<str>>,
-    roster: Roster,
+    member_list: MemberList,
     /// While the group's first rebalance gathers members.
-    gathering: Option<Gathering>,
+    gathering: Option<InitialDelay>,
     timers: Timers,
     effects: Vec<Effect>,
 }
@@ -97,7 +97,7 @@ pub struct Group {
 /// The first rebalance waits for a delay, and repeats the delay as long as new members joined during the last one
 /// (KIP-134).
 #[derive(Clone, Copy, Debug)]
-struct Gathering {
+struct InitialDelay {
     /// The maximum additional wait after the current delay.
     remaining_ms: u64,
     member_came: bool,
@@ -114,7 +114,7 @@ impl Group {
             generation: Generation(0),
             protocol_type: None,
             protocol_name: None,
-            roster: Roster::default(),
+            member_list: MemberList::default(),
             gathering: None,
             timers,
             effects: Vec::new(),
@@ -131,7 +131,7 @@ impl Group {
         while let Some(timer) = self.timers.pop_due(now) {
             match timer {
                 Timer::Join => self.on_join_time_over(now),
-                Timer::Sync => self.on_sync_time_over(now),
+                Timer::Sync => self.on_sync_timeout(now),
                 Timer::Retire => self.on_retire_time(now),
                 Timer::Session(member) => self.on_session_timeout(&member, now),
             }
@@ -155,13 +155,13 @@ impl Group {
 
     /// Whether the group has neither members nor pending members, so that it can be dropped.
     pub fn is_vacant(&self) -> bool {
-        self.state == GroupState::Empty && self.roster.pending_count() == 0
+        self.state == GroupState::Empty && self.member_list.pending_count() == 0
     }
 
     /// Memory held.
     pub fn bytes(&self) -> usize {
         const GROUP_BYTES: usize = 1024;
-        GROUP_BYTES + self.id.as_str().len() + self.roster.bytes()
+        GROUP_BYTES + self.id.as_str().len() + self.member_list.bytes()
     }
 
     /// Whether the group may be deleted: it has no members.
@@ -176,11 +176,11 @@ impl Group {
 
     /// Ends the group and answers all waiting requests with `error`.
     pub fn close(&mut self, error: GroupError) -> Vec<Effect> {
-        for id in self.roster.ids() {
+        for id in self.member_list.ids() {
             self.refuse_waiting_join(&id, error, id.clone());
             self.refuse_waiting_sync(&id, error);
         }
-        self.roster = Roster::default();
+        self.member_list = MemberList::default();
         self.gathering = None;
         self.timers.clear();
         self.state = GroupState::Dead;
@@ -189,7 +189,7 @@ impl Group {
 
     /// Whether a member subscribes to the topic. Assumed true while the subscriptions are unknown.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.roster.iter().any(|member| {
+        self.member_list.iter().any(|member| {
             let metadata = self.protocol_name.as_ref().and_then(|name| member.protocols.metadata(name));
             let topics = metadata.and_then(|metadata| subscription::topics(metadata));
             topics.is_none_or(|topics| topics.contains(topic.as_bytes()))
@@ -207,8 +207,8 @@ impl Group {
             state: self.state,
             generation: self.generation,
             protocol_type: self.protocol_type_or_empty(),
-            leader: self.roster.leader().cloned(),
-            members: self.roster.iter().map(|member| member.describe(protocol_name.as_deref())).collect(),
+            leader: self.member_list.leader().cloned(),
+            members: self.member_list.iter().map(|member| member.describe(protocol_name.as_deref())).collect(),
             protocol_name,
         }
     }
@@ -239,7 +239,7 @@ impl Group {
     }
 
     fn refuse_waiting_join(&mut self, id: &MemberId, error: GroupError, shown_id: MemberId) {
-        if let Some(waiter) = self.roster.take_join_waiter(id) {
+        if let Some(waiter) = self.member_list.take_join_waiter(id) {
             self.refuse_join(waiter, error, shown_id);
         }
     }
@@ -258,7 +258,7 @@ impl Group {
     }
 
     fn refuse_waiting_sync(&mut self, id: &MemberId, error: GroupError) {
-        if let Some(waiter) = self.roster.get_mut(id).and_then(|member| member.sync_waiter.take()) {
+        if let Some(waiter) = self.member_list.get_mut(id).and_then(|member| member.sync_waiter.take()) {
             self.refuse_sync(waiter, error);
         }
     }

@@ -182,7 +182,7 @@ impl Coordinator {
         self.check_group_id(group)?;
         self.with_shard(group, |shard, now| {
             let left = shard.event(group, now, |group, _| group.leave(leavers, now));
-            Ok(left.unwrap_or_else(|| leavers.iter().map(left_from_nowhere).collect()))
+            Ok(left.unwrap_or_else(|| leavers.iter().map(left_unknown_group).collect()))
         })
     }
 
@@ -401,6 +401,6 @@ async fn keep_time(inner: Weak<Inner>, notify: Arc<Notify>) {
     }
 }
 
-fn left_from_nowhere(leaver: &Leaver) -> Left {
+fn left_unknown_group(leaver: &Leaver) -> Left {
     Left { member: leaver.member.clone(), instance: leaver.instance.clone(), outcome: Err(GroupError::UnknownMemberId) }
 }

@@ -24,7 +24,7 @@ pub(crate) enum AnyGroup {
 }
 
 /// The context that is available to an event of a group.
-pub(crate) struct Scene<'a> {
+pub(crate) struct EventContext<'a> {
     pub id: &'a GroupId,
     pub settings: &'a Arc<Settings>,
     pub topics: &'a dyn Topics,
@@ -118,7 +118,7 @@ impl AnyGroup {
         }
     }
 
-    pub fn join(&mut self, request: &JoinRequest, waiter: WaiterId, scene: Scene<'_>) -> Vec<Effect> {
+    pub fn join(&mut self, request: &JoinRequest, waiter: WaiterId, scene: EventContext<'_>) -> Vec<Effect> {
         match self {
             Self::Classic(group) => group.join(request, waiter, scene.ids, scene.now),
             Self::Consumer(group) if group.is_empty() => {
@@ -134,7 +134,7 @@ impl AnyGroup {
         }
     }
 
-    pub fn sync(&mut self, request: &SyncRequest, waiter: WaiterId, scene: Scene<'_>) -> Vec<Effect> {
+    pub fn sync(&mut self, request: &SyncRequest, waiter: WaiterId, scene: EventContext<'_>) -> Vec<Effect> {
         match self {
             Self::Classic(group) => group.sync(request, waiter, scene.now),
             Self::Consumer(group) => {
@@ -144,7 +144,7 @@ impl AnyGroup {
         }
     }
 
-    pub fn heartbeat(&mut self, claim: &MemberClaim, scene: Scene<'_>) -> Result<(), GroupError> {
+    pub fn heartbeat(&mut self, claim: &MemberClaim, scene: EventContext<'_>) -> Result<(), GroupError> {
         match self {
             Self::Classic(group) => group.heartbeat(claim, scene.now),
             Self::Consumer(group) => group.heartbeat_classic(claim, scene.topics, scene.now),
@@ -174,7 +174,7 @@ impl AnyGroup {
     pub fn check_transactional_commit(&mut self, claim: &MemberClaim, now: MonotonicMs) -> Result<(), GroupError> {
         match self {
             Self::Classic(group) => group.check_transactional_commit(claim, now),
-            Self::Consumer(_) if claim.names_nobody() => Ok(()),
+            Self::Consumer(_) if claim.is_anonymous() => Ok(()),
             Self::Consumer(group) => match group.check_commit(claim, true) {
                 Ok(CommitPermit::Any) => Ok(()),
                 // Transactional responses have no error code for a stale epoch.
@@ -189,7 +189,7 @@ impl AnyGroup {
     pub fn consumer_heartbeat(
         &mut self,
         request: &ConsumerHeartbeat,
-        scene: Scene<'_>,
+        scene: EventContext<'_>,
     ) -> (Result<HeartbeatAnswer, GroupError>, Vec<Effect>) {
         let mut effects = Vec::new();
         if let Self::Classic(group) = self {

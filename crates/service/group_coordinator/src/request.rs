@@ -44,7 +44,7 @@ pub struct MemberClaim {
 
 impl MemberClaim {
     /// Whether member, instance and generation are all absent, as for clients with manual assignment.
-    pub fn names_nobody(&self) -> bool {
+    pub fn is_anonymous(&self) -> bool {
         self.generation.is_none() && self.member.is_none() && self.instance.is_none()
     }
 }

@@ -29,24 +29,24 @@ mod pinned_strategy;
 mod policy;
 mod retry_or_park;
 
-pub use effect::{AttachRefused, Effect, Figures, NotHeld, ParkCause, Phase, Verdict};
+pub use effect::{AckAction, AttachRefused, Effect, Figures, NotHeld, ParkCause, Phase};
 pub use ident::{ConsumerId, ItemId, Lane, MonotonicMs};
 pub use policy::{Policy, Strategy};
 
-use consumers::Roster;
-use lane_progress::{Ledger, Place};
+use consumers::ConsumerList;
+use lane_progress::{DeliveryState, DeliveryStatus};
 use pinned_strategy::Pins;
 
 #[derive(Debug)]
 pub struct Group {
     policy: Policy,
     phase: Phase,
-    main: Ledger,
-    replay: Ledger,
+    main: DeliveryState,
+    replay: DeliveryState,
     ready: BTreeSet<ItemId>,
     parking: usize,
     deadlines: BTreeSet<(MonotonicMs, ItemId)>,
-    roster: Roster,
+    consumer_list: ConsumerList,
     pins: Pins,
     effects: Vec<Effect>,
 }
@@ -57,12 +57,12 @@ impl Group {
         Self {
             policy,
             phase: Phase::History,
-            main: Ledger::new(start, now),
-            replay: Ledger::new(0, now),
+            main: DeliveryState::new(start, now),
+            replay: DeliveryState::new(0, now),
             ready: BTreeSet::new(),
             parking: 0,
             deadlines: BTreeSet::new(),
-            roster: Roster::default(),
+            consumer_list: ConsumerList::default(),
             pins: Pins::new(),
             effects: Vec::new(),
         }
@@ -90,13 +90,13 @@ impl Group {
 
     /// The lowest number of the lane that may be offered.
     pub fn next_number(&self, lane: Lane) -> u64 {
-        self.ledger(lane).next()
+        self.delivery_state(lane).next()
     }
 
     /// Adds an item, unless its number was already passed. Items with equal affinity are pinned together.
     pub fn offer(&mut self, item: ItemId, affinity: Option<u64>, now: MonotonicMs) -> Vec<Effect> {
         let affinity = affinity.filter(|_| self.policy.strategy == Strategy::Pinned);
-        if self.ledger_mut(item.lane).open(item.number, affinity) {
+        if self.delivery_state_mut(item.lane).open(item.number, affinity) {
             self.ready.insert(item);
         }
         self.settled(now)
@@ -104,14 +104,14 @@ impl Group {
 
     /// Skips the numbers below `next` that were not offered, because they were filtered out or deleted.
     pub fn pass(&mut self, lane: Lane, next: u64, now: MonotonicMs) -> Vec<Effect> {
-        self.ledger_mut(lane).pass(next);
+        self.delivery_state_mut(lane).pass(next);
         self.settled(now)
     }
 
     /// Starts the replay lane at `first`, unless it still has open items.
     pub fn begin_replay_at(&mut self, first: u64, now: MonotonicMs) {
         if self.replay.is_idle() && !self.replay.is_keeping() && self.replay.next() < first {
-            self.replay = Ledger::new(first, now);
+            self.replay = DeliveryState::new(first, now);
         }
     }
 
@@ -120,20 +120,20 @@ impl Group {
         if slots == 0 {
             return Err(AttachRefused::NoSlots);
         }
-        if self.roster.contains(id) {
+        if self.consumer_list.contains(id) {
             return Err(AttachRefused::Known);
         }
-        if self.roster.len() >= self.policy.consumers_max {
+        if self.consumer_list.len() >= self.policy.consumers_max {
             return Err(AttachRefused::Full);
         }
-        self.roster.add(id, slots);
+        self.consumer_list.add(id, slots);
         self.pins.add(id);
         Ok(self.settled(now))
     }
 
     /// Removes a consumer. Its items are delivered to other consumers.
     pub fn detach(&mut self, id: ConsumerId, now: MonotonicMs) -> Vec<Effect> {
-        let held = self.roster.remove(id);
+        let held = self.consumer_list.remove(id);
         self.pins.remove(id);
         for item in held {
             let (_, until) = self.held(item).expect("an item and its holder refer to each other");
@@ -148,22 +148,22 @@ impl Group {
         &mut self,
         id: ConsumerId,
         item: ItemId,
-        verdict: Verdict,
+        ack_action: AckAction,
         now: MonotonicMs,
     ) -> Result<Vec<Effect>, NotHeld> {
         let until = self.held(item).filter(|(by, _)| *by == id).ok_or(NotHeld)?.1;
-        match verdict {
-            Verdict::Renew => self.renew(id, item, until, now),
-            Verdict::Accept | Verdict::Skip => {
-                self.let_go(id, item, until);
+        match ack_action {
+            AckAction::Renew => self.renew(id, item, until, now),
+            AckAction::Accept | AckAction::Skip => {
+                self.take_from_consumer(id, item, until);
                 self.finish(item);
             }
-            Verdict::Retry => {
-                self.let_go(id, item, until);
+            AckAction::Retry => {
+                self.take_from_consumer(id, item, until);
                 self.give_back(item, true);
             }
-            Verdict::Park => {
-                self.let_go(id, item, until);
+            AckAction::Park => {
+                self.take_from_consumer(id, item, until);
                 self.park(item, ParkCause::Asked);
             }
         }
@@ -172,14 +172,15 @@ impl Group {
 
     /// Reports that the last requested checkpoint is stored.
     pub fn kept(&mut self, lane: Lane, now: MonotonicMs) -> Vec<Effect> {
-        self.ledger_mut(lane).end_keeping();
+        self.delivery_state_mut(lane).end_keeping();
         self.settled(now)
     }
 
     /// When `tick` must be called next. An earlier event may change it.
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         let hold = self.deadlines.first().map(|(deadline, _)| *deadline);
-        let keep = [Lane::Main, Lane::Replay].into_iter().filter_map(|lane| self.keep_deadline(self.ledger(lane)));
+        let keep =
+            [Lane::Main, Lane::Replay].into_iter().filter_map(|lane| self.keep_deadline(self.delivery_state(lane)));
         hold.into_iter().chain(keep).min()
     }
 
@@ -189,7 +190,7 @@ impl Group {
             && deadline <= now
         {
             let (by, until) = self.held(item).expect("every deadline belongs to a held item");
-            self.let_go(by, item, until);
+            self.take_from_consumer(by, item, until);
             self.give_back(item, true);
         }
         self.settled(now)
@@ -201,11 +202,11 @@ impl Group {
     }
 
     pub fn consumers(&self) -> usize {
-        self.roster.len()
+        self.consumer_list.len()
     }
 
     pub fn held_by(&self, id: ConsumerId) -> usize {
-        self.roster.held_by(id)
+        self.consumer_list.held_by(id)
     }
 
     pub fn figures(&self) -> Figures {
@@ -216,7 +217,7 @@ impl Group {
         Figures {
             fresh,
             retrying: self.ready.len() - fresh,
-            held: self.roster.held(),
+            held: self.consumer_list.held(),
             parking: self.parking,
             floor: self.main.floor(),
             checkpoint: self.main.kept(),
@@ -233,14 +234,14 @@ impl Group {
 
     fn dispatch(&mut self, now: MonotonicMs) {
         let mut after = None;
-        while self.roster.free() > 0 && self.roster.held() < self.policy.in_flight_max {
+        while self.consumer_list.free() > 0 && self.consumer_list.held() < self.policy.in_flight_max {
             let mut rest = match after {
                 None => self.ready.range(..),
                 Some(after) => self.ready.range((std::ops::Bound::Excluded(after), std::ops::Bound::Unbounded)),
             };
             let Some(item) = rest.next().copied() else { break };
             after = Some(item);
-            let affinity = self.ledger(item.lane).get(item.number).and_then(|found| found.affinity);
+            let affinity = self.delivery_state(item.lane).get(item.number).and_then(|found| found.affinity);
             if let Some(consumer) = self.choose(affinity) {
                 self.deliver(consumer, item, affinity, now);
             }
@@ -250,25 +251,25 @@ impl Group {
     fn choose(&mut self, affinity: Option<u64>) -> Option<ConsumerId> {
         match (self.policy.strategy, affinity) {
             (Strategy::Pinned, Some(affinity)) => {
-                self.pins.owner_of(affinity).filter(|owner| self.roster.has_room(*owner))
+                self.pins.owner_of(affinity).filter(|owner| self.consumer_list.has_room(*owner))
             }
-            (Strategy::RoundRobin | Strategy::Pinned, _) => self.roster.next_with_room(true),
-            (Strategy::DispatchToSingle, _) => self.roster.next_with_room(false),
+            (Strategy::RoundRobin | Strategy::Pinned, _) => self.consumer_list.next_with_room(true),
+            (Strategy::DispatchToSingle, _) => self.consumer_list.next_with_room(false),
         }
     }
 
     fn deliver(&mut self, consumer: ConsumerId, item: ItemId, affinity: Option<u64>, now: MonotonicMs) {
         let until = self.policy.hold_ms.map(|hold_ms| now.plus(hold_ms));
         self.ready.remove(&item);
-        self.roster.give(consumer, item);
+        self.consumer_list.give(consumer, item);
         if let Some(affinity) = affinity {
             self.pins.give(affinity, consumer);
         }
         self.deadlines.extend(until.map(|until| (until, item)));
-        let found = self.ledger_mut(item.lane).get_mut(item.number).expect("every ready item is open");
+        let found = self.delivery_state_mut(item.lane).get_mut(item.number).expect("every ready item is open");
         let retry = found.deliveries;
         found.deliveries = retry.saturating_add(1);
-        found.place = Place::Held { by: consumer, until };
+        found.place = DeliveryStatus::Held { by: consumer, until };
         self.effects.push(Effect::Deliver { consumer, item, retry });
     }
 
@@ -277,50 +278,54 @@ impl Group {
         self.forget_deadline(item, until);
         let until = now.plus(hold_ms);
         self.deadlines.insert((until, item));
-        self.set_place(item, Place::Held { by, until: Some(until) });
+        self.set_place(item, DeliveryStatus::Held { by, until: Some(until) });
     }
 
     /// Takes an item away from a consumer that stays connected.
-    fn let_go(&mut self, consumer: ConsumerId, item: ItemId, until: Option<MonotonicMs>) {
+    fn take_from_consumer(&mut self, consumer: ConsumerId, item: ItemId, until: Option<MonotonicMs>) {
         self.forget_deadline(item, until);
-        self.roster.take(consumer, item);
-        if let Some(affinity) = self.ledger(item.lane).get(item.number).and_then(|found| found.affinity) {
+        self.consumer_list.take(consumer, item);
+        if let Some(affinity) = self.delivery_state(item.lane).get(item.number).and_then(|found| found.affinity) {
             self.pins.take(affinity);
         }
         self.effects.push(Effect::Withdraw { consumer, item });
     }
 
     fn finish(&mut self, item: ItemId) {
-        self.ledger_mut(item.lane).finish(item.number);
+        self.delivery_state_mut(item.lane).finish(item.number);
         self.effects.push(Effect::Finish { item });
     }
 
     fn consider_keeping(&mut self, lane: Lane, now: MonotonicMs) {
         let count_max = self.policy.checkpoint_count_max.max(1);
-        let is_due = self.keep_deadline(self.ledger(lane)).is_some_and(|deadline| deadline <= now);
-        let ledger = self.ledger_mut(lane);
+        let is_due = self.keep_deadline(self.delivery_state(lane)).is_some_and(|deadline| deadline <= now);
+        let delivery_state = self.delivery_state_mut(lane);
         // Truncate the parked stream as soon as all replayed items are finished, without waiting for the timer.
-        let is_over = lane == Lane::Replay && ledger.is_idle() && ledger.progress() > 0;
-        if !ledger.is_keeping() && (ledger.progress() >= count_max || is_due || is_over) {
-            let checkpoint = ledger.begin_keeping(now);
+        let is_over = lane == Lane::Replay && delivery_state.is_idle() && delivery_state.progress() > 0;
+        if !delivery_state.is_keeping() && (delivery_state.progress() >= count_max || is_due || is_over) {
+            let checkpoint = delivery_state.begin_keeping(now);
             self.effects.push(Effect::Keep { lane, checkpoint });
         }
     }
 
-    fn keep_deadline(&self, ledger: &Ledger) -> Option<MonotonicMs> {
-        let is_worth_it = !ledger.is_keeping() && ledger.progress() >= self.policy.checkpoint_count_min.max(1);
-        self.policy.checkpoint_after_ms.filter(|_| is_worth_it).map(|after| ledger.last_keep().plus(after))
+    fn keep_deadline(&self, delivery_state: &DeliveryState) -> Option<MonotonicMs> {
+        let is_worth_it =
+            !delivery_state.is_keeping() && delivery_state.progress() >= self.policy.checkpoint_count_min.max(1);
+        self.policy.checkpoint_after_ms.filter(|_| is_worth_it).map(|after| delivery_state.last_keep().plus(after))
     }
 
     fn held(&self, item: ItemId) -> Option<(ConsumerId, Option<MonotonicMs>)> {
-        match self.ledger(item.lane).get(item.number)?.place {
-            Place::Held { by, until } => Some((by, until)),
-            Place::Ready | Place::Parking => None,
+        match self.delivery_state(item.lane).get(item.number)?.place {
+            DeliveryStatus::Held { by, until } => Some((by, until)),
+            DeliveryStatus::Ready | DeliveryStatus::Parking => None,
         }
     }
 
-    fn set_place(&mut self, item: ItemId, place: Place) {
-        self.ledger_mut(item.lane).get_mut(item.number).expect("only an open item has a delivery state").place = place;
+    fn set_place(&mut self, item: ItemId, place: DeliveryStatus) {
+        self.delivery_state_mut(item.lane)
+            .get_mut(item.number)
+            .expect("only an open item has a delivery state")
+            .place = place;
     }
 
     fn forget_deadline(&mut self, item: ItemId, until: Option<MonotonicMs>) {
@@ -329,14 +334,14 @@ impl Group {
         }
     }
 
-    fn ledger(&self, lane: Lane) -> &Ledger {
+    fn delivery_state(&self, lane: Lane) -> &DeliveryState {
         match lane {
             Lane::Main => &self.main,
             Lane::Replay => &self.replay,
         }
     }
 
-    fn ledger_mut(&mut self, lane: Lane) -> &mut Ledger {
+    fn delivery_state_mut(&mut self, lane: Lane) -> &mut DeliveryState {
         match lane {
             Lane::Main => &mut self.main,
             Lane::Replay => &mut self.replay,

@@ -199,15 +199,15 @@ impl Source {
 /// Regular expressions with look-ahead or look-behind, which the store's filter does not support. Clients use them for
 /// negation.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Looking {
+pub(crate) struct LookAroundFilter {
     stream: Option<fancy_regex::Regex>,
     event_type: Option<fancy_regex::Regex>,
 }
 
-impl Looking {
+impl LookAroundFilter {
     /// Whether an event that passed the store's filter matches. If matching fails with an error, the event is
     /// delivered, so that none is lost.
-    pub fn lets_pass(&self, stream: Option<&str>, event_type: &str) -> bool {
+    pub fn accepts(&self, stream: Option<&str>, event_type: &str) -> bool {
         let passes = |regex: &Option<fancy_regex::Regex>, text: &str| {
             regex.as_ref().is_none_or(|regex| regex.is_match(text).unwrap_or(true))
         };
@@ -216,7 +216,7 @@ impl Looking {
 }
 
 impl FilterText {
-    pub(crate) fn compile(&self) -> Result<(Filter, Looking), Invalid> {
+    pub(crate) fn compile(&self) -> Result<(Filter, LookAroundFilter), Invalid> {
         let prefixes = self.stream_prefixes.iter().chain(&self.type_prefixes);
         let bytes: usize = prefixes.chain(&self.stream_regex).chain(&self.type_regex).map(String::len).sum();
         if bytes > FILTER_BYTES_MAX {
@@ -231,7 +231,7 @@ impl FilterText {
             type_regex,
             ..Filter::default()
         };
-        Ok((filter, Looking { stream: looking_stream, event_type: looking_type }))
+        Ok((filter, LookAroundFilter { stream: looking_stream, event_type: looking_type }))
     }
 }
 

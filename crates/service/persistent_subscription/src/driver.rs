@@ -90,7 +90,7 @@ impl Subscriptions {
         if self.inner.running.read().len() >= SUBSCRIPTIONS_MAX {
             return Err(ManageError::TooMany { max: SUBSCRIPTIONS_MAX });
         }
-        let progress = Progress { checkpoint: self.start_of(&definition).await?, has_come_on: false };
+        let progress = Progress { checkpoint: self.start_of(&definition).await?, has_advanced: false };
         let body = stored_format::encode(progress, &definition);
         let command = PutSubscription { name: name.to_string(), only_if: SubscriptionMustBe::New, body };
         match self.inner.store.shard().propose(command).await? {
@@ -108,7 +108,7 @@ impl Subscriptions {
         definition.check()?;
         let start = self.start_of(&definition).await?;
         let mut progress = self.stop(&name, Ended::Dropped).await?;
-        if !progress.has_come_on {
+        if !progress.has_advanced {
             progress.checkpoint = start;
         }
         let body = stored_format::encode(progress, &definition);
@@ -210,7 +210,7 @@ impl Subscriptions {
         for name in names {
             let Ok(running) = self.running(&name) else { continue };
             let Ok(progress) = self.stop(&name, why).await else { continue };
-            if !progress.has_come_on {
+            if !progress.has_advanced {
                 continue;
             }
             let body = stored_format::encode(progress, &running.definition);

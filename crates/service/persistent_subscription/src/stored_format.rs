@@ -15,7 +15,7 @@ pub(crate) struct Progress {
     /// All items below this are finished. It is a version for a stream, otherwise a position.
     pub checkpoint: u64,
     /// The checkpoint is one that consumers reached, not the start.
-    pub has_come_on: bool,
+    pub has_advanced: bool,
 }
 
 #[derive(Debug, Error)]
@@ -34,7 +34,7 @@ pub(crate) fn encode(progress: Progress, definition: &Definition) -> Bytes {
     let json = serde_json::to_vec(definition).expect("a definition has text keys only");
     let mut body = BytesMut::with_capacity(HEAD_BYTES + json.len());
     body.put_u8(VERSION);
-    body.put_u8(if progress.has_come_on { HAS_COME_ON } else { 0 });
+    body.put_u8(if progress.has_advanced { HAS_COME_ON } else { 0 });
     body.put_u64(progress.checkpoint);
     body.put_slice(&json);
     body.freeze()
@@ -49,6 +49,6 @@ pub(crate) fn decode(body: &[u8]) -> Result<(Progress, Definition), BodyFault> {
     if *flags > HAS_COME_ON {
         return Err(BodyFault::Flags { flags: *flags });
     }
-    let progress = Progress { checkpoint: u64::from_be_bytes(*checkpoint), has_come_on: *flags == HAS_COME_ON };
+    let progress = Progress { checkpoint: u64::from_be_bytes(*checkpoint), has_advanced: *flags == HAS_COME_ON };
     Ok((progress, serde_json::from_slice(json)?))
 }

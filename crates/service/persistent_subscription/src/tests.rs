@@ -72,10 +72,10 @@ fn settings() -> impl Strategy<Value = Settings> {
 proptest! {
     #[test]
     fn a_body_comes_back_as_it_was_written(
-        source in source(), group in ".{1,9}", settings in settings(), checkpoint: u64, has_come_on: bool,
+        source in source(), group in ".{1,9}", settings in settings(), checkpoint: u64, has_advanced: bool,
     ) {
         let definition = Definition { source, group, settings };
-        let progress = Progress { checkpoint, has_come_on };
+        let progress = Progress { checkpoint, has_advanced };
         let (read, found) = decode(&encode(progress, &definition)).unwrap();
         prop_assert_eq!(read, progress);
         prop_assert_eq!(found, definition);
@@ -88,12 +88,12 @@ proptest! {
 }
 
 #[test]
-fn version_1_is_read_for_ever() {
+fn version_1_stays_readable() {
     let body = Bytes::from_static(
         b"\x01\x01\0\0\0\0\0\0\0\x07{\"source\":{\"stream\":\"order-1\"},\"group\":\"g\",\"settings\":{\"start_from\":{\"at\":3},\"strategy\":\"pinned_by_correlation\"}}",
     );
     let (progress, found) = decode(&body).unwrap();
-    assert_eq!(progress, Progress { checkpoint: 7, has_come_on: true });
+    assert_eq!(progress, Progress { checkpoint: 7, has_advanced: true });
     let settings = Settings {
         start_from: StartFrom::At(3),
         strategy: ConsumerStrategy::PinnedByCorrelation,
@@ -106,7 +106,7 @@ fn version_1_is_read_for_ever() {
 }
 
 #[test]
-fn a_name_tells_what_is_consumed() {
+fn a_name_identifies_the_source() {
     let named = |name| Source::named(name, FilterText::default());
     assert_eq!(named("$all"), Source::All(FilterText::default()));
     assert_eq!(named("$ce-order"), Source::Category("order".into()));
@@ -119,7 +119,7 @@ fn a_name_tells_what_is_consumed() {
 }
 
 #[test]
-fn what_groups_on_all_park_does_not_feed_them() {
+fn parked_streams_of_groups_on_all_are_recognized() {
     assert!(is_parked_of_all("$persistentsubscription-$all::g-parked"));
     assert!(is_parked_of_all("$$$persistentsubscription-$all::g-parked"));
     assert!(!is_parked_of_all("$persistentsubscription-order-1::g-parked"));
@@ -149,10 +149,10 @@ fn an_expression_may_look_ahead() {
     let text = FilterText { type_regex: Some(r"^(?!(\$.+$|Result$))".into()), ..FilterText::default() };
     let (filter, looking) = text.compile().unwrap();
     assert!(filter.type_regex.is_none());
-    assert!(looking.lets_pass(Some("order-1"), "placed"));
-    assert!(!looking.lets_pass(Some("order-1"), "$metadata"));
-    assert!(!looking.lets_pass(None, "Result"));
+    assert!(looking.accepts(Some("order-1"), "placed"));
+    assert!(!looking.accepts(Some("order-1"), "$metadata"));
+    assert!(!looking.accepts(None, "Result"));
     let (filter, looking) = FilterText { type_regex: Some("^a".into()), ..text }.compile().unwrap();
     assert!(filter.type_regex.is_some());
-    assert!(looking.lets_pass(None, "b"), "what the store judges isn't judged twice");
+    assert!(looking.accepts(None, "b"), "what the store judges isn't judged twice");
 }

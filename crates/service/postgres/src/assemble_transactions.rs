@@ -14,8 +14,8 @@ use crate::CaptureError;
 use crate::catalog::{self, CatalogTable, Identity};
 use crate::connection::Connection;
 use crate::copy_query::{MustSee, fence, piece_of};
-use crate::copy_with_changes::{Copying, Seen, Verdict};
-use crate::debezium_envelope::{Envelope, Operation, Place, TransactionPlace, tombstone};
+use crate::copy_with_changes::{ChangeDecision, Copying, Seen};
+use crate::debezium_envelope::{ChangePosition, Envelope, Operation, TransactionPosition, tombstone};
 use crate::outbox;
 use crate::progress::{Progress, TableProgress};
 use crate::replication_stream::Message;
@@ -177,7 +177,7 @@ impl Assembly {
     /// A table's rows are copied up to that key; `None`: to the end.
     pub fn copied_upto(&mut self, oid: u32, upto: Option<Vec<String>>, seen: &Seen, rows: u64) {
         let Some(table) = self.progress.tables.get_mut(&oid) else { return };
-        let Some(copying) = &mut table.copying else { return self.told_again(oid, upto, rows) };
+        let Some(copying) = &mut table.copying else { return self.recopied_upto(oid, upto, rows) };
         copying.add(upto, seen, rows);
         // On an idle database the change stream has already passed the snapshot.
         if copying.settle(self.progress.lsn) {
@@ -186,7 +186,7 @@ impl Assembly {
     }
 
     /// Like `copied_upto`, for rows that are copied again.
-    pub fn told_again(&mut self, oid: u32, upto: Option<Vec<String>>, rows: u64) {
+    pub fn recopied_upto(&mut self, oid: u32, upto: Option<Vec<String>>, rows: u64) {
         let Some(table) = self.progress.tables.get_mut(&oid) else { return };
         match table.again.first_mut() {
             Some(again) if upto.is_some() => {
@@ -352,7 +352,7 @@ impl Assembly {
     }
 
     /// The transactions that snapshots must see are not stored, so after a restart all started ones are required.
-    pub fn go_on(&mut self) -> Result<(), CaptureError> {
+    pub fn resume(&mut self) -> Result<(), CaptureError> {
         let tables = self.progress.tables.values_mut();
         let unread = tables.filter_map(|table| match &mut table.copying {
             Some(copying) => (!copying.is_read()).then_some(&mut copying.after),
@@ -449,8 +449,8 @@ impl Assembly {
     fn gone(&mut self, table: &Arc<Table>, row: &[Value<'_>], lsn: u64) -> Result<(), CaptureError> {
         let before = self.part.records.len();
         self.change(table, Operation::Delete, Some(row), None, lsn)?;
-        let told = self.part.records.get(before).filter(|record| self.source.tombstones && record.key.is_some());
-        if let Some(tombstone) = told.map(tombstone) {
+        let emitted = self.part.records.get(before).filter(|record| self.source.tombstones && record.key.is_some());
+        if let Some(tombstone) = emitted.map(tombstone) {
             self.part.push(tombstone);
         }
         Ok(())
@@ -515,20 +515,20 @@ impl Assembly {
             }
             return Ok(true);
         };
-        let verdict = match copying.verdict(open.xid) {
+        let decision = match copying.decision(open.xid) {
             // It will be copied from the beginning.
-            _ if open.truncated.contains(&table.oid) => Verdict::Leave,
-            Verdict::ByPiece => {
+            _ if open.truncated.contains(&table.oid) => ChangeDecision::Leave,
+            ChangeDecision::ByPiece => {
                 let of_catalog = self.tables.get(&table.oid);
                 let piece = of_catalog.map(|found| piece(&mut self.connection, found, table, copying, row));
-                copying.verdict_in(piece.transpose()?.flatten(), open.xid)
+                copying.decision_in(piece.transpose()?.flatten(), open.xid)
             }
-            verdict => verdict,
+            decision => decision,
         };
-        if verdict == Verdict::Leave {
+        if decision == ChangeDecision::Leave {
             self.must_be_seen(table.oid, xid);
         }
-        Ok(verdict == Verdict::Take)
+        Ok(decision == ChangeDecision::Take)
     }
 
     fn must_be_seen(&mut self, oid: u32, xid: u32) {
@@ -545,13 +545,18 @@ impl Assembly {
     }
 
     /// Counts a change of the open transaction.
-    fn place(&mut self, oid: u32, lsn: u64) -> Place {
-        let Some(open) = &mut self.open else { return Place { lsn, ..Place::default() } };
+    fn place(&mut self, oid: u32, lsn: u64) -> ChangePosition {
+        let Some(open) = &mut self.open else { return ChangePosition { lsn, ..ChangePosition::default() } };
         open.order += 1;
         let table_order = open.table_orders.entry(oid).or_default();
         *table_order += 1;
-        let transaction = TransactionPlace { xid: open.xid, order: open.order, table_order: *table_order };
-        Place { commit_lsn: open.commit_lsn, lsn, committed_us: open.committed_us, transaction: Some(transaction) }
+        let transaction = TransactionPosition { xid: open.xid, order: open.order, table_order: *table_order };
+        ChangePosition {
+            commit_lsn: open.commit_lsn,
+            lsn,
+            committed_us: open.committed_us,
+            transaction: Some(transaction),
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use crate::copy_query::fence;
 use crate::copy_workers::Copier;
 use crate::debezium_envelope::Envelope;
 use crate::progress::{Progress, TableProgress};
-use crate::recopy::Again;
+use crate::recopy::Recopy;
 use crate::replication_stream::{Feed, Keeper};
 use crate::step::{Mark, Step};
 use crate::transaction_visibility::Snapshot;
@@ -100,7 +100,7 @@ impl Capture {
         if capture.assembly.progress.has_slot {
             let (slot, server_lsn) = slot::look(&mut capture.assembly.connection, &capture.source.slot)?;
             slot::check(slot.as_ref(), server_lsn, &capture.source, &capture.assembly.progress)?;
-            capture.assembly.go_on()?;
+            capture.assembly.resume()?;
             capture.stream(replication)?;
         } else if is_new {
             // The intent to create a slot is stored first, so that a slot left by a crash is known to belong to this
@@ -196,7 +196,7 @@ impl Capture {
         let has_copied = !steps.is_empty();
         if let Some(last) = steps.last() {
             self.last_copied = last.mark.number;
-            self.tell(|_| ());
+            self.report(|_| ());
             // Check soon, so that the end of the copy is reported promptly.
             self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
         }
@@ -257,7 +257,7 @@ impl Capture {
         if !heartbeat.is_zero() {
             self.ready.extend(self.assembly.beat());
         }
-        self.tell(|status| {
+        self.report(|status| {
             status.server_lsn = server_lsn;
             status.wal_retained_bytes = retained;
             status.warnings = warnings;
@@ -287,7 +287,7 @@ impl Capture {
                     known.entry = entry;
                     if asked > known.asked {
                         let after = fence(&mut assembly.connection)?;
-                        known.again.push(Again { after, ..Again::default() });
+                        known.again.push(Recopy { after, ..Recopy::default() });
                     }
                     known.asked = asked;
                 }
@@ -340,12 +340,12 @@ impl Capture {
                 );
                 continue;
             }
-            known.again.push(Again { partition: Some(partition), after: fence(connection)?, ..Again::default() });
+            known.again.push(Recopy { partition: Some(partition), after: fence(connection)?, ..Recopy::default() });
         }
         Ok(())
     }
 
-    fn tell(&self, more: impl FnOnce(&mut SourceStatus)) {
+    fn report(&self, more: impl FnOnce(&mut SourceStatus)) {
         let Assembly { progress, tables, .. } = &self.assembly;
         let table = |(oid, table): (&u32, &catalog::CatalogTable)| SourceTable {
             name: table.name.clone(),

@@ -70,7 +70,7 @@ impl CatalogTable {
 
     /// Whether the table has a replica identity. Without one, PostgreSQL refuses UPDATE and DELETE once they are
     /// published.
-    pub fn tells_changes(&self) -> bool {
+    pub fn has_replica_identity(&self) -> bool {
         match self.identity {
             Identity::Full | Identity::Index => true,
             Identity::Default => self.columns.iter().any(|column| column.in_primary_key.is_some()),

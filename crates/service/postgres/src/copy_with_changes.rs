@@ -45,7 +45,7 @@ pub(crate) struct Seen {
 
 /// Whether a change is emitted or skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ChangeDecision {
     Take,
     Leave,
     /// That depends on the row's piece.
@@ -63,22 +63,22 @@ impl Copying {
     }
 
     /// Decides about a change by transaction `xid`, as far as possible without knowing its row.
-    pub fn verdict(&self, xid: u32) -> Verdict {
+    pub fn decision(&self, xid: u32) -> ChangeDecision {
         let mut takes = self.pieces.iter().map(|piece| piece.takes(xid));
         let beyond = if self.is_read() { None } else { Some(false) };
-        let Some(first) = takes.next().or(beyond) else { return Verdict::Take };
+        let Some(first) = takes.next().or(beyond) else { return ChangeDecision::Take };
         match takes.chain(beyond).all(|other| other == first) {
-            true if first => Verdict::Take,
-            true => Verdict::Leave,
-            false => Verdict::ByPiece,
+            true if first => ChangeDecision::Take,
+            true => ChangeDecision::Leave,
+            false => ChangeDecision::ByPiece,
         }
     }
 
     /// Decides about a change to a row in `piece`; `None` means beyond the last piece.
-    pub fn verdict_in(&self, piece: Option<usize>, xid: u32) -> Verdict {
+    pub fn decision_in(&self, piece: Option<usize>, xid: u32) -> ChangeDecision {
         match piece.and_then(|piece| self.pieces.get(piece)) {
-            Some(piece) if piece.takes(xid) => Verdict::Take,
-            _ => Verdict::Leave,
+            Some(piece) if piece.takes(xid) => ChangeDecision::Take,
+            _ => ChangeDecision::Leave,
         }
     }
 

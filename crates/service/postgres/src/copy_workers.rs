@@ -12,15 +12,15 @@ use crate::capture::now_us;
 use crate::catalog::CatalogTable;
 use crate::connection::{Connection, Purpose};
 use crate::copy_query::{Request, Rows, WholeTable};
-use crate::debezium_envelope::{Operation, Place};
-use crate::recopy::Held;
+use crate::debezium_envelope::{ChangePosition, Operation};
+use crate::recopy::HeldRows;
 use crate::replication_stream::Message;
 use crate::step::{Record, Step};
 use crate::table::{Table, Value};
 use crate::{outbox, publication};
 
 /// How long transactions are waited for that must end before a table's first row is read.
-const PATIENCE: Duration = Duration::from_millis(500);
+const WAIT_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct Copier {
@@ -30,7 +30,7 @@ pub(crate) struct Copier {
     /// pieces.
     whole: Option<(u32, WholeTable)>,
     /// Rows that were copied again and are not yet emitted.
-    held: Option<Held>,
+    held: Option<HeldRows>,
     /// The earliest time for the next read.
     not_before: Instant,
 }
@@ -53,12 +53,12 @@ impl Copier {
 
     /// Emits the held rows if they must precede the message.
     pub fn release(&mut self, assembly: &mut Assembly, before: Option<&Message>) -> Result<Vec<Step>, CaptureError> {
-        let is_due = |held: &mut Held| {
+        let is_due = |held: &mut HeldRows| {
             assembly.is_between()
                 && (held.is_reached(assembly.progress.lsn)
                     || before.is_some_and(|message| held.is_overtaken_by(message)))
         };
-        let Some(Held { oid, rows }) = self.held.take_if(is_due) else { return Ok(Vec::new()) };
+        let Some(HeldRows { oid, rows }) = self.held.take_if(is_due) else { return Ok(Vec::new()) };
         let Some(table) = assembly.tables.get(&oid).cloned() else { return Ok(Vec::new()) };
         let mut steps = Vec::from_iter(assembly.flush());
         steps.extend(self.steps(assembly, &table, &rows, false)?);
@@ -68,7 +68,7 @@ impl Copier {
     /// Reads the next rows of as many tables as there are workers.
     pub async fn turn(&mut self, assembly: &mut Assembly) -> Result<Vec<Step>, CaptureError> {
         if let Some((oid, whole)) = self.whole.take() {
-            return self.go_on(assembly, oid, whole).await;
+            return self.resume(assembly, oid, whole).await;
         }
         if Instant::now() < self.not_before {
             return Ok(Vec::new());
@@ -89,9 +89,9 @@ impl Copier {
                 }
                 let whole = blocking(move || request.read_whole(connection)).await?;
                 return match whole {
-                    Some(whole) => self.go_on(assembly, oid, whole).await,
+                    Some(whole) => self.resume(assembly, oid, whole).await,
                     None => {
-                        self.not_before = Instant::now() + PATIENCE;
+                        self.not_before = Instant::now() + WAIT_MAX;
                         Ok(Vec::new())
                     }
                 };
@@ -114,7 +114,7 @@ impl Copier {
                 }
                 Ok(None) => {
                     self.idle.push(connection);
-                    self.not_before = Instant::now() + PATIENCE;
+                    self.not_before = Instant::now() + WAIT_MAX;
                 }
                 // It was dropped meanwhile.
                 Err(error) if error.is("42P01") => {
@@ -158,11 +158,11 @@ impl Copier {
                 if rows.is_some() {
                     assembly.saw(oid);
                 }
-                self.held = rows.map(|rows| Held { oid, rows });
-                self.not_before = Instant::now() + if self.held.is_none() { PATIENCE } else { Duration::ZERO };
+                self.held = rows.map(|rows| HeldRows { oid, rows });
+                self.not_before = Instant::now() + if self.held.is_none() { WAIT_MAX } else { Duration::ZERO };
             }
             // The table or its partition was dropped meanwhile.
-            Err(error) if error.is("42P01") => assembly.told_again(oid, None, 0),
+            Err(error) if error.is("42P01") => assembly.recopied_upto(oid, None, 0),
             Err(error) => return Err(error),
         }
         Ok(())
@@ -172,7 +172,12 @@ impl Copier {
         self.idle.pop().map_or_else(|| Connection::open(&self.source, Purpose::Queries), Ok)
     }
 
-    async fn go_on(&mut self, assembly: &mut Assembly, oid: u32, whole: WholeTable) -> Result<Vec<Step>, CaptureError> {
+    async fn resume(
+        &mut self,
+        assembly: &mut Assembly,
+        oid: u32,
+        whole: WholeTable,
+    ) -> Result<Vec<Step>, CaptureError> {
         let (whole, rows) = blocking(move || {
             let mut whole = whole;
             let rows = whole.fetch()?;
@@ -206,7 +211,8 @@ impl Copier {
             .filter_map(|key| of_catalog.columns.iter().position(|column| column.name == key.name))
             .map(|column| column as i32)
             .collect();
-        let place = Place { commit_lsn: rows.seen.lsn, lsn: rows.seen.lsn, committed_us: now_us(), transaction: None };
+        let place =
+            ChangePosition { commit_lsn: rows.seen.lsn, lsn: rows.seen.lsn, committed_us: now_us(), transaction: None };
         let (mut steps, mut records, mut events) = (Vec::new(), Vec::new(), Vec::new());
         if outbox.is_none() {
             records.extend(assembly.describe_copied(&table, rows.seen.lsn));

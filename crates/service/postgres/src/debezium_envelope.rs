@@ -21,18 +21,18 @@ pub(crate) enum Operation {
 
 /// The position of a change in the upstream WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct ChangePosition {
     /// The commit LSN of the transaction.
     pub commit_lsn: u64,
     pub lsn: u64,
     /// Microseconds since 1970.
     pub committed_us: i64,
     /// `None` for a copied row.
-    pub transaction: Option<TransactionPlace>,
+    pub transaction: Option<TransactionPosition>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TransactionPlace {
+pub(crate) struct TransactionPosition {
     pub xid: u32,
     /// The position among all changes of the transaction, and among those of the table, starting at 1.
     pub order: u64,
@@ -67,7 +67,7 @@ impl Envelope {
         operation: Operation,
         before: Option<&[Value<'_>]>,
         after: Option<&[Value<'_>]>,
-        place: Place,
+        place: ChangePosition,
     ) -> Record {
         let mut out = Vec::with_capacity(1024);
         let has_key = after.or(before).is_some_and(|row| table.key(row, &mut out));
@@ -91,7 +91,7 @@ impl Envelope {
         operation: Operation,
         before: Option<&[Value<'_>]>,
         after: Option<&[Value<'_>]>,
-        place: Place,
+        place: ChangePosition,
         out: &mut Vec<u8>,
     ) {
         out.extend(table.value_schema.iter().flatten());
@@ -107,7 +107,7 @@ impl Envelope {
         let us = place.committed_us;
         let (ms, ns) = (us.div_euclid(1000), us.saturating_mul(1000));
         match place.transaction {
-            Some(TransactionPlace { xid, order, table_order }) => put(
+            Some(TransactionPosition { xid, order, table_order }) => put(
                 out,
                 format_args!(
                     ",\"transaction\":{{\"id\":\"{xid}:{}\",\"total_order\":{order},\"data_collection_order\":{table_order}}}",
@@ -130,13 +130,13 @@ impl Envelope {
     }
 
     /// The field `source`.
-    fn source(&self, table: &Table, is_copy: bool, place: Place, out: &mut Vec<u8>) {
+    fn source(&self, table: &Table, is_copy: bool, place: ChangePosition, out: &mut Vec<u8>) {
         let us = place.committed_us;
         let (ms, ns) = (us.div_euclid(1000), us.saturating_mul(1000));
         out.extend_from_slice(&self.head);
         put(out, format_args!(",\"ts_ms\":{ms},\"snapshot\":\"{is_copy}\",\"db\":"));
         out.extend_from_slice(&self.database);
-        let Place { commit_lsn, lsn, .. } = place;
+        let ChangePosition { commit_lsn, lsn, .. } = place;
         put(
             out,
             format_args!(

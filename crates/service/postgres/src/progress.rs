@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::CaptureError;
 use crate::copy_with_changes::Copying;
-use crate::recopy::Again;
+use crate::recopy::Recopy;
 use crate::transaction_visibility::Snapshot;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ pub(crate) struct TableProgress {
     pub copying: Option<Copying>,
     /// Rows to copy again after the initial copy.
     #[serde(rename = "g", default, skip_serializing_if = "Vec::is_empty")]
-    pub again: Vec<Again>,
+    pub again: Vec<Recopy>,
     /// How many times the user has requested a new copy.
     #[serde(rename = "a", default, skip_serializing_if = "is_zero")]
     pub asked: u32,

@@ -22,7 +22,7 @@ const SCHEMAS_SINCE: i32 = 15;
 
 /// The tables of a source, by oid, and warnings about them.
 #[derive(Debug, Default)]
-pub(crate) struct Taken {
+pub(crate) struct CapturedTables {
     pub tables: BTreeMap<u32, CatalogTable>,
     /// The oid of each table's publication entry.
     pub entries: BTreeMap<u32, u32>,
@@ -65,7 +65,7 @@ pub(crate) fn keep_up(
     source: &SourceDefinition,
     progress: &Progress,
     catalog: BTreeMap<u32, CatalogTable>,
-) -> Result<Taken, CaptureError> {
+) -> Result<CapturedTables, CaptureError> {
     let wanted = |table: &CatalogTable| source.takes(&table.name) || is_outbox(source, table);
     let mut tables: BTreeMap<u32, CatalogTable> = catalog.into_iter().filter(|(_, table)| wanted(table)).collect();
     let mut warnings = Vec::new();
@@ -94,7 +94,7 @@ pub(crate) fn keep_up(
     };
     warnings.extend(missing(source, &tables));
     warnings.extend(tables.values().filter(|table| !is_outbox(source, table)).filter_map(identity_warning));
-    Ok(Taken { tables, entries, warnings })
+    Ok(CapturedTables { tables, entries, warnings })
 }
 
 /// Tables that the source names and the database doesn't have.
@@ -106,7 +106,7 @@ fn missing(source: &SourceDefinition, tables: &BTreeMap<u32, CatalogTable>) -> V
 }
 
 pub(crate) fn identity_warning(table: &CatalogTable) -> Option<String> {
-    (!table.tells_changes()).then(|| {
+    (!table.has_replica_identity()).then(|| {
         let name = &table.name;
         format!(
             "only inserts of {name} are captured, because it has no replica identity: add a primary key, or ALTER TABLE {name} REPLICA IDENTITY FULL"
@@ -210,7 +210,7 @@ impl Own<'_> {
 
     /// Which of our publications a table belongs to.
     fn place(&self, table: &CatalogTable) -> usize {
-        usize::from(is_outbox(self.source, table) || !table.tells_changes())
+        usize::from(is_outbox(self.source, table) || !table.has_replica_identity())
     }
 
     fn add(&mut self, publication: &str, table: &CatalogTable) -> Result<(), CaptureError> {

@@ -12,7 +12,7 @@ use crate::replication_stream::Message;
 
 /// The part of a table that remains to be copied again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Again {
+pub(crate) struct Recopy {
     /// Only rows of this partition, given as a quoted SQL name.
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<String>,
@@ -29,15 +29,15 @@ pub(crate) struct Again {
 
 /// Rows that are held back until the change stream reaches their snapshot.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct HeldRows {
     pub oid: u32,
     pub rows: Rows,
 }
 
-impl Held {
+impl HeldRows {
     /// Whether all changes visible in the snapshot of the rows have been emitted.
-    pub fn is_reached(&self, told_lsn: u64) -> bool {
-        told_lsn >= self.rows.seen.lsn
+    pub fn is_reached(&self, emitted_lsn: u64) -> bool {
+        emitted_lsn >= self.rows.seen.lsn
     }
 
     /// Whether the message begins a transaction that is not visible in the snapshot. A visible transaction may still

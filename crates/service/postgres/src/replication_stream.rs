@@ -12,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::CaptureError;
 use crate::connection::Connection;
-use crate::slot::ANEW;
+use crate::slot::RECREATE_HINT;
 use crate::step::Mark;
 
 /// Messages that wait to be made into records.
@@ -62,16 +62,16 @@ impl Feed {
         let task = tokio::spawn(async move {
             let Err(error) = pump.run(&sender).await else { return };
             // An error means that the receiver was dropped.
-            let _ = sender.send(Err(judged(error))).await;
+            let _ = sender.send(Err(classify_error(error))).await;
         });
         Self { messages, task }
     }
 }
 
 /// The database can neither decode nor skip changes made while the publication did not exist.
-fn judged(error: CaptureError) -> CaptureError {
+fn classify_error(error: CaptureError) -> CaptureError {
     match error.is("42704") && error.what.contains("publication") {
-        true => CaptureError::lost(format!("{}: the publication was dropped", error.what), ANEW),
+        true => CaptureError::lost(format!("{}: the publication was dropped", error.what), RECREATE_HINT),
         false => error,
     }
 }
@@ -100,7 +100,7 @@ impl Pump {
             let data = tokio::select! {
                 data = self.connection.inner.get_copy_data_async(&never) => data?,
                 _ = feedback.tick() => {
-                    self.tell().await?;
+                    self.report().await?;
                     continue;
                 }
             };
@@ -112,7 +112,7 @@ impl Pump {
                         permit.send(Ok(message));
                         break;
                     }
-                    _ = feedback.tick() => self.tell().await?,
+                    _ = feedback.tick() => self.report().await?,
                 }
             }
         }
@@ -131,7 +131,7 @@ impl Pump {
                 let alive = parse_keepalive_message(&data)?;
                 self.received = self.received.max(alive.wal_end);
                 if alive.reply_requested {
-                    self.tell().await?;
+                    self.report().await?;
                 }
                 Ok(Some(Message::Alive { lsn: alive.wal_end }))
             }
@@ -139,7 +139,7 @@ impl Pump {
         }
     }
 
-    async fn tell(&mut self) -> Result<(), CaptureError> {
+    async fn report(&mut self) -> Result<(), CaptureError> {
         let kept = self.kept.borrow().lsn;
         Ok(self.connection.inner.send_standby_status_update(self.received.max(kept), kept, kept, false).await?)
     }

@@ -24,7 +24,7 @@ pub(crate) struct Slot {
 }
 
 /// The hint for lost changes.
-pub(crate) const ANEW: &str =
+pub(crate) const RECREATE_HINT: &str =
     "DROP SOURCE and CREATE SOURCE copy everything again; the topics keep their existing records.";
 
 /// Where the database's log ends, for a primary and for a standby.
@@ -94,14 +94,14 @@ pub(crate) fn check(
     let Some(slot) = slot else {
         return Err(CaptureError::lost(
             format!("the replication slot {name} no longer exists; changes after {lsn} are lost"),
-            ANEW,
+            RECREATE_HINT,
         ));
     };
     if let Some(reason) = &slot.invalidated {
         let what = format!(
             "the database has invalidated the replication slot {name} ({reason}); changes after {lsn} are lost"
         );
-        return Err(CaptureError::lost(what, format!("{ANEW} Check max_slot_wal_keep_size first.")));
+        return Err(CaptureError::lost(what, format!("{RECREATE_HINT} Check max_slot_wal_keep_size first.")));
     }
     if slot.confirmed_lsn > progress.lsn {
         let confirmed = format_lsn(slot.confirmed_lsn);
@@ -109,7 +109,7 @@ pub(crate) fn check(
             format!(
                 "the replication slot {name} was read by another client up to {confirmed}; this source has only reached {lsn}"
             ),
-            ANEW,
+            RECREATE_HINT,
         ));
     }
     if server_lsn < progress.lsn {
@@ -118,7 +118,7 @@ pub(crate) fn check(
             format!(
                 "the database's WAL ends at {server}, but this source has already reached {lsn}: the database was restored or failed over"
             ),
-            ANEW,
+            RECREATE_HINT,
         ));
     }
     Ok(())

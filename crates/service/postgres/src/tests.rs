@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 
-use crate::copy_with_changes::{Copying, Seen, Verdict};
+use crate::copy_with_changes::{ChangeDecision, Copying, Seen};
 use crate::transaction_visibility::Snapshot;
 use crate::value_to_json::Shape;
 
@@ -25,23 +25,23 @@ fn a_snapshot_knows_transactions_by_half_their_id() {
 }
 
 #[test]
-fn a_change_is_told_once_by_its_piece_or_by_itself() {
+fn a_change_is_emitted_once_by_its_piece_or_by_itself() {
     let seen = |snapshot: &str, lsn| Seen { snapshot: snapshot.parse().unwrap(), lsn };
     let key = |key: &str| Some(vec![key.to_owned()]);
     let mut copying = Copying::new(vec!["id".into()], 0);
-    assert_eq!(copying.verdict(5), Verdict::Leave, "nothing is copied, so all of it will be");
+    assert_eq!(copying.decision(5), ChangeDecision::Leave, "nothing is copied, so all of it will be");
     copying.add(key("10"), &seen("7:7:", 100), 10);
     copying.add(key("20"), &seen("9:9:", 200), 10);
-    assert_eq!(copying.verdict(5), Verdict::Leave, "all pieces have seen it, and so will those to come");
-    assert_eq!(copying.verdict(8), Verdict::ByPiece);
-    assert_eq!(copying.verdict_in(Some(0), 8), Verdict::Take);
-    assert_eq!(copying.verdict_in(Some(1), 8), Verdict::Leave);
-    assert_eq!(copying.verdict_in(None, 8), Verdict::Leave);
+    assert_eq!(copying.decision(5), ChangeDecision::Leave, "all pieces have seen it, and so will those to come");
+    assert_eq!(copying.decision(8), ChangeDecision::ByPiece);
+    assert_eq!(copying.decision_in(Some(0), 8), ChangeDecision::Take);
+    assert_eq!(copying.decision_in(Some(1), 8), ChangeDecision::Leave);
+    assert_eq!(copying.decision_in(None, 8), ChangeDecision::Leave);
     copying.add(None, &seen("9:9:", 200), 1);
     assert_eq!(copying.pieces.len(), 2, "what was read in one snapshot is one piece");
-    assert_eq!(copying.verdict(9), Verdict::Take);
+    assert_eq!(copying.decision(9), ChangeDecision::Take);
     assert!(!copying.settle(100));
-    assert_eq!(copying.verdict_in(Some(0), 5), Verdict::Take, "what it had seen has passed");
+    assert_eq!(copying.decision_in(Some(0), 5), ChangeDecision::Take, "what it had seen has passed");
     assert!(copying.settle(200));
 }
 
@@ -64,7 +64,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_stands_there_becomes_json(text in ".*", which in 0..5_usize) {
+    fn any_text_becomes_valid_json(text in ".*", which in 0..5_usize) {
         let text_array = Shape::Array { element: Box::new(Shape::Text), delimiter: b';' };
         let mut shapes = vec![Shape::Text, Shape::Float(64), Shape::TimestampTz, Shape::Bytes, text_array];
         let shape = shapes.swap_remove(which);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 
 /// The longest sleep between checks of the stop signal.
-const NAP_MAX: Duration = Duration::from_millis(100);
+const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// The work was stopped on request.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct Stopped;
 pub struct Stop(Arc<AtomicBool>);
 
 impl Stop {
-    pub fn tell(&self) {
+    pub fn request_stop(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 
@@ -40,7 +40,7 @@ impl Stop {
             if left.is_zero() {
                 return Ok(());
             }
-            thread::sleep(left.min(NAP_MAX));
+            thread::sleep(left.min(SLEEP_MAX));
         }
     }
 }

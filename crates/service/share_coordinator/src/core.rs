@@ -6,8 +6,10 @@ mod members;
 mod sessions;
 
 pub use assignor::{Assignment, assign};
-pub use in_flight_records::{AckError, Acknowledgement, Acquired, Ask, Rules, Span, Verdict, Window};
-pub use members::{Group, GroupRules, Heartbeat, HeartbeatError, Heartbeaten, Member, Topics};
+pub use in_flight_records::{
+    AckError, AcknowledgeType, Acknowledgement, AcquireRequest, Acquired, Rules, Span, Window,
+};
+pub use members::{Group, GroupRules, Heartbeat, HeartbeatError, HeartbeatOutcome, Member, Topics};
 pub use sessions::{ConnectionId, SessionAsk, SessionError, SessionKey, Sessions};
 
 #[cfg(test)]

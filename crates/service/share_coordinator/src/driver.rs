@@ -16,7 +16,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::config::GroupSettings;
-use crate::core::{ConnectionId, Group, GroupRules, Heartbeat, Heartbeaten, SessionKey, Sessions};
+use crate::core::{ConnectionId, Group, GroupRules, Heartbeat, HeartbeatOutcome, SessionKey, Sessions};
 use crate::error::ShareError;
 use crate::ident::MemberId;
 use crate::settings::Settings;
@@ -27,7 +27,7 @@ mod fetch;
 mod partition;
 
 pub use acknowledge::{AcknowledgeAsk, Taken};
-pub use admin::{AlterOutcome, Described, GroupInfo, KeptOffset, MemberInfo};
+pub use admin::{AlterOutcome, Described, GroupInfo, MemberInfo, StoredShareOffset};
 pub use fetch::{FetchAsk, Fetched};
 
 use partition::SharePartition;
@@ -89,7 +89,7 @@ impl Service for ShareService {
 impl ShareCoordinator {
     /// A member joins, stays or leaves. A leaving member keeps its share session, because its last acknowledgements use
     /// another connection and may arrive later.
-    pub fn heartbeat(&self, group: &GroupId, beat: Heartbeat) -> Result<Heartbeaten, ShareError> {
+    pub fn heartbeat(&self, group: &GroupId, beat: Heartbeat) -> Result<HeartbeatOutcome, ShareError> {
         if group.as_str().is_empty() {
             return Err(ShareError::InvalidGroupId);
         }
@@ -154,7 +154,7 @@ impl Inner {
         for partition in self.partitions_of(&key.group) {
             if partition.change(|window| window.release(&key.member, &rules)) {
                 any = true;
-                self.keep_later(partition);
+                self.store_later(partition);
             }
         }
         if any {
@@ -173,7 +173,7 @@ impl Inner {
     }
 
     /// Stores, in the background, a change that no request waits for.
-    fn keep_later(self: &Arc<Self>, partition: Arc<SharePartition>) {
+    fn store_later(self: &Arc<Self>, partition: Arc<SharePartition>) {
         let inner = Arc::clone(self);
         tokio::spawn(async move {
             // If this fails, the state is stored with the next change; a record may then be delivered once more than
@@ -208,7 +208,7 @@ impl Inner {
             let rules = self.group_settings(&partition.group).rules;
             if partition.change(|window| window.expire(&rules, now)) {
                 self.wake_fetches(&partition.group);
-                self.keep_later(Arc::clone(&partition));
+                self.store_later(Arc::clone(&partition));
             }
             next = next.into_iter().chain(partition.next_deadline()).min();
         }

@@ -21,8 +21,8 @@ mod ident;
 mod settings;
 
 pub use driver::{
-    AcknowledgeAsk, AlterOutcome, Described, FetchAsk, Fetched, GroupInfo, KeptOffset, MemberInfo, ShareCoordinator,
-    ShareService, Taken,
+    AcknowledgeAsk, AlterOutcome, Described, FetchAsk, Fetched, GroupInfo, MemberInfo, ShareCoordinator, ShareService,
+    StoredShareOffset, Taken,
 };
 pub use error::ShareError;
 pub use ident::MemberId;

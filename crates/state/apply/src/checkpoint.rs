@@ -50,8 +50,8 @@ impl ShardState {
             kind.restore(&mut self, kv)?;
         }
         let cuts = self.partitions.iter().map(|(id, partition)| (*id, partition.cut()));
-        *self.posted.steps.write() = Steps::new(self.applied, cuts);
-        self.posted.set_applied(self.applied);
+        *self.derived.steps.write() = Steps::new(self.applied, cuts);
+        self.derived.set_applied(self.applied);
         Ok(self)
     }
 

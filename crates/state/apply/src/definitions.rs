@@ -29,7 +29,7 @@ impl ShardState {
 
     pub(crate) fn drop_definition(&mut self, drop: &DropDefinition) -> Result<Vec<String>, DefinitionRefusal> {
         let gone = self.change_definitions(|definitions| definitions.drop(drop))?;
-        gone.iter().for_each(|name| self.posted.sources.write().forget(name));
+        gone.iter().for_each(|name| self.derived.sources.write().forget(name));
         self.changed.definitions.extend(gone.iter().cloned());
         Ok(gone)
     }
@@ -39,7 +39,7 @@ impl ShardState {
         change: impl FnOnce(&mut Definitions) -> Result<T, DefinitionRefusal>,
     ) -> Result<T, DefinitionRefusal> {
         let mut changed = None;
-        self.posted
+        self.derived
             .definitions
             .send_if_modified(|definitions| changed.insert(change(Arc::make_mut(definitions))).is_ok());
         changed.expect("the closure ran")

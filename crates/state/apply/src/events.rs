@@ -3,26 +3,26 @@
 use daybook_catalog::{TimestampKind, Topic};
 use daybook_command::{AppendEvents, EventsAppended, EventsRefusal, IndexRecords};
 use daybook_event::Facts;
-use daybook_event_stream::{Decision, EventStreams, PostedBatch};
+use daybook_event_stream::{BatchToIndex, Decision, EventStreams};
 use daybook_kv::KvError;
-use daybook_partition::{Circumstances, Fate, Partition};
+use daybook_partition::{AppendContext, Partition, TransactionOutcome};
 use daybook_record::BatchHeader;
 use daybook_state_machine::EntryId;
 use daybook_types::{Offset, TimestampMs};
 
-use crate::posted::leader_epoch;
+use crate::derived::leader_epoch;
 use crate::state::ShardState;
 
 /// Whether the records of a batch are events; aborted records and transaction markers are not. No transaction is open
 /// when a topic becomes an event topic, and none can begin afterwards.
 fn counts(partition: &Partition, header: &BatchHeader) -> bool {
-    let is_aborted = || partition.log().fate(header.producer_id, header.base_offset) == Fate::Aborted;
+    let is_aborted = || partition.log().fate(header.producer_id, header.base_offset) == TransactionOutcome::Aborted;
     !(header.is_control() || header.is_transactional() && is_aborted())
 }
 
-pub(crate) fn circumstances(at: EntryId, time: TimestampMs, topic: &Topic) -> Circumstances {
+pub(crate) fn circumstances(at: EntryId, time: TimestampMs, topic: &Topic) -> AppendContext {
     let log_append_time = topic.settings.timestamp_kind == TimestampKind::LogAppendTime;
-    Circumstances { leader_epoch: leader_epoch(at.term), time, log_append_time }
+    AppendContext { leader_epoch: leader_epoch(at.term), time, log_append_time }
 }
 
 impl ShardState {
@@ -53,11 +53,11 @@ impl ShardState {
             Decision::Repeat(answer) => return Ok(Ok(answer)),
             Decision::Refuse(refusal) => return Ok(Err(refusal)),
         };
-        let mut posted = Vec::with_capacity(append.batches.len());
+        let mut derived = Vec::with_capacity(append.batches.len());
         let mut begin = 0;
         for (batch, end) in append.batches.iter().zip(ends) {
             let id = batch.partition;
-            let topic = self.posted.catalog.read().topic_by_id(id.topic).cloned();
+            let topic = self.derived.catalog.read().topic_by_id(id.topic).cloned();
             let (Some(topic), Some(partition)) = (topic, self.partitions.get_mut(&id)) else {
                 return Ok(Err(EventsRefusal::UnknownPartition { partition: id }));
             };
@@ -67,10 +67,10 @@ impl ShardState {
             };
             self.changed.append(id);
             let facts = &all[begin..end];
-            posted.push(PostedBatch { topic: id.topic, partition: id.index, base: appended.base_offset, facts });
+            derived.push(BatchToIndex { topic: id.topic, partition: id.index, base: appended.base_offset, facts });
             begin = end;
         }
-        let first = self.streams.post(&posted)?;
+        let first = self.streams.index_batches(&derived)?;
         // The append is complete now.
         for batch in &append.batches {
             if let Some(partition) = self.partitions.get(&batch.partition) {
@@ -81,7 +81,7 @@ impl ShardState {
     }
 
     /// Makes the index agree with the topic's config.
-    pub(crate) fn look_at_streams(&mut self, topic: &Topic) {
+    pub(crate) fn sync_stream_index(&mut self, topic: &Topic) {
         match (topic.settings.streams, self.streams.topic(topic.id)) {
             (true, None) => {
                 let ends = topic.partition_ids().filter_map(|id| {
@@ -112,7 +112,7 @@ impl ShardState {
             let base = header.base_offset;
             let due: Vec<(i64, Facts)> =
                 facts.into_iter().filter(|(delta, _)| Offset(base.0 + delta) >= index.from).collect();
-            self.streams.post(&[PostedBatch { topic: id.topic, partition: id.index, base, facts: &due }])?;
+            self.streams.index_batches(&[BatchToIndex { topic: id.topic, partition: id.index, base, facts: &due }])?;
         }
         self.streams.advance(id.topic, id.index, index.to, index.to >= end);
         partition.log().wake();

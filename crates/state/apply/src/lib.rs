@@ -3,14 +3,14 @@
 //! Deterministic: given the same entries from the same state, every member decides alike. No clock, no randomness, no
 //! disk, no order of a hash map influences it. `digest` is how that is tested.
 //!
-//! `ShardState` is the writer, on the shard's thread. `Posted` is what readers share.
+//! `ShardState` is the writer, on the shard's thread. `DerivedState` is what readers share.
 
 mod checkpoint;
 mod definitions;
+mod derived;
 mod digest;
 mod events;
 mod kinds;
-mod posted;
 mod sources;
 mod state;
 mod steps;
@@ -18,7 +18,7 @@ mod stored;
 mod transactions;
 
 pub use checkpoint::RestoreError;
+pub use derived::DerivedState;
 pub use digest::Digest;
-pub use posted::Posted;
 pub use state::ShardState;
 pub use steps::{Cuts, STEPS_MAX, StepChanges, Steps};

@@ -33,16 +33,16 @@ impl ShardState {
         for append in &advance.events {
             events.push(self.append_events(at, time, append)?);
         }
-        self.posted.sources.write().advance(&advance.source, advance.step, &advance.progress);
+        self.derived.sources.write().advance(&advance.source, advance.step, &advance.progress);
         Ok(Ok(Advanced { events }))
     }
 
     fn check_step(&self, advance: &AdvanceSource) -> Result<(), AdvanceRefusal> {
         let is_source = |kind| kind == DefinitionKind::Source;
-        if !self.posted.definitions.borrow().get(&advance.source).is_some_and(|found| is_source(found.kind)) {
+        if !self.derived.definitions.borrow().get(&advance.source).is_some_and(|found| is_source(found.kind)) {
             return Err(AdvanceRefusal::UnknownSource { source_name: advance.source.clone() });
         }
-        self.posted.sources.read().check(&advance.source, advance.step)?;
+        self.derived.sources.read().check(&advance.source, advance.step)?;
         let of_events = advance.events.iter().flat_map(|events| &events.batches).map(|batch| batch.partition);
         for partition in advance.batches.iter().map(|append| append.partition).chain(of_events.clone()) {
             if !self.partitions.contains_key(&partition) {

@@ -9,7 +9,7 @@ use daybook_command::{
     Entry, Outcome, ProducerIdAllocated, RulesRefusal, TopicRefusal, TrimPartition, TrimRefusal, UpgradeRules,
 };
 use daybook_event::Facts;
-use daybook_event_stream::{EventStreams, PostedBatch};
+use daybook_event_stream::{BatchToIndex, EventStreams};
 use daybook_kv::KvError;
 use daybook_partition::Partition;
 use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
@@ -17,13 +17,13 @@ use daybook_types::{
     Lsn, Offset, PartitionId, ProducerEpoch, ProducerId, RulesVersion, TimestampMs, TopicId, UnsupportedRules,
 };
 
+use crate::derived::DerivedState;
 use crate::events::circumstances;
-use crate::posted::Posted;
 
 /// All state of a shard.
 #[derive(Debug)]
 pub struct ShardState {
-    pub(crate) posted: Arc<Posted>,
+    pub(crate) derived: Arc<DerivedState>,
     pub(crate) partitions: HashMap<PartitionId, Partition>,
     pub(crate) streams: EventStreams,
     pub(crate) counters: Counters,
@@ -71,21 +71,21 @@ impl Changed {
 
 impl StateMachine for ShardState {
     fn apply(&mut self, at: EntryId, entry: &Entry) -> Result<Vec<Outcome>, ApplyError> {
-        self.posted.set_term(at.term);
+        self.derived.set_term(at.term);
         let outcomes: Result<_, _> =
             entry.commands.iter().map(|command| self.apply_command(at, entry.time, command)).collect();
         let outcomes = outcomes?;
         self.note_step(at.lsn, entry.time);
         self.applied = at.lsn;
-        self.posted.set_applied(at.lsn);
+        self.derived.set_applied(at.lsn);
         Ok(outcomes)
     }
 
     fn apply_empty(&mut self, at: EntryId) {
-        self.posted.set_term(at.term);
-        self.posted.steps.write().note(at.lsn, TimestampMs::NONE, std::iter::empty());
+        self.derived.set_term(at.term);
+        self.derived.steps.write().note(at.lsn, TimestampMs::NONE, std::iter::empty());
         self.applied = at.lsn;
-        self.posted.set_applied(at.lsn);
+        self.derived.set_applied(at.lsn);
     }
 
     fn take_checkpoint(&mut self) -> CheckpointContent {
@@ -99,7 +99,7 @@ impl ShardState {
         let streams = EventStreams::empty();
         let index = Arc::clone(streams.index());
         Self {
-            posted: Arc::new(Posted::new(index)),
+            derived: Arc::new(DerivedState::new(index)),
             partitions: HashMap::new(),
             streams,
             counters: Counters::default(),
@@ -110,20 +110,20 @@ impl ShardState {
     }
 
     /// The state shared with readers.
-    pub fn posted(&self) -> Arc<Posted> {
-        Arc::clone(&self.posted)
+    pub fn derived(&self) -> Arc<DerivedState> {
+        Arc::clone(&self.derived)
     }
 
     /// The version of the rules in force. A decision that differs between versions must branch on this.
     pub(crate) fn rules(&self) -> RulesVersion {
-        self.posted.rules()
+        self.derived.rules()
     }
 
     pub(crate) fn set_rules(&mut self, version: RulesVersion) -> Result<(), UnsupportedRules> {
         if version > self.rules_max {
             return Err(UnsupportedRules { found: version, supported: self.rules_max });
         }
-        *self.posted.rules.write() = version;
+        *self.derived.rules.write() = version;
         Ok(())
     }
 
@@ -139,7 +139,7 @@ impl ShardState {
                 let created = self.change_catalog(|catalog| catalog.create(create));
                 Outcome::CreateTopic(created.map(|topic| {
                     self.create_partitions(topic.partition_ids());
-                    self.look_at_streams(&topic);
+                    self.sync_stream_index(&topic);
                 }))
             }
             Command::DeleteTopic(delete) => {
@@ -147,10 +147,10 @@ impl ShardState {
                 Outcome::DeleteTopic(deleted.map(|topic| self.delete_partitions(&topic)))
             }
             Command::AlterTopicConfigs(alter) => {
-                let posted = Arc::clone(&self.posted);
-                let is_in_transaction = || posted.transactions.read().involves_topic(alter.id);
+                let derived = Arc::clone(&self.derived);
+                let is_in_transaction = || derived.transactions.read().involves_topic(alter.id);
                 let altered = self.change_catalog(|catalog| catalog.alter_configs(alter, is_in_transaction));
-                Outcome::AlterTopicConfigs(altered.map(|topic| self.look_at_streams(&topic)))
+                Outcome::AlterTopicConfigs(altered.map(|topic| self.sync_stream_index(&topic)))
             }
             Command::CreatePartitions(create) => {
                 let mut before = 0;
@@ -168,35 +168,37 @@ impl ShardState {
             Command::CommitOffsets(commit) => {
                 let partitions = &self.partitions;
                 let exists = |partition| partitions.contains_key(&partition);
-                self.posted.groups.write().commit(commit, time, exists);
+                self.derived.groups.write().commit(commit, time, exists);
                 Outcome::CommitOffsets(())
             }
-            Command::DeleteGroup(delete) => Outcome::DeleteGroup(self.posted.groups.write().delete(delete)),
-            Command::DeleteOffsets(delete) => Outcome::DeleteOffsets(self.posted.groups.write().delete_offsets(delete)),
+            Command::DeleteGroup(delete) => Outcome::DeleteGroup(self.derived.groups.write().delete(delete)),
+            Command::DeleteOffsets(delete) => {
+                Outcome::DeleteOffsets(self.derived.groups.write().delete_offsets(delete))
+            }
             Command::AlterConfigs(alter) => {
-                let mut catalog = self.posted.catalog.write();
+                let mut catalog = self.derived.catalog.write();
                 let altered = Arc::make_mut(&mut catalog).alter_other_configs(alter);
                 if altered.is_ok() {
                     self.changed.configs.insert(alter.resource.clone());
                 }
                 Outcome::AlterConfigs(altered)
             }
-            Command::PutSubscription(put) => Outcome::PutSubscription(self.posted.subscriptions.write().put(put)),
+            Command::PutSubscription(put) => Outcome::PutSubscription(self.derived.subscriptions.write().put(put)),
             Command::DeleteSubscription(delete) => {
-                Outcome::DeleteSubscription(self.posted.subscriptions.write().delete(delete))
+                Outcome::DeleteSubscription(self.derived.subscriptions.write().delete(delete))
             }
             Command::TrimPartition(trim) => Outcome::TrimPartition(self.trim(trim)),
             Command::CompactedTo(compacted) => Outcome::CompactedTo(self.compact(time, compacted)),
             Command::PutSharePartition(put) => {
                 let partitions = &self.partitions;
                 let exists = |partition| partitions.contains_key(&partition);
-                Outcome::PutSharePartition(self.posted.share_groups.write().put(put, exists))
+                Outcome::PutSharePartition(self.derived.share_groups.write().put(put, exists))
             }
             Command::DeleteShareState(delete) => {
-                Outcome::DeleteShareState(self.posted.share_groups.write().delete(delete))
+                Outcome::DeleteShareState(self.derived.share_groups.write().delete(delete))
             }
             Command::AlterGroupConfigs(alter) => {
-                Outcome::AlterGroupConfigs(self.posted.group_configs.write().alter(alter))
+                Outcome::AlterGroupConfigs(self.derived.group_configs.write().alter(alter))
             }
             Command::AppendToTransaction(append) => {
                 Outcome::AppendToTransaction(self.append_to_transaction(at, time, append))
@@ -222,7 +224,7 @@ impl ShardState {
         self.changed.step.dedup();
         let partitions = &self.partitions;
         let changes = self.changed.step.drain(..).filter_map(|id| Some((id, partitions.get(&id)?.cut())));
-        self.posted.steps.write().note(lsn, time, changes);
+        self.derived.steps.write().note(lsn, time, changes);
     }
 
     pub(crate) fn append(
@@ -233,7 +235,7 @@ impl ShardState {
     ) -> Result<Result<Appended, AppendRefusal>, KvError> {
         let id = append.partition;
         let unknown = AppendRefusal::UnknownPartition { partition: id };
-        let Some(topic) = self.posted.catalog.read().topic_by_id(id.topic).map(Arc::clone) else {
+        let Some(topic) = self.derived.catalog.read().topic_by_id(id.topic).map(Arc::clone) else {
             return Ok(Err(unknown));
         };
         let Some(partition) = self.partitions.get_mut(&id) else { return Ok(Err(unknown)) };
@@ -263,7 +265,12 @@ impl ShardState {
                 // While the index is being built, new records are indexed after the earlier ones.
                 if self.streams.pending(id.topic, id.index).is_none() {
                     let base = appended.base_offset;
-                    self.streams.post(&[PostedBatch { topic: id.topic, partition: id.index, base, facts: &facts }])?;
+                    self.streams.index_batches(&[BatchToIndex {
+                        topic: id.topic,
+                        partition: id.index,
+                        base,
+                        facts: &facts,
+                    }])?;
                 }
                 partition.log().wake();
                 Ok(Ok(appended))
@@ -275,7 +282,7 @@ impl ShardState {
     fn trim(&mut self, trim: &TrimPartition) -> Result<Offset, TrimRefusal> {
         let id = trim.partition;
         let (Some(topic), Some(partition)) =
-            (self.posted.catalog.read().topic_by_id(id.topic).cloned(), self.partitions.get_mut(&id))
+            (self.derived.catalog.read().topic_by_id(id.topic).cloned(), self.partitions.get_mut(&id))
         else {
             return Err(TrimRefusal::UnknownPartition { partition: id });
         };
@@ -289,7 +296,7 @@ impl ShardState {
     fn compact(&mut self, time: TimestampMs, compacted: &CompactedTo) -> Result<CompactionBounds, CompactionRefusal> {
         let id = compacted.partition;
         let (Some(topic), Some(partition)) =
-            (self.posted.catalog.read().topic_by_id(id.topic).cloned(), self.partitions.get_mut(&id))
+            (self.derived.catalog.read().topic_by_id(id.topic).cloned(), self.partitions.get_mut(&id))
         else {
             return Err(CompactionRefusal::UnknownPartition { partition: id });
         };
@@ -312,7 +319,7 @@ impl ShardState {
         &mut self,
         change: impl FnOnce(&mut Catalog) -> Result<Arc<Topic>, TopicRefusal>,
     ) -> Result<Arc<Topic>, TopicRefusal> {
-        let mut catalog = self.posted.catalog.write();
+        let mut catalog = self.derived.catalog.write();
         // Copies only if a reader still holds the catalog as it was.
         let topic = change(Arc::make_mut(&mut catalog))?;
         self.changed.topics.insert(topic.id);
@@ -320,7 +327,7 @@ impl ShardState {
     }
 
     fn create_partitions(&mut self, ids: impl Iterator<Item = PartitionId>) {
-        let mut logs = self.posted.logs.write();
+        let mut logs = self.derived.logs.write();
         for id in ids {
             let partition = Partition::create(id);
             logs.insert(id, Arc::clone(partition.log()));
@@ -330,11 +337,11 @@ impl ShardState {
     }
 
     fn delete_partitions(&mut self, topic: &Topic) {
-        let mut logs = self.posted.logs.write();
+        let mut logs = self.derived.logs.write();
         for id in topic.partition_ids() {
             logs.remove(&id);
             self.changed.partitions.remove(&id);
-            self.posted.steps.write().forget(id);
+            self.derived.steps.write().forget(id);
             if let Some(partition) = self.partitions.remove(&id) {
                 partition.close();
                 let producers = partition.producers().into_iter().map(|(id, _)| id).collect();
@@ -345,8 +352,8 @@ impl ShardState {
         }
         drop(logs);
         self.streams.drop_topic(topic.id);
-        self.posted.groups.write().forget_topic(topic.id);
-        self.posted.share_groups.write().forget_topic(topic.id);
+        self.derived.groups.write().forget_topic(topic.id);
+        self.derived.share_groups.write().forget_topic(topic.id);
     }
 }
 

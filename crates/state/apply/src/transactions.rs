@@ -21,10 +21,10 @@ impl ShardState {
         init: &InitProducer,
     ) -> Result<ProducerIdAllocated, TransactionRefusal> {
         let counters = &mut self.counters;
-        let initialised = self.posted.transactions.write().init(init, time, || counters.allocate_producer_id());
-        let (told, ending) = initialised?;
+        let initialised = self.derived.transactions.write().init(init, time, || counters.allocate_producer_id());
+        let (producer_identity, ending) = initialised?;
         self.end_if(at, time, ending);
-        Ok(told)
+        Ok(producer_identity)
     }
 
     pub(crate) fn append_to_transaction(
@@ -35,7 +35,7 @@ impl ShardState {
     ) -> Result<Appended, AppendRefusal> {
         let id = append.partition;
         let unknown = AppendRefusal::UnknownPartition { partition: id };
-        let Some(topic) = self.posted.catalog.read().topic_by_id(id.topic).cloned() else { return Err(unknown) };
+        let Some(topic) = self.derived.catalog.read().topic_by_id(id.topic).cloned() else { return Err(unknown) };
         let Some(partition) = self.partitions.get_mut(&id) else { return Err(unknown) };
         if topic.settings.streams {
             return Err(TransactionRefusal::EventTopic { partition: id }.into());
@@ -46,7 +46,7 @@ impl ShardState {
             id: header.producer_id,
             epoch: header.producer_epoch,
         };
-        self.posted.transactions.write().admit(&producer, id, append.joins, time)?;
+        self.derived.transactions.write().admit(&producer, id, append.joins, time)?;
         let (appended, count) = partition.append_in_transaction(&append.batch, circumstances(at, time, &topic))?;
         if count > 0 {
             self.changed.append(id);
@@ -63,7 +63,7 @@ impl ShardState {
         for partition in &add.partitions {
             self.check_may_join(*partition)?;
         }
-        self.posted.transactions.write().add(add, time)
+        self.derived.transactions.write().add(add, time)
     }
 
     pub(crate) fn commit_offsets_in_transaction(
@@ -73,10 +73,10 @@ impl ShardState {
         commit: &CommitOffsetsInTransaction,
     ) -> Result<(), TransactionRefusal> {
         let CommitOffsetsInTransaction { producer, joins, commit } = commit;
-        self.posted.transactions.write().admit_group(producer, &commit.group, *joins, time)?;
+        self.derived.transactions.write().admit_group(producer, &commit.group, *joins, time)?;
         let partitions = &self.partitions;
         let exists = |partition| partitions.contains_key(&partition);
-        self.posted.groups.write().commit_in_transaction(producer.id, commit, (at.lsn, time), exists);
+        self.derived.groups.write().commit_in_transaction(producer.id, commit, (at.lsn, time), exists);
         Ok(())
     }
 
@@ -87,10 +87,10 @@ impl ShardState {
         end: &EndTransaction,
     ) -> Result<ProducerIdAllocated, TransactionRefusal> {
         let counters = &mut self.counters;
-        let ended = self.posted.transactions.write().end(end, time, || counters.allocate_producer_id());
-        let (told, ending) = ended?;
+        let ended = self.derived.transactions.write().end(end, time, || counters.allocate_producer_id());
+        let (producer_identity, ending) = ended?;
         self.end_if(at, time, ending);
-        Ok(told)
+        Ok(producer_identity)
     }
 
     pub(crate) fn sweep_transaction(
@@ -101,12 +101,12 @@ impl ShardState {
     ) -> Result<(), TransactionRefusal> {
         match sweep {
             SweepTransaction::TimedOut { producer, started } => {
-                let ending = self.posted.transactions.write().time_out(producer, *started, time)?;
+                let ending = self.derived.transactions.write().time_out(producer, *started, time)?;
                 self.end_if(at, time, Some(ending));
                 Ok(())
             }
             SweepTransaction::Unused { transactional_id, unused_ms } => {
-                self.posted.transactions.write().forget_unused(transactional_id, *unused_ms, time)
+                self.derived.transactions.write().forget_unused(transactional_id, *unused_ms, time)
             }
             SweepTransaction::Hanging { partition, producer, epoch } => {
                 self.abort_hanging(at, time, *partition, *producer, *epoch)
@@ -129,7 +129,7 @@ impl ShardState {
         if let Some((current, _)) = known.filter(|(current, _)| epoch < *current) {
             return Err(TransactionRefusal::Fenced { epoch, current });
         }
-        let whole = self.posted.transactions.write().abort_hanging(partition, producer, time);
+        let whole = self.derived.transactions.write().abort_hanging(partition, producer, time);
         if whole.is_some() {
             self.end_if(at, time, whole);
         } else if known.is_some_and(|(_, is_open)| is_open) {
@@ -146,13 +146,13 @@ impl ShardState {
         let mut ends = Vec::with_capacity(partitions.len());
         for id in &partitions {
             // A topic may have been deleted meanwhile.
-            let topic = self.posted.catalog.read().topic_by_id(id.topic).cloned();
+            let topic = self.derived.catalog.read().topic_by_id(id.topic).cloned();
             let (Some(topic), Some(partition)) = (topic, self.partitions.get_mut(id)) else { continue };
             ends.push(partition.end_transaction(producer, epoch, commits, circumstances(at, time, &topic)));
             self.changed.append(*id);
         }
         // Held until the markers are visible in all partitions.
-        let mut of_groups = self.posted.groups.write();
+        let mut of_groups = self.derived.groups.write();
         of_groups.end_transaction(producer, &groups, commits);
         show(&ends);
         drop(of_groups);
@@ -163,7 +163,7 @@ impl ShardState {
 
     /// Events must not be visible before they are committed, and the stream index cannot hold uncommitted events.
     fn check_may_join(&self, partition: PartitionId) -> Result<(), TransactionRefusal> {
-        match self.posted.catalog.read().topic_by_id(partition.topic) {
+        match self.derived.catalog.read().topic_by_id(partition.topic) {
             Some(topic) if topic.settings.streams => Err(TransactionRefusal::EventTopic { partition }),
             Some(_) if self.partitions.contains_key(&partition) => Ok(()),
             _ => Err(TransactionRefusal::UnknownPartition { partition }),

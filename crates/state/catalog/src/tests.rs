@@ -100,7 +100,7 @@ fn alter(kind: ResourceKind, name: &str, changes: &[(&str, Option<&str>)]) -> Al
 }
 
 #[test]
-fn what_brokers_are_told_is_what_topics_have_by_default() {
+fn broker_configs_set_topic_defaults() {
     let mut catalog = Catalog::default();
     catalog.create(&create(1, "orders")).unwrap();
     let own = vec![("max.message.bytes".to_owned(), "1000".to_owned())];
@@ -121,7 +121,7 @@ fn what_brokers_are_told_is_what_topics_have_by_default() {
 }
 
 #[test]
-fn resources_of_one_kind_are_told_apart_from_others() {
+fn resources_are_separated_by_kind() {
     let mut catalog = Catalog::default();
     for (kind, name) in [
         (ResourceKind::ClientMetrics, "b"),

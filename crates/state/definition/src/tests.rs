@@ -37,7 +37,7 @@ fn a_name_is_taken_once_and_what_is_used_must_exist() {
 }
 
 #[test]
-fn what_is_used_goes_only_with_its_users() {
+fn a_definition_is_dropped_only_with_its_dependents() {
     let mut definitions = chain();
     let refusal = drop(&mut definitions, "a", false).expect_err("it is used");
     assert_eq!(refusal, DefinitionRefusal::Used { name: "a".into(), by: vec!["b".into(), "c".into()] });
@@ -57,7 +57,7 @@ fn a_drop_must_name_the_kind() {
 }
 
 #[test]
-fn nothing_is_made_of_itself() {
+fn circular_definitions_are_refused() {
     let mut definitions = chain();
     let mut alter = AlterDefinition {
         kind: DefinitionKind::View,

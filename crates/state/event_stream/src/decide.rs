@@ -13,7 +13,7 @@ pub const IDEMPOTENCE_WINDOW: u64 = 512;
 
 /// What to do with an append to one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum StreamDecision {
     /// Append; the first event gets this version.
     Take(StreamVersion),
     /// All events already exist, starting at this version.
@@ -39,37 +39,37 @@ pub(crate) fn judge<E>(
     expected: ExpectedVersion,
     ids: &[u64],
     mut stored_ids: impl FnMut(StreamVersion, StreamVersion) -> Result<Vec<u64>, E>,
-) -> Result<Verdict, E> {
+) -> Result<StreamDecision, E> {
     let actual = stream.map_or(ActualVersion::None, Stream::actual);
     let next = stream.map_or(StreamVersion(0), |stream| stream.next);
-    let born = stream.map_or(StreamVersion(0), |stream| stream.born);
+    let created_version = stream.map_or(StreamVersion(0), |stream| stream.created_version);
     if actual == ActualVersion::Tombstoned {
-        return Ok(Verdict::Tombstoned);
+        return Ok(StreamDecision::Tombstoned);
     }
     let fits = fits(expected, actual);
     if ids.is_empty() {
-        return Ok(if fits { Verdict::Take(next) } else { Verdict::Conflict(actual) });
+        return Ok(if fits { StreamDecision::Take(next) } else { StreamDecision::Conflict(actual) });
     }
     // After a deletion, the same ids count as new events.
     let is_written = matches!(actual, ActualVersion::At(_));
     let repeat = match expected {
         ExpectedVersion::Any | ExpectedVersion::Exists => Some(Repeat::Anywhere),
-        ExpectedVersion::NoStream | ExpectedVersion::SoftDeleted => Some(Repeat::At(born)),
-        ExpectedVersion::Exact(version) if version.0 < next.0 && version.next() >= born => {
+        ExpectedVersion::NoStream | ExpectedVersion::SoftDeleted => Some(Repeat::At(created_version)),
+        ExpectedVersion::Exact(version) if version.0 < next.0 && version.next() >= created_version => {
             Some(Repeat::At(version.next()))
         }
         ExpectedVersion::Exact(_) => None,
     };
     let found = match repeat {
         Some(repeat) if is_written && !(fits && matches!(repeat, Repeat::At(_))) => {
-            look_for(repeat, ids, born, next, &mut stored_ids)?
+            look_for(repeat, ids, created_version, next, &mut stored_ids)?
         }
         _ => None,
     };
     Ok(match found {
         Some(verdict) => verdict,
-        None if fits => Verdict::Take(next),
-        None => Verdict::Conflict(actual),
+        None if fits => StreamDecision::Take(next),
+        None => StreamDecision::Conflict(actual),
     })
 }
 
@@ -91,16 +91,16 @@ pub(crate) fn fits(expected: ExpectedVersion, actual: ActualVersion) -> bool {
 fn look_for<E>(
     repeat: Repeat,
     ids: &[u64],
-    born: StreamVersion,
+    created_version: StreamVersion,
     next: StreamVersion,
     stored_ids: &mut impl FnMut(StreamVersion, StreamVersion) -> Result<Vec<u64>, E>,
-) -> Result<Option<Verdict>, E> {
+) -> Result<Option<StreamDecision>, E> {
     let count = ids.len() as u64;
     let (from, stored) = match repeat {
         Repeat::At(from) => (from, stored_ids(from, StreamVersion(from.0.saturating_add(count)).min(next))?),
         Repeat::Anywhere => {
             let window = IDEMPOTENCE_WINDOW.max(count);
-            let from = StreamVersion(next.0.saturating_sub(window)).max(born);
+            let from = StreamVersion(next.0.saturating_sub(window)).max(created_version);
             (from, stored_ids(from, next)?)
         }
     };
@@ -111,14 +111,14 @@ fn look_for<E>(
             Some(first) => first,
             None => {
                 let is_known = |id: &u64| stored.iter().any(|stored| is_same(stored, id));
-                return Ok(ids[1..].iter().any(is_known).then_some(Verdict::PartlyRepeated));
+                return Ok(ids[1..].iter().any(is_known).then_some(StreamDecision::PartlyRepeated));
             }
         },
     };
     let same = stored[first..].iter().zip(ids).take_while(|(stored, id)| is_same(stored, id)).count();
     Ok(match same {
         0 => None,
-        same if same == ids.len() => Some(Verdict::Repeated(from.plus(first as u64))),
-        _ => Some(Verdict::PartlyRepeated),
+        same if same == ids.len() => Some(StreamDecision::Repeated(from.plus(first as u64))),
+        _ => Some(StreamDecision::PartlyRepeated),
     })
 }

@@ -5,7 +5,7 @@ use daybook_kv::{Op, Space};
 use daybook_types::{Offset, PartitionIndex, Position, StreamVersion};
 use hashbrown::HashMap;
 
-use crate::stored::{Place, Stream, StreamId, put_place, put_signed, put_varint};
+use crate::stored::{EventLocation, Stream, StreamId, put_place, put_signed, put_varint};
 use crate::topics::TopicNumber;
 
 pub(crate) const CHUNK_FORMAT_VERSION: u8 = 1;
@@ -30,7 +30,7 @@ pub(crate) struct Touched {
     pub stream: Stream,
     /// Version of the first of `places`.
     pub from: StreamVersion,
-    pub places: Vec<Place>,
+    pub places: Vec<EventLocation>,
 }
 
 #[derive(Debug)]
@@ -137,13 +137,13 @@ impl Generation {
 /// Varint of a version.
 const VERSION_BYTES_MAX: usize = 10;
 
-fn write_places(id: StreamId, from: StreamVersion, places: &[Place], ops: &mut Vec<Op>) {
+fn write_places(id: StreamId, from: StreamVersion, places: &[EventLocation], ops: &mut Vec<Op>) {
     let mut chunk = Chunk::default();
-    let mut before = Place::ORIGIN;
+    let mut before = EventLocation::ORIGIN;
     for (index, place) in places.iter().enumerate() {
         if chunk.is_full() {
             chunk.close(Space::Versions, ops);
-            before = Place::ORIGIN;
+            before = EventLocation::ORIGIN;
         }
         if chunk.is_empty() {
             chunk.open(pair_key(id.0, from.0 + index as u64));

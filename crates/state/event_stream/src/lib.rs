@@ -20,8 +20,8 @@ mod topics;
 pub use decide::IDEMPOTENCE_WINDOW;
 pub use index::{Located, StreamIndex};
 pub use lookup::{Order, ReadLimit};
-pub use stored::{Place, Stream, StreamId};
-pub use streams::{Decided, Decision, EventStreams, FrozenIndex, PostedBatch, RestoreError};
+pub use stored::{EventLocation, Stream, StreamId};
+pub use streams::{BatchToIndex, Decided, Decision, EventStreams, FrozenIndex, RestoreError};
 pub use topics::{EventTopic, TopicNumber};
 
 #[cfg(test)]

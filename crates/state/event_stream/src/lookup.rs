@@ -9,7 +9,7 @@ use daybook_types::{Offset, PartitionIndex, Position, StreamVersion, TopicId};
 
 use crate::generation::{CHUNK_FORMAT_VERSION, Run, number_key, pair_key, stream_key};
 use crate::index::{Located, StreamIndex, malformed};
-use crate::stored::{Place, Stream, StreamId, place, read_format, signed, varint};
+use crate::stored::{EventLocation, Stream, StreamId, place, read_format, signed, varint};
 use crate::topics::TopicNumber;
 
 /// How many items a look-up returns at most.
@@ -29,7 +29,7 @@ impl StreamIndex {
         name: &[u8],
         from: StreamVersion,
         to: StreamVersion,
-    ) -> Result<Vec<(StreamVersion, Place)>, KvError> {
+    ) -> Result<Vec<(StreamVersion, EventLocation)>, KvError> {
         let Some(number) = self.topics.read().get(topic).map(|topic| topic.number) else { return Ok(Vec::new()) };
         self.places_of(number, name, None, from, to)
     }
@@ -42,7 +42,7 @@ impl StreamIndex {
         id: StreamId,
         from: StreamVersion,
         to: StreamVersion,
-    ) -> Result<Vec<(StreamVersion, Place)>, KvError> {
+    ) -> Result<Vec<(StreamVersion, EventLocation)>, KvError> {
         let Some(number) = self.topics.read().get(topic).map(|topic| topic.number) else { return Ok(Vec::new()) };
         self.places_of(number, name, Some(id), from, to)
     }
@@ -54,7 +54,7 @@ impl StreamIndex {
         mut id: Option<StreamId>,
         from: StreamVersion,
         to: StreamVersion,
-    ) -> Result<Vec<(StreamVersion, Place)>, KvError> {
+    ) -> Result<Vec<(StreamVersion, EventLocation)>, KvError> {
         let mut memory_from = None;
         let mut found = Vec::new();
         {
@@ -89,7 +89,7 @@ impl StreamIndex {
         id: StreamId,
         from: StreamVersion,
         to: StreamVersion,
-    ) -> Result<Vec<(StreamVersion, Place)>, KvError> {
+    ) -> Result<Vec<(StreamVersion, EventLocation)>, KvError> {
         let mut found = Vec::new();
         let Some(kv) = &self.kv else { return Ok(found) };
         // The chunk that holds the first event may begin before it.
@@ -103,7 +103,7 @@ impl StreamIndex {
             let first = second_of_pair(&key).ok_or_else(|| bad_key(Space::Versions))?;
             let mut bytes = &value[..];
             let mut version = StreamVersion(first);
-            let mut before = Place::ORIGIN;
+            let mut before = EventLocation::ORIGIN;
             let mut read = || -> Result<(), DecodeError> {
                 read_format(&mut bytes, CHUNK_FORMAT_VERSION)?;
                 while !bytes.is_empty() {

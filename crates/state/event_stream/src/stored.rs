@@ -15,7 +15,7 @@ pub struct StreamId(pub u64);
 
 /// The location of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct EventLocation {
     pub partition: PartitionIndex,
     pub offset: Offset,
     pub position: Position,
@@ -30,10 +30,10 @@ pub struct Stream {
     /// Version of the next event.
     pub next: StreamVersion,
     /// Version of the first event since the stream was created or last recreated.
-    pub born: StreamVersion,
+    pub created_version: StreamVersion,
     pub settings: StreamSettings,
     pub is_tombstoned: bool,
-    pub last: Option<Place>,
+    pub last: Option<EventLocation>,
 }
 
 impl Stream {
@@ -41,7 +41,7 @@ impl Stream {
         Self {
             id,
             next: StreamVersion(0),
-            born: StreamVersion(0),
+            created_version: StreamVersion(0),
             settings: StreamSettings::default(),
             is_tombstoned: false,
             last: None,
@@ -60,7 +60,7 @@ impl Stream {
 
     /// The first readable version, or the next version if there is none. Ignores the maximum age.
     pub fn first(&self) -> StreamVersion {
-        self.born.max(self.settings.first_kept(self.next)).min(self.next)
+        self.created_version.max(self.settings.first_kept(self.next)).min(self.next)
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -75,13 +75,13 @@ impl Stream {
         out.put_u8(flags);
         put_varint(&mut out, self.id.0);
         put_varint(&mut out, self.next.0);
-        put_varint(&mut out, self.born.0);
+        put_varint(&mut out, self.created_version.0);
         let truncated = settings.truncate_before.map(|version| version.0);
         for value in [truncated, settings.max_count, settings.max_age_seconds].into_iter().flatten() {
             put_varint(&mut out, value);
         }
         if let Some(last) = &self.last {
-            put_place(&mut out, last, &Place::ORIGIN);
+            put_place(&mut out, last, &EventLocation::ORIGIN);
         }
         out.freeze()
     }
@@ -90,23 +90,23 @@ impl Stream {
         let from = &mut bytes;
         read_format(from, STREAM_FORMAT_VERSION)?;
         let flags = from.try_get_u8().map_err(|_| DecodeError::Malformed)?;
-        let (id, next, born) = (varint(from)?, varint(from)?, varint(from)?);
+        let (id, next, created_version) = (varint(from)?, varint(from)?, varint(from)?);
         let mut optional = |bit: u8| (flags & bit != 0).then(|| varint(from)).transpose();
         let settings = StreamSettings {
             truncate_before: optional(2)?.map(StreamVersion),
             max_count: optional(4)?,
             max_age_seconds: optional(8)?,
         };
-        let last = (flags & 16 != 0).then(|| place(from, &Place::ORIGIN)).transpose()?;
+        let last = (flags & 16 != 0).then(|| place(from, &EventLocation::ORIGIN)).transpose()?;
         if !from.is_empty() {
             return Err(DecodeError::Malformed);
         }
-        let (next, born) = (StreamVersion(next), StreamVersion(born));
-        Ok(Self { id: StreamId(id), next, born, settings, is_tombstoned: flags & 1 != 0, last })
+        let (next, created_version) = (StreamVersion(next), StreamVersion(created_version));
+        Ok(Self { id: StreamId(id), next, created_version, settings, is_tombstoned: flags & 1 != 0, last })
     }
 }
 
-impl Place {
+impl EventLocation {
     /// The base from which the first location of a run is delta-encoded.
     pub(crate) const ORIGIN: Self =
         Self { partition: PartitionIndex(0), offset: Offset(0), position: Position(0), id: 0 };
@@ -121,19 +121,19 @@ pub(crate) fn read_format(from: &mut &[u8], known: u8) -> Result<(), DecodeError
 }
 
 /// Encodes a location as a delta from the previous one; offsets and positions increase.
-pub(crate) fn put_place(out: &mut BytesMut, place: &Place, before: &Place) {
+pub(crate) fn put_place(out: &mut BytesMut, place: &EventLocation, before: &EventLocation) {
     put_varint(out, u64::from(place.partition.0.unsigned_abs()));
     put_signed(out, place.offset.0 - before.offset.0);
     put_varint(out, place.position.0 - before.position.0);
     out.put_u64_le(place.id);
 }
 
-pub(crate) fn place(from: &mut &[u8], before: &Place) -> Result<Place, DecodeError> {
+pub(crate) fn place(from: &mut &[u8], before: &EventLocation) -> Result<EventLocation, DecodeError> {
     let partition = i32::try_from(varint(from)?).map_err(|_| DecodeError::Malformed)?;
     let offset = before.offset.0.checked_add(signed(from)?).ok_or(DecodeError::Malformed)?;
     let position = before.position.0.checked_add(varint(from)?).ok_or(DecodeError::Malformed)?;
     let id = from.try_get_u64_le().map_err(|_| DecodeError::Malformed)?;
-    Ok(Place { partition: PartitionIndex(partition), offset: Offset(offset), position: Position(position), id })
+    Ok(EventLocation { partition: PartitionIndex(partition), offset: Offset(offset), position: Position(position), id })
 }
 
 pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {

@@ -17,10 +17,10 @@ use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::condition::{id_term, tag_term, type_term};
-use crate::decide::{Verdict, fits, judge};
+use crate::decide::{StreamDecision, fits, judge};
 use crate::generation::{Generation, Touched};
 use crate::index::{Memory, StreamIndex};
-use crate::stored::{Place, Stream, StreamId};
+use crate::stored::{EventLocation, Stream, StreamId};
 use crate::topics::{EventTopic, EventTopics, TopicNumber};
 
 const COUNTERS_KEY: &[u8] = b"events";
@@ -49,7 +49,7 @@ struct Counters {
 
 /// A batch that was appended to the log.
 #[derive(Clone, Copy, Debug)]
-pub struct PostedBatch<'a> {
+pub struct BatchToIndex<'a> {
     pub topic: TopicId,
     pub partition: PartitionIndex,
     /// The offset that its first record got.
@@ -213,22 +213,22 @@ impl EventStreams {
             };
             let (mut first, mut span) = (None, None);
             match judge(stream.as_ref(), check.expected, ids, stored_ids)? {
-                Verdict::Take(next) => {
+                StreamDecision::Take(next) => {
                     if !ids.is_empty() {
                         taken += 1;
                         first = Some(next);
                     }
                 }
-                Verdict::Repeated(from) => {
+                StreamDecision::Repeated(from) => {
                     repeated += 1;
                     let last = from.plus(ids.len() as u64 - 1);
                     let place = self.index.places_of(topic.number, &check.name, None, last, last.next())?;
                     let last_position = place.first().map_or(Position(0), |(_, place)| place.position);
                     span = Some(StreamSpan { first_version: from, last_version: last, last_position });
                 }
-                Verdict::PartlyRepeated => partly = partly.or(Some(stream_number)),
-                Verdict::Conflict(actual) => conflicts.push(StreamConflict { stream: stream_number, actual }),
-                Verdict::Tombstoned => {
+                StreamDecision::PartlyRepeated => partly = partly.or(Some(stream_number)),
+                StreamDecision::Conflict(actual) => conflicts.push(StreamConflict { stream: stream_number, actual }),
+                StreamDecision::Tombstoned => {
                     return Ok(Decision::Refuse(EventsRefusal::Tombstoned { stream: stream_number }));
                 }
             }
@@ -324,7 +324,7 @@ impl EventStreams {
     }
 
     /// Indexes batches atomically, skipping those of topics without an index. Returns the position of the first record.
-    pub fn post(&mut self, batches: &[PostedBatch<'_>]) -> Result<Position, KvError> {
+    pub fn index_batches(&mut self, batches: &[BatchToIndex<'_>]) -> Result<Position, KvError> {
         let first = self.counters.next_position;
         let index = Arc::clone(&self.index);
         let mut memory = index.memory.write();
@@ -332,7 +332,7 @@ impl EventStreams {
             let Some(number) = index.topics.read().get(batch.topic).map(|topic| topic.number) else { continue };
             for (delta, fact) in batch.facts {
                 let offset = Offset(batch.base.0 + delta);
-                self.post_one(&mut memory, number, batch.partition, offset, fact)?;
+                self.index_record(&mut memory, number, batch.partition, offset, fact)?;
             }
         }
         drop(memory);
@@ -340,7 +340,7 @@ impl EventStreams {
         Ok(first)
     }
 
-    fn post_one(
+    fn index_record(
         &mut self,
         memory: &mut Memory,
         topic: TopicNumber,
@@ -354,17 +354,17 @@ impl EventStreams {
             let touched = self.touch(memory, topic, name)?;
             let stream = &mut touched.stream;
             if stream.settings.is_deleted() {
-                stream.born = stream.next;
+                stream.created_version = stream.next;
                 stream.settings.truncate_before = None;
             }
-            let place = Place { partition, offset, position, id: fact.id };
+            let place = EventLocation { partition, offset, position, id: fact.id };
             touched.places.push(place);
             stream.last = Some(place);
             stream.is_tombstoned |= fact.is_tombstone();
             version = Some(stream.next);
-            let told = [xxh3_64(name), stream.next.0, position.0, offset.0 as u64, partition.0 as u64, fact.id];
+            let fingerprint = [xxh3_64(name), stream.next.0, position.0, offset.0 as u64, partition.0 as u64, fact.id];
             stream.next = stream.next.next();
-            self.chain(&told);
+            self.chain(&fingerprint);
         } else {
             self.chain(&[position.0, offset.0 as u64, partition.0 as u64, fact.id]);
             if fact.id != 0 {
@@ -481,7 +481,7 @@ impl FrozenIndex {
     }
 
     /// Releases the memory once the index store has the data.
-    pub fn let_go(self) {
+    pub fn release_memory(self) {
         let Some(generation) = self.generation else { return };
         self.index.memory.write().frozen.retain(|frozen| !Arc::ptr_eq(frozen, &generation));
     }

@@ -18,8 +18,8 @@ mod transaction;
 
 pub use abort_index::{AbortedIndex, AbortedTransaction};
 pub use cut::PartitionCut;
-pub use log::{Appearance, Fate, PartitionLog, Tail, TailBatch};
-pub use partition::{Circumstances, Partition, PartitionChanges};
+pub use log::{Appearance, PartitionLog, Tail, TailBatch, TransactionOutcome};
+pub use partition::{AppendContext, Partition, PartitionChanges};
 pub use producer::{PRODUCERS_MAX, ProducerWindow};
 pub use stored::StoredPartition;
 pub use tombstone_delete_retention::Compaction;

@@ -46,7 +46,7 @@ pub struct Tail {
 
 /// The outcome of the transaction that a record belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum TransactionOutcome {
     Committed,
     Aborted,
     /// It isn't decided yet.
@@ -119,14 +119,14 @@ impl PartitionLog {
     /// The outcome of `producer`'s transactional record at `offset`, which must not be below the partition's start.
     /// Used by rewrites: aborted records may be removed, and open ones may neither be removed nor supersede others.
     /// Everything below `Tail::stable` is decided. Do not call this for non-transactional records.
-    pub fn fate(&self, producer: ProducerId, offset: Offset) -> Fate {
+    pub fn fate(&self, producer: ProducerId, offset: Offset) -> TransactionOutcome {
         self.look(|tail| {
             if tail.aborted.of_record(producer, offset).is_some() {
-                Fate::Aborted
+                TransactionOutcome::Aborted
             } else if offset >= tail.stable && self.is_open(producer, offset) {
-                Fate::Open
+                TransactionOutcome::Open
             } else {
-                Fate::Committed
+                TransactionOutcome::Committed
             }
         })
     }

@@ -12,7 +12,7 @@ use daybook_types::{LeaderEpoch, Offset, PartitionId, ProducerId, TimestampMs};
 
 use crate::abort_index::AbortedIndex;
 use crate::log::{PartitionLog, Tail, TailBatch};
-use crate::producer::{PRODUCERS_MAX, ProducerWindow, Verdict};
+use crate::producer::{PRODUCERS_MAX, ProducerWindow, SequenceCheck};
 use crate::stored::StoredPartition;
 use crate::tombstone_delete_retention::Compaction;
 
@@ -55,7 +55,7 @@ pub struct PartitionChanges {
 
 /// The inputs of an append other than the batch.
 #[derive(Clone, Copy, Debug)]
-pub struct Circumstances {
+pub struct AppendContext {
     pub leader_epoch: LeaderEpoch,
     /// The entry's time.
     pub time: TimestampMs,
@@ -102,7 +102,7 @@ impl Partition {
 
     /// Appends or refuses a batch; a retry gets the original answer. Also returns the number of new records. The caller
     /// must then call `PartitionLog::wake`.
-    pub fn append(&mut self, batch: &Bytes, at: Circumstances) -> Result<(Appended, u64), AppendRefusal> {
+    pub fn append(&mut self, batch: &Bytes, at: AppendContext) -> Result<(Appended, u64), AppendRefusal> {
         let header = BatchHeader::read(batch).map_err(|_| AppendRefusal::DamagedBatch)?;
         if header.is_transactional() {
             return Err(TransactionRefusal::NoTransactionalId.into());
@@ -114,7 +114,7 @@ impl Partition {
         &mut self,
         batch: &Bytes,
         header: &BatchHeader,
-        at: Circumstances,
+        at: AppendContext,
     ) -> Result<(Appended, u64), AppendRefusal> {
         if let Some(answer) = self.repeated_by(header)? {
             return Ok((answer, 0));
@@ -133,12 +133,12 @@ impl Partition {
             start_offset: start,
         };
         // The CRC covers everything except the fields that the log sets. With log append time, include that time too.
-        let told = if at.log_append_time { u64::from(header.crc) ^ at.time.0 as u64 } else { u64::from(header.crc) };
+        let summary = if at.log_append_time { u64::from(header.crc) ^ at.time.0 as u64 } else { u64::from(header.crc) };
         if header.has_producer_id() {
             self.remember(header, &answer, at);
         }
         let batch = TailBatch { base_offset, next_offset, leader_epoch: at.leader_epoch, max_timestamp, bytes };
-        self.push(batch, told);
+        self.push(batch, summary);
         Ok((answer, (next_offset.0 - base_offset.0) as u64))
     }
 
@@ -150,17 +150,17 @@ impl Partition {
     }
 
     /// Puts a batch at the end.
-    fn push(&mut self, batch: TailBatch, told: u64) {
-        let stable = self.count_in(&batch, told);
+    fn push(&mut self, batch: TailBatch, summary: u64) {
+        let stable = self.count_in(&batch, summary);
         self.log.push(batch, stable);
     }
 
     /// Adds a batch to the hash chain and returns the resulting last stable offset.
-    pub(crate) fn count_in(&mut self, batch: &TailBatch, told: u64) -> Offset {
+    pub(crate) fn count_in(&mut self, batch: &TailBatch, summary: u64) -> Offset {
         let identity = [
             batch.base_offset.0 as u64,
             batch.next_offset.0 as u64,
-            told,
+            summary,
             batch.bytes.len() as u64,
             batch.leader_epoch.0 as u64,
         ];
@@ -183,8 +183,8 @@ impl Partition {
         let start = self.log.look(|tail| tail.start);
         match self.log.producers.lock().get(&header.producer_id).map(|window| window.judge(header, start)) {
             Some(verdict) => match verdict? {
-                Verdict::Repeat(answer) => Ok(Some(answer)),
-                Verdict::Take => Ok(None),
+                SequenceCheck::Repeat(answer) => Ok(Some(answer)),
+                SequenceCheck::Take => Ok(None),
             },
             None => Ok(None),
         }
@@ -272,11 +272,11 @@ impl Partition {
         self.log.producers()
     }
 
-    fn remember(&mut self, header: &BatchHeader, answer: &Appended, at: Circumstances) {
+    fn remember(&mut self, header: &BatchHeader, answer: &Appended, at: AppendContext) {
         let id = header.producer_id;
         let mut producers = self.log.producers.lock();
         if producers.len() >= PRODUCERS_MAX && !producers.contains_key(&id) {
-            forget_the_silent(&mut producers, &mut self.changed.producers);
+            evict_idle_producers(&mut producers, &mut self.changed.producers);
         }
         let window = producers.entry(id).or_insert_with(|| ProducerWindow::new(header));
         window.note(header, answer, at.time);
@@ -289,11 +289,11 @@ impl Partition {
 
 /// Evicts a tenth of the producers at once, so that this does not run on every append. Those with an open transaction
 /// are kept.
-fn forget_the_silent(producers: &mut BTreeMap<ProducerId, ProducerWindow>, changed: &mut BTreeSet<ProducerId>) {
+fn evict_idle_producers(producers: &mut BTreeMap<ProducerId, ProducerWindow>, changed: &mut BTreeSet<ProducerId>) {
     let silent = producers.iter().filter(|(_, window)| window.open_from().is_none());
-    let mut by_silence: Vec<(TimestampMs, ProducerId)> = silent.map(|(id, window)| (window.last_time, *id)).collect();
-    by_silence.sort_unstable();
-    for (_, id) in by_silence.into_iter().take(PRODUCERS_MAX / 10) {
+    let mut by_last_use: Vec<(TimestampMs, ProducerId)> = silent.map(|(id, window)| (window.last_time, *id)).collect();
+    by_last_use.sort_unstable();
+    for (_, id) in by_last_use.into_iter().take(PRODUCERS_MAX / 10) {
         producers.remove(&id);
         changed.insert(id);
     }

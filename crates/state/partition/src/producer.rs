@@ -46,7 +46,7 @@ struct SentBatch {
 
 /// The result of checking a batch against the window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum SequenceCheck {
     Take,
     /// The batch is a retry; this is the original answer.
     Repeat(Appended),
@@ -71,7 +71,7 @@ impl ProducerWindow {
         self.open_from
     }
 
-    pub(crate) fn judge(&self, header: &BatchHeader, start: Offset) -> Result<Verdict, AppendRefusal> {
+    pub(crate) fn judge(&self, header: &BatchHeader, start: Offset) -> Result<SequenceCheck, AppendRefusal> {
         let (epoch, sequence) = (header.producer_epoch.0, header.base_sequence);
         if epoch < self.epoch {
             return Err(AppendRefusal::ProducerFenced { epoch, current: self.epoch });
@@ -85,7 +85,7 @@ impl ProducerWindow {
             last => {
                 let last = last.map_or(NO_SEQUENCE, |last| last.last_sequence);
                 return if sequence == 0 {
-                    Ok(Verdict::Take)
+                    Ok(SequenceCheck::Take)
                 } else {
                     Err(AppendRefusal::OutOfOrderSequence { sequence, last })
                 };
@@ -94,7 +94,7 @@ impl ProducerWindow {
         let repeated =
             |sent: &&SentBatch| sent.first_sequence == sequence && sent.last_sequence == header.last_sequence();
         if let Some(sent) = self.batches.iter().find(repeated) {
-            return Ok(Verdict::Repeat(Appended {
+            return Ok(SequenceCheck::Repeat(Appended {
                 base_offset: sent.base_offset,
                 next_offset: sent.next_offset,
                 log_append_time: sent.log_append_time,
@@ -102,7 +102,7 @@ impl ProducerWindow {
             }));
         }
         if sequence_plus(last.last_sequence, 1) == sequence {
-            Ok(Verdict::Take)
+            Ok(SequenceCheck::Take)
         } else {
             Err(AppendRefusal::OutOfOrderSequence { sequence, last: last.last_sequence })
         }

@@ -7,7 +7,7 @@ use daybook_types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId,
 use proptest::prelude::*;
 
 use crate::{
-    AbortedIndex, Appearance, Circumstances, Compaction, Partition, PartitionChanges, ProducerWindow, StoredPartition,
+    AbortedIndex, Appearance, AppendContext, Compaction, Partition, PartitionChanges, ProducerWindow, StoredPartition,
 };
 
 mod transactions;
@@ -23,8 +23,8 @@ pub fn batch(producer: i64, epoch: i16, sequence: i32, count: usize) -> Bytes {
     builder.build().unwrap()
 }
 
-pub fn at(moment: u64) -> Circumstances {
-    Circumstances { leader_epoch: LeaderEpoch(3), time: TimestampMs(5_000 + moment as i64), log_append_time: false }
+pub fn at(moment: u64) -> AppendContext {
+    AppendContext { leader_epoch: LeaderEpoch(3), time: TimestampMs(5_000 + moment as i64), log_append_time: false }
 }
 
 fn append(partition: &mut Partition, batch: &Bytes) -> Result<i64, AppendRefusal> {
@@ -92,7 +92,7 @@ fn an_unknown_producer_may_begin_anywhere_as_in_kafka() {
 }
 
 #[test]
-fn sequence_numbers_go_round() {
+fn sequence_numbers_wrap_around() {
     let mut partition = Partition::create(PartitionId::default());
     append(&mut partition, &batch(7, 0, i32::MAX - 1, 2)).unwrap();
     assert_eq!(append(&mut partition, &batch(7, 0, 0, 1)), Ok(2));
@@ -120,7 +120,7 @@ fn the_window_survives_a_checkpoint() {
 #[test]
 fn log_append_time_is_the_entrys() {
     let mut partition = Partition::create(PartitionId::default());
-    let circumstances = Circumstances { log_append_time: true, ..at(1) };
+    let circumstances = AppendContext { log_append_time: true, ..at(1) };
     let (answer, count) = partition.append(&batch(-1, 0, 0, 2), circumstances).unwrap();
     assert_eq!((answer.log_append_time, count), (TimestampMs(5_001), 2));
     partition.log().look(|tail| {

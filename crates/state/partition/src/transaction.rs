@@ -9,7 +9,7 @@ use daybook_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use crate::abort_index::AbortedTransaction;
 use crate::log::{PartitionLog, TailBatch};
-use crate::partition::{Circumstances, Partition, stable};
+use crate::partition::{AppendContext, Partition, stable};
 
 /// The end of a transaction in one partition, which no reader has seen yet.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl Partition {
     pub fn append_in_transaction(
         &mut self,
         batch: &Bytes,
-        at: Circumstances,
+        at: AppendContext,
     ) -> Result<(Appended, u64), AppendRefusal> {
         let header = BatchHeader::read(batch).map_err(|_| AppendRefusal::DamagedBatch)?;
         if !header.is_transactional() || !header.has_producer_id() {
@@ -55,7 +55,7 @@ impl Partition {
         producer: ProducerId,
         epoch: ProducerEpoch,
         commits: bool,
-        at: Circumstances,
+        at: AppendContext,
     ) -> UnseenEnd {
         let kind = if commits { MarkerKind::Commit } else { MarkerKind::Abort };
         let LeaderEpoch(coordinator_epoch) = at.leader_epoch;

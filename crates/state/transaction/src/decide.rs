@@ -41,7 +41,7 @@ impl Transactions {
                 phase: Phase::Empty,
                 updated: time,
             };
-            return Ok((self.put_and_tell(id, new), None));
+            return Ok((self.put_and_answer(id, new), None));
         };
         let mut next = Transactional { timeout_ms: init.timeout_ms, updated: time, ..before.clone() };
         let ending = next.abort_open();
@@ -62,7 +62,7 @@ impl Transactions {
                 }
             }
         }
-        Ok((self.put_and_tell(id, next), ending))
+        Ok((self.put_and_answer(id, next), ending))
     }
 
     /// Checks that the producer may write to the partition in its transaction. With `joins`, any partition is allowed.
@@ -151,8 +151,8 @@ impl Transactions {
         let found = self.by_id.get(id).ok_or_else(|| TransactionRefusal::UnknownId { transactional_id: id.clone() })?;
         let taken = if end.bumps_epoch { found.end_with_bump(end, time, ids) } else { found.end_plainly(end, time) };
         match taken? {
-            None => Ok((found.told(), None)),
-            Some((next, ending)) => Ok((self.put_and_tell(id, next), ending)),
+            None => Ok((found.producer_identity(), None)),
+            Some((next, ending)) => Ok((self.put_and_answer(id, next), ending)),
         }
     }
 
@@ -223,10 +223,10 @@ impl Transactions {
         Ok(found)
     }
 
-    fn put_and_tell(&mut self, id: &TransactionalId, transactional: Transactional) -> ProducerIdAllocated {
-        let told = transactional.told();
+    fn put_and_answer(&mut self, id: &TransactionalId, transactional: Transactional) -> ProducerIdAllocated {
+        let producer_identity = transactional.producer_identity();
         self.put(id.clone(), transactional);
-        told
+        producer_identity
     }
 }
 
@@ -234,7 +234,7 @@ impl Transactions {
 type Ended = Result<Option<(Transactional, Option<Ending>)>, TransactionRefusal>;
 
 impl Transactional {
-    fn told(&self) -> ProducerIdAllocated {
+    fn producer_identity(&self) -> ProducerIdAllocated {
         ProducerIdAllocated { id: self.producer, epoch: self.epoch }
     }
 

@@ -83,7 +83,7 @@ impl Running {
         let options = StorageOptions { wal, kv: daybook_kv::Options::default() };
         let storage = Storage::open(&disk, dir, Path::new(SHARD_DIR), options).expect("the shard opens");
         let state = ShardState::restore(&storage.kv).expect("the checkpoint is readable");
-        let shard = ShardHandle::read_only(ShardId(0), state.posted(), Arc::clone(&storage.files));
+        let shard = ShardHandle::read_only(ShardId(0), state.derived(), Arc::clone(&storage.files));
         let options = ShardOptions {
             node: NodeId(1),
             shard: ShardId(0),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use daybook_apply::ShardState;
 use daybook_event_store::IndexBuilder;
-use daybook_partition::Fate;
+use daybook_partition::TransactionOutcome;
 use daybook_record::{BatchHeader, STAMP_BYTES, stamp};
 use daybook_shard::{Shard, ShardOptions, Storage, StorageOptions};
 use daybook_shards::{Order, Services, ShardHandle};
@@ -33,7 +33,7 @@ pub struct Machine {
 pub struct Running {
     pub log: Shard,
     pub shard: ShardHandle,
-    pub posted: Journaled,
+    pub derived: Journaled,
     services: Services,
 }
 
@@ -57,8 +57,8 @@ impl Machine {
         let options = StorageOptions { wal, kv: daybook_kv::Options::default() };
         let storage = Storage::open(&disk, self.index.path(), Path::new("shard-0"), options).expect("the shard opens");
         let state = ShardState::restore(&storage.kv).expect("the checkpoint is readable");
-        let shard = ShardHandle::read_only(ShardId(0), state.posted(), Arc::clone(&storage.files));
-        let posted = self.journal.over(state);
+        let shard = ShardHandle::read_only(ShardId(0), state.derived(), Arc::clone(&storage.files));
+        let derived = self.journal.over(state);
         let options = ShardOptions {
             node: NodeId(1),
             shard: ShardId(0),
@@ -66,11 +66,11 @@ impl Machine {
             checkpoint_wal_bytes,
             checkpoint_interval: Duration::from_secs(3600),
         };
-        let log = Shard::start(storage, posted.clone(), Arc::new(RealClock), options).await.expect("the shard starts");
+        let log = Shard::start(storage, derived.clone(), Arc::new(RealClock), options).await.expect("the shard starts");
         let shard = shard.connected(log.sender(), log.status());
         let mut services = Services::new(shard.clone());
         services.add(IndexBuilder);
-        Running { log, shard, posted, services }
+        Running { log, shard, derived, services }
     }
 
     /// Cuts the power under a running shard and leaves what the next start finds.
@@ -90,15 +90,15 @@ impl Running {
 
     /// An orderly stop.
     pub async fn stop(self) {
-        let Self { log, shard, posted, services } = self;
+        let Self { log, shard, derived, services } = self;
         services.stop().await;
         log.stop().await;
-        drop((shard, posted));
+        drop((shard, derived));
     }
 
     /// Checks everything that must hold at a quiet moment.
     pub fn check(&self, journal: &Journal, acknowledged: &Acknowledged) {
-        let live = self.posted.state.lock().digest();
+        let live = self.derived.state.lock().digest();
         assert_eq!(live, journal.replay(), "replaying the log gives another state:\n{live}");
         let stored = self.read_everything();
         self.check_streams(&stored);
@@ -125,7 +125,7 @@ impl Running {
 
     fn is_aborted(&self, partition: PartitionId, header: &BatchHeader) -> bool {
         let log = self.shard.log(partition).expect("the partition is there");
-        log.fate(header.producer_id, header.base_offset) == Fate::Aborted
+        log.fate(header.producer_id, header.base_offset) == TransactionOutcome::Aborted
     }
 
     /// Checks the index of streams against the records: every record of a topic whose index is ready stands in it once, but for markers

@@ -32,7 +32,7 @@ impl TestShard {
         let options = StorageOptions { wal, kv: daybook_kv::Options::default() };
         let storage = Storage::open(&disk, dir.path(), &Storage::shard_dir(id), options).expect("the files open");
         let state = ShardState::restore(&storage.kv).expect("the checkpoint is readable");
-        let handle = ShardHandle::read_only(id, state.posted(), Arc::clone(&storage.files));
+        let handle = ShardHandle::read_only(id, state.derived(), Arc::clone(&storage.files));
         let options = ShardOptions {
             node: NodeId(0),
             shard: id,

@@ -1,8 +1,8 @@
 //! `bench all`: produce and consume in every requested combination, then latency and single writes.
 
 use crate::bench::arguments::{AllBench, ConsumeBench, LatencyBench, Load, Span, SyncBench};
-use crate::bench::lanes::Ground;
-use crate::bench::process::Watch;
+use crate::bench::lanes::BenchTopic;
+use crate::bench::process::UsageMonitor;
 use crate::bench::report::Report;
 use crate::bench::{consume, latency, produce, single};
 use crate::session::Session;
@@ -29,21 +29,21 @@ pub async fn run(session: &Session, bench: &AllBench) -> anyhow::Result<Vec<Repo
 
 /// Writes a topic and reads it back.
 async fn through(session: &Session, bench: &AllBench, load: Load, reports: &mut Vec<Report>) -> anyhow::Result<()> {
-    let mut ground = Ground::open(session, &load).await?;
-    let result = write_and_read(session, bench, load, &mut ground, reports).await;
-    ground.close(result).await
+    let mut bench_topic = BenchTopic::open(session, &load).await?;
+    let result = write_and_read(session, bench, load, &mut bench_topic, reports).await;
+    bench_topic.close(result).await
 }
 
 async fn write_and_read(
     session: &Session,
     bench: &AllBench,
     load: Load,
-    ground: &mut Ground,
+    bench_topic: &mut BenchTopic,
     reports: &mut Vec<Report>,
 ) -> anyhow::Result<()> {
-    let watch = Watch::start(load.pid)?;
+    let watch = UsageMonitor::start(load.pid)?;
     let plan = produce::Plan::of_time(bench.warmup_seconds, bench.seconds);
-    let counted = produce::drive(ground, &load, plan).await?;
+    let counted = produce::drive(bench_topic, &load, plan).await?;
     reports.push(Report::new("produce", session, &load, &counted, watch.stop()?));
     let hot = ConsumeBench {
         load,
@@ -54,10 +54,10 @@ async fn write_and_read(
         check_crc: false,
         passes: HOT_PASSES,
     };
-    reports.push(consume::measure(session, &hot, ground).await?);
+    reports.push(consume::measure(session, &hot, bench_topic).await?);
     if bench.cold.is_some() {
         let cold = ConsumeBench { cold: bench.cold.clone(), passes: 1, ..hot };
-        reports.push(consume::measure(session, &cold, ground).await?);
+        reports.push(consume::measure(session, &cold, bench_topic).await?);
     }
     Ok(())
 }

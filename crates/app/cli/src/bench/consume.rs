@@ -11,45 +11,49 @@ use daybook_types::{Offset, PartitionIndex, TopicId};
 use tokio::task::JoinSet;
 
 use crate::bench::arguments::ConsumeBench;
-use crate::bench::lanes::{Ground, Lane};
-use crate::bench::process::Watch;
-use crate::bench::report::{Counted, Report};
+use crate::bench::lanes::{BenchTopic, Lane};
+use crate::bench::process::UsageMonitor;
+use crate::bench::report::{Report, RunCounters};
 use crate::bench::{cold, produce};
 use crate::commands::consume::positions;
-use crate::progress::{Progress, Unit};
+use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
 
 /// Default number of value bytes to write before reading.
 const FILL_BYTES: u64 = 512 * 1024 * 1024;
 
 pub async fn run(session: &Session, bench: &ConsumeBench) -> anyhow::Result<Report> {
-    let mut ground = Ground::open(session, &bench.load).await?;
-    let report = fill_and_measure(session, bench, &mut ground).await;
-    ground.close(report).await
+    let mut bench_topic = BenchTopic::open(session, &bench.load).await?;
+    let report = fill_and_measure(session, bench, &mut bench_topic).await;
+    bench_topic.close(report).await
 }
 
-async fn fill_and_measure(session: &Session, bench: &ConsumeBench, ground: &mut Ground) -> anyhow::Result<Report> {
-    if ground.is_ours() {
+async fn fill_and_measure(
+    session: &Session,
+    bench: &ConsumeBench,
+    bench_topic: &mut BenchTopic,
+) -> anyhow::Result<Report> {
+    if bench_topic.is_created_for_run() {
         let records = bench.records.unwrap_or(FILL_BYTES / u64::from(bench.load.record_bytes));
-        produce::drive(ground, &bench.load, produce::Plan::of_records(records, bench.load.connections)).await?;
+        produce::drive(bench_topic, &bench.load, produce::Plan::of_records(records, bench.load.connections)).await?;
     }
-    measure(session, bench, ground).await
+    measure(session, bench, bench_topic).await
 }
 
 /// Reads the whole topic.
-pub async fn measure(session: &Session, bench: &ConsumeBench, ground: &mut Ground) -> anyhow::Result<Report> {
-    let mut first = Some(ranges(ground, bench.load.connections).await?);
+pub async fn measure(session: &Session, bench: &ConsumeBench, bench_topic: &mut BenchTopic) -> anyhow::Result<Report> {
+    let mut first = Some(ranges(bench_topic, bench.load.connections).await?);
     if let Some(dir) = &bench.cold {
         cold::drop_cached(dir)?;
     }
-    let watch = Watch::start(bench.load.pid)?;
-    let mut counted = Counted { seconds: 0.0, records: 0, answered: None, received: None };
+    let watch = UsageMonitor::start(bench.load.pid)?;
+    let mut counted = RunCounters { seconds: 0.0, records: 0, answered: None, received: None };
     for _ in 0..bench.passes {
         let ranges = match first.take() {
             Some(ranges) => ranges,
-            None => ranges(ground, bench.load.connections).await?,
+            None => ranges(bench_topic, bench.load.connections).await?,
         };
-        let (records, elapsed) = read(ground, bench, ranges).await?;
+        let (records, elapsed) = read(bench_topic, bench, ranges).await?;
         counted.records += records;
         counted.seconds += elapsed.as_secs_f64();
     }
@@ -67,12 +71,12 @@ pub(crate) struct Range {
 
 /// Returns the ranges to read for each connection and leader. Connections that share a partition each read a part of
 /// it.
-async fn ranges(ground: &mut Ground, connections: u16) -> anyhow::Result<Vec<(Lane, Vec<Range>)>> {
-    let name = ground.topic.name.clone();
-    let all: Vec<_> = ground.topic.partitions.iter().map(|p| TopicPartition::new(&name, p.partition)).collect();
-    let starts = positions::at(&mut ground.cluster, &all, OffsetQuery::Earliest).await?;
-    let ends = positions::ends(&mut ground.cluster, &all).await?;
-    let lanes = ground.lanes(connections).await?;
+async fn ranges(bench_topic: &mut BenchTopic, connections: u16) -> anyhow::Result<Vec<(Lane, Vec<Range>)>> {
+    let name = bench_topic.topic.name.clone();
+    let all: Vec<_> = bench_topic.topic.partitions.iter().map(|p| TopicPartition::new(&name, p.partition)).collect();
+    let starts = positions::at(&mut bench_topic.cluster, &all, OffsetQuery::Earliest).await?;
+    let ends = positions::ends(&mut bench_topic.cluster, &all).await?;
+    let lanes = bench_topic.lanes(connections).await?;
     let mut sharers: BTreeMap<PartitionIndex, Vec<usize>> = BTreeMap::new();
     for lane in &lanes {
         for partition in &lane.partitions {
@@ -100,12 +104,12 @@ pub(crate) fn part(partition: PartitionIndex, start: Offset, end: Offset, place:
 }
 
 async fn read(
-    ground: &Ground,
+    bench_topic: &BenchTopic,
     bench: &ConsumeBench,
     ranges: Vec<(Lane, Vec<Range>)>,
 ) -> anyhow::Result<(u64, Duration)> {
     let total = ranges.iter().flat_map(|(_, ranges)| ranges).map(|range| range.to.0 - range.from.0).sum::<i64>();
-    let mut progress = Progress::new(Unit::Records, Some(total.unsigned_abs()));
+    let mut progress = ProgressDisplay::new(Unit::Records, Some(total.unsigned_abs()));
     let (sender, mut counts) = tokio::sync::mpsc::channel(64);
     let limits = FetchLimits {
         bytes_max: i32::try_from(bench.fetch_bytes).context("fetch-bytes is too large")?,
@@ -117,8 +121,8 @@ async fn read(
     let started = Instant::now();
     for (lane, ranges) in ranges {
         let reader = Reader {
-            topic: ground.topic.name.clone(),
-            topic_id: ground.topic.id,
+            topic: bench_topic.topic.name.clone(),
+            topic_id: bench_topic.topic.id,
             lane,
             ranges,
             limits,

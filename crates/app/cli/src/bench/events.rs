@@ -12,7 +12,7 @@ use rand::Rng;
 use crate::bench::arguments::{EventsBench, EventsCommand, Load};
 use crate::bench::payload;
 use crate::bench::report::Report;
-use crate::commands::topic::wait_until_led;
+use crate::commands::topic::wait_for_leaders;
 use crate::session::Session;
 
 pub async fn run(session: &Session, bench: &EventsBench) -> anyhow::Result<Report> {
@@ -37,7 +37,7 @@ async fn topic(cluster: &mut Cluster, name: &str, with_streams: bool) -> anyhow:
     }
     let configs = vec![("daybook.streams".to_owned(), with_streams.to_string())];
     cluster.create_topic(&NewTopic { name: name.to_owned(), partitions: Some(1), replication: None, configs }).await?;
-    wait_until_led(cluster, name).await
+    wait_for_leaders(cluster, name).await
 }
 
 /// Builds events with random, incompressible data.

@@ -6,24 +6,24 @@ use daybook_kafka_client::{Cluster, NewTopic, TopicView, Wire};
 use daybook_types::{NodeId, PartitionIndex};
 
 use crate::bench::arguments::Load;
-use crate::commands::topic::wait_until_led;
+use crate::commands::topic::wait_for_leaders;
 use crate::session::Session;
 
 /// The topic of a run; created for the run unless the user specified one.
 #[derive(Debug)]
-pub struct Ground {
+pub struct BenchTopic {
     pub cluster: Cluster,
     pub topic: TopicView,
-    is_ours: bool,
+    is_created_for_run: bool,
     is_kept: bool,
 }
 
-impl Ground {
+impl BenchTopic {
     pub async fn open(session: &Session, load: &Load) -> anyhow::Result<Self> {
         let mut cluster = session.connect().await?;
         if let Some(name) = &load.topic {
             let topic = cluster.topic(name, false).await?;
-            return Ok(Self { cluster, topic, is_ours: false, is_kept: true });
+            return Ok(Self { cluster, topic, is_created_for_run: false, is_kept: true });
         }
         let name = format!("daybook-bench-{}-{}", std::process::id(), crate::bench::payload::now());
         let topic = NewTopic {
@@ -33,18 +33,18 @@ impl Ground {
             configs: load.configs.iter().map(|pair| (pair.key.clone(), pair.value.clone())).collect(),
         };
         cluster.create_topic(&topic).await?;
-        let topic = wait_until_led(&mut cluster, &name).await?;
-        Ok(Self { cluster, topic, is_ours: true, is_kept: load.keep_topic })
+        let topic = wait_for_leaders(&mut cluster, &name).await?;
+        Ok(Self { cluster, topic, is_created_for_run: true, is_kept: load.keep_topic })
     }
 
     /// Whether the topic was made for this run, and so is empty at its start.
-    pub fn is_ours(&self) -> bool {
-        self.is_ours
+    pub fn is_created_for_run(&self) -> bool {
+        self.is_created_for_run
     }
 
     /// Cleans up, whether or not the run succeeded.
     pub async fn close<T>(mut self, result: anyhow::Result<T>) -> anyhow::Result<T> {
-        if !self.is_ours || self.is_kept {
+        if !self.is_created_for_run || self.is_kept {
             return result;
         }
         let deleted = self.cluster.delete_topic(&self.topic.name).await;

@@ -19,16 +19,16 @@ use tokio::task::JoinSet;
 use self::reader::LatencyReader;
 use self::writer::LatencyWriter;
 use crate::bench::arguments::LatencyBench;
-use crate::bench::lanes::Ground;
+use crate::bench::lanes::BenchTopic;
 use crate::bench::pacer::Pacer;
-use crate::bench::process::Watch;
-use crate::bench::report::{Counted, Latencies, Report};
+use crate::bench::process::UsageMonitor;
+use crate::bench::report::{Latencies, Report, RunCounters};
 use crate::session::Session;
 
 /// How long readers wait for acknowledged records.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for connections and tasks to start before the first record is due.
-const LEAD: Duration = Duration::from_millis(100);
+const START_DELAY: Duration = Duration::from_millis(100);
 
 /// The scheduled send times of records.
 #[derive(Clone, Copy, Debug)]
@@ -65,23 +65,23 @@ pub async fn run(session: &Session, bench: &LatencyBench) -> anyhow::Result<Repo
     if bench.load.topic.is_some() {
         bail!("the latency benchmark needs its own topic, with no other writers; omit --topic");
     }
-    let mut ground = Ground::open(session, &bench.load).await?;
-    let report = measure(session, bench, &mut ground).await;
-    ground.close(report).await
+    let mut bench_topic = BenchTopic::open(session, &bench.load).await?;
+    let report = measure(session, bench, &mut bench_topic).await;
+    bench_topic.close(report).await
 }
 
-async fn measure(session: &Session, bench: &LatencyBench, ground: &mut Ground) -> anyhow::Result<Report> {
+async fn measure(session: &Session, bench: &LatencyBench, bench_topic: &mut BenchTopic) -> anyhow::Result<Report> {
     let load = &bench.load;
-    let readers = ground.lanes(load.connections).await?;
-    let writers = ground.lanes(load.connections).await?;
+    let readers = bench_topic.lanes(load.connections).await?;
+    let writers = bench_topic.lanes(load.connections).await?;
     let schedule = Schedule {
-        start: Instant::now() + LEAD,
+        start: Instant::now() + START_DELAY,
         rate: bench.rate / writers.len() as f64,
         warmup: Duration::from_secs_f64(bench.span.warmup_seconds),
         measured: Duration::from_secs_f64(bench.span.seconds),
     };
     let total = schedule.total() * writers.len() as u64;
-    let watch = Watch::start(load.pid)?;
+    let watch = UsageMonitor::start(load.pid)?;
     let arrivals = Arc::new(Arrivals::default());
     let mut reading = JoinSet::new();
     let mut read_partitions = BTreeSet::new();
@@ -89,7 +89,7 @@ async fn measure(session: &Session, bench: &LatencyBench, ground: &mut Ground) -
         // Connections that share a partition would each read what all of them write.
         lane.partitions.retain(|partition| read_partitions.insert(*partition));
         if !lane.partitions.is_empty() {
-            reading.spawn(LatencyReader::new(&ground.topic, lane, schedule, arrivals.clone()).run());
+            reading.spawn(LatencyReader::new(&bench_topic.topic, lane, schedule, arrivals.clone()).run());
         }
     }
     let mut writing = JoinSet::new();
@@ -97,7 +97,7 @@ async fn measure(session: &Session, bench: &LatencyBench, ground: &mut Ground) -
     for lane in writers {
         let waker = Arc::new(Notify::new());
         wakers.push(waker.clone());
-        writing.spawn(LatencyWriter::new(&ground.topic, lane, bench, schedule, waker).run());
+        writing.spawn(LatencyWriter::new(&bench_topic.topic, lane, bench, schedule, waker).run());
     }
     // When records are batched, there is no need to wake for each record.
     let step = Duration::from_secs_f64((1.0 / bench.rate).max(bench.linger_ms / 8000.0));
@@ -119,7 +119,7 @@ async fn measure(session: &Session, bench: &LatencyBench, ground: &mut Ground) -
     let usage = watch.stop()?;
     let records = received.quantiles().count;
     let answered = (load.acks != Acks::None).then_some(answered);
-    let counted = Counted { seconds: bench.span.seconds, records, answered, received: Some(received) };
+    let counted = RunCounters { seconds: bench.span.seconds, records, answered, received: Some(received) };
     Ok(Report::new("latency", session, load, &counted, usage))
 }
 

@@ -18,11 +18,11 @@ pub struct Pool {
 const BATCHES: usize = 16;
 
 /// Approximate overhead per record: lengths, deltas and a null key.
-const RECORD_BYTES_AROUND: u64 = 8;
+const RECORD_OVERHEAD_BYTES: u64 = 8;
 
 impl Pool {
     pub fn build(load: &Load) -> anyhow::Result<Self> {
-        let record_bytes = u64::from(load.record_bytes) + RECORD_BYTES_AROUND;
+        let record_bytes = u64::from(load.record_bytes) + RECORD_OVERHEAD_BYTES;
         let room = load.batch_bytes.saturating_sub(HEADER_BYTES as u64);
         let records_per_batch = u32::try_from((room / record_bytes).max(1)).context("batch-bytes is too large")?;
         Self::of(load, records_per_batch)

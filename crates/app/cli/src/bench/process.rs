@@ -37,7 +37,7 @@ pub fn resident_bytes(pid: u32) -> anyhow::Result<u64> {
 
 /// Watches the CPU time of this process, and CPU time and memory of the server, while a run lasts.
 #[derive(Debug)]
-pub struct Watch {
+pub struct UsageMonitor {
     own_cpu_at_start: f64,
     server: Option<ServerWatch>,
 }
@@ -65,7 +65,7 @@ pub struct ServerUsage {
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(50);
 
-impl Watch {
+impl UsageMonitor {
     pub fn start(server: Option<u32>) -> anyhow::Result<Self> {
         let server = match server {
             None => None,

@@ -10,11 +10,11 @@ use daybook_types::TopicId;
 use tokio::task::JoinSet;
 
 use crate::bench::arguments::{Load, ProduceBench};
-use crate::bench::lanes::{Ground, Lane};
+use crate::bench::lanes::{BenchTopic, Lane};
 use crate::bench::payload::Pool;
-use crate::bench::process::Watch;
-use crate::bench::report::{Counted, Latencies, Report};
-use crate::progress::{Progress, Unit};
+use crate::bench::process::UsageMonitor;
+use crate::bench::report::{Latencies, Report, RunCounters};
+use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
 
 /// Bytes of a request, batches of several partitions together; Kafka's own default for producers.
@@ -22,19 +22,19 @@ const REQUEST_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) const ANSWER_TIMEOUT_MS: i32 = 30_000;
 
 pub async fn run(session: &Session, bench: &ProduceBench) -> anyhow::Result<Report> {
-    let mut ground = Ground::open(session, &bench.load).await?;
-    let report = measure(session, bench, &mut ground).await;
-    ground.close(report).await
+    let mut bench_topic = BenchTopic::open(session, &bench.load).await?;
+    let report = measure(session, bench, &mut bench_topic).await;
+    bench_topic.close(report).await
 }
 
-async fn measure(session: &Session, bench: &ProduceBench, ground: &mut Ground) -> anyhow::Result<Report> {
+async fn measure(session: &Session, bench: &ProduceBench, bench_topic: &mut BenchTopic) -> anyhow::Result<Report> {
     let plan = match bench.records {
         Some(records) => Plan::of_records(records, bench.load.connections),
         None => Plan::of_time(bench.span.warmup_seconds, bench.span.seconds),
     };
     let plan = Plan { rate: bench.rate.map(|rate| rate / f64::from(bench.load.connections)), ..plan };
-    let watch = Watch::start(bench.load.pid)?;
-    let counted = drive(ground, &bench.load, plan).await?;
+    let watch = UsageMonitor::start(bench.load.pid)?;
+    let counted = drive(bench_topic, &bench.load, plan).await?;
     Ok(Report::new("produce", session, &bench.load, &counted, watch.stop()?))
 }
 
@@ -64,17 +64,17 @@ impl Plan {
 }
 
 /// Writes as planned over all connections at once.
-pub async fn drive(ground: &mut Ground, load: &Load, plan: Plan) -> anyhow::Result<Counted> {
+pub async fn drive(bench_topic: &mut BenchTopic, load: &Load, plan: Plan) -> anyhow::Result<RunCounters> {
     let pool = Arc::new(Pool::build(load)?);
-    let mut progress = Progress::new(Unit::Records, plan.records.map(|each| each * u64::from(load.connections)));
+    let mut progress = ProgressDisplay::new(Unit::Records, plan.records.map(|each| each * u64::from(load.connections)));
     let (sender, mut counts) = tokio::sync::mpsc::channel(64);
     let mut tasks = JoinSet::new();
-    let lanes = ground.lanes(load.connections).await?;
+    let lanes = bench_topic.lanes(load.connections).await?;
     let started = Instant::now();
     for lane in lanes {
         let writer = Writer {
-            topic: ground.topic.name.clone(),
-            topic_id: ground.topic.id,
+            topic: bench_topic.topic.name.clone(),
+            topic_id: bench_topic.topic.id,
             lane,
             pool: pool.clone(),
             acks: load.acks,
@@ -83,7 +83,7 @@ pub async fn drive(ground: &mut Ground, load: &Load, plan: Plan) -> anyhow::Resu
             started,
             sent: 0,
             sent_records: 0,
-            flights: VecDeque::new(),
+            pending_requests: VecDeque::new(),
             measured: 0,
             last_answer: started,
             answered: Latencies::new(),
@@ -97,7 +97,7 @@ pub async fn drive(ground: &mut Ground, load: &Load, plan: Plan) -> anyhow::Resu
         progress.advance(count);
     }
     progress.finish();
-    let mut counted = Counted { seconds: 0.0, records: 0, answered: None, received: None };
+    let mut counted = RunCounters { seconds: 0.0, records: 0, answered: None, received: None };
     let mut answered = Latencies::new();
     let mut last_answer = started;
     while let Some(done) = tasks.join_next().await {
@@ -128,7 +128,7 @@ struct Writer {
     sent: u64,
     sent_records: u64,
     /// Send time and record count of each unanswered request.
-    flights: VecDeque<(Instant, u64)>,
+    pending_requests: VecDeque<(Instant, u64)>,
     measured: u64,
     last_answer: Instant,
     answered: Latencies,
@@ -151,7 +151,7 @@ impl Writer {
                 // Nothing else here yields to the other connections of this thread.
                 tokio::task::yield_now().await;
             }
-            while self.flights.len() >= self.in_flight {
+            while self.pending_requests.len() >= self.in_flight {
                 self.receive().await?;
             }
         }
@@ -159,7 +159,7 @@ impl Writer {
             // The response arrives only after all earlier requests are processed.
             self.send(Acks::Leader).await?;
         }
-        while !self.flights.is_empty() {
+        while !self.pending_requests.is_empty() {
             self.receive().await?;
         }
         self.last_answer = Instant::now();
@@ -181,7 +181,7 @@ impl Writer {
         loop {
             let answer = tokio::select! {
                 biased;
-                answer = self.lane.wire.receive_in_time(), if !self.flights.is_empty() => answer?,
+                answer = self.lane.wire.receive_in_time(), if !self.pending_requests.is_empty() => answer?,
                 () = tokio::time::sleep_until(due.into()) => return Ok(()),
             };
             self.take(answer)?;
@@ -212,7 +212,7 @@ impl Writer {
         self.sent += count as u64;
         self.sent_records += self.request_records();
         if acks != Acks::None {
-            self.flights.push_back((sent_at, self.request_records()));
+            self.pending_requests.push_back((sent_at, self.request_records()));
         }
         Ok(())
     }
@@ -224,7 +224,7 @@ impl Writer {
 
     fn take(&mut self, answer: Answer) -> anyhow::Result<()> {
         check(&self.lane.wire.decode_produce(answer)?)?;
-        let (sent_at, records) = self.flights.pop_front().expect("an answer belongs to a request");
+        let (sent_at, records) = self.pending_requests.pop_front().expect("an answer belongs to a request");
         if self.count(self.started.elapsed(), records) {
             self.answered.record(sent_at.elapsed(), 1);
         }

@@ -53,7 +53,7 @@ pub struct Quantiles {
 
 /// The counters of a run.
 #[derive(Debug)]
-pub struct Counted {
+pub struct RunCounters {
     pub seconds: f64,
     pub records: u64,
     pub answered: Option<Latencies>,
@@ -93,7 +93,7 @@ impl Latencies {
 }
 
 impl Report {
-    pub fn new(bench: &'static str, session: &Session, load: &Load, counted: &Counted, usage: Usage) -> Self {
+    pub fn new(bench: &'static str, session: &Session, load: &Load, counted: &RunCounters, usage: Usage) -> Self {
         let per_second = |count: f64| if counted.seconds > 0.0 { count / counted.seconds } else { 0.0 };
         Self {
             bench,

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use daybook_kafka_client::{Acks, PartitionBatch};
 
 use crate::bench::arguments::{Load, SyncBench};
-use crate::bench::lanes::Ground;
+use crate::bench::lanes::BenchTopic;
 use crate::bench::payload::Pool;
-use crate::bench::process::Watch;
+use crate::bench::process::UsageMonitor;
 use crate::bench::produce::{ANSWER_TIMEOUT_MS, check};
-use crate::bench::report::{Counted, Latencies, Report};
-use crate::progress::{Progress, Unit};
+use crate::bench::report::{Latencies, Report, RunCounters};
+use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
 
 pub async fn run(session: &Session, bench: &SyncBench) -> anyhow::Result<Report> {
@@ -22,9 +22,9 @@ pub async fn run(session: &Session, bench: &SyncBench) -> anyhow::Result<Report>
     }
     let pool = Pool::of(&load, 1)?;
     load.batch_bytes = pool.batch(0).len() as u64;
-    let mut ground = Ground::open(session, &load).await?;
-    let report = measure(session, bench, &load, &pool, &mut ground).await;
-    ground.close(report).await
+    let mut bench_topic = BenchTopic::open(session, &load).await?;
+    let report = measure(session, bench, &load, &pool, &mut bench_topic).await;
+    bench_topic.close(report).await
 }
 
 async fn measure(
@@ -32,21 +32,21 @@ async fn measure(
     bench: &SyncBench,
     load: &Load,
     pool: &Pool,
-    ground: &mut Ground,
+    bench_topic: &mut BenchTopic,
 ) -> anyhow::Result<Report> {
-    let mut lane = ground.lanes(1).await?.remove(0);
+    let mut lane = bench_topic.lanes(1).await?.remove(0);
     let (warmup, measured) =
         (Duration::from_secs_f64(bench.span.warmup_seconds), Duration::from_secs_f64(bench.span.seconds));
-    let mut progress = Progress::new(Unit::Records, None);
+    let mut progress = ProgressDisplay::new(Unit::Records, None);
     let mut answered = Latencies::new();
-    let watch = Watch::start(load.pid)?;
+    let watch = UsageMonitor::start(load.pid)?;
     let start = Instant::now();
     let mut sent = 0;
     let mut records = 0;
     while start.elapsed() < warmup + measured {
         let batch = PartitionBatch {
-            topic: &ground.topic.name,
-            topic_id: ground.topic.id,
+            topic: &bench_topic.topic.name,
+            topic_id: bench_topic.topic.id,
             partition: lane.partitions[0],
             records: pool.batch(sent),
         };
@@ -65,6 +65,6 @@ async fn measure(
     }
     progress.finish();
     let usage = watch.stop()?;
-    let counted = Counted { seconds: bench.span.seconds, records, answered: Some(answered), received: None };
+    let counted = RunCounters { seconds: bench.span.seconds, records, answered: Some(answered), received: None };
     Ok(Report::new("sync", session, load, &counted, usage))
 }

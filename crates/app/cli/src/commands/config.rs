@@ -46,11 +46,11 @@ pub struct SettingFlags {
 
 impl SettingFlags {
     /// The effective settings of this process.
-    pub fn settle(&self) -> Result<Settings, SettingsError> {
-        self.settle_with(std::env::vars_os())
+    pub fn resolve_settings(&self) -> Result<Settings, SettingsError> {
+        self.resolve_settings_with(std::env::vars_os())
     }
 
-    pub(crate) fn settle_with(
+    pub(crate) fn resolve_settings_with(
         &self,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Settings, SettingsError> {
@@ -74,7 +74,7 @@ impl SettingFlags {
                 layers.set_flag(key, value, flag);
             }
         }
-        layers.settle()
+        layers.resolve_settings()
     }
 }
 
@@ -109,7 +109,7 @@ pub fn run(session: &Session, arguments: &ConfigArguments) -> anyhow::Result<()>
     if arguments.keys {
         return print_keys(session);
     }
-    let settings = arguments.settings.settle()?;
+    let settings = arguments.settings.resolve_settings()?;
     let rows = settings.entries().iter().map(|entry| ValueRow {
         key: entry.key.to_owned(),
         value: entry.value.clone(),

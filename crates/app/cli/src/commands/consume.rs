@@ -14,7 +14,7 @@ use daybook_types::{Offset, PartitionIndex, TimestampMs};
 
 pub(crate) use self::format::Format;
 use self::positions::Start;
-use crate::progress::{Progress, Unit};
+use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
 use crate::values;
 
@@ -52,7 +52,7 @@ pub struct ConsumeArguments {
 }
 
 pub async fn run(session: &Session, arguments: ConsumeArguments) -> anyhow::Result<()> {
-    let mut cluster = session.connect_patiently().await?;
+    let mut cluster = session.connect_with_retries().await?;
     let wanted: Vec<_> = arguments.partitions.iter().copied().map(PartitionIndex).collect();
     let partitions = positions::select(&mut cluster, &arguments.topic, &wanted).await?;
     let start = start(&arguments);
@@ -70,7 +70,7 @@ pub async fn run(session: &Session, arguments: ConsumeArguments) -> anyhow::Resu
         format: arguments.format,
         is_json: session.is_json,
         rest: arguments.count.unwrap_or(u64::MAX),
-        progress: Progress::new(Unit::Records, total),
+        progress: ProgressDisplay::new(Unit::Records, total),
     };
     let mut reader = Reader { cluster, positions, ends, printer };
     // After an interrupt, the printed records count as read.
@@ -162,7 +162,7 @@ struct Printer {
     is_json: bool,
     /// Records still to print.
     rest: u64,
-    progress: Progress,
+    progress: ProgressDisplay,
 }
 
 impl Printer {

@@ -9,7 +9,7 @@ use daybook_types::Lsn;
 use serde_json::{Value, json};
 
 use crate::output::{print_json, print_line};
-use crate::progress::{Progress, Unit};
+use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
 
 #[derive(Debug, Args)]
@@ -53,7 +53,7 @@ pub fn run(session: &Session, arguments: &LogArguments) -> anyhow::Result<()> {
 }
 
 fn verify(session: &Session, arguments: &DataArgument) -> anyhow::Result<()> {
-    let mut progress = Progress::new(Unit::Bytes, None);
+    let mut progress = ProgressDisplay::new(Unit::Bytes, None);
     let verified = inspect::verify(&arguments.data, |bytes| progress.advance(bytes));
     progress.finish();
     let verified = verified?;

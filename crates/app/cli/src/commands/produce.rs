@@ -17,7 +17,7 @@ use serde::Serialize;
 use self::lines::Lines;
 use self::writer::{PartitionEnd, RecordWriter, WriterOptions};
 use crate::output::{print_json, print_line};
-use crate::progress::{Progress, Unit};
+use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
 use crate::values::{self, Pair};
 
@@ -61,7 +61,7 @@ struct Summary {
 
 pub async fn run(session: &Session, arguments: ProduceArguments) -> anyhow::Result<()> {
     let started = Instant::now();
-    let mut cluster = session.connect_patiently().await?;
+    let mut cluster = session.connect_with_retries().await?;
     let topic = cluster.topic(&arguments.topic, true).await?;
     let options = WriterOptions {
         acks: arguments.acks,
@@ -76,7 +76,7 @@ pub async fn run(session: &Session, arguments: ProduceArguments) -> anyhow::Resu
         None => None,
     };
     let mut lines = Lines::open(arguments.file.as_deref())?;
-    let mut progress = Progress::new(Unit::Bytes, total);
+    let mut progress = ProgressDisplay::new(Unit::Bytes, total);
     let mut bytes = 0;
     while let Some(chunk) = lines.next().await? {
         for line in &chunk.lines {

@@ -16,7 +16,7 @@ pub struct ServeArguments {
 }
 
 pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
-    let settings = arguments.settings.settle()?;
+    let settings = arguments.settings.resolve_settings()?;
     start_log(settings.log.level.as_str())?;
     daybook_node::serve(&settings)
 }

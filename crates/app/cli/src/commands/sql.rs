@@ -52,7 +52,7 @@ pub struct SqlArguments {
 }
 
 /// A connection and its output settings.
-pub(crate) struct Work {
+pub(crate) struct SqlSession {
     client: Client,
     printer: Printer,
     /// The AS OF clause to add to read statements.
@@ -63,7 +63,7 @@ pub fn run(session: &Session, arguments: &SqlArguments) -> anyhow::Result<()> {
     let client = Client::connect(&arguments.sql, &arguments.user)?;
     interrupt::install(client.canceller());
     let as_of = arguments.as_of.as_deref().map(as_of_clause);
-    let mut work = Work { client, printer: Printer::new(session.is_json), as_of };
+    let mut work = SqlSession { client, printer: Printer::new(session.is_json), as_of };
     if work.as_of.is_some() {
         work.run_quietly("SET daybook.rebuild = on")?;
     }
@@ -90,7 +90,7 @@ pub fn explained(error: &anyhow::Error) -> Option<String> {
     error.downcast_ref::<ServerError>().map(shell::explain)
 }
 
-impl Work {
+impl SqlSession {
     /// Runs the statements in order and stops at the first failure.
     fn run_script(&mut self, text: &str) -> anyhow::Result<()> {
         let mut splitter = Splitter::default();

@@ -141,7 +141,7 @@ async fn create(session: &Session, cluster: &mut Cluster, arguments: CreateArgum
         };
         if outcome == "created" {
             // The next command should find a leader for every partition.
-            wait_until_led(cluster, &name).await?;
+            wait_for_leaders(cluster, &name).await?;
         }
         outcomes.push(Outcome { topic: name, outcome });
     }
@@ -150,7 +150,7 @@ async fn create(session: &Session, cluster: &mut Cluster, arguments: CreateArgum
 
 /// Waits until every partition has a leader. Brokers learn of a new topic gradually, so it may be unknown to some for a
 /// moment.
-pub(crate) async fn wait_until_led(cluster: &mut Cluster, name: &str) -> anyhow::Result<TopicView> {
+pub(crate) async fn wait_for_leaders(cluster: &mut Cluster, name: &str) -> anyhow::Result<TopicView> {
     const ATTEMPTS_MAX: usize = 100;
     for _ in 0..ATTEMPTS_MAX {
         match cluster.topic(name, false).await {

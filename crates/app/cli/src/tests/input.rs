@@ -51,7 +51,7 @@ fn times_are_taken_in_both_forms() {
 }
 
 #[test]
-fn escapes_stand_for_what_they_usually_do() {
+fn escapes_are_decoded() {
     assert_eq!(&unescaped(r"a\t\n\r\0\\\x41é").expect("all known")[..], "a\t\n\r\0\\Aé".as_bytes());
     for wrong in [r"\", r"\q", r"\x", r"\x1", r"\xzz"] {
         assert!(unescaped(wrong).is_err(), "{wrong}");

@@ -43,7 +43,7 @@ fn formats_print_what_they_name() {
 }
 
 #[test]
-fn json_tells_bytes_from_text() {
+fn json_distinguishes_bytes_from_text() {
     let (partition, record) = record();
     let mut out = Vec::new();
     write_json(&mut out, &partition, &record).expect("memory takes it");

@@ -10,12 +10,12 @@ fn parse(line: &str) -> Result<Arguments, ErrorKind> {
 }
 
 #[test]
-fn the_definition_holds_together() {
+fn the_argument_definition_is_consistent() {
     Arguments::command().debug_assert();
 }
 
 #[test]
-fn everyday_lines_are_taken() {
+fn common_command_lines_are_accepted() {
     for line in [
         "daybook serve",
         "daybook serve --config a.toml --data d --kafka 127.0.0.1:0 --http 127.0.0.1:0 --sql 127.0.0.1:0 --set wal.sync=os",

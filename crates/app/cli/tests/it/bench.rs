@@ -22,7 +22,7 @@ fn producing_and_consuming_count_every_record() {
 }
 
 #[test]
-fn every_record_of_a_topic_is_read_once_a_pass() {
+fn every_record_is_read_once_per_pass() {
     let data = dir();
     let server = Server::start(data.path());
     server.run(&["topic", "create", "t", "--partitions", "3"]);

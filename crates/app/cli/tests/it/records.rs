@@ -26,7 +26,7 @@ fn lines_come_back_with_keys_headers_and_places() {
 }
 
 #[test]
-fn reading_starts_where_it_is_told_to() {
+fn reading_starts_at_the_requested_position() {
     let data = dir();
     let server = Server::start(data.path());
     let input: String = (0..10).map(|n| format!("{n}\n")).collect();

@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use crate::harness::{Running, Server, alone, daybook, dir};
 
 #[test]
-fn the_ready_line_names_every_door_and_is_the_only_one() {
+fn the_ready_line_lists_every_listener_and_is_the_only_output() {
     let data = dir();
     let mut server = Server::start(data.path());
     assert!(!server.kafka.ends_with(":0") && !server.http.ends_with(":0") && !server.sql.ends_with(":0"));
@@ -70,7 +70,7 @@ fn settings_reach_the_process_in_layers() {
 }
 
 #[test]
-fn wrong_settings_are_told_before_anything_starts() {
+fn invalid_settings_are_reported_before_startup() {
     let output = daybook().args(["serve"]).env("DAYBOOK_KAFKA_LISTN", "x").output().expect("the binary starts");
     assert_eq!(output.status.code(), Some(1));
     let message = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -44,8 +44,8 @@ fn an_error_has_its_place_and_ends_a_script() {
     let (out, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(out.contains("(1 row)") && !out.contains('3'), "{out}");
     assert!(errors.contains("ERROR:  ") && errors.contains("SELECT nothing\n") && errors.contains("^\n"), "{errors}");
-    let nobody = server.output(&["sql", "--sql", "127.0.0.1:1", "-c", "SELECT 1"], b"");
-    let errors = String::from_utf8_lossy(&nobody.stderr);
+    let no_server = server.output(&["sql", "--sql", "127.0.0.1:1", "-c", "SELECT 1"], b"");
+    let errors = String::from_utf8_lossy(&no_server.stderr);
     assert!(errors.contains("127.0.0.1:1") && errors.contains("--sql HOST:PORT"), "{errors}");
 }
 

@@ -39,8 +39,8 @@ fn lines_become_events_and_are_read_back() {
     let data = dir();
     let server = Server::start(data.path());
     let args = ["append", "order-1", "--type", "placed", "--expected", "none", "--tag", "a", "--tag", "b"];
-    let told = server.stream_ok(&args, b"{\"sum\": 1.50}\n\n[2]\r\n\"three\"");
-    assert!(told.starts_with("order-1: 3 events, versions 0 to 2, position 2, token 0:"), "{told}");
+    let reported = server.stream_ok(&args, b"{\"sum\": 1.50}\n\n[2]\r\n\"three\"");
+    assert!(reported.starts_with("order-1: 3 events, versions 0 to 2, position 2, token 0:"), "{reported}");
 
     let table = server.stream_ok(&["read", "order-1"], b"");
     let lines: Vec<_> = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>()).collect();
@@ -70,7 +70,7 @@ fn lines_become_events_and_are_read_back() {
 }
 
 #[test]
-fn lines_that_are_no_json_need_another_media_type() {
+fn non_json_lines_need_another_media_type() {
     let data = dir();
     let server = Server::start(data.path());
     let refused = server.stream_fails(&["append", "log-1", "--type", "line"], b"{}\nhello\n");
@@ -194,7 +194,7 @@ fn a_subscriber_outlasts_the_server() {
 }
 
 #[test]
-fn a_server_that_is_not_there_is_told_with_the_next_step() {
+fn an_unreachable_server_is_reported_with_a_hint() {
     // Port 1 is reserved and has no listener.
     let output = alone(&["stream", "list", "--http", "127.0.0.1:1"]);
     assert_eq!(output.status.code(), Some(1));

@@ -107,7 +107,7 @@ async fn a_subscription_passes_from_history_to_what_comes() {
 }
 
 #[tokio::test]
-async fn a_directory_is_one_nodes_for_ever() {
+async fn a_directory_belongs_permanently_to_one_node() {
     let directory = tempfile::tempdir().unwrap();
     Daybook::open(directory.path()).await.unwrap().close().await;
     let other = Daybook::open_with(directory.path(), Options { node_id: 2, ..Options::default() }).await;

@@ -132,7 +132,7 @@ async fn start(data: &Path) -> Node {
     ] {
         layers.set_flag(key, value, key);
     }
-    Node::start(&layers.settle().unwrap()).await.unwrap()
+    Node::start(&layers.resolve_settings().unwrap()).await.unwrap()
 }
 
 /// Returns whether the event was appended. An event that was refused and still written would be counted twice.

@@ -51,7 +51,7 @@ fn tags_stay_as_they_are() {
 
 /// Keys at the edges of neighbouring spaces.
 #[test]
-fn spaces_are_strangers() {
+fn spaces_are_independent() {
     let dir = TempDir::new().unwrap();
     let store = open(dir.path());
     store.commit(vec![put(Space::Meta, "\u{7f}", "meta"), put(Space::Topics, "\0", "topics")]).unwrap();
@@ -72,7 +72,7 @@ fn a_scan_has_the_keys_with_its_prefix_in_order() {
 }
 
 #[test]
-fn a_scan_is_of_its_moment() {
+fn a_scan_reads_a_snapshot() {
     let dir = TempDir::new().unwrap();
     let store = open(dir.path());
     store.commit(vec![put(Space::Groups, "a", "old"), put(Space::Groups, "b", "old")]).unwrap();

@@ -11,7 +11,7 @@ fn all(table: &Table, prefix: &[u8]) -> Vec<(Bytes, Bytes)> {
 }
 
 #[test]
-fn tables_of_one_directory_are_strangers_and_are_there_again_after_opening() {
+fn tables_are_independent_and_survive_reopening() {
     let dir = tempfile::tempdir().expect("a directory");
     {
         let tables = open(dir.path());

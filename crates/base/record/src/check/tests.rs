@@ -41,7 +41,7 @@ fn what_a_client_may_not_write_is_refused() {
 
 /// Some clients leave the largest timestamp at -1.
 #[test]
-fn a_largest_timestamp_below_the_first_is_let_pass() {
+fn a_largest_timestamp_below_the_first_is_accepted() {
     check(&changed(35, &(-1_i64).to_be_bytes())).unwrap();
 }
 

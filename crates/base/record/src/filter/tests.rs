@@ -3,7 +3,7 @@ use daybook_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs}
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::sift;
+use super::filter_batch;
 use crate::{BatchBuilder, BatchError, Compression, Record, TimestampType, records, verify, with_log_append_time};
 
 fn all(batch: &Bytes) -> Vec<Record> {
@@ -39,22 +39,22 @@ proptest! {
         let expected: Vec<Record> =
             all(&batch).into_iter().zip(&rows).filter(|(_, row)| row.0).map(|(record, _)| record).collect();
         let mut asked = 0;
-        let sifted = sift(&batch, |record| {
+        let filtered = filter_batch(&batch, |record| {
             assert_eq!(record.offset, Offset(77 + asked));
             asked += 1;
             Ok::<_, BatchError>(rows[asked as usize - 1].0)
         }).unwrap();
         prop_assert_eq!(asked as usize, rows.len());
-        prop_assert_eq!(sifted.kept_records() as usize, expected.len());
-        prop_assert_eq!(sifted.removed_records() as usize, rows.len() - expected.len());
+        prop_assert_eq!(filtered.kept_records() as usize, expected.len());
+        prop_assert_eq!(filtered.removed_records() as usize, rows.len() - expected.len());
         if expected.is_empty() {
-            prop_assert_eq!(sifted.bytes_about(), 0);
-            prop_assert_eq!(sifted.build(), Err(BatchError::Empty));
+            prop_assert_eq!(filtered.estimated_bytes(), 0);
+            prop_assert_eq!(filtered.build(), Err(BatchError::Empty));
             return Ok(());
         }
-        let left = sifted.build().unwrap();
+        let left = filtered.build().unwrap();
         if codec == Compression::None {
-            prop_assert_eq!(sifted.bytes_about(), left.len());
+            prop_assert_eq!(filtered.estimated_bytes(), left.len());
         }
         let after = verify(&left).unwrap();
         prop_assert_eq!(all(&left), expected.clone());
@@ -73,20 +73,20 @@ proptest! {
             }
         );
         // A filtered batch can be filtered again.
-        let again = sift(&left, |_| Ok::<_, BatchError>(true)).unwrap();
+        let again = filter_batch(&left, |_| Ok::<_, BatchError>(true)).unwrap();
         prop_assert_eq!(all(&again.build().unwrap()), expected);
     }
 
     #[test]
-    fn any_bytes_are_sifted_or_refused(bytes in vec(any::<u8>(), 0..300)) {
-        let _ = sift(&Bytes::from(bytes), |_| Ok::<_, BatchError>(false));
+    fn any_bytes_are_filtered_or_refused(bytes in vec(any::<u8>(), 0..300)) {
+        let _ = filter_batch(&Bytes::from(bytes), |_| Ok::<_, BatchError>(false));
     }
 }
 
 #[test]
-fn an_error_of_the_judge_ends_it() {
+fn an_error_of_the_filter_is_returned() {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push(TimestampMs(1), None, Some(b"a"), &[]);
-    let error = sift(&builder.build().unwrap(), |_| Err(BatchError::Empty)).unwrap_err();
+    let error = filter_batch(&builder.build().unwrap(), |_| Err(BatchError::Empty)).unwrap_err();
     assert_eq!(error, BatchError::Empty);
 }

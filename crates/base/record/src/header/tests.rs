@@ -56,7 +56,7 @@ fn a_stamp_changes_offset_and_epoch_and_nothing_else() {
 }
 
 #[test]
-fn what_is_no_header_is_refused() {
+fn an_invalid_header_is_refused() {
     let bytes = batch();
     let change = |at: usize, to: &[u8]| {
         let mut changed = bytes.clone();

@@ -38,7 +38,7 @@ fn a_wrong_largest_timestamp_is_corrected() {
 }
 
 #[test]
-fn what_is_no_batch_stays_as_it_is() {
+fn an_invalid_batch_is_unchanged() {
     let bytes = Bytes::from_static(b"no batch");
     assert_eq!(with_log_append_time(&bytes, TimestampMs(1)), bytes);
 }

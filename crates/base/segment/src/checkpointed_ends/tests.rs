@@ -83,7 +83,7 @@ fn the_encoding_is_that_of_the_format_document() {
 }
 
 #[test]
-fn what_is_no_ends_is_refused() {
+fn invalid_ends_are_refused() {
     let good = FileEnds::default().encode();
     assert_eq!(FileEnds::decode(&[]), Err(EndsError::Truncated { bytes: 0 }));
     assert_eq!(FileEnds::decode(&good[..4]), Err(EndsError::Truncated { bytes: 4 }));

@@ -7,8 +7,8 @@ use daybook_world::{Disk, DiskFile, RealDisk};
 use proptest::prelude::*;
 use tempfile::TempDir;
 
-use super::{Blocks, ENTRY_BYTES, Entry, Found, Heads, Index};
-use crate::file_names::{Kind, SegmentName};
+use super::{Blocks, ENTRY_BYTES, Entry, Heads, Index, IndexSearchResult};
+use crate::file_names::{FileKind, SegmentName};
 use crate::open_file_cache::Key;
 
 fn entry(number: u64) -> Entry {
@@ -22,7 +22,7 @@ fn entry(number: u64) -> Entry {
 /// Searches the first `entries` of a file.
 fn index<'a>(file: &'a dyn DiskFile, entries: u64, heads: &'a Heads, blocks: &'a Blocks) -> Index<'a> {
     let partition = PartitionId { topic: TopicId::from_bytes([0; 16]), index: PartitionIndex(0) };
-    let key = Key { partition, segment: SegmentName { base: Offset(0), generation: 0 }, kind: Kind::Index };
+    let key = Key { partition, segment: SegmentName { base: Offset(0), generation: 0 }, kind: FileKind::Index };
     Index { key, file, bytes: entries * ENTRY_BYTES as u64, heads, blocks }
 }
 
@@ -57,7 +57,7 @@ proptest! {
             let bound = Offset((there as f64 * part * 3.0) as i64);
             let found = index(&*file, there, &heads, &blocks).last_where(|entry| entry.offset < bound).unwrap();
             let expected = (0..there).map(entry).rfind(|entry| entry.offset < bound);
-            prop_assert_eq!(found, expected.map_or(Found::Before, Found::Entry));
+            prop_assert_eq!(found, expected.map_or(IndexSearchResult::Before, IndexSearchResult::Entry));
         }
     }
 }
@@ -68,6 +68,6 @@ fn an_index_shorter_than_noted_is_unreadable() {
     let file = file(&dir, 1_000);
     for entries in [1_001, 4_000] {
         let found = index(&*file, entries, &Heads::default(), &Blocks::default()).last_where(|_| true).unwrap();
-        assert_eq!(found, Found::Unreadable);
+        assert_eq!(found, IndexSearchResult::Unreadable);
     }
 }

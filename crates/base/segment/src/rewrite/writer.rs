@@ -6,8 +6,8 @@ use std::sync::Arc;
 use daybook_record::BatchHeader;
 use daybook_world::{DiskError, DiskFile};
 
-use super::{Left, RewriteError, Sieve, Step, each_batch};
-use crate::file_names::{Kind, SegmentName};
+use super::{BatchRemainder, RewriteError, RewriteFilter, Step, each_batch};
+use crate::file_names::{FileKind, SegmentName};
 use crate::read::View;
 use crate::{Damage, PartitionFiles, SegmentEnds};
 
@@ -49,25 +49,25 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes the kept records of `view`. Returns the number of removed records.
-    pub fn run<S: Sieve>(
+    pub fn run<S: RewriteFilter>(
         &mut self,
         view: &View<'_>,
         keeps_last: bool,
-        sieve: &mut S,
+        record_filter: &mut S,
     ) -> Result<u64, RewriteError<S::Error>> {
         let mut removed = 0;
-        each_batch(view, keeps_last, sieve, |left| {
+        each_batch(view, keeps_last, record_filter, |left| {
             let (header, bytes) = match left {
-                Left::All(header, bytes) => (header, bytes),
-                Left::Nothing(records) => {
+                BatchRemainder::All(header, bytes) => (header, bytes),
+                BatchRemainder::Nothing(records) => {
                     removed += records;
                     return Ok(Step::Wrote(0));
                 }
-                Left::Some(sifted) => {
-                    removed += u64::from(sifted.removed_records().unsigned_abs());
+                BatchRemainder::Some(filtered) => {
+                    removed += u64::from(filtered.removed_records().unsigned_abs());
                     let built =
                         |fault| RewriteError::Read(view.damaged(0, view.ends.base_offset, Damage::Batch(fault)));
-                    let bytes = sifted.build().map_err(built)?;
+                    let bytes = filtered.build().map_err(built)?;
                     (BatchHeader::read(&bytes).map_err(built)?, bytes)
                 }
             };
@@ -84,7 +84,7 @@ impl<'a> Writer<'a> {
                 let name = SegmentName { base: header.base_offset, generation: self.generation };
                 // Record the file first, so that it is removed if creating it fails.
                 let ends = none.insert(SegmentEnds::empty(name));
-                self.data = Some(self.files.create_file(name, Kind::Data)?);
+                self.data = Some(self.files.create_file(name, FileKind::Data)?);
                 ends
             }
         };
@@ -113,7 +113,7 @@ impl<'a> Writer<'a> {
         let (Some(ends), Some(data)) = (&self.ends, &self.data) else { return Ok(()) };
         data.sync_data()?;
         if !self.entries.is_empty() {
-            let index = self.files.create_file(ends.name(), Kind::Index)?;
+            let index = self.files.create_file(ends.name(), FileKind::Index)?;
             index.write_all_at(&[IoSlice::new(&self.entries)], 0)?;
             index.sync_data()?;
         }

@@ -4,7 +4,7 @@ use daybook_types::{PartitionId, PartitionIndex, TopicId};
 
 use crate::PartitionFiles;
 use crate::file_names;
-use crate::files::{Seen, Segment};
+use crate::files::{ReadCache, Segment};
 
 #[test]
 fn names_of_partitions_are_read_back() {
@@ -18,6 +18,6 @@ fn names_of_partitions_are_read_back() {
 /// Ten thousand idle partitions must not cost more than some megabytes.
 #[test]
 fn an_idle_partition_is_small() {
-    let bytes = size_of::<PartitionFiles>() + size_of::<Segment>() + size_of::<Seen>();
+    let bytes = size_of::<PartitionFiles>() + size_of::<Segment>() + size_of::<ReadCache>();
     assert!(bytes < 512, "{bytes}");
 }

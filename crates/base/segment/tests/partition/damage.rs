@@ -6,16 +6,16 @@ use bytes::Bytes;
 use daybook_segment::{Damage, PartitionFiles, ReadError};
 use daybook_types::{FaultKind, Offset, TimestampMs};
 
-use crate::fixture::{Bed, add, contents, read_all, stored};
+use crate::fixture::{Fixture, add, contents, read_all, stored};
 
 fn batches() -> Vec<Bytes> {
     (0..24).map(|number| stored(number * 2, 2, 40, number)).collect()
 }
 
-fn flip(bed: &Bed, name: &str, at: usize) {
-    let mut bytes = fs::read(bed.path(name)).unwrap();
+fn flip(fixture: &Fixture, name: &str, at: usize) {
+    let mut bytes = fs::read(fixture.path(name)).unwrap();
     bytes[at] ^= 0x10;
-    fs::write(bed.path(name), bytes).unwrap();
+    fs::write(fixture.path(name), bytes).unwrap();
 }
 
 /// Reads until the first error. The data before it must equal what was appended.
@@ -38,10 +38,10 @@ fn readable(files: &PartitionFiles, bytes_max: usize) -> (Vec<Bytes>, Option<Rea
 /// is never served.
 #[test]
 fn a_flipped_bit_in_the_data_is_never_served() {
-    let bed = Bed::new();
-    add(&bed.files(), &batches());
+    let fixture = Fixture::new();
+    add(&fixture.files(), &batches());
     let name = "00000000000000000000.seg";
-    let whole = fs::read(bed.path(name)).unwrap();
+    let whole = fs::read(fixture.path(name)).unwrap();
     let batch_bytes = batches()[0].len();
     assert!(whole.len() > 10 * batch_bytes);
     for at in 0..whole.len() {
@@ -51,8 +51,8 @@ fn a_flipped_bit_in_the_data_is_never_served() {
         for bit in [0, 5] {
             let mut damaged = whole.clone();
             damaged[at] ^= 1 << bit;
-            fs::write(bed.path(name), damaged).unwrap();
-            let files = bed.reopened();
+            fs::write(fixture.path(name), damaged).unwrap();
+            let files = fixture.reopened();
             let (good, error) = readable(&files, 300);
             let error = error.unwrap_or_else(|| panic!("bit {bit} of byte {at} was served"));
             assert_eq!(error.kind(), FaultKind::Corrupt);
@@ -68,15 +68,15 @@ fn a_flipped_bit_in_the_data_is_never_served() {
 /// Damages every byte of an index. Reads are unaffected, and only verification reports it.
 #[test]
 fn a_damaged_index_doesnt_disturb_reads() {
-    let bed = Bed::new();
-    add(&bed.files(), &batches());
+    let fixture = Fixture::new();
+    add(&fixture.files(), &batches());
     let name = "00000000000000000000.idx";
-    let whole = fs::read(bed.path(name)).unwrap();
+    let whole = fs::read(fixture.path(name)).unwrap();
     assert!(whole.len() > 100);
     for at in 0..whole.len() {
-        fs::write(bed.path(name), &whole).unwrap();
-        flip(&bed, name, at);
-        let files = bed.reopened();
+        fs::write(fixture.path(name), &whole).unwrap();
+        flip(&fixture, name, at);
+        let files = fixture.reopened();
         assert_eq!(read_all(&files, 500), batches());
         let found = files.offset_for_timestamp(TimestampMs(10), Offset(0)).unwrap();
         assert_eq!(found, Some((Offset(19), TimestampMs(10))));
@@ -89,20 +89,20 @@ fn a_damaged_index_doesnt_disturb_reads() {
 /// A valid entry that belongs to another batch, and a missing index.
 #[test]
 fn an_index_of_something_else_or_none_doesnt_disturb_reads() {
-    let other = Bed::new();
+    let other = Fixture::new();
     add(&other.files(), &(0..25).map(|offset| stored(offset, 1, 88, 0)).collect::<Vec<_>>());
-    let bed = Bed::new();
-    add(&bed.files(), &batches());
+    let fixture = Fixture::new();
+    add(&fixture.files(), &batches());
     let name = "00000000000000000000.idx";
-    let length = fs::metadata(bed.path(name)).unwrap().len() as usize;
+    let length = fs::metadata(fixture.path(name)).unwrap().len() as usize;
     let foreign = fs::read(other.path(name)).unwrap();
-    fs::write(bed.path(name), &foreign[..length]).unwrap();
-    let files = bed.reopened();
+    fs::write(fixture.path(name), &foreign[..length]).unwrap();
+    let files = fixture.reopened();
     assert_eq!(read_all(&files, 500), batches());
     assert!(files.verify(|_| {}).is_err());
 
-    let files = bed.reopened();
-    fs::remove_file(bed.path(name)).unwrap();
+    let files = fixture.reopened();
+    fs::remove_file(fixture.path(name)).unwrap();
     assert_eq!(read_all(&files, 500), batches());
     assert!(files.verify(|_| {}).is_err());
 }
@@ -110,18 +110,18 @@ fn an_index_of_something_else_or_none_doesnt_disturb_reads() {
 /// Verification detects every flipped bit and reports its position.
 #[test]
 fn verification_finds_a_flipped_bit() {
-    let bed = Bed::new();
-    add(&bed.files(), &batches());
+    let fixture = Fixture::new();
+    add(&fixture.files(), &batches());
     let (seg, idx) = ("00000000000000000000.seg", "00000000000000000000.idx");
-    let sound = bed.reopened().verify(|_| {}).unwrap();
+    let sound = fixture.reopened().verify(|_| {}).unwrap();
     assert_eq!((sound.batches, sound.records), (24, 48));
     assert!(sound.index_entries > 5);
     for name in [seg, idx] {
-        let whole = fs::read(bed.path(name)).unwrap();
+        let whole = fs::read(fixture.path(name)).unwrap();
         for at in (0..whole.len()).filter(|at| name == idx || !(12..16).contains(&(at % batches()[0].len()))) {
-            flip(&bed, name, at);
-            assert!(bed.reopened().verify(|_| {}).is_err(), "{name} byte {at}");
-            fs::write(bed.path(name), &whole).unwrap();
+            flip(&fixture, name, at);
+            assert!(fixture.reopened().verify(|_| {}).is_err(), "{name} byte {at}");
+            fs::write(fixture.path(name), &whole).unwrap();
         }
     }
 }
@@ -129,24 +129,24 @@ fn verification_finds_a_flipped_bit() {
 /// A verified range is not verified again. Later damage in the page cache or on disk is found after a restart.
 #[test]
 fn a_checked_range_is_not_checked_again() {
-    let bed = Bed::new();
-    let files = bed.files();
+    let fixture = Fixture::new();
+    let files = fixture.files();
     add(&files, &batches());
     let name = "00000000000000000000.seg";
     let first = files.read(Offset(0), 300).unwrap().unwrap();
-    flip(&bed, name, 100);
+    flip(&fixture, name, 100);
     assert_eq!(files.read(Offset(0), 300).unwrap().unwrap().bytes, first.bytes);
-    assert!(bed.reopened().read(Offset(0), 300).is_err());
+    assert!(fixture.reopened().read(Offset(0), 300).is_err());
 }
 
 /// Damage in one batch doesn't hide the others.
 #[test]
 fn batches_beside_the_damage_are_served() {
-    let bed = Bed::new();
-    add(&bed.files(), &batches());
+    let fixture = Fixture::new();
+    add(&fixture.files(), &batches());
     let batch_bytes = batches()[0].len();
-    flip(&bed, "00000000000000000000.seg", 5 * batch_bytes + 100);
-    let files = bed.reopened();
+    flip(&fixture, "00000000000000000000.seg", 5 * batch_bytes + 100);
+    let files = fixture.reopened();
     assert!(files.read(Offset(10), 1).is_err());
     for (number, batch) in batches().iter().enumerate().filter(|(number, _)| *number != 5) {
         let slice = files.read(Offset(number as i64 * 2), 1).unwrap().unwrap();

@@ -17,13 +17,13 @@ pub fn partition(index: i32) -> PartitionId {
 }
 
 /// A store in a temporary directory on the real disk.
-pub struct Bed {
+pub struct Fixture {
     pub dir: TempDir,
     pub disk: Arc<dyn Disk>,
     pub store: PartitionStore,
 }
 
-impl Bed {
+impl Fixture {
     pub fn new() -> Self {
         let dir = TempDir::new().unwrap();
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());

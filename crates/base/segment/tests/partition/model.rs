@@ -7,7 +7,7 @@ use daybook_types::{Offset, TimestampMs};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::fixture::{Bed, ROLL, contents, stamped, stored};
+use crate::fixture::{Fixture, ROLL, contents, stamped, stored};
 
 #[derive(Clone, Debug)]
 pub struct Planned {
@@ -54,8 +54,8 @@ proptest! {
 
     #[test]
     fn behaves_as_a_list_of_batches(steps in vec(step(), 1..12), sizes in vec(0..9_000_usize, 4)) {
-        let bed = Bed::new();
-        let mut files = bed.files();
+        let fixture = Fixture::new();
+        let mut files = fixture.files();
         let mut published: Vec<Bytes> = Vec::new();
         let mut pending: Vec<Bytes> = Vec::new();
         for step in steps {
@@ -97,7 +97,7 @@ proptest! {
                     files.discard_unpublished().unwrap();
                     pending.clear();
                     let ends = files.ends();
-                    files = bed.store.restore(crate::fixture::partition(0), &ends).unwrap();
+                    files = fixture.store.restore(crate::fixture::partition(0), &ends).unwrap();
                     prop_assert_eq!(files.ends(), ends);
                 }
             }
@@ -174,8 +174,8 @@ fn check_timestamps(files: &PartitionFiles, published: &[Bytes], from: i64, end:
 
 #[test]
 fn unpublished_records_are_not_seen() {
-    let bed = Bed::new();
-    let files = bed.files();
+    let fixture = Fixture::new();
+    let files = fixture.files();
     crate::fixture::add(&files, &[stored(0, 1, 10, 0)]);
     crate::fixture::append(&files, &[stored(1, 1, 10, 0)]);
     assert!(files.read(Offset(1), 1000).unwrap().is_none());
@@ -186,8 +186,8 @@ fn unpublished_records_are_not_seen() {
 
 #[test]
 fn many_batches_in_one_call_are_all_written() {
-    let bed = Bed::new();
-    let files = bed.files();
+    let fixture = Fixture::new();
+    let files = fixture.files();
     let batches: Vec<_> = (0..1_500).map(|offset| stored(offset, 1, 0, 0)).collect();
     let given: Vec<_> = batches.iter().map(stamped).collect();
     files.append(&given, Roll { segment_bytes: 1 << 30, ..ROLL }).unwrap();
@@ -199,17 +199,17 @@ fn many_batches_in_one_call_are_all_written() {
 
 #[test]
 fn a_batch_larger_than_the_check_reads_at_once_is_served() {
-    let bed = Bed::new();
-    let files = bed.files();
+    let fixture = Fixture::new();
+    let files = fixture.files();
     let batches = [stored(0, 1, 100, 0), stored(1, 3, 100_000, 0), stored(4, 1, 400_000, 0), stored(5, 1, 1, 0)];
     let given: Vec<_> = batches.iter().map(stamped).collect();
     files.append(&given, Roll { segment_bytes: 1 << 30, ..ROLL }).unwrap();
     files.publish();
     assert_eq!(crate::fixture::read_all(&files, 1), batches);
-    assert_eq!(crate::fixture::read_all(&bed_again(&bed), 10_000_000), batches);
+    assert_eq!(crate::fixture::read_all(&reopened_fixture(&fixture), 10_000_000), batches);
 }
 
-fn bed_again(bed: &Bed) -> std::sync::Arc<PartitionFiles> {
-    bed.files().sync().unwrap();
-    bed.reopened()
+fn reopened_fixture(fixture: &Fixture) -> std::sync::Arc<PartitionFiles> {
+    fixture.files().sync().unwrap();
+    fixture.reopened()
 }

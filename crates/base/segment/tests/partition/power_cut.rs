@@ -23,7 +23,7 @@ struct Checkpoint {
 
 /// The last step completed before the power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reaches {
+enum LastStep {
     Append,
     Sync,
     Commit,
@@ -53,9 +53,9 @@ proptest! {
         for (whole, last, reaches, seed) in rounds {
             let store = restored(&disk, &committed)?;
             for checkpoint in &whole {
-                run(&store, checkpoint, Reaches::Publish, &mut committed);
+                run(&store, checkpoint, LastStep::Publish, &mut committed);
             }
-            let reaches = [Reaches::Append, Reaches::Sync, Reaches::Commit, Reaches::Publish][reaches];
+            let reaches = [LastStep::Append, LastStep::Sync, LastStep::Commit, LastStep::Publish][reaches];
             run(&store, &last, reaches, &mut committed);
             disk = disk.power_cut(seed);
         }
@@ -75,7 +75,7 @@ proptest! {
         let mut committed = Committed::default();
         let store = restored(&disk, &committed)?;
         for checkpoint in &before {
-            run(&store, checkpoint, Reaches::Publish, &mut committed);
+            run(&store, checkpoint, LastStep::Publish, &mut committed);
         }
         disk.fail_after(point, successes, ErrorKind::StorageFull);
         let files = store.get_or_create(partition(failing.partition));
@@ -100,16 +100,16 @@ fn batches(committed: &Committed, checkpoint: &Checkpoint) -> Vec<Bytes> {
     (0..checkpoint.batches as i64).map(|number| stored(from + number, 1, 90, from + number)).collect()
 }
 
-fn run(store: &PartitionStore, checkpoint: &Checkpoint, reaches: Reaches, committed: &mut Committed) {
+fn run(store: &PartitionStore, checkpoint: &Checkpoint, reaches: LastStep, committed: &mut Committed) {
     let files = store.get_or_create(partition(checkpoint.partition));
     let batches = batches(committed, checkpoint);
     let given: Vec<_> = batches.iter().map(stamped).collect();
     files.append(&given, ROLL).unwrap();
-    if reaches == Reaches::Append {
+    if reaches == LastStep::Append {
         return;
     }
     files.sync().unwrap();
-    if reaches == Reaches::Sync {
+    if reaches == LastStep::Sync {
         return;
     }
     let (ends, records) = &mut committed[checkpoint.partition as usize];
@@ -120,7 +120,7 @@ fn run(store: &PartitionStore, checkpoint: &Checkpoint, reaches: Reaches, commit
     *ends = all.trimmed(start);
     let first = ends.segments[0].base_offset;
     records.retain(|batch| daybook_record::verify(batch).unwrap().base_offset >= first);
-    if reaches == Reaches::Publish {
+    if reaches == LastStep::Publish {
         files.publish();
         files.trim(start).unwrap();
     }

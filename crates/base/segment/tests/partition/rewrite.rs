@@ -5,19 +5,19 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_record::{BatchBuilder, BatchError, Compression, Record, records, sift};
-use daybook_segment::{PartitionFiles, ReadError, RewriteError, Rewritten, SegmentEnds, Sieve};
+use daybook_record::{BatchBuilder, BatchError, Compression, Record, filter_batch, records};
+use daybook_segment::{PartitionFiles, ReadError, RewriteError, RewriteFilter, Rewritten, SegmentEnds};
 use daybook_types::{Offset, TimestampMs};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::fixture::{Bed, ROLL, add, append, contents, open, partition, read_all, stamped, stored};
+use crate::fixture::{Fixture, ROLL, add, append, contents, open, partition, read_all, stamped, stored};
 use crate::model::{base_offset, check, next_offset};
 
 /// Keeps the records that a function accepts.
 pub struct By<F>(pub F);
 
-impl<F: FnMut(&Record) -> bool> Sieve for By<F> {
+impl<F: FnMut(&Record) -> bool> RewriteFilter for By<F> {
     type Error = Infallible;
 
     fn keep(&mut self, record: &Record) -> Result<bool, Infallible> {
@@ -47,19 +47,19 @@ pub fn rewrite(files: &PartitionFiles, base: Offset, keep: impl FnMut(&Record) -
 pub fn left_of(batches: &[Bytes], keeps_last: bool, mut keep: impl FnMut(&Record) -> bool) -> Vec<Bytes> {
     let mut left = Vec::new();
     for (number, batch) in batches.iter().enumerate() {
-        let sifted = sift(batch, |record| Ok::<_, BatchError>(keep(record))).unwrap();
-        if sifted.removed_records() == 0 || (keeps_last && number + 1 == batches.len()) {
+        let filtered = filter_batch(batch, |record| Ok::<_, BatchError>(keep(record))).unwrap();
+        if filtered.removed_records() == 0 || (keeps_last && number + 1 == batches.len()) {
             left.push(batch.clone());
-        } else if sifted.kept_records() > 0 {
-            left.push(sifted.build().unwrap());
+        } else if filtered.kept_records() > 0 {
+            left.push(filtered.build().unwrap());
         }
     }
     left
 }
 
 /// Performs the steps of a checkpoint.
-pub fn checkpoint(bed: &Bed, files: &PartitionFiles) {
-    bed.store.adopt_rewritten();
+pub fn checkpoint(fixture: &Fixture, files: &PartitionFiles) {
+    fixture.store.adopt_rewritten();
     files.sync().unwrap();
     let ends = files.ends();
     files.publish();
@@ -158,8 +158,8 @@ proptest! {
         steps in vec(step(), 1..16),
         sizes in vec(0..9_000_usize, 3),
     ) {
-        let bed = Bed::new();
-        let mut files = bed.files();
+        let fixture = Fixture::new();
+        let mut files = fixture.files();
         let mut model = Model::default();
         for step in steps {
             match step {
@@ -215,18 +215,18 @@ proptest! {
                     }
                 }
                 Step::Checkpoint => {
-                    checkpoint(&bed, &files);
+                    checkpoint(&fixture, &files);
                     model.checkpoint();
                 }
                 Step::Discard => {
-                    bed.store.adopt_rewritten();
+                    fixture.store.adopt_rewritten();
                     files.discard_unpublished().unwrap();
                     model.pending.clear();
                     // What was rewritten waits for the next checkpoint.
-                    prop_assert_eq!(bed.store.has_rewritten(), !model.rewritten.is_empty());
+                    prop_assert_eq!(fixture.store.has_rewritten(), !model.rewritten.is_empty());
                 }
                 Step::Trim(hundredth) => {
-                    checkpoint(&bed, &files);
+                    checkpoint(&fixture, &files);
                     model.checkpoint();
                     let at = model.published.len() * hundredth / 100;
                     let start = model.published.get(at).map_or(next_offset(model.published.last()), base_offset);
@@ -239,9 +239,9 @@ proptest! {
                     model.pending.clear();
                     model.rewritten.clear();
                     let ends = files.ends();
-                    files = bed.store.restore(partition(0), &ends).unwrap();
+                    files = fixture.store.restore(partition(0), &ends).unwrap();
                     prop_assert_eq!(files.ends(), ends);
-                    assert_only_named(&bed, &files);
+                    assert_only_named(&fixture, &files);
                 }
             }
             check(&files, &model.published, &sizes)?;
@@ -251,19 +251,19 @@ proptest! {
 }
 
 /// Asserts that every file is listed in the ends.
-fn assert_only_named(bed: &Bed, files: &PartitionFiles) {
+fn assert_only_named(fixture: &Fixture, files: &PartitionFiles) {
     let named: BTreeSet<_> = files
         .ends()
         .segments
         .iter()
         .flat_map(|segment| {
-            let [data, index] = bed.store.paths(partition(0), segment);
+            let [data, index] = fixture.store.paths(partition(0), segment);
             [Some(data), (segment.index_bytes > 0).then_some(index)]
         })
         .flatten()
         .map(|path| path.file_name().unwrap().to_str().unwrap().to_owned())
         .collect();
-    assert_eq!(bed.names().into_iter().collect::<BTreeSet<_>>(), named);
+    assert_eq!(fixture.names().into_iter().collect::<BTreeSet<_>>(), named);
 }
 
 fn batches(range: std::ops::Range<i64>) -> Vec<Bytes> {
@@ -272,12 +272,12 @@ fn batches(range: std::ops::Range<i64>) -> Vec<Bytes> {
 
 #[test]
 fn space_comes_back_and_a_reader_keeps_its_slice() {
-    let bed = Bed::new();
-    let files = bed.files();
+    let fixture = Fixture::new();
+    let files = fixture.files();
     add(&files, &batches(0..60));
     let segments = files.segments();
     assert!(segments.len() > 3);
-    let names = bed.names();
+    let names = fixture.names();
     let slice = files.read(Offset(0), 1_000).unwrap().unwrap();
     let before = slice.to_bytes().unwrap();
     let keep = |record: &Record| record.offset.0 % 3 == 1;
@@ -286,12 +286,12 @@ fn space_comes_back_and_a_reader_keeps_its_slice() {
     }
     // The rewrite is not visible yet; both versions exist.
     assert_eq!(files.segments(), segments);
-    assert!(bed.names().len() > names.len());
+    assert!(fixture.names().len() > names.len());
     let bytes = files.bytes();
-    checkpoint(&bed, &files);
+    checkpoint(&fixture, &files);
     assert!(files.bytes() < bytes * 3 / 4);
-    assert_only_named(&bed, &files);
-    assert!(bed.names().iter().all(|name| name.contains(".1.")));
+    assert_only_named(&fixture, &files);
+    assert!(fixture.names().iter().all(|name| name.contains(".1.")));
     assert_eq!(slice.to_bytes().unwrap(), before);
     // The batch keeps its offset range.
     let next = files.read(Offset(2), 1).unwrap().unwrap();
@@ -302,36 +302,36 @@ fn space_comes_back_and_a_reader_keeps_its_slice() {
         assert!(!rewrite(&files, segment.base_offset, keep).unwrap().is_replaced);
     }
     // And a third generation, after a restart.
-    let files = open(&bed.disk).restore(partition(0), &files.ends()).unwrap();
+    let files = open(&fixture.disk).restore(partition(0), &files.ends()).unwrap();
     assert_eq!(files.segments()[0].generation, 1);
     assert_eq!(rewrite(&files, files.segments()[0].base_offset, |_| false).unwrap().bytes_after, 0);
 }
 
 #[test]
-fn a_segment_without_records_is_no_more_but_the_last_one_keeps_its_last_batch() {
-    let bed = Bed::new();
-    let files = bed.files();
+fn empty_segments_are_removed_but_the_last_batch_is_kept() {
+    let fixture = Fixture::new();
+    let files = fixture.files();
     let all = batches(0..60);
     add(&files, &all);
     for segment in files.segments() {
         rewrite(&files, segment.base_offset, |_| false).unwrap();
     }
-    checkpoint(&bed, &files);
+    checkpoint(&fixture, &files);
     assert_eq!(read_all(&files, 10_000), all[59..]);
     assert_eq!((files.next_offset(), files.segments().len()), (Some(Offset(180)), 1));
-    assert_only_named(&bed, &files);
+    assert_only_named(&fixture, &files);
     // It continues from the same position.
     add(&files, &batches(60..70));
     assert_eq!(files.next_offset(), Some(Offset(210)));
-    let files = bed.reopened();
+    let files = fixture.reopened();
     assert_eq!(read_all(&files, 10_000).len(), 11);
     files.verify(|_| {}).unwrap();
 }
 
 #[test]
 fn what_is_appended_during_a_rewrite_begins_another_segment() {
-    let bed = Bed::new();
-    let files = bed.files();
+    let fixture = Fixture::new();
+    let files = fixture.files();
     add(&files, &batches(0..5));
     let mut appended = false;
     let rewritten = rewrite(&files, Offset(0), |record| {
@@ -343,7 +343,7 @@ fn what_is_appended_during_a_rewrite_begins_another_segment() {
     });
     assert!(rewritten.unwrap().is_replaced);
     assert_eq!(files.segments().len(), 2);
-    checkpoint(&bed, &files);
+    checkpoint(&fixture, &files);
     let read: Vec<i64> = read_all(&files, 1_000).iter().map(base_offset).collect();
     assert_eq!(read, [0, 12, 15, 18]);
     assert_eq!(files.segments()[0].generation, 1);
@@ -351,8 +351,8 @@ fn what_is_appended_during_a_rewrite_begins_another_segment() {
 
 #[test]
 fn a_segment_that_a_checkpoint_appends_to_is_rewritten_after_it() {
-    let bed = Bed::new();
-    let files = bed.files();
+    let fixture = Fixture::new();
+    let files = fixture.files();
     add(&files, &batches(0..5));
     append(&files, &batches(5..7));
     let busy = files.rewrite(Offset(0), 300, &mut By(|record: &Record| record.offset.0 > 10));
@@ -362,16 +362,16 @@ fn a_segment_that_a_checkpoint_appends_to_is_rewritten_after_it() {
     // It stays closed until then.
     append(&files, &batches(7..8));
     assert!(rewrite(&files, Offset(0), |record| record.offset.0 > 10).unwrap().is_replaced);
-    checkpoint(&bed, &files);
+    checkpoint(&fixture, &files);
     let read: Vec<i64> = read_all(&files, 1_000).iter().map(base_offset).collect();
     assert_eq!(read, [9, 12, 15, 18, 21]);
     assert_eq!(files.segments().len(), 2);
 }
 
 #[test]
-fn control_batches_stay_and_are_not_judged() {
-    let bed = Bed::new();
-    let files = bed.files();
+fn control_batches_are_kept_without_filtering() {
+    let fixture = Fixture::new();
+    let files = fixture.files();
     let mut control = BatchBuilder::new(Compression::None).base_offset(Offset(15)).control(true);
     control.push(TimestampMs(3), Some(&[0, 0, 0, 1]), Some(&[0; 6]), &[]);
     let control = control.build().unwrap();
@@ -384,14 +384,14 @@ fn control_batches_stay_and_are_not_judged() {
         false
     });
     assert!(rewritten.unwrap().is_replaced);
-    checkpoint(&bed, &files);
+    checkpoint(&fixture, &files);
     assert_eq!(read_all(&files, 1_000), [control, all[6].clone()]);
 }
 
 /// Aborts a rewrite after this many calls.
 struct Ends(usize);
 
-impl Sieve for Ends {
+impl RewriteFilter for Ends {
     type Error = &'static str;
 
     fn keep(&mut self, _: &Record) -> Result<bool, &'static str> {
@@ -406,15 +406,15 @@ impl Sieve for Ends {
 
 #[test]
 fn a_rewrite_that_is_ended_leaves_everything_as_it_was() {
-    let bed = Bed::new();
-    let files = bed.files();
+    let fixture = Fixture::new();
+    let files = fixture.files();
     add(&files, &batches(0..10));
-    let names = bed.names();
+    let names = fixture.names();
     let base = files.segments()[0].base_offset;
     for calls in 0..12 {
         let result = files.rewrite(base, 300, &mut Ends(calls));
-        assert!(matches!(result, Err(RewriteError::Sieve("enough"))), "{calls}: {result:?}");
-        assert_eq!(bed.names(), names);
+        assert!(matches!(result, Err(RewriteError::RewriteFilter("enough"))), "{calls}: {result:?}");
+        assert_eq!(fixture.names(), names);
     }
     // The aborted rewrite does not leave the segment closed.
     add(&files, &batches(10..11));
@@ -422,24 +422,24 @@ fn a_rewrite_that_is_ended_leaves_everything_as_it_was() {
 }
 
 #[test]
-fn damage_is_not_written_anew() {
-    let bed = Bed::new();
-    add(&bed.files(), &batches(0..10));
-    let name = bed.names().into_iter().find(|name| name.ends_with(".seg")).unwrap();
-    let mut bytes = std::fs::read(bed.path(&name)).unwrap();
+fn damaged_data_is_not_rewritten() {
+    let fixture = Fixture::new();
+    add(&fixture.files(), &batches(0..10));
+    let name = fixture.names().into_iter().find(|name| name.ends_with(".seg")).unwrap();
+    let mut bytes = std::fs::read(fixture.path(&name)).unwrap();
     bytes[700] ^= 1;
-    std::fs::write(bed.path(&name), bytes).unwrap();
-    let files = bed.reopened();
-    let names = bed.names();
+    std::fs::write(fixture.path(&name), bytes).unwrap();
+    let files = fixture.reopened();
+    let names = fixture.names();
     let result = files.rewrite(Offset(0), 300, &mut By(|record: &Record| record.offset.0 % 2 == 0));
     assert!(matches!(result, Err(RewriteError::Read(ReadError::Damaged { .. }))), "{result:?}");
-    assert_eq!(bed.names(), names);
+    assert_eq!(fixture.names(), names);
 }
 
 #[test]
 fn reading_while_segments_are_rewritten_finds_all_that_stays() {
-    let bed = Arc::new(Bed::new());
-    let files = bed.files();
+    let fixture = Arc::new(Fixture::new());
+    let files = fixture.files();
     add(&files, &batches(0..300));
     std::thread::scope(|scope| {
         let readers: Vec<_> = (0..2)
@@ -459,19 +459,19 @@ fn reading_while_segments_are_rewritten_finds_all_that_stays() {
             .collect();
         for segment in files.segments() {
             rewrite(&files, segment.base_offset, |record| record.offset.0 % 3 == 0);
-            checkpoint(&bed, &files);
+            checkpoint(&fixture, &files);
         }
         for reader in readers {
             reader.join().unwrap();
         }
     });
-    assert_eq!(files.segments().len(), bed.names().iter().filter(|name| name.ends_with(".seg")).count());
+    assert_eq!(files.segments().len(), fixture.names().iter().filter(|name| name.ends_with(".seg")).count());
 }
 
 #[test]
 fn a_removed_partition_ends_its_rewrite() {
-    let bed = Bed::new();
-    let files = bed.files();
+    let fixture = Fixture::new();
+    let files = fixture.files();
     add(&files, &batches(0..10));
     let mut seen = 0;
     let result = files.rewrite(
@@ -480,12 +480,12 @@ fn a_removed_partition_ends_its_rewrite() {
         &mut By(|_: &Record| {
             seen += 1;
             if seen == 45 {
-                bed.store.remove(partition(0)).unwrap();
+                fixture.store.remove(partition(0)).unwrap();
             }
             false
         }),
     );
     assert!(!matches!(result, Ok(Some(Rewritten { is_replaced: true, .. }))), "{result:?}");
-    assert!(bed.names().is_empty());
+    assert!(fixture.names().is_empty());
     assert!(!files.has_unpublished_rewrites());
 }

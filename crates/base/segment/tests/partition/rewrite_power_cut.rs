@@ -34,7 +34,7 @@ fn round() -> impl Strategy<Value = Round> {
 
 /// The last step that the final round completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Reaches {
+enum LastStep {
     Rewrite,
     Adopt,
     Append,
@@ -43,8 +43,8 @@ enum Reaches {
     Publish,
 }
 
-const ALL: [Reaches; 6] =
-    [Reaches::Rewrite, Reaches::Adopt, Reaches::Append, Reaches::Sync, Reaches::Commit, Reaches::Publish];
+const ALL: [LastStep; 6] =
+    [LastStep::Rewrite, LastStep::Adopt, LastStep::Append, LastStep::Sync, LastStep::Commit, LastStep::Publish];
 
 /// Models the index store.
 #[derive(Default)]
@@ -71,7 +71,7 @@ impl Committed {
         Ok((store, files))
     }
 
-    fn run(&mut self, store: &PartitionStore, files: &PartitionFiles, round: &Round, reaches: Reaches) {
+    fn run(&mut self, store: &PartitionStore, files: &PartitionFiles, round: &Round, reaches: LastStep) {
         let mut after = self.batches.clone();
         for (at, share, count) in &round.rewrites {
             let segments = files.segments();
@@ -94,27 +94,27 @@ impl Committed {
                 Ok(Some(_)) => {}
             }
         }
-        if reaches == Reaches::Rewrite {
+        if reaches == LastStep::Rewrite {
             return;
         }
         store.adopt_rewritten();
-        if reaches == Reaches::Adopt {
+        if reaches == LastStep::Adopt {
             return;
         }
         let from = self.ends.next_offset().map_or(0, |offset| offset.0);
         let batches: Vec<Bytes> =
             (0..round.appended as i64).map(|number| stored(from + number * 2, 2, 60, from + number)).collect();
         files.append(&batches.iter().map(stamped).collect::<Vec<_>>(), ROLL).unwrap();
-        if reaches == Reaches::Append {
+        if reaches == LastStep::Append {
             return;
         }
         files.sync().unwrap();
-        if reaches == Reaches::Sync {
+        if reaches == LastStep::Sync {
             return;
         }
         after.extend(batches);
         (self.ends, self.batches) = (files.ends(), after);
-        if reaches == Reaches::Publish {
+        if reaches == LastStep::Publish {
             files.publish();
         }
     }
@@ -132,7 +132,7 @@ proptest! {
         for (whole, last, reaches, seed) in lives {
             let (store, files) = committed.restored(&disk)?;
             for round in &whole {
-                committed.run(&store, &files, round, Reaches::Publish);
+                committed.run(&store, &files, round, LastStep::Publish);
                 prop_assert_eq!(&read_all(&files, 2_000), &committed.batches);
             }
             committed.run(&store, &files, &last, reaches);
@@ -153,9 +153,9 @@ proptest! {
         let disk = FaultDisk::new();
         let mut committed = Committed::default();
         let (store, files) = committed.restored(&disk)?;
-        committed.run(&store, &files, &Round { appended: 20, rewrites: Vec::new() }, Reaches::Publish);
+        committed.run(&store, &files, &Round { appended: 20, rewrites: Vec::new() }, LastStep::Publish);
         for round in &before {
-            committed.run(&store, &files, round, Reaches::Publish);
+            committed.run(&store, &files, round, LastStep::Publish);
         }
         disk.fail_after(point, successes, ErrorKind::StorageFull);
         let keep = |record: &Record| record.offset.0 % 3 == 0;
@@ -166,7 +166,7 @@ proptest! {
             committed.restored(&disk.power_cut(seed))?;
             return Ok(());
         }
-        committed.run(&store, &files, &Round { appended: 3, rewrites: vec![(0, 1, 1), (50, 2, 2)] }, Reaches::Publish);
+        committed.run(&store, &files, &Round { appended: 3, rewrites: vec![(0, 1, 1), (50, 2, 2)] }, LastStep::Publish);
         committed.restored(&disk.power_cut(seed))?;
     }
 }
@@ -176,7 +176,7 @@ fn without_room_nothing_is_begun() {
     let disk = FaultDisk::new();
     let mut committed = Committed::default();
     let (store, files) = committed.restored(&disk).unwrap();
-    committed.run(&store, &files, &Round { appended: 20, rewrites: Vec::new() }, Reaches::Publish);
+    committed.run(&store, &files, &Round { appended: 20, rewrites: Vec::new() }, LastStep::Publish);
     disk.set_capacity(Some(1024 * 1024));
     let result = files.rewrite(Offset(0), 300, &mut By(|record: &Record| record.offset.0 > 30));
     assert!(matches!(result, Err(RewriteError::NoRoom { .. })), "{result:?}");
@@ -188,7 +188,7 @@ fn how_far_it_is_compacted_is_noted_by_a_checkpoint() {
     let disk = FaultDisk::new();
     let mut committed = Committed::default();
     let (store, files) = committed.restored(&disk).unwrap();
-    committed.run(&store, &files, &Round { appended: 20, rewrites: Vec::new() }, Reaches::Publish);
+    committed.run(&store, &files, &Round { appended: 20, rewrites: Vec::new() }, LastStep::Publish);
     files.note_compacted(Offset(12));
     assert!(files.has_unpublished_rewrites() && store.has_rewritten());
     assert_eq!((files.compacted_to(), files.ends().compacted_to), (Offset(0), Offset(0)));
@@ -197,7 +197,7 @@ fn how_far_it_is_compacted_is_noted_by_a_checkpoint() {
     assert_eq!((files.compacted_to(), files.ends().compacted_to), (Offset(0), Offset(12)));
     files.discard_unpublished().unwrap();
     assert_eq!(files.ends().compacted_to, Offset(0));
-    committed.run(&store, &files, &Round { appended: 1, rewrites: Vec::new() }, Reaches::Publish);
+    committed.run(&store, &files, &Round { appended: 1, rewrites: Vec::new() }, LastStep::Publish);
     assert_eq!((files.compacted_to(), committed.ends.compacted_to), (Offset(12), Offset(12)));
     assert!(!files.has_unpublished_rewrites());
     // The offset never decreases, and it survives a restart.

@@ -181,11 +181,11 @@ fn bytes_of_transactions_are_those_of_the_format() {
     assert_eq!(body(Command::AppendToTransaction(append)), (14, expected));
 
     let mut init = InitProducer { transactional_id: transactional_id.clone(), timeout_ms: 5, expected: None };
-    let anew = [&id_bytes[..], &[0, 0, 0, 5], &[0]].concat();
-    assert_eq!(body(Command::InitProducer(init.clone())), (15, anew));
+    let fresh_producer = [&id_bytes[..], &[0, 0, 0, 5], &[0]].concat();
+    assert_eq!(body(Command::InitProducer(init.clone())), (15, fresh_producer));
     init.expected = Some((producer.id, producer.epoch));
-    let going_on = [&id_bytes[..], &[0, 0, 0, 5], &[1], &producer_bytes[id_bytes.len()..]].concat();
-    assert_eq!(body(Command::InitProducer(init)), (15, going_on));
+    let recovering_producer = [&id_bytes[..], &[0, 0, 0, 5], &[1], &producer_bytes[id_bytes.len()..]].concat();
+    assert_eq!(body(Command::InitProducer(init)), (15, recovering_producer));
 
     let groups = vec![GroupId::new("g")];
     let add = AddToTransaction { producer: producer.clone(), partitions: vec![partition], groups };

@@ -10,7 +10,7 @@ use crate::format::padding;
 const CAPACITY: usize = 1024;
 
 /// A segment of intact records with fields chosen by the test.
-struct Made {
+struct TestSegment {
     bytes: Vec<u8>,
     seed: Seed,
 }
@@ -27,8 +27,8 @@ fn first_header() -> SegmentHeader {
 }
 
 /// All records of these segments and how it ended.
-fn walk(made: Vec<Made>) -> (usize, Result<Step, OpenError>) {
-    let bytes: Vec<_> = made.into_iter().map(Made::full).collect();
+fn walk(made: Vec<TestSegment>) -> (usize, Result<Step, OpenError>) {
+    let bytes: Vec<_> = made.into_iter().map(TestSegment::full).collect();
     let inspect = |(number, bytes)| inspect(Path::new(["first", "second"][number]), Source::Bytes(bytes)).unwrap();
     let mut walk = Walk::new(bytes.iter().map(Vec::as_slice).enumerate().map(inspect).collect()).unwrap();
     let mut count = 0;
@@ -40,7 +40,7 @@ fn walk(made: Vec<Made>) -> (usize, Result<Step, OpenError>) {
     }
 }
 
-impl Made {
+impl TestSegment {
     fn segment() -> Self {
         Self::with(&first_header())
     }
@@ -75,7 +75,7 @@ fn entry(seq: u64, prev: u32, lsn: u64) -> RecordHeader {
         crc: 0,
         payload_bytes: 0,
         prev,
-        what: What::Entry,
+        what: RecordType::Entry,
         kind: 0,
         seq: Seq(seq),
         synced: Seq(0),
@@ -92,7 +92,7 @@ fn reason(end: Result<Step, OpenError>) -> DamageReason {
 
 #[test]
 fn whole_records_in_order_count() {
-    let (made, crc) = Made::segment().record(entry(1, 0, 0));
+    let (made, crc) = TestSegment::segment().record(entry(1, 0, 0));
     let (made, _) = made.record(entry(2, crc, 1));
     let (count, end) = made.walk();
     assert_eq!(count, 2);
@@ -101,7 +101,7 @@ fn whole_records_in_order_count() {
 
 #[test]
 fn a_record_that_does_not_name_the_one_before_does_not_count() {
-    let (made, crc) = Made::segment().record(entry(1, 0, 0));
+    let (made, crc) = TestSegment::segment().record(entry(1, 0, 0));
     let (made, _) = made.record(entry(2, crc ^ 1, 1));
     let (count, end) = made.walk();
     assert_eq!(count, 1);
@@ -110,7 +110,7 @@ fn a_record_that_does_not_name_the_one_before_does_not_count() {
 
 #[test]
 fn a_record_with_another_number_does_not_count() {
-    let (made, crc) = Made::segment().record(entry(1, 0, 0));
+    let (made, crc) = TestSegment::segment().record(entry(1, 0, 0));
     let (made, _) = made.record(entry(3, crc, 1));
     let (count, end) = made.walk();
     assert_eq!(count, 1);
@@ -118,8 +118,8 @@ fn a_record_with_another_number_does_not_count() {
 }
 
 #[test]
-fn a_witness_further_on_makes_it_damage() {
-    let (made, crc) = Made::segment().record(entry(1, 0, 0));
+fn a_later_proof_of_durability_makes_it_damage() {
+    let (made, crc) = TestSegment::segment().record(entry(1, 0, 0));
     let (made, crc) = made.record(entry(3, crc, 2));
     let (made, _) = made.record(RecordHeader { synced: Seq(2), ..entry(4, crc, 3) });
     let (count, end) = made.walk();
@@ -128,8 +128,8 @@ fn a_witness_further_on_makes_it_damage() {
 }
 
 #[test]
-fn a_record_cannot_vouch_for_itself() {
-    let (made, crc) = Made::segment().record(entry(1, 0, 0));
+fn a_record_cannot_confirm_its_own_durability() {
+    let (made, crc) = TestSegment::segment().record(entry(1, 0, 0));
     let (made, _) = made.record(RecordHeader { synced: Seq(2), ..entry(2, crc, 1) });
     let (count, end) = made.walk();
     assert_eq!(count, 1);
@@ -138,12 +138,12 @@ fn a_record_cannot_vouch_for_itself() {
 
 #[test]
 fn records_that_make_no_sense_are_damage() {
-    let truncate = |log_id| RecordHeader { what: What::Truncate, log_id, ..entry(2, 0, 0) };
-    let purge = RecordHeader { what: What::Purge, log_id: None, ..entry(2, 0, 0) };
-    let mark = RecordHeader { what: What::Mark, ..entry(2, 0, 0) };
+    let truncate = |log_id| RecordHeader { what: RecordType::Truncate, log_id, ..entry(2, 0, 0) };
+    let purge = RecordHeader { what: RecordType::Purge, log_id: None, ..entry(2, 0, 0) };
+    let mark = RecordHeader { what: RecordType::Mark, ..entry(2, 0, 0) };
     let odd = [entry(2, 0, 0), entry(2, 0, 2), truncate(Some((Term(1), Lsn(1)))), purge, mark];
     for header in odd {
-        let (made, crc) = Made::segment().record(entry(1, 0, 0));
+        let (made, crc) = TestSegment::segment().record(entry(1, 0, 0));
         let (made, _) = made.record(RecordHeader { prev: crc, ..header });
         let (count, end) = made.walk();
         assert_eq!(count, 1);
@@ -161,16 +161,16 @@ fn numbers_at_their_limits_do_not_overflow() {
         first_lsn: Lsn(u64::MAX),
         prev: 0,
     };
-    let made = Made::with(&header);
+    let made = TestSegment::with(&header);
     let (made, crc) = made.record(entry(u64::MAX, 0, u64::MAX - 1));
-    let (made, _) = made.record(RecordHeader { what: What::Purge, ..entry(u64::MAX, crc, u64::MAX - 1) });
+    let (made, _) = made.record(RecordHeader { what: RecordType::Purge, ..entry(u64::MAX, crc, u64::MAX - 1) });
     let (count, _) = made.walk();
     assert_eq!(count, 2);
 }
 
 /// Entry 1 in the first segment; the second begins with number 3, so entry 2 is missing.
 fn with_a_gap(synced_at_the_beginning: u64, synced_in_a_record: u64) -> Result<Step, OpenError> {
-    let (first, crc) = Made::segment().record(entry(1, 0, 0));
+    let (first, crc) = TestSegment::segment().record(entry(1, 0, 0));
     let begin = SegmentHeader {
         first_seq: Seq(3),
         synced: Seq(synced_at_the_beginning),
@@ -179,7 +179,7 @@ fn with_a_gap(synced_at_the_beginning: u64, synced_in_a_record: u64) -> Result<S
         prev: crc,
         ..first_header()
     };
-    let (second, crc) = Made::with(&begin).record(entry(3, 0, 2));
+    let (second, crc) = TestSegment::with(&begin).record(entry(3, 0, 2));
     let (second, _) = second.record(RecordHeader { synced: Seq(synced_in_a_record), ..entry(4, crc, 3) });
     let (count, end) = walk(vec![first, second]);
     assert_eq!(count, 1);
@@ -187,7 +187,7 @@ fn with_a_gap(synced_at_the_beginning: u64, synced_in_a_record: u64) -> Result<S
 }
 
 #[test]
-fn later_segments_are_torn_too_unless_they_bear_witness() {
+fn later_segments_are_torn_unless_they_prove_durability() {
     let end = with_a_gap(1, 1);
     assert!(matches!(end, Ok(Step::Torn(TornTail { segment: 0, at: 120, end: 120 }))), "{end:?}");
     let proof = |proof_byte| DamageReason::RecordLost { proof_file: "second".into(), proof_byte };
@@ -204,8 +204,8 @@ fn a_segment_that_does_not_continue_the_one_before_is_damage() {
         prev: crc,
         ..first_header()
     };
-    let (first, crc) = Made::segment().record(entry(1, 0, 0));
-    let (second, _) = Made::with(&right(crc)).record(entry(2, crc, 1));
+    let (first, crc) = TestSegment::segment().record(entry(1, 0, 0));
+    let (second, _) = TestSegment::with(&right(crc)).record(entry(2, crc, 1));
     let (count, end) = walk(vec![first, second]);
     assert_eq!(count, 2);
     assert!(matches!(end, Ok(Step::End)));
@@ -215,8 +215,8 @@ fn a_segment_that_does_not_continue_the_one_before_is_damage() {
         SegmentHeader { before: Some((Term(2), Lsn(0))), ..right(crc) },
         SegmentHeader { before: None, ..right(crc) },
     ] {
-        let (first, crc) = Made::segment().record(entry(1, 0, 0));
-        let (second, _) = Made::with(&wrong).record(entry(2, crc, 1));
+        let (first, crc) = TestSegment::segment().record(entry(1, 0, 0));
+        let (second, _) = TestSegment::with(&wrong).record(entry(2, crc, 1));
         let (_, end) = walk(vec![first, second]);
         assert_eq!(reason(end), DamageReason::OutOfPlace);
     }
@@ -224,9 +224,9 @@ fn a_segment_that_does_not_continue_the_one_before_is_damage() {
 
 #[test]
 fn a_segment_that_begins_within_the_one_before_is_damage() {
-    let (first, crc) = Made::segment().record(entry(1, 0, 0));
+    let (first, crc) = TestSegment::segment().record(entry(1, 0, 0));
     let (first, crc) = first.record(entry(2, crc, 1));
     let begin = SegmentHeader { first_seq: Seq(2), prev: crc, ..first_header() };
-    let (_, end) = walk(vec![first, Made::with(&begin)]);
+    let (_, end) = walk(vec![first, TestSegment::with(&begin)]);
     assert_eq!(reason(end), DamageReason::SegmentTwice);
 }

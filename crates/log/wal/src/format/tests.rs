@@ -22,7 +22,7 @@ prop_compose! {
 
 prop_compose! {
     fn record_header()(
-        what in prop::sample::select(vec![What::Entry, What::Truncate, What::Purge, What::Mark]),
+        what in prop::sample::select(vec![RecordType::Entry, RecordType::Truncate, RecordType::Purge, RecordType::Mark]),
         kind in any::<u8>(),
         prev in any::<u32>(),
         seq in any::<u64>(),
@@ -107,7 +107,7 @@ fn version_1_stays_as_it_is() {
         crc: 0,
         payload_bytes: 3,
         prev: 0x0102_0304,
-        what: What::Entry,
+        what: RecordType::Entry,
         kind: 9,
         seq: Seq(8),
         synced: Seq(7),
@@ -121,7 +121,7 @@ fn version_1_stays_as_it_is() {
     let covered = [&crc.to_le_bytes()[..], &record[4..], b"abc", &[0; 5]].concat();
     assert_eq!(record[..4], crc_fast::crc32_iscsi(&covered).to_le_bytes());
 
-    let mut none = RecordHeader { what: What::Truncate, kind: 0, payload_bytes: 0, log_id: None, ..header };
+    let mut none = RecordHeader { what: RecordType::Truncate, kind: 0, payload_bytes: 0, log_id: None, ..header };
     assert_eq!(none.encode(&seed, &[])[12], 2);
     assert_eq!(hex(&none.encode(&seed, &[])[32..]), "0000000000000000ffffffffffffffff");
 }

@@ -46,7 +46,7 @@ fn closed_log() -> (FaultDisk, Vec<Record>) {
 }
 
 #[test]
-fn every_record_of_a_closed_log_is_vouched_for() {
+fn every_record_of_a_closed_log_is_confirmed_durable() {
     let (disk, model) = closed_log();
     let places = places(&disk);
     let (last, vouched) = places.split_last().unwrap();

@@ -98,29 +98,29 @@ fn a_writer_that_is_alone_syncs_on_its_own_thread() {
     let wal = open_without_spares(&disk);
     let here = std::thread::current().id();
     let (done, result) = channel();
-    let tell = move |result: Result<(), Failure>| done.send((std::thread::current().id(), result)).unwrap();
-    append_alone(&wal, &[record(1, 0, 10)], tell.clone()).unwrap();
-    let (thread, told) = result.try_recv().expect("notified before it returned");
+    let notify_durable = move |result: Result<(), Failure>| done.send((std::thread::current().id(), result)).unwrap();
+    append_alone(&wal, &[record(1, 0, 10)], notify_durable.clone()).unwrap();
+    let (thread, notified) = result.try_recv().expect("notified before it returned");
     assert_eq!(thread, here);
-    told.unwrap();
+    notified.unwrap();
     assert_eq!(wal.durable(), Some(Lsn(0)));
 
     // If another append is waiting, this one queues behind it.
     disk.pause_syncs();
     let other = append_later(&wal, &[record(1, 1, 10)]);
     disk.wait_for_paused_sync();
-    append_alone(&wal, &[record(1, 2, 10)], tell.clone()).unwrap();
+    append_alone(&wal, &[record(1, 2, 10)], notify_durable.clone()).unwrap();
     assert!(result.try_recv().is_err());
     disk.resume_syncs();
     other.recv().unwrap().unwrap();
-    let (thread, told) = result.recv().unwrap();
+    let (thread, notified) = result.recv().unwrap();
     assert_ne!(thread, here);
-    told.unwrap();
+    notified.unwrap();
 
     // The sync thread may still be running callbacks. After it finishes, this thread detects failures again.
     wal.sync().unwrap();
     disk.fail_after(FaultPoint::Sync, 0, ErrorKind::Other);
-    append_alone(&wal, &[record(1, 3, 10)], tell).unwrap();
+    append_alone(&wal, &[record(1, 3, 10)], notify_durable).unwrap();
     assert!(result.recv().unwrap().1.is_err());
     assert_poisoned(&disk, &wal, Verb::Sync, false);
 }
@@ -182,12 +182,12 @@ fn a_full_disk_stops_the_log_only_when_its_segment_is_full() {
 
 /// A disk that reports free space it does not have, and signals when an unfinished spare is removed.
 #[derive(Debug)]
-struct Optimist {
+struct OverreportingDisk {
     disk: FaultDisk,
     gave_up: Mutex<Sender<PathBuf>>,
 }
 
-impl Disk for Optimist {
+impl Disk for OverreportingDisk {
     fn create_dir_all(&self, path: &Path) -> Result<(), DiskError> {
         self.disk.create_dir_all(path)
     }
@@ -227,8 +227,8 @@ fn a_spare_that_cannot_be_finished_is_removed_and_stops_nothing() {
     let disk = FaultDisk::new();
     disk.set_capacity(Some(2048 + 1000));
     let (gave_up, removed) = channel();
-    let optimist = Optimist { disk: disk.clone(), gave_up: Mutex::new(gave_up) };
-    let (wal, _) = Wal::open(Arc::new(optimist), dir(), options()).unwrap();
+    let overreporting_disk = OverreportingDisk { disk: disk.clone(), gave_up: Mutex::new(gave_up) };
+    let (wal, _) = Wal::open(Arc::new(overreporting_disk), dir(), options()).unwrap();
     let records = fill(&wal, 1, 0, 5, 80);
     assert!(removed.recv().unwrap().to_str().unwrap().ends_with(".spare"));
     let more = fill(&wal, 1, 5, 15, 80);

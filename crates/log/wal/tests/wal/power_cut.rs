@@ -89,14 +89,14 @@ fn action() -> impl Strategy<Value = Action> {
 }
 
 /// One run: actions followed by a power failure. Records the steps taken and how many are known to be durable.
-struct Life {
+struct PowerCycle {
     model: Model,
     steps: Vec<Step>,
     certain: Arc<AtomicUsize>,
     hard_state: Option<u8>,
 }
 
-impl Life {
+impl PowerCycle {
     fn run(&mut self, disk: &FaultDisk, mut wal: Wal, actions: &[Action], term: u64, policy: SyncPolicy) -> Wal {
         for action in actions {
             match action {
@@ -194,7 +194,7 @@ fn survives(lives: Vec<(Vec<Action>, u64)>, policy: SyncPolicy) {
         let wal = reopen(&disk, policy);
         assert_eq!(look(&wal), start, "opening twice finds the same");
         let mut life =
-            Life { model: start.clone(), steps: Vec::new(), certain: Arc::new(AtomicUsize::new(0)), hard_state };
+            PowerCycle { model: start.clone(), steps: Vec::new(), certain: Arc::new(AtomicUsize::new(0)), hard_state };
         let wal = life.run(&disk, wal, &actions, number as u64 + 1, policy);
         let next_disk = disk.power_cut(seed);
         // Joins the threads, so that every callback has run. Any success they report comes from before the cut.

@@ -54,7 +54,7 @@ fn purged_segments_are_used_again_with_their_remnants() {
 }
 
 #[test]
-fn purged_entries_are_gone_at_once_and_for_good() {
+fn purging_is_immediate_and_permanent() {
     let disk = FaultDisk::new();
     let (wal, _) = open(&disk);
     let records = fill(&wal, 3, 0, 10, 20);
@@ -173,7 +173,7 @@ fn records_in_a_file_that_became_a_spare_again_never_come_back() {
 }
 
 #[test]
-fn readers_go_on_while_segments_are_recycled() {
+fn reads_continue_while_segments_are_recycled() {
     let disk = FaultDisk::new();
     let wal = Arc::new(open(&disk).0);
     fill(&wal, 1, 0, 10, 80);

@@ -17,7 +17,7 @@ pub const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Events asked of the store at once, so that a page of large events is noticed before it is in memory.
 pub const PAGE_STEP: usize = 64;
 /// Events scanned for one page of a filtered read. A page may therefore be empty without being the last.
-pub const PAGE_LOOKS_MAX: usize = 20_000;
+pub const PAGE_SCANNED_EVENTS_MAX: usize = 20_000;
 
 /// Events scanned between two checkpoints of a filtered event stream.
 pub const CHECKPOINT_INTERVAL: usize = 1000;

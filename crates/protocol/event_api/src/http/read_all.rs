@@ -14,8 +14,8 @@ use serde_json::Value;
 use super::append::{QueryIn, parsed};
 use super::event_json::{EventOut, weight};
 use super::limits::{
-    FILTER_WORDS_MAX, PAGE_BYTES_MAX, PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX, PAGE_LOOKS_MAX, PAGE_STEP, REGEX_BYTES_MAX,
-    REGEX_COMPILED_BYTES_MAX,
+    FILTER_WORDS_MAX, PAGE_BYTES_MAX, PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX, PAGE_SCANNED_EVENTS_MAX, PAGE_STEP,
+    REGEX_BYTES_MAX, REGEX_COMPILED_BYTES_MAX,
 };
 use super::parameters::Parameters;
 use super::problem::Problem;
@@ -117,12 +117,12 @@ async fn gather(
     let mut bytes = 0;
     loop {
         let step = PAGE_STEP.min(limit - events.len());
-        let mut page = store.read_all(from, direction, filter, step, PAGE_LOOKS_MAX).await?;
+        let mut page = store.read_all(from, direction, filter, step, PAGE_SCANNED_EVENTS_MAX).await?;
         bytes += page.events.iter().map(weight).sum::<usize>();
         // A short page before the end means that the scan limit was reached.
-        let is_worn_out = page.events.len() < step;
+        let reached_scan_limit = page.events.len() < step;
         events.append(&mut page.events);
-        if page.at_end || is_worn_out || events.len() >= limit || bytes >= PAGE_BYTES_MAX {
+        if page.at_end || reached_scan_limit || events.len() >= limit || bytes >= PAGE_BYTES_MAX {
             return Ok(Page { events, ..page });
         }
         from = page.next;

@@ -47,7 +47,7 @@ pub(super) async fn append(
 
 /// The result of an append to one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Done {
+pub(super) struct AppendOutcome {
     /// The stream's last version; `None` if there is none.
     pub(super) version: Option<StreamVersion>,
     pub(super) position: Option<Position>,
@@ -59,12 +59,12 @@ pub(super) async fn append_to(
     stream: StreamName,
     expected: Expected,
     events: Vec<NewEvent>,
-) -> Result<Done, AppendError> {
+) -> Result<AppendOutcome, AppendError> {
     begin(store, stream, expected, events).await?.done(store).await
 }
 
 /// An append to one stream that was handed to the shard.
-pub(super) struct Begun {
+pub(super) struct StartedAppend {
     stream: StreamName,
     expected: Expected,
     /// `None` if it has no events.
@@ -77,18 +77,18 @@ pub(super) async fn begin(
     stream: StreamName,
     expected: Expected,
     events: Vec<NewEvent>,
-) -> Result<Begun, AppendError> {
+) -> Result<StartedAppend, AppendError> {
     let pending = if events.is_empty() {
         None
     } else {
         let streams = vec![StreamAppend { stream: stream.clone(), expected, events }];
         Some(store.begin_append(Append { streams, ..Append::default() }).await?)
     };
-    Ok(Begun { stream, expected, pending })
+    Ok(StartedAppend { stream, expected, pending })
 }
 
-impl Begun {
-    pub(super) async fn done(self, store: &EventStore) -> Result<Done, AppendError> {
+impl StartedAppend {
+    pub(super) async fn done(self, store: &EventStore) -> Result<AppendOutcome, AppendError> {
         let Self { stream, expected, pending } = self;
         let Some(pending) = pending else { return look_at(store, stream, expected).await };
         match store.finish_append(pending).await {
@@ -103,7 +103,7 @@ impl Begun {
 }
 
 /// An append without events only checks the expected version.
-async fn look_at(store: &EventStore, stream: StreamName, expected: Expected) -> Result<Done, AppendError> {
+async fn look_at(store: &EventStore, stream: StreamName, expected: Expected) -> Result<AppendOutcome, AppendError> {
     let Ok(info) = store.stream_info(&stream).await else { return Err(AppendError::Empty) };
     match info.state {
         StreamState::Tombstoned => Err(AppendError::Tombstoned { stream }),
@@ -111,21 +111,21 @@ async fn look_at(store: &EventStore, stream: StreamName, expected: Expected) -> 
             Err(AppendError::Conflict(vec![Conflict { stream, expected, actual }]))
         }
         StreamState::At(version) | StreamState::SoftDeleted(version) => {
-            Ok(Done { version: Some(version), position: None })
+            Ok(AppendOutcome { version: Some(version), position: None })
         }
-        StreamState::None => Ok(Done { version: None, position: None }),
+        StreamState::None => Ok(AppendOutcome { version: None, position: None }),
     }
 }
 
-fn done(appended: &Appended) -> Done {
+fn done(appended: &Appended) -> AppendOutcome {
     let stream = appended.streams.first();
-    Done {
+    AppendOutcome {
         version: stream.map(|stream| stream.last_version),
         position: stream.map(|stream| stream.last_position).or(appended.last_position),
     }
 }
 
-fn success(done: Done) -> Success {
+fn success(done: AppendOutcome) -> Success {
     Success {
         current_revision_option: Some(match done.version {
             Some(version) => CurrentRevisionOption::CurrentRevision(version.0),

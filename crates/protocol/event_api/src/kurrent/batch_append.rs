@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Status, Streaming};
 use uuid::Uuid;
 
-use super::append::{self, Done};
+use super::append::{self, AppendOutcome};
 use super::options::{BATCH_APPENDS_IN_FLIGHT_MAX, BATCH_APPENDS_OPEN_MAX, Options};
 use super::proposed_event::{Proposed, Refused};
 use super::response_stream::{self, Answers, End};
@@ -238,7 +238,7 @@ fn duration(seconds: i64, nanos: i32) -> Duration {
     u64::try_from(seconds).map_or(Duration::ZERO, |seconds| Duration::from_secs(seconds).saturating_add(nanos))
 }
 
-fn success(done: Done) -> Success {
+fn success(done: AppendOutcome) -> Success {
     Success {
         current_revision_option: Some(match done.version {
             Some(version) => CurrentRevisionOption::CurrentRevision(version.0),

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use daybook_event_store::{Filter, Query, QueryItem, Recorded, StreamName};
 
-use super::event::{self, OCTETS, Resolved, Shown};
+use super::event::{self, ClientEvent, OCTETS, ResolvedEvent};
 use super::ids;
 use super::links::LINK_TYPE;
 
@@ -35,10 +35,10 @@ impl Virtual {
     }
 
     /// Presents an event of the category or type as a link of this stream.
-    pub(crate) fn show(&self, recorded: Recorded, follow_links: bool) -> Resolved {
+    pub(crate) fn show(&self, recorded: Recorded, follow_links: bool) -> ResolvedEvent {
         let position = recorded.position.0;
         let (stream, revision) = event::place(&recorded);
-        let link = Shown {
+        let link = ClientEvent {
             id: ids::event_id(&format!("{}/{position}", self.name)),
             stream: self.name.as_str().to_owned(),
             revision: position,
@@ -48,9 +48,9 @@ impl Virtual {
             data: Bytes::from(format!("{revision}@{stream}")),
         };
         if follow_links {
-            Resolved { event: Some(Shown::of(recorded)), link: Some(link), position }
+            ResolvedEvent { event: Some(ClientEvent::of(recorded)), link: Some(link), position }
         } else {
-            Resolved::plain(link)
+            ResolvedEvent::plain(link)
         }
     }
 }

@@ -26,7 +26,7 @@ const TICKS_PER_MS: i64 = 10_000;
 
 /// An event in the terms of the protocol, before conversion to the message of a specific service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Shown {
+pub(crate) struct ClientEvent {
     pub(crate) id: Uuid,
     pub(crate) stream: String,
     pub(crate) revision: u64,
@@ -38,14 +38,14 @@ pub(crate) struct Shown {
 
 /// An event, or a link and its target. An unresolvable link has no event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Resolved {
-    pub(crate) event: Option<Shown>,
-    pub(crate) link: Option<Shown>,
+pub(crate) struct ResolvedEvent {
+    pub(crate) event: Option<ClientEvent>,
+    pub(crate) link: Option<ClientEvent>,
     /// The position of the link if there is one, otherwise of the event.
     pub(crate) position: u64,
 }
 
-impl Shown {
+impl ClientEvent {
     pub(crate) fn of(recorded: Recorded) -> Self {
         let content_type = if recorded.content_type == JSON { JSON } else { OCTETS };
         let (stream, revision) = place(&recorded);
@@ -74,9 +74,9 @@ impl Shown {
     }
 }
 
-impl Resolved {
+impl ResolvedEvent {
     /// An ordinary event, or a link that is not resolved.
-    pub(crate) fn plain(shown: Shown) -> Self {
+    pub(crate) fn plain(shown: ClientEvent) -> Self {
         Self { position: shown.position, event: Some(shown), link: None }
     }
 

@@ -6,9 +6,9 @@ use tonic::Status;
 
 use super::error_code;
 use super::event;
-use super::options::{LOOKING_STEPS_MAX, WINDOW_DEFAULT};
+use super::options::{BACKTRACK_STEPS_MAX, WINDOW_DEFAULT};
 use crate::proto::event_store::client::streams::read_req::options::FilterOptions;
-use crate::proto::event_store::client::streams::read_req::options::filter_options::{Filter as Asked, Window};
+use crate::proto::event_store::client::streams::read_req::options::filter_options::{Filter as ParsedRead, Window};
 
 /// The field that a client's expression is matched against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,13 +25,13 @@ const ALL_INDEX: &str = "$idx-all";
 
 /// A filter, split into the part that the store applies and the part applied here.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct EventFilter {
     pub(crate) filter: Filter,
     /// An expression with look-ahead or look-behind, which the store does not support. Clients use these for negation.
     looking: Option<(Subject, fancy_regex::Regex)>,
 }
 
-impl Wanted {
+impl EventFilter {
     /// An expression is a regular expression or, if that is empty, a list of prefixes.
     pub(crate) fn new(subject: Subject, regex: &str, prefixes: Vec<String>) -> Result<Self, Status> {
         let mut wanted = Self::default();
@@ -54,9 +54,10 @@ impl Wanted {
                 Subject::EventType => wanted.filter.type_regex = Some(regex),
             },
             Err(_) => {
-                let regex = fancy_regex::RegexBuilder::new(regex).backtrack_limit(LOOKING_STEPS_MAX).build().map_err(
-                    |fault| error_code::invalid(format!("invalid regular expression in the filter: {fault}")),
-                )?;
+                let regex =
+                    fancy_regex::RegexBuilder::new(regex).backtrack_limit(BACKTRACK_STEPS_MAX).build().map_err(
+                        |fault| error_code::invalid(format!("invalid regular expression in the filter: {fault}")),
+                    )?;
                 wanted.looking = Some((subject, regex));
             }
         }
@@ -66,8 +67,8 @@ impl Wanted {
     /// The filter of a read, and how many events its subscription looks at between two checkpoints.
     pub(super) fn of(options: FilterOptions) -> Result<(Self, usize), Status> {
         let wanted = match options.filter {
-            Some(Asked::StreamIdentifier(asked)) => Self::new(Subject::Stream, &asked.regex, asked.prefix)?,
-            Some(Asked::EventType(asked)) => Self::new(Subject::EventType, &asked.regex, asked.prefix)?,
+            Some(ParsedRead::StreamIdentifier(asked)) => Self::new(Subject::Stream, &asked.regex, asked.prefix)?,
+            Some(ParsedRead::EventType(asked)) => Self::new(Subject::EventType, &asked.regex, asked.prefix)?,
             None => return Err(error_code::invalid("the filter specifies neither stream nor event type")),
         };
         let window = match options.window {
@@ -80,7 +81,7 @@ impl Wanted {
     }
 
     /// Whether the store applies the whole filter.
-    pub(crate) fn is_the_stores(&self) -> bool {
+    pub(crate) fn is_applied_by_store(&self) -> bool {
         self.looking.is_none()
     }
 

@@ -4,21 +4,25 @@
 use daybook_event_store::{Direction, EventStore, ReadError, Recorded, StreamFrom, StreamName};
 use daybook_types::StreamVersion;
 
-use super::event::{Resolved, Shown};
+use super::event::{ClientEvent, ResolvedEvent};
 
 pub(super) const LINK_TYPE: &str = "$>";
 
 /// Returns the event, resolving it if it is a link and `follow_links` is set.
-pub(crate) async fn resolve(store: &EventStore, recorded: Recorded, follow_links: bool) -> Result<Resolved, ReadError> {
+pub(crate) async fn resolve(
+    store: &EventStore,
+    recorded: Recorded,
+    follow_links: bool,
+) -> Result<ResolvedEvent, ReadError> {
     if !follow_links || recorded.event_type != LINK_TYPE {
-        return Ok(Resolved::plain(Shown::of(recorded)));
+        return Ok(ResolvedEvent::plain(ClientEvent::of(recorded)));
     }
     let event = match target(&recorded.data) {
-        Some((stream, version)) => read_one(store, &stream, version).await?.map(Shown::of),
+        Some((stream, version)) => read_one(store, &stream, version).await?.map(ClientEvent::of),
         None => None,
     };
-    let link = Shown::of(recorded);
-    Ok(Resolved { event, position: link.position, link: Some(link) })
+    let link = ClientEvent::of(recorded);
+    Ok(ResolvedEvent { event, position: link.position, link: Some(link) })
 }
 
 /// Parses the target of a link from its data.

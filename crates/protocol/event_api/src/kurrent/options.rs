@@ -24,7 +24,7 @@ pub(super) const SESSION_STREAMS_MAX: usize = 10_000;
 pub(super) const EVENT_OVERHEAD_BYTES: usize = 64;
 /// The backtracking limit for matching one name with a look-around expression, which could otherwise run almost
 /// endlessly.
-pub(super) const LOOKING_STEPS_MAX: usize = 100_000;
+pub(super) const BACKTRACK_STEPS_MAX: usize = 100_000;
 /// Events between two checkpoints of a filtered subscription, where the client names no window.
 pub(super) const WINDOW_DEFAULT: u32 = 32;
 

@@ -6,7 +6,7 @@ use futures::stream::BoxStream;
 use tonic::Status;
 
 use super::category_and_type_streams::Virtual;
-use super::filter::Wanted;
+use super::filter::EventFilter;
 use super::ids::{self, IdForm};
 use super::options::Options;
 use super::{error_code, read_all, read_stream, response_stream, subscribe};
@@ -18,11 +18,11 @@ use crate::proto::event_store::client::streams::{ReadReq, ReadResp, read_req};
 
 /// A parsed read request.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct ParsedRead {
     pub(super) source: Source,
     pub(super) direction: Direction,
     pub(super) amount: Amount,
-    pub(super) how: How,
+    pub(super) how: EventFormat,
 }
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(super) enum Source {
     /// `checkpoint_interval`: events looked at between two checkpoints; none without a filter.
     All {
         from: AllFrom,
-        wanted: Wanted,
+        wanted: EventFilter,
         checkpoint_interval: Option<usize>,
     },
 }
@@ -53,11 +53,11 @@ pub(super) enum Amount {
 
 /// How events are shown.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct How {
+pub(super) struct EventFormat {
     pub(super) follow_links: bool,
     pub(super) id_form: IdForm,
     /// The client understands messages about the ends of a stream.
-    pub(super) tell_ends: bool,
+    pub(super) send_stream_bounds: bool,
 }
 
 pub(super) fn read(
@@ -65,7 +65,7 @@ pub(super) fn read(
     options: &Options,
     request: ReadReq,
 ) -> Result<BoxStream<'static, Result<ReadResp, Status>>, Status> {
-    let Asked { source, direction, amount, how } = Asked::of(request)?;
+    let ParsedRead { source, direction, amount, how } = ParsedRead::of(request)?;
     let store = store.clone();
     Ok(response_stream::answer(options.shutdown.clone(), move |answers| async move {
         match (amount, source) {
@@ -83,7 +83,7 @@ pub(super) fn read(
     }))
 }
 
-impl Asked {
+impl ParsedRead {
     pub(super) fn of(request: ReadReq) -> Result<Self, Status> {
         let options = request.options.ok_or_else(|| error_code::invalid("the options are missing"))?;
         let direction = match options.read_direction() {
@@ -105,10 +105,10 @@ impl Asked {
                 return Err(error_code::invalid("only reads of $all can have a filter"));
             }
             (Some(StreamOption::All(all)), Some(FilterOption::NoFilter(_))) => {
-                Source::All { from: all_from(&all)?, wanted: Wanted::default(), checkpoint_interval: None }
+                Source::All { from: all_from(&all)?, wanted: EventFilter::default(), checkpoint_interval: None }
             }
             (Some(StreamOption::All(all)), Some(FilterOption::Filter(filter))) => {
-                let (wanted, interval) = Wanted::of(filter)?;
+                let (wanted, interval) = EventFilter::of(filter)?;
                 Source::All { from: all_from(&all)?, wanted, checkpoint_interval: Some(interval) }
             }
             (Some(_), None) => return Err(error_code::invalid("the read specifies neither filter nor no_filter")),
@@ -118,16 +118,16 @@ impl Asked {
     }
 }
 
-fn how(options: &read_req::Options) -> Result<How, Status> {
+fn how(options: &read_req::Options) -> Result<EventFormat, Status> {
     let form: &asked::UuidOption =
         options.uuid_option.as_ref().ok_or_else(|| error_code::invalid("the read does not specify a UUID format"))?;
-    Ok(How {
+    Ok(EventFormat {
         follow_links: options.resolve_links,
         id_form: match form.content {
             Some(uuid_option::Content::String(_)) => IdForm::Text,
             Some(uuid_option::Content::Structured(_)) | None => IdForm::Structured,
         },
-        tell_ends: options.control_option.as_ref().is_some_and(|control| control.compatibility >= 1),
+        send_stream_bounds: options.control_option.as_ref().is_some_and(|control| control.compatibility >= 1),
     })
 }
 

@@ -5,10 +5,10 @@ use daybook_types::Position;
 
 use super::category_and_type_streams::Virtual;
 use super::error_code;
-use super::filter::Wanted;
+use super::filter::EventFilter;
 use super::links;
 use super::options::{READ_LOOK_EVENTS, READ_PAGE_EVENTS};
-use super::read::How;
+use super::read::EventFormat;
 use super::read_stream::{not_found, page_events};
 use super::response_stream::{Answers, End};
 use crate::proto::event_store::client::streams::ReadResp;
@@ -16,16 +16,16 @@ use crate::proto::event_store::client::streams::ReadResp;
 pub(super) async fn read(
     store: &EventStore,
     mut from: AllFrom,
-    wanted: &Wanted,
+    wanted: &EventFilter,
     direction: Direction,
     count: u64,
-    how: How,
+    how: EventFormat,
     answers: &Answers<ReadResp>,
 ) -> Result<(), End> {
     let mut left = count;
     while left > 0 {
         // With a filter applied here, any number of events may have to be read for one match.
-        let page_events = if wanted.is_the_stores() { page_events(left) } else { READ_PAGE_EVENTS };
+        let page_events = if wanted.is_applied_by_store() { page_events(left) } else { READ_PAGE_EVENTS };
         let page = store.read_all(from, direction, &wanted.filter, page_events, READ_LOOK_EVENTS).await;
         let page = page.map_err(|error| error_code::of_read(&error))?;
         for recorded in page.events {
@@ -56,7 +56,7 @@ pub(super) async fn read_virtual(
     from: StreamFrom,
     direction: Direction,
     count: u64,
-    how: How,
+    how: EventFormat,
     answers: &Answers<ReadResp>,
 ) -> Result<(), End> {
     let mut left = count;

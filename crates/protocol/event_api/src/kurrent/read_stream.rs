@@ -3,7 +3,7 @@
 use daybook_event_store::{Direction, EventStore, ReadError, StreamFrom, StreamName};
 
 use super::options::READ_PAGE_EVENTS;
-use super::read::How;
+use super::read::EventFormat;
 use super::response_stream::{Answers, End};
 use super::{error_code, ids, links};
 use crate::proto::event_store::client::streams::ReadResp;
@@ -15,7 +15,7 @@ pub(super) async fn read(
     from: StreamFrom,
     direction: Direction,
     count: u64,
-    how: How,
+    how: EventFormat,
     answers: &Answers<ReadResp>,
 ) -> Result<(), End> {
     let mut left = count;
@@ -41,7 +41,7 @@ pub(super) async fn read(
         head = Some(page.info.next_version.0);
     }
     match head {
-        Some(head) if how.tell_ends => tell_ends(from, direction, left == count, head, answers).await,
+        Some(head) if how.send_stream_bounds => send_stream_bounds(from, direction, left == count, head, answers).await,
         _ => Ok(()),
     }
 }
@@ -57,7 +57,7 @@ pub(super) fn not_found(name: &StreamName) -> ReadResp {
 }
 
 /// Sends the stream's first revision if the read found nothing at its start, and the last revision.
-async fn tell_ends(
+async fn send_stream_bounds(
     from: StreamFrom,
     direction: Direction,
     found_none: bool,

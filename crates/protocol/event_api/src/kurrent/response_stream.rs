@@ -13,7 +13,7 @@ pub(super) struct Answers<T> {
 }
 
 /// The client has disconnected; the producer of responses should stop.
-pub(super) struct Gone;
+pub(super) struct ClientDisconnected;
 
 impl<T> Clone for Answers<T> {
     fn clone(&self) -> Self {
@@ -22,20 +22,20 @@ impl<T> Clone for Answers<T> {
 }
 
 impl<T> Answers<T> {
-    pub(super) async fn send(&self, answer: T) -> Result<(), Gone> {
-        self.sender.send(Ok(answer)).await.map_err(|_| Gone)
+    pub(super) async fn send(&self, answer: T) -> Result<(), ClientDisconnected> {
+        self.sender.send(Ok(answer)).await.map_err(|_| ClientDisconnected)
     }
 }
 
 /// Why no more answers come.
 pub(super) enum End {
-    Gone,
+    ClientDisconnected,
     Failed(Status),
 }
 
-impl From<Gone> for End {
-    fn from(_: Gone) -> Self {
-        Self::Gone
+impl From<ClientDisconnected> for End {
+    fn from(_: ClientDisconnected) -> Self {
+        Self::ClientDisconnected
     }
 }
 
@@ -57,7 +57,7 @@ where
     tokio::spawn(async move {
         let end = tokio::select! {
             end = work => end,
-            () = sender.closed() => Err(End::Gone),
+            () = sender.closed() => Err(End::ClientDisconnected),
             () = begun(shutdown) => Err(End::Failed(error_code::shutting_down())),
         };
         if let Err(End::Failed(status)) = end {

@@ -9,9 +9,9 @@ use uuid::Uuid;
 
 use super::category_and_type_streams::Virtual;
 use super::error_code;
-use super::filter::Wanted;
+use super::filter::EventFilter;
 use super::links;
-use super::read::{How, Source};
+use super::read::{EventFormat, Source};
 use super::response_stream::{Answers, End};
 use crate::proto::event_store::client::streams::ReadResp;
 use crate::proto::event_store::client::streams::read_resp::{
@@ -24,7 +24,7 @@ const TOMBSTONE_TYPE: &str = "$streamDeleted";
 pub(super) async fn follow(
     store: &EventStore,
     source: Source,
-    how: How,
+    how: EventFormat,
     answers: &Answers<ReadResp>,
 ) -> Result<(), End> {
     let begun = begin(store, source).await?;
@@ -49,14 +49,14 @@ pub(super) async fn follow(
 }
 
 /// The target of a subscription.
-enum What {
+enum SubscriptionTarget {
     Stream { name: daybook_event_store::StreamName },
     Virtual(Virtual),
-    All { wanted: Wanted, checkpoint_interval: Option<usize> },
+    All { wanted: EventFilter, checkpoint_interval: Option<usize> },
 }
 
-struct Begun {
-    what: What,
+struct StartedAppend {
+    what: SubscriptionTarget,
     target: Target,
     from: FollowFrom,
     /// Revision or position after which it begins, where that is known.
@@ -65,9 +65,9 @@ struct Begun {
 
 struct Follower<'a> {
     store: &'a EventStore,
-    how: How,
+    how: EventFormat,
     answers: &'a Answers<ReadResp>,
-    what: What,
+    what: SubscriptionTarget,
     /// Revision, or position in `$all`, up to which everything wanted has been sent.
     last: Option<u64>,
     /// Events since the last checkpoint, where checkpoints are made here.
@@ -76,7 +76,7 @@ struct Follower<'a> {
     is_live: bool,
 }
 
-impl What {
+impl SubscriptionTarget {
     fn checkpoint_interval(&self) -> Option<usize> {
         match self {
             Self::All { checkpoint_interval, .. } => *checkpoint_interval,
@@ -85,7 +85,7 @@ impl What {
     }
 }
 
-async fn begin(store: &EventStore, source: Source) -> Result<Begun, End> {
+async fn begin(store: &EventStore, source: Source) -> Result<StartedAppend, End> {
     Ok(match source {
         Source::Stream { name, from } => {
             let (from, last) = match from {
@@ -100,7 +100,12 @@ async fn begin(store: &EventStore, source: Source) -> Result<Begun, End> {
                     }
                 }
             };
-            Begun { target: Target::Stream(name.clone()), what: What::Stream { name }, from, last }
+            StartedAppend {
+                target: Target::Stream(name.clone()),
+                what: SubscriptionTarget::Stream { name },
+                from,
+                last,
+            }
         }
         Source::Virtual { stream, from, .. } => {
             let target = Target::All(stream.filter.clone());
@@ -109,7 +114,7 @@ async fn begin(store: &EventStore, source: Source) -> Result<Begun, End> {
                 StreamFrom::Version(version) => (FollowFrom::AfterPosition(Position(version.0)), Some(version.0)),
                 StreamFrom::End => after_end(store),
             };
-            Begun { what: What::Virtual(stream), target, from, last }
+            StartedAppend { what: SubscriptionTarget::Virtual(stream), target, from, last }
         }
         Source::All { from, wanted, checkpoint_interval } => {
             let target = Target::All(wanted.filter.clone());
@@ -118,7 +123,7 @@ async fn begin(store: &EventStore, source: Source) -> Result<Begun, End> {
                 AllFrom::Position(position) => (FollowFrom::AfterPosition(position), Some(position.0)),
                 AllFrom::End => after_end(store),
             };
-            Begun { what: What::All { wanted, checkpoint_interval }, target, from, last }
+            StartedAppend { what: SubscriptionTarget::All { wanted, checkpoint_interval }, target, from, last }
         }
     })
 }
@@ -135,17 +140,17 @@ impl Follower<'_> {
     async fn take(&mut self, followed: Followed) -> Result<(), End> {
         match followed {
             Followed::Event(recorded) => self.event(*recorded).await,
-            Followed::Checkpoint(position) => self.looked_up_to(position.0).await,
+            Followed::Checkpoint(position) => self.scanned_up_to(position.0).await,
             Followed::CaughtUp { .. } => {
                 self.is_live = true;
-                self.last_word_of_history().await?;
-                let (stream_revision, position) = self.whereabouts();
+                self.checkpoint_end_of_history().await?;
+                let (stream_revision, position) = self.resume_point();
                 let caught_up = CaughtUp { timestamp: Some(now()), stream_revision, position };
                 Ok(self.answers.send(ReadResp { content: Some(Content::CaughtUp(caught_up)) }).await?)
             }
             Followed::FellBehind { .. } => {
                 self.is_live = false;
-                let (stream_revision, position) = self.whereabouts();
+                let (stream_revision, position) = self.resume_point();
                 let fell_behind = FellBehind { timestamp: Some(now()), stream_revision, position };
                 Ok(self.answers.send(ReadResp { content: Some(Content::FellBehind(fell_behind)) }).await?)
             }
@@ -156,19 +161,19 @@ impl Follower<'_> {
         let position = recorded.position.0;
         let follow_links = self.how.follow_links;
         match &self.what {
-            What::Stream { name } => {
+            SubscriptionTarget::Stream { name } => {
                 let ended = (recorded.event_type == TOMBSTONE_TYPE).then(|| error_code::stream_deleted(name));
                 self.last = Some(recorded.version.map_or(position, |version| version.0));
                 self.send(recorded).await?;
                 ended.map_or(Ok(()), |status| Err(status.into()))
             }
-            What::Virtual(stream) => {
+            SubscriptionTarget::Virtual(stream) => {
                 let answer = stream.show(recorded, follow_links).answer(self.how.id_form);
                 self.last = Some(position);
                 Ok(self.answers.send(answer).await?)
             }
-            What::All { wanted, checkpoint_interval } => {
-                let (checked_here, interval) = (!wanted.is_the_stores(), *checkpoint_interval);
+            SubscriptionTarget::All { wanted, checkpoint_interval } => {
+                let (checked_here, interval) = (!wanted.is_applied_by_store(), *checkpoint_interval);
                 let passes = wanted.passes(&recorded)?;
                 self.last = Some(position);
                 if passes {
@@ -192,7 +197,7 @@ impl Follower<'_> {
     }
 
     /// Called when the store has scanned all events up to and including `position`, and the matching ones were sent.
-    async fn looked_up_to(&mut self, position: u64) -> Result<(), End> {
+    async fn scanned_up_to(&mut self, position: u64) -> Result<(), End> {
         self.last = self.last.max(Some(position));
         let Some(interval) = self.what.checkpoint_interval() else { return Ok(()) };
         // The store reports a checkpoint each time it reaches the end of the log, which is too often for a live
@@ -202,7 +207,7 @@ impl Follower<'_> {
     }
 
     /// Sends a checkpoint at the end of the existing events, so that a client can resume there even if few matched.
-    async fn last_word_of_history(&mut self) -> Result<(), End> {
+    async fn checkpoint_end_of_history(&mut self) -> Result<(), End> {
         match self.last {
             Some(last) if self.what.checkpoint_interval().is_some() => self.checkpoint(last).await,
             _ => Ok(()),
@@ -220,10 +225,12 @@ impl Follower<'_> {
     }
 
     /// Where a new subscription would resume: a revision for a stream, a position for `$all`.
-    fn whereabouts(&self) -> (Option<i64>, Option<read_resp::Position>) {
+    fn resume_point(&self) -> (Option<i64>, Option<read_resp::Position>) {
         match self.what {
-            What::Stream { .. } | What::Virtual(_) => (self.last.and_then(|last| i64::try_from(last).ok()), None),
-            What::All { .. } => {
+            SubscriptionTarget::Stream { .. } | SubscriptionTarget::Virtual(_) => {
+                (self.last.and_then(|last| i64::try_from(last).ok()), None)
+            }
+            SubscriptionTarget::All { .. } => {
                 let position =
                     self.last.map(|last| read_resp::Position { commit_position: last, prepare_position: last });
                 (None, position)

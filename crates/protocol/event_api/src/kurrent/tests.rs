@@ -10,12 +10,12 @@ use tonic::codegen::http;
 use uuid::Uuid;
 
 use super::category_and_type_streams::Virtual;
-use super::event::{self, Shown};
-use super::filter::{Subject, Wanted};
+use super::event::{self, ClientEvent};
+use super::filter::{EventFilter, Subject};
 use super::ids::{self, IdForm};
 use super::links;
 use super::options::{Endpoint, Options};
-use super::read::{Amount, Asked, Source};
+use super::read::{Amount, ParsedRead, Source};
 use super::rich_error::{ErrorInfo, RichStatus};
 use super::{batch_append, error_code, expected_revision, gossip, read_all, response_stream, v2_error, v2_record};
 use crate::proto::event_store::client::streams::read_req::options as asked;
@@ -61,7 +61,7 @@ fn an_id_is_the_same_in_both_forms() {
 }
 
 #[test]
-fn an_id_that_is_no_uuid_has_always_the_same_made_of_it() {
+fn an_id_that_is_not_a_uuid_maps_to_a_stable_uuid() {
     assert_eq!(ids::event_id("order 7"), ids::event_id("order 7"));
     assert_ne!(ids::event_id("order 7"), ids::event_id("order 8"));
     let text = "0a0b0c0d-0102-4304-8506-0708090a0b0c";
@@ -78,13 +78,13 @@ fn a_stream_has_a_name_of_utf_8() {
 }
 
 #[test]
-fn what_is_expected_is_read_and_said_in_numbers() {
-    use append_req::options::ExpectedStreamRevision as Wanted;
+fn expected_states_convert_to_and_from_numbers() {
+    use append_req::options::ExpectedStreamRevision as EventFilter;
     let of = |wanted| expected_revision::of_append(Some(wanted)).map_err(|status| status.code());
-    assert_eq!(of(Wanted::Revision(7)), Ok(Expected::Exact(StreamVersion(7))));
-    assert_eq!(of(Wanted::Revision(u64::MAX)), Ok(Expected::NoStream), "how some clients write it");
-    assert_eq!(of(Wanted::Revision(u64::MAX - 1)), Err(tonic::Code::InvalidArgument));
-    assert_eq!(of(Wanted::StreamExists(Empty {})), Ok(Expected::Exists));
+    assert_eq!(of(EventFilter::Revision(7)), Ok(Expected::Exact(StreamVersion(7))));
+    assert_eq!(of(EventFilter::Revision(u64::MAX)), Ok(Expected::NoStream), "how some clients write it");
+    assert_eq!(of(EventFilter::Revision(u64::MAX - 1)), Err(tonic::Code::InvalidArgument));
+    assert_eq!(of(EventFilter::StreamExists(Empty {})), Ok(Expected::Exists));
     assert!(expected_revision::of_append(None).is_err());
     for number in [-5, -4, -2, -1, 0, 8] {
         assert_eq!(expected_revision::of_number(number).map(expected_revision::number), Some(number));
@@ -98,12 +98,12 @@ fn what_is_expected_is_read_and_said_in_numbers() {
 
 #[test]
 fn an_event_is_shown_with_what_clients_read_of_it() {
-    let shown = Shown::of(recorded(Some("order-1"), "placed", b"{}"));
+    let shown = ClientEvent::of(recorded(Some("order-1"), "placed", b"{}"));
     assert_eq!((shown.stream.as_str(), shown.revision, shown.position), ("order-1", 3, 17));
     assert_eq!(shown.metadata["type"], "placed");
     assert_eq!(shown.metadata["content-type"], "application/json");
     assert_eq!(shown.metadata["created"], "17000000001230000", "100 ns since 1970");
-    let shown = Shown::of(Recorded { content_type: "text/plain".into(), ..recorded(None, "seen", b"x") });
+    let shown = ClientEvent::of(Recorded { content_type: "text/plain".into(), ..recorded(None, "seen", b"x") });
     assert_eq!(shown.metadata["content-type"], "application/octet-stream");
     assert_eq!((shown.stream.as_str(), shown.revision), (event::STREAM_OF_STREAMLESS, 17));
 }
@@ -146,19 +146,19 @@ fn a_link_says_where_it_leads() {
 
 #[test]
 fn a_filter_goes_to_the_store_as_far_as_the_store_can_apply_it() {
-    let prefixes = Wanted::new(Subject::Stream, "", vec!["order-".into()]).expect("legal");
+    let prefixes = EventFilter::new(Subject::Stream, "", vec!["order-".into()]).expect("legal");
     assert_eq!(prefixes.filter.stream_prefixes, ["order-"]);
-    let regex = Wanted::new(Subject::EventType, r"^[^\$].*", Vec::new()).expect("legal");
-    assert!(regex.is_the_stores() && regex.filter.type_regex.is_some());
-    assert!(Wanted::new(Subject::Stream, "", Vec::new()).is_err());
-    assert!(Wanted::new(Subject::Stream, "(", Vec::new()).is_err());
+    let regex = EventFilter::new(Subject::EventType, r"^[^\$].*", Vec::new()).expect("legal");
+    assert!(regex.is_applied_by_store() && regex.filter.type_regex.is_some());
+    assert!(EventFilter::new(Subject::Stream, "", Vec::new()).is_err());
+    assert!(EventFilter::new(Subject::Stream, "(", Vec::new()).is_err());
 }
 
 #[test]
 fn an_index_is_named_like_a_stream() {
     let of = |prefixes: &[&str]| {
         let prefixes = prefixes.iter().map(|&prefix| prefix.to_owned()).collect();
-        Wanted::new(Subject::Stream, "", prefixes).map(|wanted| wanted.filter).map_err(|status| status.code())
+        EventFilter::new(Subject::Stream, "", prefixes).map(|wanted| wanted.filter).map_err(|status| status.code())
     };
     assert_eq!(of(&["$idx-ce-order"]).expect("known").category.as_deref(), Some("order"));
     assert_eq!(of(&["$idx-et-placed"]).expect("known").query.items[0].types, ["placed"]);
@@ -170,9 +170,9 @@ fn an_index_is_named_like_a_stream() {
 /// The Python client uses this filter in every read of `$all` to exclude system events.
 #[test]
 fn a_filter_that_looks_ahead_is_applied_here() {
-    let wanted = Wanted::new(Subject::EventType, r"^(?!(\$.+$|PersistentConfig\d+$|Result$))", Vec::new());
+    let wanted = EventFilter::new(Subject::EventType, r"^(?!(\$.+$|PersistentConfig\d+$|Result$))", Vec::new());
     let wanted = wanted.expect("legal");
-    assert!(!wanted.is_the_stores());
+    assert!(!wanted.is_applied_by_store());
     let passes = |event_type: &str| wanted.passes(&recorded(Some("order-1"), event_type, b"")).expect("judged");
     assert!(passes("placed") && passes("Results") && passes("PersistentConfig"));
     assert!(!passes("$metadata") && !passes("PersistentConfig1") && !passes("Result"));
@@ -201,19 +201,22 @@ fn stream_option(name: &str, revision: asked::stream_options::RevisionOption) ->
 
 #[test]
 fn a_read_is_understood() {
-    let asked = Asked::of(read_request(|_| {})).expect("legal");
+    let asked = ParsedRead::of(read_request(|_| {})).expect("legal");
     assert!(matches!(asked.source, Source::All { from: AllFrom::Start, checkpoint_interval: None, .. }));
-    assert_eq!((asked.amount, asked.how.id_form, asked.how.tell_ends), (Amount::Events(5), IdForm::Text, false));
+    assert_eq!(
+        (asked.amount, asked.how.id_form, asked.how.send_stream_bounds),
+        (Amount::Events(5), IdForm::Text, false)
+    );
 
-    let asked = Asked::of(read_request(|options| {
+    let asked = ParsedRead::of(read_request(|options| {
         options.stream_option = stream_option("order-1", asked::stream_options::RevisionOption::Revision(u64::MAX));
         options.control_option = Some(asked::ControlOption { compatibility: 1 });
     }));
     let asked = asked.expect("legal");
     assert!(matches!(asked.source, Source::Stream { from: StreamFrom::End, .. }), "how some clients write the end");
-    assert!(asked.how.tell_ends);
+    assert!(asked.how.send_stream_bounds);
 
-    let asked = Asked::of(read_request(|options| {
+    let asked = ParsedRead::of(read_request(|options| {
         options.count_option = Some(asked::CountOption::Subscription(asked::SubscriptionOptions {}));
         options.filter_option = Some(asked::FilterOption::Filter(asked::FilterOptions {
             filter: Some(asked::filter_options::Filter::EventType(asked::filter_options::Expression {
@@ -230,7 +233,7 @@ fn a_read_is_understood() {
 #[test]
 fn a_read_that_contradicts_itself_is_refused() {
     let refused = |change: fn(&mut read_req::Options)| {
-        Asked::of(read_request(change)).expect_err("refused").code() == tonic::Code::InvalidArgument
+        ParsedRead::of(read_request(change)).expect_err("refused").code() == tonic::Code::InvalidArgument
     };
     assert!(refused(|options| options.uuid_option = None));
     assert!(refused(|options| options.stream_option = None));
@@ -244,7 +247,7 @@ fn a_read_that_contradicts_itself_is_refused() {
         options.stream_option = stream_option("s", asked::stream_options::RevisionOption::Start(Empty {}));
         options.filter_option = Some(asked::FilterOption::Filter(asked::FilterOptions::default()));
     }));
-    assert!(Asked::of(ReadReq { options: None }).is_err());
+    assert!(ParsedRead::of(ReadReq { options: None }).is_err());
 }
 
 #[test]
@@ -312,7 +315,7 @@ fn a_records_properties_become_metadata() {
 }
 
 #[test]
-fn a_record_that_says_too_little_or_too_much_is_refused() {
+fn an_incomplete_or_oversized_record_is_refused() {
     let options = Options { event_bytes_max: 64, append_bytes_max: 200, ..Options::default() };
     let mut sizes = v2_record::Sizes::default();
     let mut refused = |record| v2_record::event(record, "s", &options, &mut sizes).expect_err("refused").code();
@@ -333,7 +336,7 @@ fn a_record_that_says_too_little_or_too_much_is_refused() {
 }
 
 #[test]
-fn a_client_is_told_the_address_that_it_asked() {
+fn a_client_receives_the_address_that_it_requested() {
     let endpoint = |uri: &str, host: Option<&str>| {
         let mut headers = http::HeaderMap::new();
         if let Some(host) = host {
@@ -392,7 +395,7 @@ async fn answers_end_when_the_server_shuts_down() {
 }
 
 #[tokio::test]
-async fn answers_stop_being_made_when_the_client_goes() {
+async fn responses_stop_when_the_client_disconnects() {
     let (alive, mut gone) = tokio::sync::mpsc::channel::<()>(1);
     let answers = response_stream::answer::<u32, _, _>(None, |_answers| async move {
         let _alive = alive;

@@ -13,7 +13,7 @@ const LOOK_EVENTS_MAX: usize = 4096;
 
 /// Appends and returns the position of the last event, or 0 if there was none.
 pub(super) async fn append(store: &EventStore, request: v1::AppendRequest) -> Result<u64, Status> {
-    let wanted = Wanted::of(request)?;
+    let wanted = RequestedAppend::of(request)?;
     if let Some(tracking) = &wanted.tracking {
         return tracking::append(store, &wanted, tracking).await;
     }
@@ -35,7 +35,7 @@ pub(super) async fn append(store: &EventStore, request: v1::AppendRequest) -> Re
 }
 
 /// An append request in the types of the store.
-pub(super) struct Wanted {
+pub(super) struct RequestedAppend {
     pub(super) events: Vec<NewEvent>,
     pub(super) condition: Option<Condition>,
     pub(super) tracking: Option<v1::TrackingInfo>,
@@ -43,7 +43,7 @@ pub(super) struct Wanted {
     has_ids: bool,
 }
 
-impl Wanted {
+impl RequestedAppend {
     fn of(request: v1::AppendRequest) -> Result<Self, Status> {
         let tracking = request.tracking_info;
         let has_ids = request.events.iter().all(|event| !event.uuid.is_empty());

@@ -68,7 +68,7 @@ fn an_event_comes_back_as_it_was_given() {
 }
 
 #[test]
-fn metadata_never_changes_what_the_log_understands() {
+fn metadata_never_overrides_reserved_headers() {
     let event =
         new_event(given(UUID, &[("daybook-tag", "x"), ("ce_id", "y"), ("daybook-expected-version", "0")]), None);
     let names: Vec<_> = event.unwrap().headers.into_iter().map(|(name, _)| name).collect();
@@ -111,7 +111,7 @@ fn what_clients_could_not_read_is_refused() {
 }
 
 #[test]
-fn errors_stand_in_the_details() {
+fn errors_are_encoded_in_the_details() {
     let status = of_append(AppendError::ConditionFailed { position: Position(4) });
     assert_eq!((status.code(), error_type(&status)), (Code::FailedPrecondition, ErrorType::Integrity));
     assert!(status.message().contains("at position 5"), "positions count from 1: {}", status.message());

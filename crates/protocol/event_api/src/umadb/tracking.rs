@@ -11,7 +11,7 @@ use daybook_types::StreamVersion;
 use tonic::Status;
 use uuid::Uuid;
 
-use super::append::{Wanted, not_after};
+use super::append::{RequestedAppend, not_after};
 use super::error_code::{integrity, invalid_argument, of_append, of_read};
 use super::event::{self, shown, tracking_of};
 use crate::proto::umadb::v1;
@@ -47,7 +47,11 @@ pub(super) async fn last(store: &EventStore, stream: &StreamName) -> Result<Opti
     }
 }
 
-pub(super) async fn append(store: &EventStore, wanted: &Wanted, tracking: &v1::TrackingInfo) -> Result<u64, Status> {
+pub(super) async fn append(
+    store: &EventStore,
+    wanted: &RequestedAppend,
+    tracking: &v1::TrackingInfo,
+) -> Result<u64, Status> {
     let stream = stream(&tracking.source)?;
     for _ in 0..TRIES_MAX {
         let last = last(store, &stream).await?;
@@ -83,7 +87,7 @@ pub(super) async fn append(store: &EventStore, wanted: &Wanted, tracking: &v1::T
     )))
 }
 
-fn events(wanted: &Wanted, tracking: &v1::TrackingInfo) -> Result<Vec<NewEvent>, Status> {
+fn events(wanted: &RequestedAppend, tracking: &v1::TrackingInfo) -> Result<Vec<NewEvent>, Status> {
     if !wanted.events.is_empty() {
         return Ok(wanted.events.clone());
     }

@@ -8,7 +8,7 @@ use daybook_shards::{ServiceHandle, Services};
 use daybook_test_shard::TestShard;
 
 /// An upper bound on waits in tests, not a performance requirement.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub store: EventStore,

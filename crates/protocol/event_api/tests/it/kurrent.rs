@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use tonic::service::Routes;
 use tonic::{Status, Streaming};
 
-use crate::harness::{Node, PATIENCE};
+use crate::harness::{Node, TEST_TIMEOUT};
 
 pub type Streams = StreamsClient<Routes>;
 pub type Expected = append_req::options::ExpectedStreamRevision;
@@ -128,7 +128,7 @@ pub async fn open(streams: &mut Streams, options: read_req::Options) -> Result<S
 
 /// The next message, or the error that ends the call.
 pub async fn next(answers: &mut Streaming<ReadResp>) -> Result<Option<Content>, Status> {
-    let message = timeout(PATIENCE, answers.message()).await.expect("an answer in time")?;
+    let message = timeout(TEST_TIMEOUT, answers.message()).await.expect("an answer in time")?;
     Ok(message.map(|message| message.content.unwrap()))
 }
 

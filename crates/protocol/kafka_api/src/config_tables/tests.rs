@@ -21,7 +21,7 @@ fn every_default_is_legal() {
 }
 
 #[test]
-fn a_broker_is_told_what_can_change_while_it_runs() {
+fn only_dynamic_broker_configs_are_accepted() {
     assert!(broker::check(&configs(&[("message.max.bytes", "5"), ("what.only.the.setter.knows", "x")])).is_ok());
     for pair in
         [("node.id", "3"), ("log.retention.hours", "1"), ("daybook.streams", "true"), ("listener.name.a.ssl", "x")]

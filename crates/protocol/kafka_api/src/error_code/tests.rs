@@ -25,7 +25,7 @@ fn whatever_keeps_a_shard_from_writing_makes_clients_try_again() {
 }
 
 #[test]
-fn a_producer_that_was_fenced_or_lost_its_place_is_told_so() {
+fn fenced_and_out_of_sequence_producers_get_their_error_codes() {
     let partition = PartitionId { topic: TopicId::default(), index: Default::default() };
     assert_eq!(of_append(&AppendRefusal::UnknownPartition { partition }), ErrorCode::UnknownTopicOrPartition);
     assert_eq!(of_append(&AppendRefusal::ProducerFenced { epoch: 1, current: 2 }), ErrorCode::InvalidProducerEpoch);

@@ -1,4 +1,6 @@
-use super::{Ask, EVICTION_MS_MIN, FetchSessions, Fetching, Found, NO_SESSION, Reply, SESSION_PARTITIONS_MAX, Wanted};
+use super::{
+    Ask, EVICTION_MS_MIN, FetchSessions, Fetching, Found, NO_SESSION, PartitionFetch, Reply, SESSION_PARTITIONS_MAX,
+};
 use crate::error_code::ErrorCode;
 use crate::topic_ref::{PartitionRef, TopicRef};
 use crate::wire::StrBytes;
@@ -14,8 +16,8 @@ fn at(partition: i32) -> PartitionRef {
     PartitionRef { topic: TopicRef::Name(StrBytes::from_static_str("t")), partition }
 }
 
-fn wanted(fetch_offset: i64) -> Wanted {
-    Wanted { fetch_offset, bytes_max: 1000, current_leader_epoch: -1 }
+fn wanted(fetch_offset: i64) -> PartitionFetch {
+    PartitionFetch { fetch_offset, bytes_max: 1000, current_leader_epoch: -1 }
 }
 
 fn ask(session_id: i32, epoch: i32, partitions: &[i32]) -> Ask {
@@ -53,12 +55,12 @@ impl Script {
     }
 
     /// Sends an incremental request without changes and returns the partitions in the response.
-    fn told(&mut self, session_id: i32, epoch: i32, found: &[Found]) -> Vec<i32> {
+    fn reported(&mut self, session_id: i32, epoch: i32, found: &[Found]) -> Vec<i32> {
         let fetching = self.sessions.begin(ask(session_id, epoch, &[]), self.now_ms).expect("it goes on");
         let reply = self.finish(&fetching, found).expect("it is answered");
         assert_eq!(reply.session_id, session_id);
-        let told = fetching.partitions.iter().zip(reply.told).filter(|(_, told)| *told);
-        told.map(|((at, _), _)| at.partition).collect()
+        let reported = fetching.partitions.iter().zip(reply.reported).filter(|(_, reported)| *reported);
+        reported.map(|((at, _), _)| at.partition).collect()
     }
 }
 
@@ -67,30 +69,30 @@ fn a_final_epoch_wants_no_session() {
     let mut script = Script::new(10);
     let fetching = script.sessions.begin(ask(0, -1, &[0, 1]), 0).expect("let in");
     let reply = script.finish(&fetching, &[EMPTY, RECORDS]).expect("answered");
-    assert_eq!(reply, Reply { session_id: NO_SESSION, told: vec![true, true] });
+    assert_eq!(reply, Reply { session_id: NO_SESSION, reported: vec![true, true] });
 }
 
 #[test]
-fn after_the_first_answer_only_news_is_told() {
+fn after_the_first_response_only_changes_are_reported() {
     let mut script = Script::new(10);
     let id = script.open(&[0, 1, 2]);
     assert_eq!(id, 100);
-    assert!(script.told(id, 1, &[EMPTY, EMPTY, EMPTY]).is_empty());
-    assert_eq!(script.told(id, 2, &[EMPTY, RECORDS, EMPTY]), [1]);
+    assert!(script.reported(id, 1, &[EMPTY, EMPTY, EMPTY]).is_empty());
+    assert_eq!(script.reported(id, 2, &[EMPTY, RECORDS, EMPTY]), [1]);
     // The answer with records begins after the partition that had some.
     let moved_start = Found { log_start_offset: 5, ..EMPTY };
     let same_end = Found { bytes: 0, ..RECORDS };
-    assert_eq!(script.told(id, 3, &[EMPTY, moved_start, same_end]), [0]);
+    assert_eq!(script.reported(id, 3, &[EMPTY, moved_start, same_end]), [0]);
 }
 
 #[test]
-fn an_error_is_told_every_time_and_its_end_too() {
+fn an_error_is_reported_every_time_and_so_is_recovery() {
     let mut script = Script::new(10);
     let id = script.open(&[0]);
-    assert_eq!(script.told(id, 1, &[ERROR]), [0]);
-    assert_eq!(script.told(id, 2, &[ERROR]), [0]);
-    assert_eq!(script.told(id, 3, &[EMPTY]), [0]);
-    assert!(script.told(id, 4, &[EMPTY]).is_empty());
+    assert_eq!(script.reported(id, 1, &[ERROR]), [0]);
+    assert_eq!(script.reported(id, 2, &[ERROR]), [0]);
+    assert_eq!(script.reported(id, 3, &[EMPTY]), [0]);
+    assert!(script.reported(id, 4, &[EMPTY]).is_empty());
 }
 
 #[test]
@@ -107,9 +109,14 @@ fn partitions_are_added_changed_and_forgotten() {
     assert_eq!(left, [(1, 50), (2, 0)]);
     // An added partition is included even if it has no records.
     let reply = script.finish(&fetching, &[EMPTY, EMPTY]).expect("answered");
-    let told: Vec<i32> =
-        fetching.partitions.iter().zip(reply.told).filter(|(_, told)| *told).map(|((at, _), _)| at.partition).collect();
-    assert_eq!(told, [2]);
+    let reported: Vec<i32> = fetching
+        .partitions
+        .iter()
+        .zip(reply.reported)
+        .filter(|(_, reported)| *reported)
+        .map(|((at, _), _)| at.partition)
+        .collect();
+    assert_eq!(reported, [2]);
 }
 
 #[test]
@@ -117,9 +124,9 @@ fn a_wrong_epoch_is_refused_and_spoils_nothing() {
     let mut script = Script::new(10);
     let id = script.open(&[0]);
     assert_eq!(script.sessions.begin(ask(id, 7, &[]), 0), Err(ErrorCode::InvalidFetchSessionEpoch));
-    assert!(script.told(id, 1, &[EMPTY]).is_empty());
+    assert!(script.reported(id, 1, &[EMPTY]).is_empty());
     assert_eq!(script.sessions.begin(ask(id, 1, &[]), 0), Err(ErrorCode::InvalidFetchSessionEpoch));
-    assert!(script.told(id, 2, &[EMPTY]).is_empty());
+    assert!(script.reported(id, 2, &[EMPTY]).is_empty());
 }
 
 #[test]
@@ -143,7 +150,7 @@ fn of_two_requests_at_once_the_older_is_refused_its_answer() {
     let first = script.sessions.begin(ask(id, 1, &[]), 0).expect("it goes on");
     let second = script.sessions.begin(ask(id, 2, &[]), 0).expect("it goes on");
     assert_eq!(script.finish(&first, &[RECORDS]), Err(ErrorCode::InvalidFetchSessionEpoch));
-    assert_eq!(script.finish(&second, &[RECORDS]).expect("answered").told, [true]);
+    assert_eq!(script.finish(&second, &[RECORDS]).expect("answered").reported, [true]);
 }
 
 #[test]
@@ -162,7 +169,10 @@ fn a_session_that_follows_nothing_ends() {
     let id = script.open(&[0]);
     let forget = Ask { forgotten: vec![at(0)], ..ask(id, 1, &[]) };
     let fetching = script.sessions.begin(forget, 0).expect("let in");
-    assert_eq!(script.finish(&fetching, &[]).expect("answered"), Reply { session_id: NO_SESSION, told: Vec::new() });
+    assert_eq!(
+        script.finish(&fetching, &[]).expect("answered"),
+        Reply { session_id: NO_SESSION, reported: Vec::new() }
+    );
     assert_eq!(script.sessions.begin(ask(id, 2, &[]), 0), Err(ErrorCode::FetchSessionIdNotFound));
 }
 
@@ -170,7 +180,7 @@ fn a_session_that_follows_nothing_ends() {
 fn with_little_room_every_partition_has_its_turn() {
     let mut script = Script::new(10);
     let id = script.open(&[0, 1, 2]);
-    assert_eq!(script.told(id, 1, &[RECORDS, EMPTY, EMPTY]), [0]);
+    assert_eq!(script.reported(id, 1, &[RECORDS, EMPTY, EMPTY]), [0]);
     assert_eq!(script.order(id, 2, &[]), [1, 2, 0]);
     // Another answer with records of the last one in this order.
     let fetching = script.sessions.begin(ask(id, 3, &[]), 0).expect("it goes on");
@@ -179,11 +189,11 @@ fn with_little_room_every_partition_has_its_turn() {
 }
 
 #[test]
-fn a_young_session_is_not_put_out_for_another() {
+fn a_recent_session_is_not_evicted() {
     let mut script = Script::new(1);
     let first = script.open(&[0]);
     assert_eq!(script.open(&[1, 2]), NO_SESSION);
-    assert!(script.told(first, 1, &[EMPTY]).is_empty());
+    assert!(script.reported(first, 1, &[EMPTY]).is_empty());
 }
 
 #[test]
@@ -201,13 +211,13 @@ fn a_small_session_makes_room_for_a_larger_one() {
     let mut script = Script::new(1);
     let first = script.open(&[0, 1]);
     script.now_ms += EVICTION_MS_MIN + 1;
-    assert!(script.told(first, 1, &[EMPTY, EMPTY]).is_empty());
+    assert!(script.reported(first, 1, &[EMPTY, EMPTY]).is_empty());
     assert_eq!(script.open(&[7, 8]), NO_SESSION, "not larger");
     assert_ne!(script.open(&[7, 8, 9]), NO_SESSION);
 }
 
 #[test]
-fn whoever_follows_too_much_has_no_session() {
+fn a_fetch_of_too_many_partitions_gets_no_session() {
     let mut script = Script::new(10);
     let many: Vec<i32> = (0..=SESSION_PARTITIONS_MAX as i32).collect();
     assert_eq!(script.open(&many), NO_SESSION);

@@ -18,7 +18,7 @@ fn sizes_are_bounded_on_both_sides() {
 }
 
 #[test]
-fn other_protocols_are_told_by_their_first_bytes() {
+fn other_protocols_are_recognized_by_their_first_bytes() {
     for (prefix, name) in [(*b"GET ", "HTTP"), (*b"PRI ", "HTTP/2"), (*b"SSH-", "SSH"), ([0x16, 3, 1, 2], "TLS")] {
         let refused = request_bytes(prefix, 100 * BYTES_MAX);
         assert!(matches!(refused, Err(FrameError::Foreign { protocol }) if protocol == name), "{name}");
@@ -56,7 +56,7 @@ fn an_unknown_version_is_answered_only_for_api_versions() {
 }
 
 #[test]
-fn an_error_names_cause_and_what_would_do() {
+fn an_error_names_the_cause_and_the_supported_values() {
     let produce_2 = Bytes::from_static(b"\x00\x00\x00\x02\x00\x00\x00\x05\xff\xff");
     let text = open(produce_2).map(|_| ()).expect_err("too old").to_string();
     assert_eq!(text, "produce version 2 is not supported; the supported versions are 3 to 13");

@@ -71,7 +71,7 @@ fn buffers_are_exactly_as_large_as_their_requests() {
 }
 
 #[test]
-fn what_came_before_the_fault_is_handed_out() {
+fn requests_before_a_framing_error_are_returned() {
     let mut stream = stream_of(&[vec![1; 20], vec![2; 30]]);
     stream.extend_from_slice(b"GET / HTTP/1.1\r\n");
     let (requests, end) = run(read_all(vec![stream]));

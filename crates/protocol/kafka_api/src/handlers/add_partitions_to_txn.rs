@@ -94,7 +94,7 @@ fn find(broker: &Broker, topics: &[AddPartitionsToTxnTopic]) -> Vec<Vec<Result<P
 
 /// Whether each partition is part of the producer's open transaction.
 fn verify(shard: &ShardHandle, producer: &TransactionalProducer, partitions: &[PartitionId]) -> Vec<Option<ErrorCode>> {
-    shard.look_at_transactions(|transactions| {
+    shard.inspect_transactions(|transactions| {
         let all = |error| vec![Some(error); partitions.len()];
         let Some(found) = transactions.get(&producer.transactional_id) else {
             return all(ErrorCode::InvalidProducerIdMapping);

@@ -33,11 +33,11 @@ const NAME_BYTES_MAX: usize = 4096;
 pub(super) struct Asked {
     pub resource_type: i8,
     pub name: StrBytes,
-    pub wishes: Vec<Wish>,
+    pub requested_changes: Vec<RequestedChange>,
 }
 
 /// The requested change to one config.
-pub(super) struct Wish {
+pub(super) struct RequestedChange {
     pub name: StrBytes,
     pub operation: i8,
     pub value: Option<StrBytes>,
@@ -59,14 +59,14 @@ type Configs = BTreeMap<String, String>;
 /// By name: the new value, or none to return to the default.
 type Changes = Vec<(String, Option<String>)>;
 
-impl Wish {
+impl RequestedChange {
     pub fn set(name: StrBytes, value: Option<StrBytes>) -> Self {
         Self { name, operation: SET, value }
     }
 }
 
 /// Converts outcomes to the response type of either request.
-macro_rules! told {
+macro_rules! reported {
     ($response:ident, $outcomes:expr) => {
         $outcomes
             .into_iter()
@@ -81,7 +81,7 @@ macro_rules! told {
             .collect()
     };
 }
-pub(super) use told;
+pub(super) use reported;
 
 /// Alters what `asked` names, all in one entry; with `validate_only` it only checks.
 pub(super) async fn alter(broker: &Broker, asked: Vec<Asked>, mode: Mode, validate_only: bool) -> Outcomes {
@@ -174,22 +174,30 @@ fn plan(broker: &Broker, catalog: &Catalog, asked: &Asked, mode: Mode) -> Result
 fn check_form(asked: &Asked, mode: Mode) -> Result<(), Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let mut seen = HashSet::new();
-    if !asked.wishes.iter().all(|wish| seen.insert(&*wish.name)) {
+    if !asked.requested_changes.iter().all(|requested_change| seen.insert(&*requested_change.name)) {
         return invalid("Error due to duplicate config keys".into());
     }
-    let needs_value = |wish: &&Wish| wish.value.is_none() && (mode == Mode::Replace || wish.operation != DELETE);
-    let without: Vec<&str> = asked.wishes.iter().filter(needs_value).map(|wish| &*wish.name).collect();
+    let needs_value = |requested_change: &&RequestedChange| {
+        requested_change.value.is_none() && (mode == Mode::Replace || requested_change.operation != DELETE)
+    };
+    let without: Vec<&str> =
+        asked.requested_changes.iter().filter(needs_value).map(|requested_change| &*requested_change.name).collect();
     if !without.is_empty() {
         return invalid(format!("Null value not supported for : {}", without.join(", ")));
     }
-    let is_long = |wish: &Wish| {
-        wish.name.len() > NAME_BYTES_MAX || wish.value.as_ref().is_some_and(|value| value.len() > VALUE_BYTES_MAX)
+    let is_long = |requested_change: &RequestedChange| {
+        requested_change.name.len() > NAME_BYTES_MAX
+            || requested_change.value.as_ref().is_some_and(|value| value.len() > VALUE_BYTES_MAX)
     };
-    if asked.name.len() > NAME_BYTES_MAX || asked.wishes.iter().any(is_long) {
+    if asked.name.len() > NAME_BYTES_MAX || asked.requested_changes.iter().any(is_long) {
         return invalid(format!("names may have at most {NAME_BYTES_MAX} bytes and values at most {VALUE_BYTES_MAX}"));
     }
-    match asked.wishes.iter().find(|wish| !(SET..=SUBTRACT).contains(&wish.operation)) {
-        Some(wish) => invalid(format!("Unknown operations type {}", wish.operation)),
+    match asked
+        .requested_changes
+        .iter()
+        .find(|requested_change| !(SET..=SUBTRACT).contains(&requested_change.operation))
+    {
+        Some(requested_change) => invalid(format!("Unknown operations type {}", requested_change.operation)),
         None => Ok(()),
     }
 }
@@ -210,10 +218,10 @@ fn change(
         Mode::Replace => current.keys().map(|name| (name.clone(), None)).collect(),
         Mode::Change => BTreeMap::new(),
     };
-    for wish in &asked.wishes {
-        let name = wish.name.to_string();
-        let value = wish.value.as_deref().unwrap_or_default();
-        let value = match wish.operation {
+    for requested_change in &asked.requested_changes {
+        let name = requested_change.name.to_string();
+        let value = requested_change.value.as_deref().unwrap_or_default();
+        let value = match requested_change.operation {
             DELETE => None,
             operation @ (APPEND | SUBTRACT) => {
                 let Some(Some(default)) = of_list(&name) else {

@@ -24,14 +24,14 @@ pub(super) async fn handle(
     if let Err(error) = async { broker.share()?.delete(&group, Some(partitions)).await }.await {
         return refused(&error);
     }
-    let told = request.topics.iter().zip(&topics).map(|(asked, topic)| {
+    let reported = request.topics.iter().zip(&topics).map(|(asked, topic)| {
         let error = topic.is_none().then_some(ErrorCode::UnknownTopicOrPartition);
         DeleteShareGroupOffsetsResponseTopic::default()
             .with_topic_name(asked.topic_name.clone())
             .with_topic_id(topic.map(|topic| uuid(topic.id)).unwrap_or_default())
             .with_error_code(error_code::code(error))
     });
-    DeleteShareGroupOffsetsResponse::default().with_responses(told.collect())
+    DeleteShareGroupOffsetsResponse::default().with_responses(reported.collect())
 }
 
 fn refused(error: &ShareError) -> DeleteShareGroupOffsetsResponse {

@@ -85,7 +85,7 @@ fn describe(broker: &Broker, with: With, resource: DescribeConfigsResource) -> D
     // As in Kafka an empty list of keys asks for all.
     let keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
     let is_asked = |entry: &Entry| keys.as_ref().is_none_or(|keys| keys.iter().any(|key| **key == *entry.name));
-    let configs = outcome.unwrap_or_default().into_iter().filter(is_asked).map(|entry| entry.told(with)).collect();
+    let configs = outcome.unwrap_or_default().into_iter().filter(is_asked).map(|entry| entry.reported(with)).collect();
     DescribeConfigsResult::default()
         .with_error_code(code)
         .with_error_message(message)
@@ -95,9 +95,9 @@ fn describe(broker: &Broker, with: With, resource: DescribeConfigsResource) -> D
 }
 
 fn of_topic(broker: &Broker, catalog: &Catalog, topic: &Topic) -> Vec<Entry> {
-    let told = Told::of(broker, catalog);
+    let reported = ConfigValues::of(broker, catalog);
     let entry = |definition: &Definition| {
-        let mut synonyms = told.synonyms(definition.synonym, definition.default);
+        let mut synonyms = reported.synonyms(definition.synonym, definition.default);
         if let Some(own) = topic.configs.get(definition.name) {
             synonyms.insert(0, (definition.name.to_owned(), own.clone(), SOURCE_TOPIC));
         }
@@ -120,12 +120,12 @@ fn of_table(definitions: &[Definition], set: &BTreeMap<String, String>, source: 
 }
 
 /// The dynamic configs of this broker and of all brokers.
-struct Told<'a> {
+struct ConfigValues<'a> {
     this: Option<&'a BTreeMap<String, String>>,
     all: Option<&'a BTreeMap<String, String>>,
 }
 
-impl<'a> Told<'a> {
+impl<'a> ConfigValues<'a> {
     fn of(broker: &Broker, catalog: &'a Catalog) -> Self {
         let configs = catalog.dynamic_configs();
         let this = configs.of(ResourceKind::Broker, &broker.options.node_id.to_string());
@@ -147,7 +147,7 @@ impl<'a> Told<'a> {
     }
 
     /// Configs unknown to Kafka. They are reported without their values, which might be secrets.
-    fn only_setters_know(&self) -> Vec<Entry> {
+    fn unknown_configs(&self) -> Vec<Entry> {
         let names: BTreeSet<&String> = [self.this, self.all].into_iter().flatten().flat_map(BTreeMap::keys).collect();
         let unknown = names.into_iter().filter(|name| broker_configs::kind(name).is_none());
         unknown.map(|name| Entry::unknown(name, &self.set(name))).collect()
@@ -155,19 +155,19 @@ impl<'a> Told<'a> {
 }
 
 fn of_group(broker: &Broker, name: &str) -> Result<Vec<Entry>, Refusal> {
-    let entry = |told: group_configs::Told| {
-        let definition = told.definition;
+    let entry = |reported: group_configs::ConfigValues| {
+        let definition = reported.definition;
         let synonym = definition.synonym.unwrap_or(definition.name).to_owned();
-        let mut synonyms = vec![(synonym, told.default.clone(), SOURCE_DEFAULT)];
-        if let Some(own) = &told.own {
+        let mut synonyms = vec![(synonym, reported.default.clone(), SOURCE_DEFAULT)];
+        if let Some(own) = &reported.own {
             synonyms.insert(0, (definition.name.to_owned(), own.clone(), SOURCE_GROUP));
         }
         Entry {
             name: definition.name.to_owned(),
-            source: if told.own.is_some() { SOURCE_GROUP } else { SOURCE_DEFAULT },
-            value: Some(told.own.unwrap_or(told.default)),
+            source: if reported.own.is_some() { SOURCE_GROUP } else { SOURCE_DEFAULT },
+            value: Some(reported.own.unwrap_or(reported.default)),
             read_only: false,
-            kind: Some(told.kind),
+            kind: Some(reported.kind),
             documentation: definition.documentation.to_owned(),
             synonyms,
         }
@@ -261,9 +261,9 @@ fn of_broker(broker: &Broker, catalog: &Catalog, name: &str) -> Result<Vec<Entry
             "How long a transactional id may be unused before it expires.",
         ),
     ];
-    let told = Told::of(broker, catalog);
+    let reported = ConfigValues::of(broker, catalog);
     let entry = |definition: Cow<'static, Definition>| {
-        let mut synonyms = told.set(definition.name);
+        let mut synonyms = reported.set(definition.name);
         if definition.name == "max.connections" {
             synonyms.push((definition.name.to_owned(), options.connections_max.to_string(), SOURCE_NODE_FILE));
         }
@@ -271,7 +271,7 @@ fn of_broker(broker: &Broker, catalog: &Catalog, name: &str) -> Result<Vec<Entry
         Entry::of(&definition, synonyms)
     };
     let changeable = broker_configs::definitions().map(entry);
-    Ok(own_entries.into_iter().chain(changeable).chain(told.only_setters_know()).collect())
+    Ok(own_entries.into_iter().chain(changeable).chain(reported.unknown_configs()).collect())
 }
 
 /// Only the dynamic configs that are set for all brokers.
@@ -316,7 +316,7 @@ impl Entry {
         }
     }
 
-    fn told(self, with: With) -> DescribeConfigsResourceResult {
+    fn reported(self, with: With) -> DescribeConfigsResourceResult {
         let synonym = |(name, value, source): (String, String, i8)| {
             DescribeConfigsSynonym::default().with_name(text(name)).with_value(Some(text(value))).with_source(source)
         };

@@ -2,7 +2,7 @@
 //! adds the lag.
 
 use bytes::{BufMut, BytesMut};
-use daybook_share_coordinator::{KeptOffset, ShareError};
+use daybook_share_coordinator::{ShareError, StoredShareOffset};
 use daybook_types::PartitionId;
 use uuid::Uuid;
 
@@ -72,9 +72,9 @@ fn topics(broker: &Broker, asked: &DescribeShareGroupOffsetsRequestGroup) -> Res
     let kept = broker.share().and_then(|share| share.offsets(&group_id(&asked.group_id)))?;
     let catalog = broker.shards.catalog();
     let Some(names) = &asked.topics else {
-        let of_topic = |of_topic: &[KeptOffset]| {
+        let of_topic = |of_topic: &[StoredShareOffset]| {
             let topic = catalog.topic_by_id(of_topic.first()?.partition.topic)?;
-            let partitions = of_topic.iter().map(|kept| told(kept.partition, Some(kept))).collect();
+            let partitions = of_topic.iter().map(|kept| reported(kept.partition, Some(kept))).collect();
             Some(Topic { name: topic.name.to_string(), id: uuid(topic.id), partitions })
         };
         return Ok(kept
@@ -86,7 +86,7 @@ fn topics(broker: &Broker, asked: &DescribeShareGroupOffsetsRequestGroup) -> Res
         |name: &crate::wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic| {
             let topic = catalog.topic(&name.topic_name.0);
             let partition = |index: &i32| match topic.and_then(|topic| topic.partition(*index)) {
-                Some(id) => told(id, kept.iter().find(|kept| kept.partition == id)),
+                Some(id) => reported(id, kept.iter().find(|kept| kept.partition == id)),
                 None => Partition {
                     index: *index,
                     start: NOT_STARTED,
@@ -104,7 +104,7 @@ fn topics(broker: &Broker, asked: &DescribeShareGroupOffsetsRequestGroup) -> Res
     Ok(names.iter().map(one).collect())
 }
 
-fn told(id: PartitionId, kept: Option<&KeptOffset>) -> Partition {
+fn reported(id: PartitionId, kept: Option<&StoredShareOffset>) -> Partition {
     let start = kept.map_or(NOT_STARTED, |kept| kept.start.0);
     Partition { index: id.index.0, start, lag: kept.and_then(|kept| kept.lag).unwrap_or(-1), error: None }
 }

@@ -24,7 +24,7 @@ pub(super) async fn handle(
     asked.dedup();
     let states = asked.into_iter().map(|id| {
         let key = TransactionalId::new(&id.0);
-        let found = broker.shards.of_transaction(&key).look_at_transactions(|all| all.get(&key).cloned());
+        let found = broker.shards.of_transaction(&key).inspect_transactions(|all| all.get(&key).cloned());
         state(&catalog, &id, found).with_transactional_id(id)
     });
     DescribeTransactionsResponse::default().with_transaction_states(states.collect())

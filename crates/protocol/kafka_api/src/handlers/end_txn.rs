@@ -23,8 +23,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: EndTxnRequ
     };
     let ended = transactional::apply(broker.shards.of_transaction(&end.producer.transactional_id), end);
     match ended.await {
-        Ok(told) if bumps_epoch => {
-            EndTxnResponse::default().with_producer_id(ProducerId(told.id.0)).with_producer_epoch(told.epoch.0)
+        Ok(reported) if bumps_epoch => {
+            EndTxnResponse::default().with_producer_id(ProducerId(reported.id.0)).with_producer_epoch(reported.epoch.0)
         }
         Ok(_) => EndTxnResponse::default(),
         Err(error) => {

@@ -12,10 +12,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::answer::Answer;
 use crate::broker::{Broker, Caller, SharedBroker};
-use crate::fetch_session::{Ask, Fetching, Found, Wanted};
+use crate::fetch_session::{Ask, Fetching, Found, PartitionFetch};
 use crate::handler_time::{Handled, busy};
-use crate::handlers::fetch::encode::{Told, encode, encode_error, encode_throttled};
-use crate::handlers::fetch::read_partitions::{Gathered, Limits, Target, gather, targets};
+use crate::handlers::fetch::encode::{ReportedPartition, encode, encode_error, encode_throttled};
+use crate::handlers::fetch::read_partitions::{Limits, PartitionReadResult, Target, gather, targets};
 use crate::isolation;
 use crate::quota::Measure;
 use crate::topic_ref::{PartitionRef, TopicRef};
@@ -60,14 +60,15 @@ pub(super) async fn answer(
             Err(error) => encode_error(version, correlation_id, error),
         });
     }
-    let found: Vec<Found> = gathered.iter().map(Gathered::found).collect();
+    let found: Vec<Found> = gathered.iter().map(PartitionReadResult::found).collect();
     let new_id = || rand::random_range(1..=i32::MAX);
     Ok(match broker.fetch_sessions.finish(&fetching, &found, broker.monotonic_ms(), new_id) {
         Ok(reply) => {
             let Fetching { partitions, .. } = &fetching;
-            let told = partitions.iter().zip(gathered).zip(&reply.told).filter(|(_, told)| **told);
-            let told = told.map(|((partition, gathered), _)| Told { at: &partition.0, gathered }).collect();
-            encode(broker, version, correlation_id, reply.session_id, told)
+            let reported = partitions.iter().zip(gathered).zip(&reply.reported).filter(|(_, reported)| **reported);
+            let reported =
+                reported.map(|((partition, gathered), _)| ReportedPartition { at: &partition.0, gathered }).collect();
+            encode(broker, version, correlation_id, reply.session_id, reported)
         }
         Err(error) => encode_error(version, correlation_id, error),
     })
@@ -94,7 +95,7 @@ fn ask(version: i16, request: FetchRequest) -> Ask {
         let topic = topic(asked.topic.0, asked.topic_id);
         for partition in asked.partitions {
             let at = PartitionRef { topic: topic.clone(), partition: partition.partition };
-            let wanted_of = Wanted {
+            let wanted_of = PartitionFetch {
                 fetch_offset: partition.fetch_offset,
                 bytes_max: partition.partition_max_bytes,
                 current_leader_epoch: partition.current_leader_epoch,
@@ -124,7 +125,7 @@ async fn wait_for_records(
     limits: Limits,
     bytes_min: usize,
     wait_max: Duration,
-) -> Vec<Gathered> {
+) -> Vec<PartitionReadResult> {
     let deadline = Instant::now() + wait_max;
     let (mut targets, mut gathered) = gather(broker.shards.of_whole_request(), targets, limits).await;
     let existing: Vec<_> = targets.iter().filter_map(|target| target.partition.ok()).collect();
@@ -147,7 +148,7 @@ async fn wait_for_records(
 }
 
 /// A partition that doesn't exist doesn't end the wait, or its consumer would ask without a pause.
-fn is_enough(targets: &[Target], gathered: &[Gathered], bytes_min: usize) -> bool {
+fn is_enough(targets: &[Target], gathered: &[PartitionReadResult], bytes_min: usize) -> bool {
     let has_new_error =
         targets.iter().zip(gathered).any(|(target, gathered)| target.partition.is_ok() && gathered.error.is_some());
     has_new_error || gathered.iter().map(|gathered| gathered.bytes).sum::<usize>() >= bytes_min

@@ -11,7 +11,7 @@ use crate::error_code::ErrorCode;
 use crate::handlers::refusal::Refusal;
 
 /// A group config as it is reported.
-pub(super) struct Told {
+pub(super) struct ConfigValues {
     pub definition: &'static Definition,
     /// `None` if the default applies.
     pub own: Option<String>,
@@ -20,13 +20,13 @@ pub(super) struct Told {
 }
 
 /// Every config of a group; the group need not exist.
-pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Told>, Refusal> {
+pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<ConfigValues>, Refusal> {
     if name.is_empty() {
         return Err(Refusal::new(ErrorCode::InvalidRequest, "a group needs a name"));
     }
     let group = GroupId::new(name);
     let mut own = broker.shards.of_group(&group).group_configs(&group);
-    let told = |definition: &'static Definition| Told {
+    let reported = |definition: &'static Definition| ConfigValues {
         definition,
         own: own.remove(definition.name),
         default: definition.default(&broker.options.share),
@@ -36,7 +36,7 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Told>, Refusal
             Kind::Text => ConfigKind::String,
         },
     };
-    Ok(config::TABLE.iter().map(told).collect())
+    Ok(config::TABLE.iter().map(reported).collect())
 }
 
 /// Whether a group may have all of these.

@@ -1,7 +1,7 @@
 //! IncrementalAlterConfigs: sets, deletes, appends to or subtracts from individual configs of a resource (KIP-339).
 
 use crate::broker::{Broker, Caller};
-use crate::handlers::config_change::{Asked, Mode, Wish, alter, told};
+use crate::handlers::config_change::{Asked, Mode, RequestedChange, alter, reported};
 use crate::wire::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use crate::wire::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
@@ -13,12 +13,16 @@ pub(super) async fn handle(
     let asked = request.resources.into_iter().map(|resource| Asked {
         resource_type: resource.resource_type,
         name: resource.resource_name,
-        wishes: (resource.configs.into_iter())
-            .map(|config| Wish { name: config.name, operation: config.config_operation, value: config.value })
+        requested_changes: (resource.configs.into_iter())
+            .map(|config| RequestedChange {
+                name: config.name,
+                operation: config.config_operation,
+                value: config.value,
+            })
             .collect(),
     });
     let outcomes = alter(broker, asked.collect(), Mode::Change, request.validate_only).await;
-    IncrementalAlterConfigsResponse::default().with_responses(told!(AlterConfigsResourceResponse, outcomes))
+    IncrementalAlterConfigsResponse::default().with_responses(reported!(AlterConfigsResourceResponse, outcomes))
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

@@ -14,9 +14,9 @@ const FENCED_FROM: i16 = 4;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: InitProducerIdRequest) -> InitProducerIdResponse {
     match init(broker, request).await {
-        Ok(told) => InitProducerIdResponse::default()
-            .with_producer_id(messages::ProducerId(told.id.0))
-            .with_producer_epoch(told.epoch.0),
+        Ok(reported) => InitProducerIdResponse::default()
+            .with_producer_id(messages::ProducerId(reported.id.0))
+            .with_producer_epoch(reported.epoch.0),
         Err(error) => {
             let error = transactional::fenced_since(FENCED_FROM, caller.version)(error);
             InitProducerIdResponse::default()

@@ -49,7 +49,7 @@ pub(super) async fn handle(
     let mut states = Vec::new();
     let mut after: Option<TransactionalId> = None;
     loop {
-        let last = broker.shards.of_whole_request().look_at_transactions(|all| {
+        let last = broker.shards.of_whole_request().inspect_transactions(|all| {
             let mut last = None;
             for (id, found) in all.after(after.as_ref()).take(CHUNK) {
                 if is_asked(id, found) {

@@ -39,9 +39,9 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetFetc
             .with_group_id(asked.group_id)
         };
         // All offsets of a group are reported only once, so that repeating it cannot inflate the response.
-        let mut told_whole = HashSet::new();
+        let mut reported_in_full = HashSet::new();
         let mut groups = request.groups;
-        groups.retain(|asked| asked.topics.is_some() || told_whole.insert(asked.group_id.clone()));
+        groups.retain(|asked| asked.topics.is_some() || reported_in_full.insert(asked.group_id.clone()));
         return OffsetFetchResponse::default().with_groups(groups.into_iter().map(group).collect());
     }
     let asked = request.topics.map(|topics| {
@@ -82,7 +82,7 @@ fn topics(
     let unstable =
         if require_stable { broker.shards.of_group(&group).unstable_offsets(&group) } else { BTreeSet::new() };
     let offsets = broker.shards.of_group(&group).group_offsets(&group).unwrap_or_default();
-    let committed = Told { offsets, unstable };
+    let committed = ReportedOffsets { offsets, unstable };
     let catalog = broker.shards.catalog();
     match asked {
         Some(asked) => asked.into_iter().map(|topic| some(&catalog, &committed, topic)).collect(),
@@ -91,13 +91,13 @@ fn topics(
 }
 
 /// The offsets to report for a group.
-struct Told {
+struct ReportedOffsets {
     offsets: GroupOffsets,
     /// Partitions whose offsets an open transaction may change, if stable offsets were requested.
     unstable: BTreeSet<PartitionId>,
 }
 
-impl Told {
+impl ReportedOffsets {
     fn partition(&self, index: i32, id: Option<PartitionId>) -> OffsetFetchResponsePartitions {
         match id {
             Some(id) if self.unstable.contains(&id) => {
@@ -108,7 +108,7 @@ impl Told {
     }
 }
 
-fn some(catalog: &Catalog, committed: &Told, asked: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
+fn some(catalog: &Catalog, committed: &ReportedOffsets, asked: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
     let topic = TopicRef::Name(asked.name.0.clone()).find(catalog).ok();
     let of = |index: &i32| {
         let id = topic.and_then(|topic| topic.partition(*index));
@@ -118,7 +118,7 @@ fn some(catalog: &Catalog, committed: &Told, asked: OffsetFetchRequestTopics) ->
     OffsetFetchResponseTopics::default().with_name(asked.name).with_partitions(partitions)
 }
 
-fn all(catalog: &Catalog, committed: &Told) -> Vec<OffsetFetchResponseTopics> {
+fn all(catalog: &Catalog, committed: &ReportedOffsets) -> Vec<OffsetFetchResponseTopics> {
     let mut by_topic: BTreeMap<&str, Vec<OffsetFetchResponsePartitions>> = BTreeMap::new();
     for id in committed.offsets.offsets.keys() {
         // Offsets of a deleted topic are omitted.

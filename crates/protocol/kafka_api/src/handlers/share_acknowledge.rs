@@ -6,7 +6,7 @@ use daybook_share_coordinator::{AcknowledgeAsk, ShareError};
 use daybook_types::PartitionId;
 use uuid::Uuid;
 
-use super::share_request::{ask, code_of, partition, who};
+use super::share_request::{ask, code_of, group_and_member, partition};
 use crate::answer::Answer;
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
@@ -43,8 +43,8 @@ pub(super) async fn answer(
 }
 
 async fn handle(broker: &Broker, request: ShareAcknowledgeRequest, renews: bool) -> ShareAcknowledgeResponse {
-    let (group, member) = match who(request.group_id.as_ref(), request.member_id.as_ref()) {
-        Ok(who) => who,
+    let (group, member) = match group_and_member(request.group_id.as_ref(), request.member_id.as_ref()) {
+        Ok(group_and_member) => group_and_member,
         Err(error) => return ShareAcknowledgeResponse::default().with_error_code(error_code::code(Some(error))),
     };
     let share = match broker.share() {
@@ -85,7 +85,7 @@ async fn handle(broker: &Broker, request: ShareAcknowledgeRequest, renews: bool)
     }
     let topic = |topic: &crate::wire::messages::share_acknowledge_request::AcknowledgeTopic| {
         let one = |asked: &crate::wire::messages::share_acknowledge_request::AcknowledgePartition| {
-            told(topic.topic_id, asked.partition_index, &outcomes)
+            reported(topic.topic_id, asked.partition_index, &outcomes)
         };
         ShareAcknowledgeTopicResponse::default()
             .with_topic_id(topic.topic_id)
@@ -94,7 +94,7 @@ async fn handle(broker: &Broker, request: ShareAcknowledgeRequest, renews: bool)
     ShareAcknowledgeResponse::default().with_responses(request.topics.iter().map(topic).collect())
 }
 
-fn told(topic: Uuid, index: i32, outcomes: &HashMap<PartitionId, Option<ErrorCode>>) -> PartitionData {
+fn reported(topic: Uuid, index: i32, outcomes: &HashMap<PartitionId, Option<ErrorCode>>) -> PartitionData {
     let error = outcomes.get(&partition(topic, index)).copied().flatten();
     PartitionData::default().with_partition_index(index).with_error_code(error_code::code(error))
 }

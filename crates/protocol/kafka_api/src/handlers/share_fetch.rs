@@ -9,12 +9,12 @@ use daybook_share_coordinator::{AcknowledgeAsk, FetchAsk, Fetched, MemberId, Sha
 use daybook_types::{GroupId, PartitionId};
 use indexmap::IndexMap;
 
-use super::share_request::{ask, code_of, partition, who};
+use super::share_request::{ask, code_of, group_and_member, partition};
 use crate::answer::{Answer, AnswerPiece};
 use crate::broker::{Broker, Caller, SharedBroker};
 use crate::error_code::{self, ErrorCode};
 use crate::handler_time::busy;
-use crate::handlers::share_fetch::encode::{Told, encode, encode_error};
+use crate::handlers::share_fetch::encode::{SharePartitionResponse, encode, encode_error};
 use crate::quota::Measure;
 use crate::wire::messages::ShareFetchRequest;
 use crate::wire::share_v2::FetchExtras;
@@ -31,12 +31,12 @@ pub(super) async fn answer(
 ) -> Result<Answer, super::RequestError> {
     let handled = busy(handle(broker, caller, &request, extras)).await;
     let bytes = match &handled.output {
-        Ok((_, told)) => told.values().map(|told| told.bytes).sum(),
+        Ok((_, reported)) => reported.values().map(|reported| reported.bytes).sum(),
         Err(_) => 0,
     };
     let throttle_ms = throttle(broker, caller, bytes, handled.busy);
     Ok(match handled.output {
-        Ok((lock_ms, told)) => encode(broker, correlation_id, throttle_ms, lock_ms, told),
+        Ok((lock_ms, reported)) => encode(broker, correlation_id, throttle_ms, lock_ms, reported),
         Err((error, message)) => encode_error(correlation_id, throttle_ms, error, message.as_deref()),
     })
 }
@@ -56,8 +56,9 @@ async fn handle(
     caller: &Caller,
     request: &ShareFetchRequest,
     extras: FetchExtras,
-) -> Result<(u64, IndexMap<PartitionId, Told>), Refused> {
-    let (group, member) = who(request.group_id.as_ref(), request.member_id.as_ref()).map_err(|error| (error, None))?;
+) -> Result<(u64, IndexMap<PartitionId, SharePartitionResponse>), Refused> {
+    let (group, member) =
+        group_and_member(request.group_id.as_ref(), request.member_id.as_ref()).map_err(|error| (error, None))?;
     let fetches_nothing = request.max_bytes <= 0 || request.max_records <= 0;
     if extras.renews && !fetches_nothing {
         let message = "a request that renews locks can't fetch";
@@ -68,7 +69,7 @@ async fn handle(
     let share = broker.share().map_err(|error| refused(&error))?;
     let partitions = share.begin_fetch(&key, session_ask(caller, request)).map_err(|error| refused(&error))?;
     let settings = broker.share_settings(&group);
-    let mut told = acknowledge(broker, &share, &group, &member, request, extras.renews && settings.renew).await;
+    let mut reported = acknowledge(broker, &share, &group, &member, request, extras.renews && settings.renew).await;
     if request.share_session_epoch == EPOCH_FINAL {
         share.end_session(&group, &member);
     } else if !fetches_nothing {
@@ -79,18 +80,18 @@ async fn handle(
             member,
             partitions,
             // Do not delay the results of acknowledgements by waiting for records.
-            wait_max: wait_max(broker, request, told.is_empty()),
+            wait_max: wait_max(broker, request, reported.is_empty()),
             bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
             bytes_max: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
             records_max: u64::try_from(request.max_records).unwrap_or(0),
             exact: extras.exact,
         };
         for fetched in share.fetch(&fetch, broker.stopping.clone()).await {
-            let entry = told.entry(fetched.partition).or_default();
-            tell(broker, entry, fetched);
+            let entry = reported.entry(fetched.partition).or_default();
+            add_fetched(broker, entry, fetched);
         }
     }
-    Ok((settings.rules.lock_ms, told))
+    Ok((settings.rules.lock_ms, reported))
 }
 
 fn wait_max(broker: &SharedBroker, request: &ShareFetchRequest, may_wait: bool) -> Duration {
@@ -130,8 +131,8 @@ async fn acknowledge(
     member: &MemberId,
     request: &ShareFetchRequest,
     renews: bool,
-) -> IndexMap<PartitionId, Told> {
-    let mut told: IndexMap<PartitionId, Told> = IndexMap::new();
+) -> IndexMap<PartitionId, SharePartitionResponse> {
+    let mut reported: IndexMap<PartitionId, SharePartitionResponse> = IndexMap::new();
     let mut asks: Vec<AcknowledgeAsk> = Vec::new();
     for topic in &request.topics {
         for asked in topic.partitions.iter().filter(|asked| !asked.acknowledgement_batches.is_empty()) {
@@ -139,8 +140,8 @@ async fn acknowledge(
             let batches = asked.acknowledgement_batches.iter();
             let batches = batches.map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]));
             let asked =
-                if told.contains_key(&at) { Err(error_code::repeated_share()) } else { ask(at, batches, renews) };
-            let entry = told.entry(at).or_default();
+                if reported.contains_key(&at) { Err(error_code::repeated_share()) } else { ask(at, batches, renews) };
+            let entry = reported.entry(at).or_default();
             match asked {
                 Ok(ask) => asks.push(ask),
                 Err(error) => {
@@ -151,16 +152,16 @@ async fn acknowledge(
         }
     }
     for (at, outcome) in share.acknowledge(group, member, asks).await {
-        told.entry(at).or_default().acknowledge_error = outcome.err().map(|error| code_of(broker, at, &error));
+        reported.entry(at).or_default().acknowledge_error = outcome.err().map(|error| code_of(broker, at, &error));
     }
-    told
+    reported
 }
 
-fn tell(broker: &SharedBroker, told: &mut Told, fetched: Fetched) {
-    told.error = fetched.outcome.err().map(|error| code_of(broker, fetched.partition, &error));
-    told.bytes = fetched.bytes;
-    told.pieces = fetched.pieces.into_iter().map(AnswerPiece::from).collect();
-    told.acquired = fetched.acquired;
+fn add_fetched(broker: &SharedBroker, reported: &mut SharePartitionResponse, fetched: Fetched) {
+    reported.error = fetched.outcome.err().map(|error| code_of(broker, fetched.partition, &error));
+    reported.bytes = fetched.bytes;
+    reported.pieces = fetched.pieces.into_iter().map(AnswerPiece::from).collect();
+    reported.acquired = fetched.acquired;
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

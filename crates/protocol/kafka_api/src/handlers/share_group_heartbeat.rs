@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_share_coordinator::core::{Assignment, Heartbeat, Heartbeaten};
+use daybook_share_coordinator::core::{Assignment, Heartbeat, HeartbeatOutcome};
 use daybook_share_coordinator::{MemberId, ShareError};
 use daybook_types::{GroupId, TopicId};
 
@@ -45,7 +45,7 @@ fn beat(
     caller: &Caller,
     group: &GroupId,
     request: ShareGroupHeartbeatRequest,
-) -> Result<Heartbeaten, Refusal> {
+) -> Result<HeartbeatOutcome, Refusal> {
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     if group.as_str().trim().is_empty() {
         return invalid("a share group needs a name");

@@ -1,6 +1,6 @@
 //! Shared by ShareFetch and ShareAcknowledge: the member's identity and its acknowledgements.
 
-use daybook_share_coordinator::core::{AckError, Acknowledgement, Verdict};
+use daybook_share_coordinator::core::{AckError, AcknowledgeType, Acknowledgement};
 use daybook_share_coordinator::{AcknowledgeAsk, MemberId, ShareError};
 use daybook_types::{GroupId, PartitionId, PartitionIndex, TopicId};
 use uuid::Uuid;
@@ -13,7 +13,7 @@ use crate::wire::messages;
 const RENEW: i8 = 4;
 
 /// The group and member of a request, in which both may be null.
-pub(super) fn who(
+pub(super) fn group_and_member(
     group: Option<&messages::GroupId>,
     member: Option<&StrBytes>,
 ) -> Result<(GroupId, MemberId), ErrorCode> {
@@ -45,16 +45,16 @@ pub(super) fn ask<'a>(
 }
 
 fn acknowledgement((first, last, types): RawBatch<'_>, renews: bool) -> Result<Acknowledgement, AckError> {
-    let verdict = |code: &i8| match *code {
-        0 => Ok(Verdict::Gap),
-        1 => Ok(Verdict::Accept),
-        2 => Ok(Verdict::Release),
-        3 => Ok(Verdict::Reject),
-        RENEW if renews => Ok(Verdict::Renew),
+    let ack_type = |code: &i8| match *code {
+        0 => Ok(AcknowledgeType::Gap),
+        1 => Ok(AcknowledgeType::Accept),
+        2 => Ok(AcknowledgeType::Release),
+        3 => Ok(AcknowledgeType::Reject),
+        RENEW if renews => Ok(AcknowledgeType::Renew),
         _ => Err(AckError::Malformed),
     };
     let (Ok(first), Ok(last)) = (u64::try_from(first), u64::try_from(last)) else { return Err(AckError::Malformed) };
-    Ok(Acknowledgement { first, last, verdicts: types.iter().map(verdict).collect::<Result<_, _>>()? })
+    Ok(Acknowledgement { first, last, ack_types: types.iter().map(ack_type).collect::<Result<_, _>>()? })
 }
 
 /// The error code for one partition. Distinguishes a missing topic from a missing partition.

@@ -76,7 +76,7 @@ fn the_example_of_the_contributing_guide_needs_two_source_files() {
 }
 
 #[test]
-fn rows_stand_by_key_and_once() {
+fn rows_are_unique_and_sorted_by_key() {
     assert!(TABLE.is_sorted_by(|one, next| one.key() < next.key()));
 }
 

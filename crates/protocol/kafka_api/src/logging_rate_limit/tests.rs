@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 use super::LogLimit;
 
 #[test]
-fn lets_some_through_and_tells_how_many_it_kept_back() {
+fn admits_some_lines_and_counts_the_suppressed_ones() {
     let start = Instant::now();
     let limit = LogLimit::new(2, Duration::from_secs(10), start);
     assert_eq!(limit.admit(start), Some(0));

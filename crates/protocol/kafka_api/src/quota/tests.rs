@@ -22,7 +22,7 @@ fn all_clients() -> Entity {
 }
 
 #[test]
-fn who_has_no_quota_waits_for_nothing() {
+fn a_client_without_a_quota_is_not_throttled() {
     let (catalog, quotas) = (Catalog::default(), Quotas::default());
     assert_eq!(quotas.record(&catalog, Measure::Produce, "a", 1e12, 0), 0);
     assert_eq!(quotas.window_max(&catalog, Measure::Fetch, "a"), None);
@@ -45,7 +45,7 @@ fn beyond_the_quota_one_waits_until_the_rate_has_come_down() {
 }
 
 #[test]
-fn what_is_taken_back_does_not_count() {
+fn a_reverted_value_does_not_count() {
     let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
     set(&mut catalog, &all_clients(), CONSUMER_BYTE_RATE, "100");
     assert_eq!(quotas.window_max(&catalog, Measure::Fetch, "a"), Some(1_000));

@@ -46,7 +46,7 @@ impl End {
     }
 
     /// Whether to log this for the operator, because it is more than a normal disconnect.
-    pub fn is_worth_a_line(&self) -> bool {
+    pub fn should_be_logged(&self) -> bool {
         match self {
             Self::PeerClosed | Self::Stopping | Self::TooManyConnections | Self::Idle | Self::Read(_) => false,
             Self::Write(error) => error.kind() == io::ErrorKind::TimedOut,

@@ -62,7 +62,7 @@ fn a_client_comes_once_an_interval_or_when_something_changed() {
 }
 
 #[test]
-fn what_can_not_be_taken_is_refused() {
+fn invalid_pushes_are_refused() {
     let (catalog, telemetry) = (Catalog::default(), Telemetry::default());
     let (configs, client) = (catalog.dynamic_configs(), client("x"));
     let id = telemetry.subscribe(configs, ONE, &client, 0).unwrap().id;

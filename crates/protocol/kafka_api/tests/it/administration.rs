@@ -76,12 +76,12 @@ async fn config(
     Some((found.value.map(|value| value.to_string()), found.config_source, sources))
 }
 
-fn told(value: &str, source: i8, sources: &[i8]) -> Option<(Option<String>, i8, Vec<i8>)> {
+fn reported(value: &str, source: i8, sources: &[i8]) -> Option<(Option<String>, i8, Vec<i8>)> {
     Some((Some(value.to_owned()), source, sources.to_vec()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_brokers_are_told_holds_for_topics_and_outlives_a_restart() {
+async fn broker_configs_apply_to_topics_and_survive_a_restart() {
     let node = Node::start(options()).await;
     let mut client = node.connect().await;
     client.create_topic("t", 1, &[]).await;
@@ -89,22 +89,22 @@ async fn what_brokers_are_told_holds_for_topics_and_outlives_a_restart() {
     assert_eq!(alter(&mut client, all, &[("message.max.bytes", SET, Some("100"))]).await, 0);
     let big = batch(&[&[7; 100]]);
     assert_eq!(client.produce("t", 0, big.clone()).await.error_code, MESSAGE_TOO_LARGE);
-    assert_eq!(config(&mut client, all, "message.max.bytes").await, told("100", OF_ALL_BROKERS, &[OF_ALL_BROKERS]));
+    assert_eq!(config(&mut client, all, "message.max.bytes").await, reported("100", OF_ALL_BROKERS, &[OF_ALL_BROKERS]));
     assert_eq!(alter(&mut client, one, &[("message.max.bytes", SET, Some("500"))]).await, 0);
     assert_eq!(client.produce("t", 0, big.clone()).await.error_code, 0);
     let sources = [OF_BROKER, OF_ALL_BROKERS, OF_DEFAULT];
-    assert_eq!(config(&mut client, one, "message.max.bytes").await, told("500", OF_BROKER, &sources));
-    assert_eq!(config(&mut client, (TOPIC, "t"), "max.message.bytes").await, told("500", OF_BROKER, &sources));
+    assert_eq!(config(&mut client, one, "message.max.bytes").await, reported("500", OF_BROKER, &sources));
+    assert_eq!(config(&mut client, (TOPIC, "t"), "max.message.bytes").await, reported("500", OF_BROKER, &sources));
 
     let node = node.restart(options()).await;
     let mut client = node.connect().await;
-    assert_eq!(config(&mut client, one, "message.max.bytes").await, told("500", OF_BROKER, &sources));
+    assert_eq!(config(&mut client, one, "message.max.bytes").await, reported("500", OF_BROKER, &sources));
     assert_eq!(alter(&mut client, one, &[("message.max.bytes", DELETE, None)]).await, 0);
     assert_eq!(client.produce("t", 0, big).await.error_code, MESSAGE_TOO_LARGE);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_are_told_only_what_can_change() {
+async fn static_broker_configs_cannot_be_altered() {
     let node = Node::start(options()).await;
     let mut client = node.connect().await;
     let cases = [
@@ -125,7 +125,7 @@ async fn brokers_are_told_only_what_can_change() {
     }
     assert_eq!(config(&mut client, (BROKER, "0"), "the.setter.knows").await, Some((None, OF_BROKER, Vec::new())));
     let policy = config(&mut client, (BROKER, "0"), "log.cleanup.policy").await;
-    assert_eq!(policy, told("compact", OF_BROKER, &[OF_BROKER, OF_DEFAULT]));
+    assert_eq!(policy, reported("compact", OF_BROKER, &[OF_BROKER, OF_DEFAULT]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,8 +145,8 @@ async fn groups_and_subscriptions_of_client_metrics_have_configs() {
     for (resource, change, code) in cases {
         assert_eq!(alter(&mut client, resource, &[change]).await, code, "{resource:?} {change:?}");
     }
-    assert_eq!(config(&mut client, (GROUP, "g"), "consumer.session.timeout.ms").await, told("50000", 8, &[8, 5]));
-    assert_eq!(config(&mut client, (CLIENT_METRICS, "m"), "metrics").await, told("a.", 7, &[7, 5]));
+    assert_eq!(config(&mut client, (GROUP, "g"), "consumer.session.timeout.ms").await, reported("50000", 8, &[8, 5]));
+    assert_eq!(config(&mut client, (CLIENT_METRICS, "m"), "metrics").await, reported("a.", 7, &[7, 5]));
     let resources = |types: Vec<i8>| ListConfigResourcesRequest::default().with_resource_types(types);
     let listed = client.call(1, &resources(vec![GROUP, CLIENT_METRICS, BROKER])).await.config_resources;
     let names: Vec<_> = listed.iter().map(|found| (found.resource_type, &*found.resource_name)).collect();
@@ -171,12 +171,12 @@ async fn replacing_configs_and_checking_only() {
     };
     let only_checked = replaced(vec![("retention.ms", Some("7"))], true);
     assert_eq!(client.call(2, &only_checked).await.responses[0].error_code, 0);
-    assert_eq!(config(&mut client, (TOPIC, "t"), "retention.ms").await, told("5", 1, &[1, 5]));
+    assert_eq!(config(&mut client, (TOPIC, "t"), "retention.ms").await, reported("5", 1, &[1, 5]));
     assert_eq!(client.call(2, &replaced(vec![("retention.ms", None)], false)).await.responses[0].error_code, 42);
     let done = replaced(vec![("retention.ms", Some("7"))], false);
     assert_eq!(client.call(2, &done).await.responses[0].error_code, 0);
-    assert_eq!(config(&mut client, (TOPIC, "t"), "retention.ms").await, told("7", 1, &[1, 5]));
-    assert_eq!(config(&mut client, (TOPIC, "t"), "segment.ms").await, told("604800000", 5, &[5]));
+    assert_eq!(config(&mut client, (TOPIC, "t"), "retention.ms").await, reported("7", 1, &[1, 5]));
+    assert_eq!(config(&mut client, (TOPIC, "t"), "segment.ms").await, reported("604800000", 5, &[5]));
 }
 
 async fn set_quota(client: &mut Client, kind: &'static str, key: &'static str, value: Option<f64>) {
@@ -200,7 +200,7 @@ async fn quotas(client: &mut Client) -> Vec<(String, Option<String>, Vec<(String
 /// The rate is measured over at least ten seconds, so a single request is throttled for at least (bytes / rate − 10 s),
 /// and at most one second more.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_beyond_its_quota_is_told_to_wait_and_is_not_read_meanwhile() {
+async fn a_producer_over_its_quota_is_throttled_and_not_read_meanwhile() {
     let node = Node::start(options()).await;
     let mut admin = node.connect().await;
     admin.create_topic("t", 1, &[]).await;

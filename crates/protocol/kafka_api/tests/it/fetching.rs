@@ -99,7 +99,7 @@ async fn every_version_brings_the_same_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_reads_committed_gets_an_empty_list_of_aborted_transactions() {
+async fn read_committed_gets_an_empty_list_of_aborted_transactions() {
     let (_node, mut client, _) = node_with_records(1).await;
     let partition = only(client.call(11, &fetch_request("t", &[(0, 0)]).with_isolation_level(1)).await);
     assert_eq!(partition.aborted_transactions, Some(Vec::new()));
@@ -118,7 +118,7 @@ async fn the_end_is_empty_and_beyond_it_is_out_of_range() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_does_not_exist_is_told_by_name_and_by_id() {
+async fn missing_topics_are_reported_by_name_and_by_id() {
     let (_node, mut client, id) = node_with_records(0).await;
     assert_eq!(
         only(client.call(11, &fetch_request("unknown", &[(0, 0)])).await).error_code,
@@ -238,7 +238,7 @@ async fn records_come_from_files_and_memory_as_from_one_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_tells_only_what_is_new() {
+async fn a_session_reports_only_changes() {
     let (_node, mut client, _) = node_with_records(1).await;
     let full = client.call(11, &fetch_request("t", &[(0, 1), (1, 0)]).with_session_epoch(0)).await;
     assert_ne!(full.session_id, 0);

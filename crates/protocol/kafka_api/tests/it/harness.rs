@@ -32,7 +32,7 @@ use uuid::Uuid;
 use crate::requests;
 
 /// An upper bound on waits in tests, not a performance requirement.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub port: u16,
@@ -81,7 +81,7 @@ impl Node {
     /// Stops cleanly; the shard takes a final checkpoint.
     pub async fn stop(self) -> TempDir {
         drop(self.stop);
-        timeout(PATIENCE, self.serving).await.expect("it stops").expect("it doesn't panic");
+        timeout(TEST_TIMEOUT, self.serving).await.expect("it stops").expect("it doesn't panic");
         self.services.stop().await;
         self.log.stop().await
     }
@@ -123,12 +123,12 @@ impl Client {
     /// The next answer without its length; none if the server closed the connection.
     pub async fn receive_raw(&mut self) -> Option<Bytes> {
         let mut length = [0; 4];
-        match timeout(PATIENCE, self.stream.read_exact(&mut length)).await.expect("an answer in time") {
+        match timeout(TEST_TIMEOUT, self.stream.read_exact(&mut length)).await.expect("an answer in time") {
             Ok(_) => {}
             Err(_) => return None,
         }
         let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-        timeout(PATIENCE, self.stream.read_exact(&mut answer)).await.expect("in time").expect("the whole answer");
+        timeout(TEST_TIMEOUT, self.stream.read_exact(&mut answer)).await.expect("in time").expect("the whole answer");
         Some(answer.into())
     }
 

@@ -43,7 +43,7 @@ async fn a_client_has_to_name_its_software_in_plain_words() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_kafka_request_closes_its_connection_and_no_other() {
+async fn an_invalid_request_closes_only_its_own_connection() {
     let node = Node::start(options()).await;
     let mut good = node.connect().await;
     let http = Bytes::from_static(b"GET / HTTP/1.1\r\nHost: here\r\n\r\n");
@@ -121,7 +121,7 @@ async fn silent_and_slow_peers_are_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stopping_answers_who_waits_and_takes_no_more() {
+async fn stopping_answers_waiting_requests_and_accepts_no_more() {
     let node = Node::start(options()).await;
     let mut client = node.connect().await;
     client.create_topic("t", 1, &[]).await;
@@ -143,7 +143,7 @@ async fn stopping_answers_who_waits_and_takes_no_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_hangs_up_while_waiting_is_forgotten() {
+async fn a_client_that_disconnects_while_waiting_is_removed() {
     let node = Node::start(Options { connections_max: 1, ..options() }).await;
     let mut client = node.connect().await;
     client.create_topic("t", 1, &[]).await;

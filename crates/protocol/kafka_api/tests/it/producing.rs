@@ -260,7 +260,7 @@ fn numbered(producer: i64, sequence: i32) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idempotent_producer_that_was_silent_goes_on_where_it_was() {
+async fn an_idle_idempotent_producer_continues_its_sequence() {
     let node = Node::start(options()).await;
     let mut client = node.connect().await;
     client.create_topic("t", 1, &[]).await;

@@ -42,7 +42,7 @@ fn group(name: &'static str) -> GroupId {
 }
 
 /// An acknowledgement: first offset, last offset and type.
-type Said = (i64, i64, i8);
+type AckRange = (i64, i64, i8);
 
 struct Member {
     client: Client,
@@ -57,7 +57,7 @@ impl Member {
         Self { client: node.connect().await, group, id, topic, epoch: 0 }
     }
 
-    fn request(&mut self, said: &[Said], wait_ms: i32) -> ShareFetchRequest {
+    fn request(&mut self, said: &[AckRange], wait_ms: i32) -> ShareFetchRequest {
         let batches = said.iter().map(|(first, last, kind)| {
             AcknowledgementBatch::default()
                 .with_first_offset(*first)
@@ -80,7 +80,7 @@ impl Member {
             .with_topics(vec![topic])
     }
 
-    async fn fetch_with(&mut self, said: &[Said], wait_ms: i32) -> Option<PartitionData> {
+    async fn fetch_with(&mut self, said: &[AckRange], wait_ms: i32) -> Option<PartitionData> {
         let request = self.request(said, wait_ms);
         let answer = self.client.call(1, &request).await;
         assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
@@ -88,7 +88,7 @@ impl Member {
     }
 
     /// Fetches without waiting: what was acquired, and the offsets of the records that came.
-    async fn fetch(&mut self, said: &[Said]) -> (Runs, Vec<i64>) {
+    async fn fetch(&mut self, said: &[AckRange]) -> (Runs, Vec<i64>) {
         match self.fetch_with(said, 0).await {
             Some(partition) => {
                 assert_eq!((partition.error_code, partition.acknowledge_error_code), (0, 0));
@@ -98,7 +98,7 @@ impl Member {
         }
     }
 
-    async fn acknowledge(&mut self, said: &[Said]) -> i16 {
+    async fn acknowledge(&mut self, said: &[AckRange]) -> i16 {
         let batches = said.iter().map(|(first, last, kind)| {
             Acknowledged::default()
                 .with_first_offset(*first)
@@ -198,7 +198,7 @@ async fn a_record_is_delivered_as_often_as_the_limit_says() {
 }
 
 #[tokio::test]
-async fn a_fetch_waits_for_records_and_for_what_others_give_back() {
+async fn a_fetch_waits_for_new_and_released_records() {
     let node = Node::start(options()).await;
     let (mut admin, topic) = six_records(&node, "g").await;
     let mut holder = Member::new(&node, "g", "holder", topic).await;
@@ -221,7 +221,7 @@ async fn a_fetch_waits_for_records_and_for_what_others_give_back() {
 }
 
 #[tokio::test]
-async fn what_is_held_too_long_goes_to_another() {
+async fn a_record_with_an_expired_lock_is_redelivered() {
     let mut options: Options = options();
     (options.share.lock_ms, options.share.lock_ms_min) = (300, 1);
     let node = Node::start(options).await;
@@ -236,7 +236,7 @@ async fn what_is_held_too_long_goes_to_another() {
 }
 
 #[tokio::test]
-async fn a_restart_keeps_what_was_acknowledged_and_forgets_who_held_what() {
+async fn a_restart_keeps_acknowledgements_and_releases_locks() {
     let node = Node::start(options()).await;
     let (_, topic) = six_records(&node, "g").await;
     let mut member = Member::new(&node, "g", "m", topic).await;
@@ -258,7 +258,7 @@ async fn a_restart_keeps_what_was_acknowledged_and_forgets_who_held_what() {
 }
 
 #[tokio::test]
-async fn a_session_goes_by_its_epochs() {
+async fn session_epochs_are_checked() {
     let node = Node::start(options()).await;
     let (_, topic) = six_records(&node, "g").await;
     let mut member = Member::new(&node, "g", "m", topic).await;
@@ -308,8 +308,8 @@ async fn members_join_share_and_leave() {
     assert_eq!((joined.error_code, joined.member_epoch, partitions(&joined)), (0, 1, Some(4)));
     assert_eq!(joined.heartbeat_interval_ms, 5_000);
     assert_eq!(partitions(&beat(&mut client, "b", 0, true).await), Some(2));
-    let told = beat(&mut client, "a", 1, false).await;
-    assert_eq!((told.member_epoch, partitions(&told)), (2, Some(2)));
+    let reported = beat(&mut client, "a", 1, false).await;
+    assert_eq!((reported.member_epoch, partitions(&reported)), (2, Some(2)));
     assert_eq!(beat(&mut client, "a", 9, false).await.error_code, FENCED_MEMBER_EPOCH);
 
     let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group("g"), group("none")]);
@@ -336,7 +336,7 @@ async fn members_join_share_and_leave() {
 }
 
 #[tokio::test]
-async fn who_has_taken_leave_may_still_acknowledge() {
+async fn a_member_that_left_may_still_acknowledge() {
     let node = Node::start(options()).await;
     let (mut client, topic) = six_records(&node, "g").await;
     assert_eq!(beat(&mut client, "m", 0, true).await.error_code, 0);

@@ -81,7 +81,7 @@ async fn topics_are_made_as_asked_or_refused_with_the_cause() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_request_makes_several_topics_and_tells_duplicates_once() {
+async fn one_request_creates_several_topics_and_reports_duplicates_once() {
     let node = Node::start(options()).await;
     let mut client = node.connect().await;
     let codes = create(&mut client, vec![topic("a"), topic("twice"), topic("b.c"), topic("twice"), topic("b_c")]).await;
@@ -89,7 +89,7 @@ async fn one_request_makes_several_topics_and_tells_duplicates_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_answer_tells_what_the_topic_came_to_be() {
+async fn the_response_describes_the_created_topic() {
     let node = Node::start(Options { default_partitions: 3, ..options() }).await;
     let mut client = node.connect().await;
     let configs = vec![CreatableTopicConfig::default().with_name(text("retention.ms")).with_value(Some(text("5")))];
@@ -111,7 +111,7 @@ async fn the_answer_tells_what_the_topic_came_to_be() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_go_by_name_or_by_id() {
+async fn topics_are_deleted_by_name_or_by_id() {
     let node = Node::start(options()).await;
     let mut client = node.connect().await;
     client.create_topic("a", 1, &[]).await;
@@ -306,7 +306,7 @@ async fn the_cluster_is_this_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_are_kept_with_their_metadata_until_the_group_goes() {
+async fn offsets_and_metadata_are_kept_until_the_group_is_deleted() {
     let node = Node::start(Options { offset_metadata_bytes_max: 10, ..options() }).await;
     let mut client = node.connect().await;
     client.create_topic("t", 3, &[]).await;

@@ -48,9 +48,9 @@ impl Producer {
             .with_transaction_timeout_ms(timeout_ms)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
-        let told = client.call(4, &request).await;
-        assert_eq!(told.error_code, 0);
-        Self { client, id, producer: told.producer_id.0, epoch: told.producer_epoch, sequence: 0 }
+        let reported = client.call(4, &request).await;
+        assert_eq!(reported.error_code, 0);
+        Self { client, id, producer: reported.producer_id.0, epoch: reported.producer_epoch, sequence: 0 }
     }
 
     /// A batch of the producer's next records, in the log's format.
@@ -176,7 +176,7 @@ async fn node_with_topic() -> (Node, Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_aborted_stays_in_sight_of_read_uncommitted() {
+async fn aborted_records_are_visible_to_read_uncommitted() {
     let (node, mut client) = node_with_topic().await;
     let mut producer = Producer::init(&node, "id", LONG_MS).await;
     assert_eq!(producer.produce(JOINING_PRODUCE, 0, &[b"a", b"b"]).await, 0);
@@ -220,8 +220,8 @@ async fn a_fetch_waits_for_the_end_of_a_transaction_also_when_its_time_is_over()
     // Long enough to be open when the fetch begins to wait, if the machine is quick; it holds in either case.
     let mut producer = Producer::init(&node, "id", 200).await;
     assert_eq!(producer.produce(JOINING_PRODUCE, 0, &[b"late"]).await, 0);
-    let told = fetch(&mut client, 1, LONG_MS, 0).await;
-    assert_eq!(read(&told), (vec![(0, "late".to_owned())], vec![(producer.producer, 0)]));
+    let reported = fetch(&mut client, 1, LONG_MS, 0).await;
+    assert_eq!(read(&reported), (vec![(0, "late".to_owned())], vec![(producer.producer, 0)]));
     // The producer is fenced, and its commit is refused.
     assert_eq!(producer.end(4, true).await.error_code, PRODUCER_FENCED);
     assert_eq!(producer.end(1, true).await.error_code, INVALID_PRODUCER_EPOCH);
@@ -315,14 +315,17 @@ async fn newer_producers_get_an_epoch_a_transaction() {
     let (node, mut client) = node_with_topic().await;
     let mut producer = Producer::init(&node, "id", LONG_MS).await;
     assert_eq!(producer.produce(JOINING_PRODUCE, 0, &[b"first"]).await, 0);
-    let told = producer.end(5, true).await;
-    assert_eq!((told.error_code, told.producer_id.0, told.producer_epoch), (0, producer.producer, producer.epoch + 1));
+    let reported = producer.end(5, true).await;
+    assert_eq!(
+        (reported.error_code, reported.producer_id.0, reported.producer_epoch),
+        (0, producer.producer, producer.epoch + 1)
+    );
     // A retry after a lost response returns the same result.
     let again = producer.end(5, true).await;
-    assert_eq!((again.error_code, again.producer_epoch), (0, told.producer_epoch));
+    assert_eq!((again.error_code, again.producer_epoch), (0, reported.producer_epoch));
     // A batch of the transaction that is over can't get into the next.
     assert_eq!(producer.produce(JOINING_PRODUCE, 0, &[b"late"]).await, INVALID_PRODUCER_EPOCH);
-    (producer.epoch, producer.sequence) = (told.producer_epoch, 0);
+    (producer.epoch, producer.sequence) = (reported.producer_epoch, 0);
     assert_eq!(producer.produce(JOINING_PRODUCE, 0, &[b"second"]).await, 0);
     assert_eq!(producer.end(5, true).await.error_code, 0);
     let found = read(&fetch(&mut client, 1, 0, 0).await).0;

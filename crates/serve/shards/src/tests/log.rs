@@ -48,7 +48,7 @@ impl Log {
         let dir = tempfile::tempdir().unwrap();
         let files = PartitionStore::open(Arc::new(RealDisk::open(dir.path()).unwrap()), dir.path()).unwrap();
         let state = ShardState::empty();
-        let shard = ShardHandle::read_only(ShardId(0), state.posted(), Arc::new(files));
+        let shard = ShardHandle::read_only(ShardId(0), state.derived(), Arc::new(files));
         let partition = |topic| PartitionId { topic: TopicId::from_bytes([topic; 16]), index: PartitionIndex(0) };
         let mut log = Self {
             shard,

@@ -63,7 +63,7 @@ fn it_must_be_worth_it() {
 }
 
 #[test]
-fn what_is_too_young_or_not_stable_waits() {
+fn recent_and_unstable_segments_are_not_compacted() {
     let all = segments(&[100; 6]);
     // Segment 3 ends at 3,999: at 100,000 that is 96,001 ago.
     assert_eq!(dirty(planned(&[("min.compaction.lag.ms", "96001")], look(&all, 0))), Some((0, 40)));
@@ -82,7 +82,7 @@ fn nothing_waits_longer_than_it_may() {
 }
 
 #[test]
-fn what_was_decided_is_done_whatever_it_is_worth() {
+fn an_interrupted_compaction_is_always_completed() {
     let all = segments(&[1_000, 1_000, 10, 10]);
     let resumed = Compactable { decided_to: Offset(25), ..look(&all, 20) };
     let plan = planned(&[("min.compaction.lag.ms", "99999999")], resumed).unwrap();
@@ -90,7 +90,7 @@ fn what_was_decided_is_done_whatever_it_is_worth() {
 }
 
 #[test]
-fn what_was_trimmed_counts_for_nothing() {
+fn trimmed_segments_do_not_count() {
     let all = segments(&[1_000, 100, 100, 100, 1]);
     let look = Compactable { start: Offset(12), ..look(&all, 20) };
     // 200 of 300 bytes are new, not 200 of 1,300.

@@ -16,7 +16,7 @@ fn the_latest_offset_counts() {
 }
 
 #[test]
-fn what_is_full_takes_known_keys_only() {
+fn a_full_map_accepts_only_known_keys() {
     let mut map = KeyMap::new(3 * ENTRY_BYTES_MAX);
     for key in 0..3_u8 {
         map.put(&[key], Offset(key.into())).unwrap();

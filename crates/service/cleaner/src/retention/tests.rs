@@ -30,7 +30,7 @@ fn without_limits_all_stays() {
 }
 
 #[test]
-fn the_oldest_go_by_their_latest_record() {
+fn the_oldest_segments_expire_by_their_latest_record() {
     assert_eq!(kept(&[80_000, 89_999, 90_000, 95_000], AGE), Some(Offset(20)));
     assert_eq!(kept(&[90_000, 80_000], AGE), None);
     // All segments expire, including the active one.
@@ -38,7 +38,7 @@ fn the_oldest_go_by_their_latest_record() {
 }
 
 #[test]
-fn what_has_no_timestamp_does_not_age_and_keeps_what_follows() {
+fn a_segment_without_timestamps_never_expires_and_keeps_later_ones() {
     assert_eq!(kept(&[-1, 2], AGE), None);
     assert_eq!(kept(&[2, -1], AGE), Some(Offset(10)));
 }
@@ -54,7 +54,7 @@ fn by_size_at_least_the_limit_stays() {
 }
 
 #[test]
-fn nothing_goes_from_the_last_stable_offset_on() {
+fn nothing_is_removed_from_the_last_stable_offset_on() {
     let all = segments(&[1; 4]);
     assert_eq!(start_kept(&all, Offset(0), Offset(25), AGE, NOW), Some(Offset(20)));
     assert_eq!(start_kept(&all, Offset(0), Offset(9), AGE, NOW), None);

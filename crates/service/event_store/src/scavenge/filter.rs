@@ -12,11 +12,11 @@ use bytes::Bytes;
 use daybook_event::{Facts, METADATA_PREFIX};
 use daybook_record::Record;
 use daybook_rewrite::Pace;
-use daybook_segment::Sieve;
+use daybook_segment::RewriteFilter;
 use daybook_shards::{ShardHandle, Stream, StreamIndex};
 use daybook_types::{Offset, PartitionId, StreamVersion, TimestampMs};
 
-use super::Broken;
+use super::ScavengeError;
 
 /// Maximum number of streams whose bounds are cached. The cache is cleared when it is full.
 const FLOORS_MAX: usize = 50_000;
@@ -25,7 +25,7 @@ const MOVED_LOOKED_MAX: u64 = 4096;
 const MOVED_BLOCK: u64 = 512;
 
 /// Filters the records of one partition.
-pub(super) struct StreamSieve<'a> {
+pub(super) struct ScavengeFilter<'a> {
     index: &'a StreamIndex,
     partition: PartitionId,
     /// Records from this offset on were appended after the scan began and are kept.
@@ -48,14 +48,14 @@ struct Floor {
 
 const KEEPS_ALL: Floor = Floor { from: Offset(0), recorded: None, last: None };
 
-impl<'a> StreamSieve<'a> {
+impl<'a> ScavengeFilter<'a> {
     /// `None` if the partition no longer exists.
     pub fn new(shard: &'a ShardHandle, partition: PartitionId, now: TimestampMs, pace: Pace) -> Option<Self> {
         let end = shard.partition(partition)?.end_offset;
         Some(Self { index: shard.streams(), partition, end, now, floors: HashMap::new(), pace })
     }
 
-    fn floor(&mut self, name: &Bytes) -> Result<Floor, Broken> {
+    fn floor(&mut self, name: &Bytes) -> Result<Floor, ScavengeError> {
         if let Some(floor) = self.floors.get(name) {
             return Ok(*floor);
         }
@@ -71,7 +71,7 @@ impl<'a> StreamSieve<'a> {
         Ok(floor)
     }
 
-    fn floor_of(&self, name: &[u8], stream: &Stream) -> Result<Floor, Broken> {
+    fn floor_of(&self, name: &[u8], stream: &Stream) -> Result<Floor, ScavengeError> {
         // After partitions are added to a topic, later events of a stream may be in another partition.
         let last = stream.last.filter(|place| place.partition == self.partition.index).map(|place| place.offset);
         let is_metadata = name.strip_prefix(METADATA_PREFIX.as_bytes()).is_some_and(|described| !described.is_empty());
@@ -86,7 +86,7 @@ impl<'a> StreamSieve<'a> {
     }
 
     /// The offset of the first event in this partition with a version of at least `first`, or the partition's end.
-    fn first_place(&self, name: &[u8], first: StreamVersion, next: StreamVersion) -> Result<Offset, Broken> {
+    fn first_place(&self, name: &[u8], first: StreamVersion, next: StreamVersion) -> Result<Offset, ScavengeError> {
         if first == StreamVersion(0) {
             return Ok(KEEPS_ALL.from);
         }
@@ -120,16 +120,16 @@ impl Floor {
     }
 }
 
-impl Sieve for StreamSieve<'_> {
-    type Error = Broken;
+impl RewriteFilter for ScavengeFilter<'_> {
+    type Error = ScavengeError;
 
-    fn keep(&mut self, record: &Record) -> Result<bool, Broken> {
+    fn keep(&mut self, record: &Record) -> Result<bool, ScavengeError> {
         let Some(name) = record.key.as_ref().filter(|_| record.offset < self.end) else { return Ok(true) };
         // A Kafka producer may have written to a stream after its end, so the tombstone need not be the last.
         Ok(self.floor(name)?.keeps(record) || Facts::of(record).is_ok_and(|facts| facts.is_tombstone()))
     }
 
-    fn worked(&mut self, bytes: u64) -> Result<(), Broken> {
+    fn worked(&mut self, bytes: u64) -> Result<(), ScavengeError> {
         Ok(self.pace.worked(bytes)?)
     }
 }

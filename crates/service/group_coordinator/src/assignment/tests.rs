@@ -40,14 +40,14 @@ fn range_puts_static_members_first_by_instance() {
 }
 
 #[test]
-fn range_divides_each_topic_among_those_who_want_it() {
+fn range_divides_each_topic_among_its_subscribers() {
     let members = [member("a", &[(1, 2), (2, 2)], &[]), member("b", &[(2, 2)], &[])];
     let targets = Assignor::Range.assign(&members);
     assert_eq!(targets, [parts(&[(1, 0), (1, 1), (2, 0)]), parts(&[(2, 1)])]);
 }
 
 #[test]
-fn uniform_takes_from_who_has_most_and_moves_nothing_else() {
+fn uniform_moves_partitions_only_from_the_most_loaded_members() {
     let all: Vec<(u8, i32)> = (0..6).map(|p| (1, p)).collect();
     let members = [member("a", &[(1, 6)], &all[..3]), member("b", &[(1, 6)], &all[3..]), member("c", &[(1, 6)], &[])];
     let targets = Assignor::Uniform.assign(&members);
@@ -62,7 +62,7 @@ fn uniform_gives_a_lost_members_partitions_to_the_others() {
 }
 
 #[test]
-fn a_target_that_stays_is_not_made_anew() {
+fn an_unchanged_target_is_reused() {
     let members = [member("a", &[(1, 2)], &[(1, 0)]), member("b", &[(1, 2)], &[(1, 1)])];
     let targets = Assignor::Uniform.assign(&members);
     assert!(targets.iter().zip(&members).all(|(target, member)| Arc::ptr_eq(target, &member.target)));
@@ -104,9 +104,9 @@ fn an_expression_matches_whole_names_only() {
 
 /// Partition counts of topics, the subscriptions of each member, and the previous assignment as (topic, partition,
 /// member).
-type Wishes = (Vec<i32>, Vec<Vec<bool>>, Vec<(u8, i32, usize)>);
+type AssignmentInput = (Vec<i32>, Vec<Vec<bool>>, Vec<(u8, i32, usize)>);
 
-fn group() -> impl Strategy<Value = Wishes> {
+fn group() -> impl Strategy<Value = AssignmentInput> {
     (1..5_usize, 1..7_usize).prop_flat_map(|(topics, members)| {
         (
             prop::collection::vec(0..9, topics),

@@ -42,7 +42,7 @@ impl Group {
     /// because producers before KIP-447 send none. An incomplete rebalance does not matter if the generation is
     /// current.
     pub fn check_transactional_commit(&mut self, claim: &MemberClaim, now: MonotonicMs) -> Result<(), GroupError> {
-        if claim.names_nobody() {
+        if claim.is_anonymous() {
             return Ok(());
         }
         self.check_claim(claim)?;
@@ -52,7 +52,7 @@ impl Group {
 
     /// Returns one result per leaving member, in order. Starts at most one rebalance.
     pub fn leave(&mut self, leavers: &[Leaver], now: MonotonicMs) -> (Vec<Left>, Vec<Effect>) {
-        let members_before = self.roster.len();
+        let members_before = self.member_list.len();
         let left = leavers
             .iter()
             .map(|leaver| Left {
@@ -61,7 +61,7 @@ impl Group {
                 outcome: self.leave_one(leaver),
             })
             .collect();
-        if self.roster.len() < members_before {
+        if self.member_list.len() < members_before {
             self.after_removal("a member leaves", now);
         } else {
             // A pending member that leaves need no longer be waited for, nor is it a reason to rebalance.
@@ -71,13 +71,13 @@ impl Group {
     }
 
     fn leave_one(&mut self, leaver: &Leaver) -> Result<(), GroupError> {
-        if self.roster.remove_pending(&leaver.member) {
+        if self.member_list.remove_pending(&leaver.member) {
             self.timers.cancel(&Timer::Session(leaver.member.clone()));
             return Ok(());
         }
         let id = if leaver.member.is_none() {
             let instance = leaver.instance.as_ref().ok_or(GroupError::UnknownMemberId)?;
-            self.roster.of_instance(instance).cloned().ok_or(GroupError::UnknownMemberId)?
+            self.member_list.of_instance(instance).cloned().ok_or(GroupError::UnknownMemberId)?
         } else {
             self.check_member(&leaver.member, leaver.instance.as_ref())?;
             leaver.member.clone()
@@ -98,11 +98,11 @@ impl Group {
     /// The instance first: a static member whose id is no longer known must learn that it was replaced.
     pub(super) fn check_member(&self, id: &MemberId, instance: Option<&InstanceId>) -> Result<(), GroupError> {
         if let Some(instance) = instance {
-            let current = self.roster.of_instance(instance).ok_or(GroupError::UnknownMemberId)?;
+            let current = self.member_list.of_instance(instance).ok_or(GroupError::UnknownMemberId)?;
             if current != id {
                 return Err(GroupError::FencedInstanceId);
             }
         }
-        if self.roster.contains(id) { Ok(()) } else { Err(GroupError::UnknownMemberId) }
+        if self.member_list.contains(id) { Ok(()) } else { Err(GroupError::UnknownMemberId) }
     }
 }

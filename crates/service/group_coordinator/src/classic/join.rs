@@ -29,7 +29,7 @@ impl Group {
             self.refuse_join(waiter, GroupError::CoordinatorNotAvailable, request.member.clone());
         } else if !self.has_room_for(request) {
             self.refuse_join(waiter, GroupError::GroupMaxSizeReached, MemberId::none());
-            self.turn_away(&request.member, now);
+            self.remove_refused(&request.member, now);
         } else if !self.suits(request) {
             self.refuse_join(waiter, GroupError::InconsistentGroupProtocol, request.member.clone());
         } else if !self.has_bytes_for(request) {
@@ -47,7 +47,7 @@ impl Group {
         let prefix = &name[..name.floor_char_boundary(ID_PREFIX_BYTES_MAX)];
         let id = MemberId::new(&format!("{prefix}-{}", ids.draw()));
         match &request.instance {
-            Some(instance) => match self.roster.of_instance(instance).cloned() {
+            Some(instance) => match self.member_list.of_instance(instance).cloned() {
                 Some(old) => self.replace_static(&old, id, request, waiter, now),
                 None => self.add_member(id, request, waiter, now),
             },
@@ -58,26 +58,26 @@ impl Group {
 
     /// KIP-394: a client that times out during its first join and retries must not become two members.
     fn hand_out_id(&mut self, id: MemberId, request: &JoinRequest, waiter: WaiterId, now: MonotonicMs) {
-        if self.roster.pending_count() >= self.settings.group_size_max {
+        if self.member_list.pending_count() >= self.settings.group_size_max {
             self.refuse_join(waiter, GroupError::GroupMaxSizeReached, MemberId::none());
             return;
         }
         debug!(group = %self.id, member = %id, "member id assigned");
-        self.roster.add_pending(id.clone());
+        self.member_list.add_pending(id.clone());
         self.timers.set(Timer::Session(id.clone()), now.plus(duration_ms(request.session_timeout_ms)));
         self.refuse_join(waiter, GroupError::MemberIdRequired, id);
     }
 
     fn join_known(&mut self, request: &JoinRequest, waiter: WaiterId, now: MonotonicMs) {
         let id = &request.member;
-        if self.roster.is_pending(id) && request.instance.is_none() {
+        if self.member_list.is_pending(id) && request.instance.is_none() {
             return self.add_member(id.clone(), request, waiter, now);
         }
         if let Err(error) = self.check_member(id, request.instance.as_ref()) {
             return self.refuse_join(waiter, error, id.clone());
         }
         let protocols = Protocols::new(&request.protocols);
-        let is_unchanged = self.roster.get(id).is_some_and(|member| member.protocols == protocols);
+        let is_unchanged = self.member_list.get(id).is_some_and(|member| member.protocols == protocols);
         match self.state {
             GroupState::PreparingRebalance => {
                 self.update_member(id, protocols, request, waiter);
@@ -86,7 +86,7 @@ impl Group {
             // It may have missed the answer to its join.
             GroupState::CompletingRebalance if is_unchanged => self.answer_with_current(id, waiter, now),
             // A leader rejoins to reassign after a change that only it sees, such as new partitions.
-            GroupState::Stable if is_unchanged && !self.roster.is_leader(id) => {
+            GroupState::Stable if is_unchanged && !self.member_list.is_leader(id) => {
                 self.answer_with_current(id, waiter, now);
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
@@ -102,13 +102,13 @@ impl Group {
 
     fn add_member(&mut self, id: MemberId, request: &JoinRequest, waiter: WaiterId, now: MonotonicMs) {
         debug!(group = %self.id, member = %id, client_id = %request.client_id, "member joins");
-        if self.roster.is_empty() {
+        if self.member_list.is_empty() {
             self.protocol_type = Some(request.protocol_type.clone());
         }
         let mut member = Member::new(id.clone(), request);
         member.is_new = true;
         member.join_waiter = Some(waiter);
-        self.roster.add(member);
+        self.member_list.add(member);
         self.timers.set(Timer::Session(id), now.plus(self.settings.new_member_join_timeout_ms));
         if self.state == GroupState::PreparingRebalance {
             if let Some(gathering) = &mut self.gathering {
@@ -123,8 +123,8 @@ impl Group {
     fn update_member(&mut self, id: &MemberId, protocols: Protocols, request: &JoinRequest, waiter: WaiterId) {
         let (session_timeout_ms, rebalance_timeout_ms) =
             (duration_ms(request.session_timeout_ms), duration_ms(request.rebalance_timeout_ms));
-        self.roster.update(id, protocols, session_timeout_ms, rebalance_timeout_ms);
-        if let Some(displaced) = self.roster.await_join(id, waiter) {
+        self.member_list.update(id, protocols, session_timeout_ms, rebalance_timeout_ms);
+        if let Some(displaced) = self.member_list.await_join(id, waiter) {
             self.refuse_join(displaced, GroupError::RebalanceInProgress, id.clone());
         }
     }
@@ -142,14 +142,14 @@ impl Group {
         self.refuse_waiting_join(old, GroupError::FencedInstanceId, old.clone());
         self.refuse_waiting_sync(old, GroupError::FencedInstanceId);
         self.timers.cancel(&Timer::Session(old.clone()));
-        let old_leader = self.roster.leader().cloned();
+        let old_leader = self.member_list.leader().cloned();
         let mut member = Member::new(id.clone(), request);
         member.join_waiter = Some(waiter);
-        if let Some(replaced) = self.roster.get(old) {
+        if let Some(replaced) = self.member_list.get(old) {
             member.assignment = replaced.assignment.clone();
             member.owes_sync = replaced.owes_sync;
         }
-        let Some(replaced) = self.roster.replace(old, member) else { return };
+        let Some(replaced) = self.member_list.replace(old, member) else { return };
         self.touch(&id, now);
         match self.state {
             GroupState::Stable if self.assignment_still_fits(&id, &replaced.protocols) => {
@@ -166,14 +166,14 @@ impl Group {
     /// Whether the current assignment is still valid after one member was replaced.
     fn assignment_still_fits(&self, id: &MemberId, old_protocols: &Protocols) -> bool {
         let Some(protocol_name) = &self.protocol_name else { return false };
-        if self.roster.elect_protocol().as_ref() != Some(protocol_name) {
+        if self.member_list.elect_protocol().as_ref() != Some(protocol_name) {
             return false;
         }
         if !self.is_of_consumers() {
             // The metadata of other protocol types cannot be parsed; Kafka does not compare metadata at all.
             return true;
         }
-        let new = self.roster.get(id).and_then(|member| member.protocols.metadata(protocol_name));
+        let new = self.member_list.get(id).and_then(|member| member.protocols.metadata(protocol_name));
         match (old_protocols.metadata(protocol_name), new) {
             (Some(old), Some(new)) => same_topics(old, new),
             _ => false,
@@ -183,10 +183,10 @@ impl Group {
     /// A returning leader must not assign, because a stable group would ignore the assignment. Clients older than
     /// KIP-814 are sent the old id as the leader instead.
     fn answer_returned_static(&mut self, id: &MemberId, old_leader: Option<MemberId>, knows_skip_assignment: bool) {
-        let Some(waiter) = self.roster.take_join_waiter(id) else { return };
+        let Some(waiter) = self.member_list.take_join_waiter(id) else { return };
         let mut joined = self.joined(id);
         if knows_skip_assignment {
-            joined.skip_assignment = self.roster.is_leader(id);
+            joined.skip_assignment = self.member_list.is_leader(id);
         } else {
             joined.members = Vec::new();
             joined.leader = old_leader.unwrap_or_else(MemberId::none);
@@ -206,8 +206,8 @@ impl Group {
     /// The present generation as `id` sees it.
     pub(super) fn joined(&self, id: &MemberId) -> Joined {
         let protocol_name = self.protocol_name_or_empty();
-        let members: Vec<JoinedMember> = if self.roster.is_leader(id) {
-            self.roster.iter().map(|member| member.for_leader(&protocol_name)).collect()
+        let members: Vec<JoinedMember> = if self.member_list.is_leader(id) {
+            self.member_list.iter().map(|member| member.for_leader(&protocol_name)).collect()
         } else {
             Vec::new()
         };
@@ -216,7 +216,7 @@ impl Group {
             generation: self.generation,
             protocol_type: self.protocol_type_or_empty(),
             protocol_name,
-            leader: self.roster.leader().cloned().unwrap_or_else(MemberId::none),
+            leader: self.member_list.leader().cloned().unwrap_or_else(MemberId::none),
             members,
             skip_assignment: false,
         }
@@ -224,7 +224,7 @@ impl Group {
 
     fn has_room_for(&self, request: &JoinRequest) -> bool {
         let returns = request.member.is_none()
-            && request.instance.as_ref().is_some_and(|instance| self.roster.of_instance(instance).is_some());
+            && request.instance.as_ref().is_some_and(|instance| self.member_list.of_instance(instance).is_some());
         if returns {
             return true;
         }
@@ -232,18 +232,18 @@ impl Group {
             GroupState::Empty | GroupState::Dead => true,
             // The limit may have been lowered, so only the first members to rejoin are kept.
             GroupState::PreparingRebalance => {
-                self.roster.get(&request.member).is_some_and(Member::is_joining)
-                    || self.roster.joining_count() < self.settings.group_size_max
+                self.member_list.get(&request.member).is_some_and(Member::is_joining)
+                    || self.member_list.joining_count() < self.settings.group_size_max
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
-                self.roster.contains(&request.member) || self.roster.len() < self.settings.group_size_max
+                self.member_list.contains(&request.member) || self.member_list.len() < self.settings.group_size_max
             }
         }
     }
 
     /// Removes a member that was refused for lack of room, so that the group does not wait for it.
-    fn turn_away(&mut self, id: &MemberId, now: MonotonicMs) {
-        if self.roster.remove_pending(id) || self.roster.remove(id).is_some() {
+    fn remove_refused(&mut self, id: &MemberId, now: MonotonicMs) {
+        if self.member_list.remove_pending(id) || self.member_list.remove(id).is_some() {
             self.timers.cancel(&Timer::Session(id.clone()));
             self.maybe_complete_join(now);
         }
@@ -254,17 +254,17 @@ impl Group {
             return !request.protocol_type.is_empty() && !request.protocols.is_empty();
         }
         self.protocol_type.as_ref() == Some(&request.protocol_type)
-            && self.roster.knows_any(request.protocols.iter().map(|protocol| &protocol.name))
+            && self.member_list.knows_any(request.protocols.iter().map(|protocol| &protocol.name))
     }
 
     /// A request that needs no additional memory is never refused.
     fn has_bytes_for(&self, request: &JoinRequest) -> bool {
-        let returning = request.instance.as_ref().and_then(|instance| self.roster.of_instance(instance));
+        let returning = request.instance.as_ref().and_then(|instance| self.member_list.of_instance(instance));
         let id = returning.unwrap_or(&request.member);
-        let growth = match self.roster.get(id) {
+        let growth = match self.member_list.get(id) {
             Some(member) => request.protocols_bytes().saturating_sub(member.protocols.bytes()),
-            None => request.bytes().saturating_sub(self.roster.bytes_of(id)),
+            None => request.bytes().saturating_sub(self.member_list.bytes_of(id)),
         };
-        growth == 0 || self.roster.bytes() + growth <= self.settings.group_bytes_max
+        growth == 0 || self.member_list.bytes() + growth <= self.settings.group_bytes_max
     }
 }

@@ -11,21 +11,21 @@ use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 
 use super::member::Member;
-use super::protocols::{self, Protocols, Tally};
+use super::protocols::{self, ProtocolCounts, Protocols};
 use crate::ident::{InstanceId, MemberId, WaiterId};
 
 #[derive(Debug, Default)]
-pub(crate) struct Roster {
+pub(crate) struct MemberList {
     members: IndexMap<MemberId, Member>,
     by_instance: HashMap<InstanceId, MemberId>,
     pending: IndexSet<MemberId>,
     leader: Option<MemberId>,
-    tally: Tally,
+    tally: ProtocolCounts,
     joining_count: usize,
     bytes: usize,
 }
 
-impl Roster {
+impl MemberList {
     pub fn len(&self) -> usize {
         self.members.len()
     }

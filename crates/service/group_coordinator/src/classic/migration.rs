@@ -47,7 +47,7 @@ impl Group {
         HandOver {
             group: self.id.clone(),
             generation: self.generation,
-            members: self.roster.iter().map(member).collect(),
+            members: self.member_list.iter().map(member).collect(),
         }
     }
 
@@ -60,11 +60,11 @@ impl Group {
         group.state = GroupState::Stable;
         for member in given.members {
             let (id, assignment) = (member.id.clone(), member.assignment.clone());
-            group.roster.add(Member::new(id.clone(), &member.into_request(given.group.clone())));
-            group.roster.assign(&id, assignment);
+            group.member_list.add(Member::new(id.clone(), &member.into_request(given.group.clone())));
+            group.member_list.assign(&id, assignment);
             group.touch(&id, now);
         }
-        group.protocol_name = group.roster.elect_protocol();
+        group.protocol_name = group.member_list.elect_protocol();
         group.prepare_rebalance("the last member that used the consumer group protocol has left", now);
         group
     }

@@ -1,6 +1,6 @@
 //! The protocols that members support, and the vote that selects one.
 //!
-//! Invariant of [`Tally`]: it maps each name to the number of members that support it, and has no zero counts.
+//! Invariant of [`ProtocolCounts`]: it maps each name to the number of members that support it, and has no zero counts.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -54,9 +54,9 @@ pub(crate) fn entry_bytes(protocol: &Protocol) -> usize {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Tally(HashMap<Arc<str>, usize>);
+pub(crate) struct ProtocolCounts(HashMap<Arc<str>, usize>);
 
-impl Tally {
+impl ProtocolCounts {
     pub fn add(&mut self, protocols: &Protocols) {
         for name in protocols.names() {
             *self.0.entry(name.clone()).or_default() += 1;
@@ -84,7 +84,7 @@ impl Tally {
 /// arbitrarily; here the member that joined first decides, so that the result is deterministic.
 pub(crate) fn elect<'a>(
     members: impl Iterator<Item = &'a Protocols>,
-    tally: &Tally,
+    tally: &ProtocolCounts,
     members_count: usize,
 ) -> Option<Arc<str>> {
     let mut votes: Vec<(&Arc<str>, usize)> = Vec::new();

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use tracing::{info, warn};
 
 use super::timers::Timer;
-use super::{Gathering, Group, GroupState};
+use super::{Group, GroupState, InitialDelay};
 use crate::error::GroupError;
 use crate::ident::{MemberId, MonotonicMs};
 
 /// The minimum time before a group checks again for rejoined members, so that a zero rebalance timeout causes no busy
 /// loop.
-const NOBODY_CAME_WAIT_MS_MIN: u64 = 1_000;
+const REJOIN_WAIT_MS_MIN: u64 = 1_000;
 
 impl Group {
     /// Asks all members to join again. Not for a group that is preparing already.
@@ -18,7 +18,7 @@ impl Group {
         if self.state == GroupState::CompletingRebalance {
             self.take_back_assignments(now);
         }
-        for member in self.roster.iter_mut() {
+        for member in self.member_list.iter_mut() {
             member.owes_sync = false;
         }
         self.timers.cancel(&Timer::Sync);
@@ -27,26 +27,26 @@ impl Group {
         self.state = GroupState::PreparingRebalance;
         if was_empty {
             self.gather(now);
-        } else if self.roster.have_all_joined() || self.roster.is_empty() {
+        } else if self.member_list.have_all_joined() || self.member_list.is_empty() {
             self.complete_join(now);
         } else {
-            self.timers.set(Timer::Join, now.plus(self.roster.rebalance_timeout_ms()));
+            self.timers.set(Timer::Join, now.plus(self.member_list.rebalance_timeout_ms()));
         }
     }
 
     fn gather(&mut self, now: MonotonicMs) {
         let delay_ms = self.settings.initial_rebalance_delay_ms;
-        let remaining_ms = self.roster.rebalance_timeout_ms().saturating_sub(delay_ms);
-        self.gathering = Some(Gathering { remaining_ms, member_came: false });
+        let remaining_ms = self.member_list.rebalance_timeout_ms().saturating_sub(delay_ms);
+        self.gathering = Some(InitialDelay { remaining_ms, member_came: false });
         self.timers.cancel(&Timer::Retire);
         self.timers.set(Timer::Join, now.plus(delay_ms));
     }
 
     /// Members that wait in a sync must rejoin instead.
     fn take_back_assignments(&mut self, now: MonotonicMs) {
-        for id in self.roster.ids() {
-            self.roster.assign(&id, Bytes::new());
-            if self.roster.get(&id).is_some_and(|member| member.sync_waiter.is_some()) {
+        for id in self.member_list.ids() {
+            self.member_list.assign(&id, Bytes::new());
+            if self.member_list.get(&id).is_some_and(|member| member.sync_waiter.is_some()) {
                 self.refuse_waiting_sync(&id, GroupError::RebalanceInProgress);
                 self.touch(&id, now);
             }
@@ -70,8 +70,8 @@ impl Group {
     /// Ends the join phase if all members have joined. The first rebalance still waits for its delay, unless the group
     /// is empty.
     pub(super) fn maybe_complete_join(&mut self, now: MonotonicMs) {
-        let is_complete = self.roster.have_all_joined() && self.gathering.is_none();
-        if self.state == GroupState::PreparingRebalance && (is_complete || self.roster.is_empty()) {
+        let is_complete = self.member_list.have_all_joined() && self.gathering.is_none();
+        if self.state == GroupState::PreparingRebalance && (is_complete || self.member_list.is_empty()) {
             self.complete_join(now);
         }
     }
@@ -81,20 +81,20 @@ impl Group {
     fn complete_join(&mut self, now: MonotonicMs) {
         self.timers.cancel(&Timer::Join);
         self.gathering = None;
-        for id in self.roster.ids_where(|member| !member.is_joining() && member.instance.is_none()) {
+        for id in self.member_list.ids_where(|member| !member.is_joining() && member.instance.is_none()) {
             info!(group = %self.id, member = %id, "member did not rejoin in time and is removed");
-            self.roster.remove(&id);
+            self.member_list.remove(&id);
             self.timers.cancel(&Timer::Session(id));
         }
-        if self.roster.is_empty() {
+        if self.member_list.is_empty() {
             self.become_empty(now);
-        } else if self.roster.elect_joined_leader() {
+        } else if self.member_list.elect_joined_leader() {
             self.begin_generation(now);
         } else {
             // Only static members remain and none has rejoined, so there is no leader. Wait until one rejoins or all
             // expire.
             warn!(group = %self.id, "no member rejoined in time; continuing to wait");
-            let wait_ms = self.roster.rebalance_timeout_ms().max(NOBODY_CAME_WAIT_MS_MIN);
+            let wait_ms = self.member_list.rebalance_timeout_ms().max(REJOIN_WAIT_MS_MIN);
             self.timers.set(Timer::Join, now.plus(wait_ms));
         }
     }
@@ -110,29 +110,29 @@ impl Group {
 
     fn begin_generation(&mut self, now: MonotonicMs) {
         self.generation = self.generation.next();
-        self.protocol_name = self.roster.elect_protocol();
+        self.protocol_name = self.member_list.elect_protocol();
         self.state = GroupState::CompletingRebalance;
         info!(
-            group = %self.id, generation = %self.generation, members = self.roster.len(),
+            group = %self.id, generation = %self.generation, members = self.member_list.len(),
             "generation begins"
         );
-        for id in self.roster.ids() {
-            if let Some(waiter) = self.roster.take_join_waiter(&id) {
+        for id in self.member_list.ids() {
+            if let Some(waiter) = self.member_list.take_join_waiter(&id) {
                 let joined = self.joined(&id);
                 self.accept_join(waiter, joined);
             }
-            if let Some(member) = self.roster.get_mut(&id) {
+            if let Some(member) = self.member_list.get_mut(&id) {
                 member.is_new = false;
                 member.owes_sync = true;
             }
             self.touch(&id, now);
         }
-        self.timers.set(Timer::Sync, now.plus(self.roster.rebalance_timeout_ms()));
+        self.timers.set(Timer::Sync, now.plus(self.member_list.rebalance_timeout_ms()));
     }
 
     /// Removes members that did not sync; they would otherwise block the group for as long as they heartbeat.
-    pub(super) fn on_sync_time_over(&mut self, now: MonotonicMs) {
-        let debtors = self.roster.ids_where(|member| member.owes_sync);
+    pub(super) fn on_sync_timeout(&mut self, now: MonotonicMs) {
+        let debtors = self.member_list.ids_where(|member| member.owes_sync);
         if debtors.is_empty() {
             return;
         }
@@ -147,7 +147,7 @@ impl Group {
     pub(super) fn expel(&mut self, id: &MemberId) {
         self.refuse_waiting_join(id, GroupError::UnknownMemberId, MemberId::none());
         self.refuse_waiting_sync(id, GroupError::UnknownMemberId);
-        self.roster.remove(id);
+        self.member_list.remove(id);
         self.timers.cancel(&Timer::Session(id.clone()));
     }
 

@@ -22,17 +22,17 @@ impl Settings {
 impl Group {
     /// Restarts the member's session timer.
     pub(super) fn touch(&mut self, id: &MemberId, now: MonotonicMs) {
-        if let Some(member) = self.roster.get(id) {
+        if let Some(member) = self.member_list.get(id) {
             self.timers.set(Timer::Session(id.clone()), now.plus(member.session_timeout_ms));
         }
     }
 
     /// Handles the session timeout of a member or a pending member.
     pub(super) fn on_session_timeout(&mut self, id: &MemberId, now: MonotonicMs) {
-        if self.roster.remove_pending(id) {
+        if self.member_list.remove_pending(id) {
             debug!(group = %self.id, member = %id, "member id was never used");
             self.maybe_complete_join(now);
-        } else if self.roster.get(id).is_some_and(Member::may_expire) {
+        } else if self.member_list.get(id).is_some_and(Member::may_expire) {
             info!(group = %self.id, member = %id, "member's session timed out and it is removed");
             self.expel(id);
             self.after_removal("a member's session timed out", now);

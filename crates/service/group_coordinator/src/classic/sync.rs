@@ -38,7 +38,7 @@ impl Group {
             GroupState::CompletingRebalance => self.wait_for_assignment(request, waiter, now),
             GroupState::Stable => {
                 let mut assignment = Bytes::new();
-                if let Some(member) = self.roster.get_mut(id) {
+                if let Some(member) = self.member_list.get_mut(id) {
                     member.owes_sync = false;
                     assignment = member.assignment.clone();
                 }
@@ -50,11 +50,11 @@ impl Group {
 
     fn wait_for_assignment(&mut self, request: &SyncRequest, waiter: WaiterId, now: MonotonicMs) {
         let id = &request.claim.member;
-        let is_leader = self.roster.is_leader(id);
+        let is_leader = self.member_list.is_leader(id);
         if is_leader && !self.has_bytes_for_assignments(request) {
             return self.refuse_sync(waiter, GroupError::GroupTooLarge);
         }
-        let Some(member) = self.roster.get_mut(id) else { return };
+        let Some(member) = self.member_list.get_mut(id) else { return };
         member.owes_sync = false;
         if let Some(displaced) = member.sync_waiter.replace(waiter) {
             self.refuse_sync(displaced, GroupError::RebalanceInProgress);
@@ -68,12 +68,12 @@ impl Group {
     fn stabilise(&mut self, assignments: &[(MemberId, Bytes)], now: MonotonicMs) {
         let assignments: HashMap<&MemberId, &Bytes> = assignments.iter().map(|(id, bytes)| (id, bytes)).collect();
         self.state = GroupState::Stable;
-        info!(group = %self.id, generation = %self.generation, members = self.roster.len(), "group is stable");
-        for id in self.roster.ids() {
+        info!(group = %self.id, generation = %self.generation, members = self.member_list.len(), "group is stable");
+        for id in self.member_list.ids() {
             // Copied, so that one member does not keep the leader's whole request buffer alive.
             let assignment = assignments.get(&id).map(|bytes| Bytes::copy_from_slice(bytes)).unwrap_or_default();
-            self.roster.assign(&id, assignment.clone());
-            if let Some(waiter) = self.roster.get_mut(&id).and_then(|member| member.sync_waiter.take()) {
+            self.member_list.assign(&id, assignment.clone());
+            if let Some(waiter) = self.member_list.get_mut(&id).and_then(|member| member.sync_waiter.take()) {
                 self.accept_sync(waiter, assignment);
                 self.touch(&id, now);
             }
@@ -81,8 +81,8 @@ impl Group {
     }
 
     fn has_bytes_for_assignments(&self, request: &SyncRequest) -> bool {
-        let freed: usize = self.roster.iter().map(|member| member.assignment.len()).sum();
-        self.roster.bytes() - freed + request.bytes() <= self.settings.group_bytes_max
+        let freed: usize = self.member_list.iter().map(|member| member.assignment.len()).sum();
+        self.member_list.bytes() - freed + request.bytes() <= self.settings.group_bytes_max
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use daybook_types::GroupId;
 use proptest::prelude::*;
 
-use super::member_list::Roster;
+use super::member_list::MemberList;
 use super::timers::Timer;
 use super::{Effect, Group, GroupState, IdSource, WaiterId};
 use crate::error::GroupError;
@@ -223,16 +223,16 @@ impl World {
 }
 
 fn check(group: &Group) {
-    check_roster(&group.roster);
+    check_roster(&group.member_list);
     let set = |timer| group.timers.is_set(&timer);
     let state = group.state;
-    assert_eq!(group.roster.is_empty(), matches!(state, GroupState::Empty | GroupState::Dead));
+    assert_eq!(group.member_list.is_empty(), matches!(state, GroupState::Empty | GroupState::Dead));
     assert_eq!(set(Timer::Join), state == GroupState::PreparingRebalance);
     assert_eq!(set(Timer::Retire), state == GroupState::Empty);
     assert!(set(Timer::Sync) || state != GroupState::CompletingRebalance);
     assert!(!set(Timer::Sync) || matches!(state, GroupState::CompletingRebalance | GroupState::Stable));
     assert!(group.gathering.is_none() || state == GroupState::PreparingRebalance);
-    for member in group.roster.iter() {
+    for member in group.member_list.iter() {
         assert!(!member.is_joining() || state == GroupState::PreparingRebalance);
         assert!(member.sync_waiter.is_none() || state == GroupState::CompletingRebalance);
         assert!(!member.may_expire() || set(Timer::Session(member.id.clone())));
@@ -241,29 +241,31 @@ fn check(group: &Group) {
         let is_decided = matches!(state, GroupState::CompletingRebalance | GroupState::Stable);
         assert!(!is_decided || name.is_some_and(|name| member.protocols.metadata(name).is_some()));
     }
-    assert!(group.roster.pending().all(|id| set(Timer::Session(id.clone()))));
+    assert!(group.member_list.pending().all(|id| set(Timer::Session(id.clone()))));
     assert!(group.effects.is_empty());
-    let all_joined = group.roster.have_all_joined() && group.gathering.is_none();
+    let all_joined = group.member_list.have_all_joined() && group.gathering.is_none();
     assert!(state != GroupState::PreparingRebalance || !all_joined, "a rebalance that waits for nobody");
 }
 
-fn check_roster(roster: &Roster) {
-    let ids = roster.ids();
-    match roster.leader() {
-        Some(leader) => assert!(roster.contains(leader)),
+fn check_roster(member_list: &MemberList) {
+    let ids = member_list.ids();
+    match member_list.leader() {
+        Some(leader) => assert!(member_list.contains(leader)),
         None => assert!(ids.is_empty()),
     }
-    assert!(roster.pending().all(|id| !roster.contains(id)), "both pending and a member");
-    let joining_count = roster.iter().filter(|member| member.is_joining()).count();
-    assert_eq!(roster.joining_count(), joining_count);
-    let by_instance: Vec<_> =
-        roster.iter().filter_map(|member| member.instance.as_ref().map(|instance| (instance, &member.id))).collect();
-    assert_eq!(by_instance.len(), roster.instances().len());
-    assert!(by_instance.iter().all(|(instance, id)| roster.of_instance(instance) == Some(*id)));
-    let member_bytes: usize = roster.iter().map(|member| member.bytes()).sum();
-    let pending_bytes: usize = roster.pending().map(super::member_list::pending_bytes).sum();
-    assert_eq!(roster.bytes(), member_bytes + pending_bytes);
-    assert!(ids.is_empty() || roster.elect_protocol().is_some(), "members that share no protocol");
+    assert!(member_list.pending().all(|id| !member_list.contains(id)), "both pending and a member");
+    let joining_count = member_list.iter().filter(|member| member.is_joining()).count();
+    assert_eq!(member_list.joining_count(), joining_count);
+    let by_instance: Vec<_> = member_list
+        .iter()
+        .filter_map(|member| member.instance.as_ref().map(|instance| (instance, &member.id)))
+        .collect();
+    assert_eq!(by_instance.len(), member_list.instances().len());
+    assert!(by_instance.iter().all(|(instance, id)| member_list.of_instance(instance) == Some(*id)));
+    let member_bytes: usize = member_list.iter().map(|member| member.bytes()).sum();
+    let pending_bytes: usize = member_list.pending().map(super::member_list::pending_bytes).sum();
+    assert_eq!(member_list.bytes(), member_bytes + pending_bytes);
+    assert!(ids.is_empty() || member_list.elect_protocol().is_some(), "members that share no protocol");
 }
 
 proptest! {
@@ -290,7 +292,7 @@ proptest! {
             check(&world.group);
             prop_assert!(world.group.generation >= generation);
             generation = world.group.generation;
-            prop_assert!(world.group.roster.bytes() <= group_bytes_max + group_bytes_max / 2);
+            prop_assert!(world.group.member_list.bytes() <= group_bytes_max + group_bytes_max / 2);
         }
         world.fall_silent();
     }
@@ -313,7 +315,7 @@ proptest! {
             check(&world.group);
         }
         prop_assert_eq!(world.group.state, GroupState::Stable);
-        prop_assert_eq!(world.group.roster.len(), CLIENTS);
+        prop_assert_eq!(world.group.member_list.len(), CLIENTS);
         prop_assert!(world.waiting.is_empty());
     }
 }

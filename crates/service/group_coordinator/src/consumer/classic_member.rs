@@ -11,7 +11,7 @@ use super::member::{ClassicSide, Member, MemberState};
 use super::{ConsumerGroup, Timer};
 use crate::answer::{JoinRefused, Joined, Left, Synced};
 use crate::assignment::{Subscription, Topics};
-use crate::classic::{CONSUMER_PROTOCOL, IdSource, Protocols, Tally, duration_ms};
+use crate::classic::{CONSUMER_PROTOCOL, IdSource, ProtocolCounts, Protocols, duration_ms};
 use crate::error::GroupError;
 use crate::ident::{MemberId, MonotonicMs};
 use crate::request::{JoinRequest, Leaver, MemberClaim, SyncRequest};
@@ -93,7 +93,7 @@ impl ConsumerGroup {
         self.look_at_topics(topics, now);
         self.maybe_make_target(now);
         let member = self.members.get(&id).ok_or(GroupError::UnknownMemberId)?;
-        let can_go_on = match member.state {
+        let can_continue = match member.state {
             MemberState::Stable => member.epoch < self.target_epoch,
             MemberState::Unrevoked => true,
             MemberState::Unreleased => {
@@ -103,7 +103,7 @@ impl ConsumerGroup {
                 member.epoch < self.target_epoch || member.target.iter().all(has_or_may_have)
             }
         };
-        if can_go_on {
+        if can_continue {
             self.await_join(&id, now);
             return Err(GroupError::RebalanceInProgress);
         }
@@ -152,7 +152,7 @@ impl ConsumerGroup {
         if growth > 0 && self.members_bytes + request.bytes() > self.settings.group_bytes_max {
             return Err(GroupError::GroupTooLarge);
         }
-        let mut tally = Tally::default();
+        let mut tally = ProtocolCounts::default();
         let sides = self.members.values().filter_map(|member| member.classic.as_ref());
         let mut members_count = 0;
         for side in sides {

@@ -14,7 +14,7 @@ use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
 
 /// Maximum heartbeats per second for one group during a rebalance: the larger the group, the longer each member waits.
-const HASTY_HEARTBEATS_A_SECOND_MAX: u64 = 2_000;
+const REBALANCE_HEARTBEATS_PER_SECOND_MAX: u64 = 2_000;
 
 /// A field is `None` if the member omitted it because it did not change.
 #[derive(Clone, Debug)]
@@ -135,12 +135,12 @@ impl ConsumerGroup {
             self.regexes.add(regex, topics).map_err(|_| GroupError::InvalidRegex)?;
         }
         let id = match standing {
-            Standing::Member(id) => id,
-            Standing::Returns { old } => {
+            SenderStatus::Member(id) => id,
+            SenderStatus::Returns { old } => {
                 self.rename_member(&old, &request.member);
                 request.member.clone()
             }
-            Standing::New => {
+            SenderStatus::New => {
                 let id = if request.member.is_none() { Self::new_member_id(ids) } else { request.member.clone() };
                 info!(group = %self.id, member = %id, client_id = %request.client_id, "member joins");
                 self.insert_member(Member { instance: request.instance.clone(), ..Member::new(id.clone()) });
@@ -155,14 +155,14 @@ impl ConsumerGroup {
         let interval_ms = self.interval_ms(request, now);
         let member = self.members.get(&id).ok_or(GroupError::UnknownMemberId)?;
         // A member that joins or has lost its state is sent the full assignment.
-        let is_told = request.epoch == Generation::JOINING
+        let is_notified = request.epoch == Generation::JOINING
             || request.is_full()
             || !assigned_before.is_some_and(|before| before.keys().eq(member.assigned.keys()));
         Ok(HeartbeatAnswer {
             member: id.clone(),
             epoch: member.epoch,
             interval_ms,
-            assignment: is_told.then(|| member.assigned.keys().copied().collect()),
+            assignment: is_notified.then(|| member.assigned.keys().copied().collect()),
         })
     }
 
@@ -223,7 +223,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    fn standing(&self, request: &ConsumerHeartbeat) -> Result<Standing, GroupError> {
+    fn standing(&self, request: &ConsumerHeartbeat) -> Result<SenderStatus, GroupError> {
         let joins = request.epoch == Generation::JOINING;
         let id = &request.member;
         if let Some(instance) = &request.instance {
@@ -231,7 +231,7 @@ impl ConsumerGroup {
                 None if joins && self.members.contains_key(id) => {
                     return Err(GroupError::InvalidRequest { reason: "InstanceId can't be set after joining." });
                 }
-                None if joins => return Ok(Standing::New),
+                None if joins => return Ok(SenderStatus::New),
                 None => return Err(GroupError::UnknownMemberId),
                 Some(old) if joins && old != id => {
                     let member = self.members.get(old).ok_or(GroupError::UnknownMemberId)?;
@@ -240,16 +240,16 @@ impl ConsumerGroup {
                         info!(group = %self.id, %instance, owner = %old, member = %id, "instance id is not released");
                         return Err(GroupError::UnreleasedInstanceId);
                     }
-                    return Ok(Standing::Returns { old: old.clone() });
+                    return Ok(SenderStatus::Returns { old: old.clone() });
                 }
-                Some(old) if joins => return Ok(Standing::Returns { old: old.clone() }),
+                Some(old) if joins => return Ok(SenderStatus::Returns { old: old.clone() }),
                 Some(current) if current != id => return Err(GroupError::FencedInstanceId),
                 Some(_) => {}
             }
         }
         match self.members.get(id) {
-            Some(member) => check_epoch(member, request).map(|()| Standing::Member(id.clone())),
-            None if joins => Ok(Standing::New),
+            Some(member) => check_epoch(member, request).map(|()| SenderStatus::Member(id.clone())),
+            None if joins => Ok(SenderStatus::New),
             None => Err(GroupError::UnknownMemberId),
         }
     }
@@ -325,13 +325,13 @@ impl ConsumerGroup {
             return quiet_ms;
         }
         let members = self.members.len() as u64;
-        let hasty_ms = self.settings.consumer.rebalance_heartbeat_interval_ms;
-        hasty_ms.max(members * 1_000 / HASTY_HEARTBEATS_A_SECOND_MAX).min(quiet_ms)
+        let rebalance_interval_ms = self.settings.consumer.rebalance_heartbeat_interval_ms;
+        rebalance_interval_ms.max(members * 1_000 / REBALANCE_HEARTBEATS_PER_SECOND_MAX).min(quiet_ms)
     }
 }
 
 /// How the sender of a heartbeat relates to the group.
-enum Standing {
+enum SenderStatus {
     Member(MemberId),
     /// A static member that was known by another id, or joins again with its own.
     Returns {

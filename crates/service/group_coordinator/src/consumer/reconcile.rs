@@ -21,12 +21,12 @@ impl ConsumerGroup {
         now: MonotonicMs,
     ) {
         let Some(member) = self.members.get(id) else { return };
-        let goes_on = match member.state {
+        let continues = match member.state {
             MemberState::Stable => member.epoch != self.target_epoch || subscription_changed,
             MemberState::Unrevoked => subscription_changed || !owns_any(owned, &member.to_revoke),
             MemberState::Unreleased => true,
         };
-        if goes_on {
+        if continues {
             self.advance(id, owned, now);
         }
     }

@@ -225,8 +225,8 @@ impl World {
         let claim =
             MemberClaim { member: MemberId::new(&state.member), instance: None, generation: Generation(state.epoch) };
         // A client whose subscription changed joins again.
-        let is_told = state.is_in && state.joined_for == state.topics;
-        if is_told && self.group.heartbeat_classic(&claim, &self.topics, self.now).is_ok() {
+        let is_notified = state.is_in && state.joined_for == state.topics;
+        if is_notified && self.group.heartbeat_classic(&claim, &self.topics, self.now).is_ok() {
             return;
         }
         let request = JoinRequest {

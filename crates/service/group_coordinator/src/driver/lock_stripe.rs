@@ -17,7 +17,7 @@ use crate::classic::{Effect, Group, WaiterId};
 use crate::consumer::ConsumerGroup;
 use crate::error::GroupError;
 use crate::ident::MonotonicMs;
-use crate::kind::{AnyGroup, Scene};
+use crate::kind::{AnyGroup, EventContext};
 use crate::settings::Settings;
 
 pub(super) enum Waiter {
@@ -96,11 +96,11 @@ impl Shard {
         &mut self,
         id: &GroupId,
         now: MonotonicMs,
-        event: impl FnOnce(&mut AnyGroup, Scene<'_>) -> (T, Vec<Effect>),
+        event: impl FnOnce(&mut AnyGroup, EventContext<'_>) -> (T, Vec<Effect>),
     ) -> Option<T> {
         let group = &mut self.groups.get_mut(id)?.group;
         let topics = (self.topics)();
-        let scene = Scene { id, settings: &self.settings, topics: &*topics, ids: &mut RandomIds, now };
+        let scene = EventContext { id, settings: &self.settings, topics: &*topics, ids: &mut RandomIds, now };
         let (outcome, effects) = event(group, scene);
         if group.should_downgrade() {
             group.downgrade(&self.settings, &*topics, now);

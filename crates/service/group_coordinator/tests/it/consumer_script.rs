@@ -182,14 +182,14 @@ impl Stage {
         match self.group().heartbeat(&request, &topics, &mut NoIds, now) {
             Err(error) => vec![format!("refused: {error:?}")],
             Ok(answer) => {
-                let told = answer.assignment.as_ref().map(|has| format!(", has {}", self.shown(has)));
+                let reported = answer.assignment.as_ref().map(|has| format!(", has {}", self.shown(has)));
                 let client = self.clients.get_mut(name).unwrap();
                 client.epoch = answer.epoch.0;
                 if let Some(assignment) = answer.assignment {
                     client.has = assignment;
                 }
                 let hastily = if answer.interval_ms > 0 && answer.interval_ms < 5_000 { ", soon again" } else { "" };
-                vec![format!("epoch {}{}{hastily}", answer.epoch, told.unwrap_or_default())]
+                vec![format!("epoch {}{}{hastily}", answer.epoch, reported.unwrap_or_default())]
             }
         }
     }

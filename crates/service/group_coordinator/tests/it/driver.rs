@@ -45,7 +45,7 @@ fn claim(joined: &Joined) -> MemberClaim {
     MemberClaim { member: joined.member.clone(), instance: None, generation: joined.generation }
 }
 
-fn nobody() -> MemberClaim {
+fn no_member() -> MemberClaim {
     MemberClaim { member: MemberId::none(), instance: None, generation: Generation::NONE }
 }
 
@@ -141,7 +141,7 @@ async fn silence_empties_a_group_and_time_forgets_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_goes_while_a_join_waits_leaves_nothing_behind() {
+async fn a_disconnect_during_a_join_leaves_no_state() {
     let coordinator = start(Settings::default());
     let joined = sole_member(&coordinator, "g").await;
     let gone = tokio::time::timeout(Duration::from_millis(10), coordinator.join(join_request("g"))).await;
@@ -169,7 +169,7 @@ async fn unknown_groups() {
     assert_eq!((refused.error, refused.member), (GroupError::UnknownMemberId, MemberId::new("x")));
     assert_eq!(coordinator.heartbeat(&group("g"), &stranger), Err(GroupError::UnknownMemberId));
     assert_eq!(coordinator.check_commit(&group("g"), &stranger, true), Err(GroupError::UnknownMemberId));
-    assert_eq!(coordinator.check_commit(&group("g"), &nobody(), true), Ok(CommitPermit::Any));
+    assert_eq!(coordinator.check_commit(&group("g"), &no_member(), true), Ok(CommitPermit::Any));
     let leaver = Leaver { member: MemberId::none(), instance: Some(InstanceId::new("i")) };
     let left = coordinator.leave(&group("g"), &[leaver]).unwrap();
     assert_eq!(left[0].outcome, Err(GroupError::UnknownMemberId));
@@ -184,7 +184,7 @@ async fn unknown_groups() {
     };
     assert_eq!(coordinator.sync(sync).await, Err(GroupError::UnknownMemberId));
     assert!(coordinator.list().unwrap().is_empty());
-    assert_eq!(coordinator.heartbeat(&group(""), &nobody()), Err(GroupError::InvalidGroupId));
+    assert_eq!(coordinator.heartbeat(&group(""), &no_member()), Err(GroupError::InvalidGroupId));
     let refused = coordinator.join(join_request("")).await.unwrap_err();
     assert_eq!(refused.error, GroupError::InvalidGroupId);
 }
@@ -230,12 +230,12 @@ async fn closing_answers_everyone() {
     assert_eq!(waits.await.unwrap().unwrap_err().error, GroupError::CoordinatorNotAvailable);
     let refused = coordinator.join(join_request("h")).await.unwrap_err();
     assert_eq!(refused.error, GroupError::CoordinatorNotAvailable);
-    assert_eq!(coordinator.check_commit(&group("g"), &nobody(), true), Err(GroupError::CoordinatorNotAvailable));
+    assert_eq!(coordinator.check_commit(&group("g"), &no_member(), true), Err(GroupError::CoordinatorNotAvailable));
     assert_eq!(coordinator.list(), Err(GroupError::CoordinatorNotAvailable));
 }
 
 #[tokio::test(start_paused = true)]
-async fn groups_are_limited_and_empty_ones_give_way() {
+async fn groups_are_limited_and_empty_ones_are_evicted() {
     let coordinator = start(Settings { groups_max: 40, ..Settings::default() });
     let mut members = Vec::new();
     for number in 0..40 {
@@ -396,7 +396,7 @@ async fn a_group_of_other_clients_does_not_change_its_protocol() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_group_is_of_whoever_comes() {
+async fn an_empty_group_takes_the_protocol_of_the_next_member() {
     let coordinator = start(Settings::default());
     coordinator.consumer_heartbeat(&heartbeat("g", "m", 0)).unwrap();
     coordinator.consumer_heartbeat(&heartbeat("g", "m", -1)).unwrap();

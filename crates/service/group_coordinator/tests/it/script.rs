@@ -169,13 +169,13 @@ impl Stage {
         WaiterId(self.next_waiter)
     }
 
-    fn join(&mut self, words: &[&str], goes_on: bool) -> Vec<String> {
+    fn join(&mut self, words: &[&str], continues: bool) -> Vec<String> {
         let name = words[0];
         let client = self.client(name, &words[1..]);
         let request = join_request(name, &client);
         let mut shown = self.send_join(name, &request);
         let got_id = shown.iter().any(|line| line.contains("MemberIdRequired"));
-        if goes_on && got_id {
+        if continues && got_id {
             let member = self.clients[name].id.clone();
             shown = self.send_join(name, &JoinRequest { member, ..request });
         }
@@ -223,8 +223,8 @@ impl Stage {
         let (name, claim) = match words.first() {
             Some(name) => (*name, self.claim(name, &words[1..])),
             None => {
-                let nobody = MemberClaim { member: MemberId::none(), instance: None, generation: Generation::NONE };
-                ("simple", nobody)
+                let no_member = MemberClaim { member: MemberId::none(), instance: None, generation: Generation::NONE };
+                ("simple", no_member)
             }
         };
         vec![format!("{name} {}", shown(self.group().check_commit(&claim, now)))]

@@ -7,20 +7,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::ident::{ConsumerId, ItemId};
 
 #[derive(Debug, Default)]
-pub(super) struct Roster {
-    seats: BTreeMap<ConsumerId, Seat>,
+pub(super) struct ConsumerList {
+    seats: BTreeMap<ConsumerId, ConsumerSlots>,
     turn: VecDeque<ConsumerId>,
     free: usize,
     held: usize,
 }
 
 #[derive(Debug)]
-struct Seat {
+struct ConsumerSlots {
     slots: usize,
     held: BTreeSet<ItemId>,
 }
 
-impl Roster {
+impl ConsumerList {
     pub fn len(&self) -> usize {
         self.seats.len()
     }
@@ -48,7 +48,7 @@ impl Roster {
     }
 
     pub fn add(&mut self, id: ConsumerId, slots: usize) {
-        self.seats.insert(id, Seat { slots, held: BTreeSet::new() });
+        self.seats.insert(id, ConsumerSlots { slots, held: BTreeSet::new() });
         self.turn.push_back(id);
         self.free += slots;
     }

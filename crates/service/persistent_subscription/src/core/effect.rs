@@ -6,7 +6,7 @@ use super::ident::{ConsumerId, ItemId, Lane};
 
 /// A consumer's acknowledgement of an item that it holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AckAction {
     /// Done.
     Accept,
     /// Deliver it again, to any eligible consumer.

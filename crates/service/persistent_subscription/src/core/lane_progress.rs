@@ -1,13 +1,13 @@
 //! The delivery state of one lane: its open items, one per run, and its stored checkpoint.
 
-use daybook_delivery::{Ledger as Open, Run};
+use daybook_delivery::{DeliveryState as Open, Run};
 
 use super::ident::{ConsumerId, MonotonicMs};
 
-pub(super) type Place = daybook_delivery::Place<ConsumerId>;
+pub(super) type DeliveryStatus = daybook_delivery::DeliveryStatus<ConsumerId>;
 
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(super) struct DeliveryState {
     open: Open<ConsumerId>,
     keep: Keep,
 }
@@ -21,7 +21,7 @@ struct Keep {
     last: MonotonicMs,
 }
 
-impl Ledger {
+impl DeliveryState {
     pub fn new(start: u64, now: MonotonicMs) -> Self {
         Self { open: Open::new(start), keep: Keep { kept: start, keeping: None, last: now } }
     }

@@ -1,28 +1,28 @@
 //! Decides whether an item that was not acknowledged is delivered again or parked. It is parked when the consumer requests it,
 //! or after `Policy::retries_max` retries. The driver then writes it to the parked stream.
 
-use super::{Effect, Group, ItemId, MonotonicMs, ParkCause, Place};
+use super::{DeliveryStatus, Effect, Group, ItemId, MonotonicMs, ParkCause};
 
 impl Group {
     pub(super) fn give_back(&mut self, item: ItemId, may_park: bool) {
-        let deliveries = self.ledger(item.lane).get(item.number).map_or(0, |found| found.deliveries);
+        let deliveries = self.delivery_state(item.lane).get(item.number).map_or(0, |found| found.deliveries);
         if may_park && deliveries > self.policy.retries_max {
             self.park(item, ParkCause::DeliveredTooOften);
         } else {
-            self.set_place(item, Place::Ready);
+            self.set_place(item, DeliveryStatus::Ready);
             self.ready.insert(item);
         }
     }
 
     pub(super) fn park(&mut self, item: ItemId, cause: ParkCause) {
-        self.set_place(item, Place::Parking);
+        self.set_place(item, DeliveryStatus::Parking);
         self.parking += 1;
         self.effects.push(Effect::Park { item, cause });
     }
 
     /// Reports that the item is durably parked.
     pub fn parked(&mut self, item: ItemId, now: MonotonicMs) -> Vec<Effect> {
-        if self.ledger(item.lane).get(item.number).is_some_and(|found| found.place == Place::Parking) {
+        if self.delivery_state(item.lane).get(item.number).is_some_and(|found| found.place == DeliveryStatus::Parking) {
             self.parking -= 1;
             self.finish(item);
         }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 use super::task::Request;
-use crate::core::{ConsumerId, ItemId, Verdict};
+use crate::core::{AckAction, ConsumerId, ItemId};
 use crate::definition::Definition;
 use crate::error::Ended;
 
@@ -89,28 +89,28 @@ impl Consumer {
 
     /// Acknowledges items. Items that the consumer does not hold are ignored.
     pub async fn ack(&self, items: Vec<ItemId>) -> Result<(), Ended> {
-        self.settle(items, Verdict::Accept, String::new()).await
+        self.settle(items, AckAction::Accept, String::new()).await
     }
 
     pub async fn nack(&self, items: Vec<ItemId>, nack: Nack, reason: &str) -> Result<(), Ended> {
-        let verdict = match nack {
-            Nack::Retry => Verdict::Retry,
-            Nack::Park => Verdict::Park,
-            Nack::Skip => Verdict::Skip,
+        let ack_action = match nack {
+            Nack::Retry => AckAction::Retry,
+            Nack::Park => AckAction::Park,
+            Nack::Skip => AckAction::Skip,
             Nack::Stop => {
                 return self.requests.send(Request::Stop { consumer: self.id }).await.map_err(|_| Ended::Closed);
             }
         };
-        self.settle(items, verdict, reason.to_owned()).await
+        self.settle(items, ack_action, reason.to_owned()).await
     }
 
     /// Restarts the timeout of the items.
     pub async fn renew(&self, items: Vec<ItemId>) -> Result<(), Ended> {
-        self.settle(items, Verdict::Renew, String::new()).await
+        self.settle(items, AckAction::Renew, String::new()).await
     }
 
-    async fn settle(&self, items: Vec<ItemId>, verdict: Verdict, reason: String) -> Result<(), Ended> {
-        let request = Request::Settle { consumer: self.id, items, verdict, reason };
+    async fn settle(&self, items: Vec<ItemId>, ack_action: AckAction, reason: String) -> Result<(), Ended> {
+        let request = Request::Settle { consumer: self.id, items, ack_action, reason };
         self.requests.send(request).await.map_err(|_| Ended::Closed)
     }
 }

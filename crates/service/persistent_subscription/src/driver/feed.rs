@@ -5,7 +5,7 @@ use daybook_event_store::{
 };
 use daybook_types::{Position, StreamVersion};
 
-use crate::definition::{Invalid, Looking, Source, is_parked_of_all};
+use crate::definition::{Invalid, LookAroundFilter, Source, is_parked_of_all};
 
 /// Events that a filtered source scans between two progress reports.
 const CHECKPOINT_INTERVAL: usize = 1000;
@@ -14,7 +14,7 @@ const CHECKPOINT_INTERVAL: usize = 1000;
 #[derive(Debug)]
 pub(super) struct Feed {
     target: Target,
-    looking: Looking,
+    looking: LookAroundFilter,
 }
 
 impl Feed {
@@ -23,16 +23,16 @@ impl Feed {
             Source::Stream(name) => {
                 let stream = StreamName::new(name)
                     .map_err(|error| Invalid::StreamName { name: name.clone(), cause: error.to_string() })?;
-                (Target::Stream(stream), Looking::default())
+                (Target::Stream(stream), LookAroundFilter::default())
             }
             Source::Category(category) => {
                 let filter = Filter { category: Some(category.clone()), ..Filter::default() };
-                (Target::All(filter), Looking::default())
+                (Target::All(filter), LookAroundFilter::default())
             }
             Source::EventType(event_type) => {
                 let item = QueryItem { types: vec![event_type.clone()], tags: Vec::new() };
                 let filter = Filter { query: Query { items: vec![item] }, ..Filter::default() };
-                (Target::All(filter), Looking::default())
+                (Target::All(filter), LookAroundFilter::default())
             }
             Source::All(filter) => {
                 let (filter, looking) = filter.compile()?;
@@ -64,9 +64,7 @@ impl Feed {
         let stream = event.stream.as_ref().map(StreamName::as_str);
         match self.target {
             Target::Stream(_) => true,
-            Target::All(_) => {
-                !stream.is_some_and(is_parked_of_all) && self.looking.lets_pass(stream, &event.event_type)
-            }
+            Target::All(_) => !stream.is_some_and(is_parked_of_all) && self.looking.accepts(stream, &event.event_type),
         }
     }
 }

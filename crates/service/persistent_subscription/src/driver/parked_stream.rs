@@ -58,7 +58,7 @@ impl Parked {
             metadata: Some(why(number, &reason)),
             ..NewEvent::default()
         };
-        self.insist(&self.stream, event).await
+        self.append_with_retry(&self.stream, event).await
     }
 
     /// Durably deletes the parked events below `version`.
@@ -75,7 +75,7 @@ impl Parked {
             data: serde_json::json!({ "$tb": version }).to_string().into(),
             ..NewEvent::default()
         };
-        self.insist(&self.stream.metadata(), event).await
+        self.append_with_retry(&self.stream.metadata(), event).await
     }
 
     /// Reads parked events from `version`, and returns the next version. An item is `None` if its event was deleted.
@@ -99,7 +99,7 @@ impl Parked {
     }
 
     /// Retries after temporary refusals, because an event that must be parked cannot be handled in any other way.
-    async fn insist(&self, stream: &StreamName, event: NewEvent) -> bool {
+    async fn append_with_retry(&self, stream: &StreamName, event: NewEvent) -> bool {
         let mut pause = RETRY_MIN;
         loop {
             let part = StreamAppend { stream: stream.clone(), expected: Expected::Any, events: vec![event.clone()] };

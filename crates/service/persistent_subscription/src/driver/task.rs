@@ -19,7 +19,7 @@ use super::consumer::{Consumer, Item, Outbox};
 use super::feed::Feed;
 use super::parked_stream::Parked;
 use super::statistics::{Counter, Stopwatch};
-use crate::core::{AttachRefused, ConsumerId, Effect, Group, ItemId, Lane, MonotonicMs, Phase, Verdict};
+use crate::core::{AckAction, AttachRefused, ConsumerId, Effect, Group, ItemId, Lane, MonotonicMs, Phase};
 use crate::definition::{Definition, SLOTS_MAX, SubscriptionName};
 use crate::error::{Ended, JoinError, ManageError};
 use crate::info::{Connection, Info, Profile};
@@ -27,7 +27,7 @@ use crate::stored_format::Progress;
 
 mod work;
 
-use work::Done;
+use work::JobResult;
 
 /// Requests that wait for a subscription's task.
 pub(super) const REQUESTS_MAX: usize = 256;
@@ -47,7 +47,7 @@ pub(super) enum Request {
     Settle {
         consumer: ConsumerId,
         items: Vec<ItemId>,
-        verdict: Verdict,
+        ack_action: AckAction,
         reason: String,
     },
     /// Removes this consumer.
@@ -89,7 +89,7 @@ pub(super) struct Task {
     items: HashMap<ItemId, Arc<Item>>,
     items_bytes: usize,
     last_known: Option<u64>,
-    seats: HashMap<ConsumerId, Seat>,
+    seats: HashMap<ConsumerId, ConsumerSlots>,
     next_consumer: u64,
     departures: Arc<Notify>,
     /// For consumers; weak, so that the task ends with the last handle.
@@ -101,12 +101,12 @@ pub(super) struct Task {
     replay_end: u64,
     is_reading_parked: bool,
     is_following_link: bool,
-    jobs: FuturesUnordered<Pin<Box<dyn Future<Output = Done> + Send>>>,
+    jobs: FuturesUnordered<Pin<Box<dyn Future<Output = JobResult> + Send>>>,
     deliveries: Counter,
     is_over: bool,
 }
 
-struct Seat {
+struct ConsumerSlots {
     outbox: Arc<Outbox>,
     profile: Profile,
     slots: usize,
@@ -169,7 +169,7 @@ impl Task {
                 followed = next(&mut self.source), if may_read && self.source.is_some() => self.on_followed(followed),
                 () = sleep_until(self.source_due.unwrap_or(self.start)), if self.source.is_none() && self.source_due.is_some() => self.open_source(),
             }
-            self.go_on_replaying();
+            self.continue_replay();
         }
     }
 
@@ -177,7 +177,7 @@ impl Task {
         match request {
             // The result is discarded if the caller no longer waits.
             Request::Join { slots, profile, answer } => drop(answer.send(self.join(slots, profile))),
-            Request::Settle { consumer, items, verdict, reason } => self.settle(consumer, items, verdict, reason),
+            Request::Settle { consumer, items, ack_action, reason } => self.settle(consumer, items, ack_action, reason),
             Request::Stop { consumer } => self.put_out(consumer, Some(Ended::Dropped)),
             Request::Info { answer } => drop(answer.send(self.info())),
             Request::Replay { limit, answer } => self.begin_replay(limit, answer),
@@ -204,16 +204,16 @@ impl Task {
         let outbox = Arc::new(Outbox::new(self.departures.clone()));
         let stopwatch = self.definition.settings.extra_statistics.then(Stopwatch::default);
         let deliveries = Counter::new(Instant::now());
-        self.seats.insert(id, Seat { outbox: outbox.clone(), profile, slots, deliveries, stopwatch });
+        self.seats.insert(id, ConsumerSlots { outbox: outbox.clone(), profile, slots, deliveries, stopwatch });
         self.perform(effects);
         Ok(Consumer { id, definition: self.definition.clone(), outbox, requests })
     }
 
-    fn settle(&mut self, consumer: ConsumerId, items: Vec<ItemId>, verdict: Verdict, reason: String) {
+    fn settle(&mut self, consumer: ConsumerId, items: Vec<ItemId>, ack_action: AckAction, reason: String) {
         self.reason = reason;
         for item in items {
             // An item that the consumer does not hold was already settled or timed out.
-            if let Ok(effects) = self.group.settle(consumer, item, verdict, self.now()) {
+            if let Ok(effects) = self.group.settle(consumer, item, ack_action, self.now()) {
                 self.perform(effects);
             }
         }
@@ -263,7 +263,7 @@ impl Task {
             seat.outbox.end(why);
         }
         if let Some(checkpoint) = self.group.last_checkpoint() {
-            self.progress = Progress { checkpoint, has_come_on: true };
+            self.progress = Progress { checkpoint, has_advanced: true };
         }
         self.is_over = true;
     }
@@ -288,7 +288,7 @@ impl Task {
             connections: connections.collect(),
             rate: self.deliveries.look(now),
             last_checkpointed: Some(self.progress)
-                .filter(|at| at.has_come_on)
+                .filter(|at| at.has_advanced)
                 .and_then(|at| at.checkpoint.checked_sub(1)),
             last_known: self.last_known,
             buffered: figures.fresh,

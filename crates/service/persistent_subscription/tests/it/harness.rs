@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 /// An upper bound on waits in tests, not a performance requirement.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub store: EventStore,
@@ -112,7 +112,7 @@ pub fn eager() -> Settings {
 }
 
 pub async fn patiently<T>(what: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, what).await.expect("it comes in time")
+    timeout(TEST_TIMEOUT, what).await.expect("it comes in time")
 }
 
 pub async fn take(consumer: &Consumer, count: usize) -> Vec<Delivery> {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_persistent_subscription::core::{
-    ConsumerId, Effect, Group, ItemId, Lane, MonotonicMs, ParkCause, Phase, Policy, Strategy as Dispatch, Verdict,
+    AckAction, ConsumerId, Effect, Group, ItemId, Lane, MonotonicMs, ParkCause, Phase, Policy, Strategy as Dispatch,
 };
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
@@ -16,7 +16,7 @@ enum Action {
     Detach(prop::sample::Index),
     /// As many as there is room for, up to this.
     Read(usize),
-    Settle(prop::sample::Index, Verdict),
+    Settle(prop::sample::Index, AckAction),
     /// An acknowledgement of an item that the consumer does not hold.
     Impostor(prop::sample::Index, u64),
     FinishParking(prop::sample::Index),
@@ -28,18 +28,18 @@ enum Action {
 }
 
 fn action() -> impl Strategy<Value = Action> {
-    let verdict = prop_oneof![
-        6 => Just(Verdict::Accept),
-        2 => Just(Verdict::Retry),
-        1 => Just(Verdict::Park),
-        1 => Just(Verdict::Skip),
-        1 => Just(Verdict::Renew)
+    let ack_action = prop_oneof![
+        6 => Just(AckAction::Accept),
+        2 => Just(AckAction::Retry),
+        1 => Just(AckAction::Park),
+        1 => Just(AckAction::Skip),
+        1 => Just(AckAction::Renew)
     ];
     prop_oneof![
         2 => (1usize..5).prop_map(Action::Attach),
         1 => any::<prop::sample::Index>().prop_map(Action::Detach),
         6 => (1usize..8).prop_map(Action::Read),
-        14 => (any::<prop::sample::Index>(), verdict).prop_map(|(which, verdict)| Action::Settle(which, verdict)),
+        14 => (any::<prop::sample::Index>(), ack_action).prop_map(|(which, ack_action)| Action::Settle(which, ack_action)),
         1 => (any::<prop::sample::Index>(), 0u64..120).prop_map(|(who, what)| Action::Impostor(who, what)),
         2 => any::<prop::sample::Index>().prop_map(Action::FinishParking),
         3 => Just(Action::FinishKeeping),
@@ -135,11 +135,11 @@ impl Model {
                 }
             }
             Action::Read(count) => self.read(*count),
-            Action::Settle(which, verdict) => {
+            Action::Settle(which, ack_action) => {
                 if let Some(item) = pick(self.held.keys(), which) {
                     let holder = self.held[&item];
-                    let effects = self.group.settle(holder, item, *verdict, self.now).expect("it holds it");
-                    if matches!(verdict, Verdict::Accept | Verdict::Skip) {
+                    let effects = self.group.settle(holder, item, *ack_action, self.now).expect("it holds it");
+                    if matches!(ack_action, AckAction::Accept | AckAction::Skip) {
                         self.note_finished(item);
                     }
                     self.take(effects);
@@ -149,7 +149,7 @@ impl Model {
                 if let Some(id) = pick(self.slots.keys(), which)
                     && self.held.get(&ItemId::main(*number)) != Some(&id)
                 {
-                    let refused = self.group.settle(id, ItemId::main(*number), Verdict::Accept, self.now);
+                    let refused = self.group.settle(id, ItemId::main(*number), AckAction::Accept, self.now);
                     assert!(refused.is_err());
                 }
             }
@@ -344,7 +344,7 @@ impl Model {
                 return;
             }
             if !self.held.is_empty() {
-                self.perform(&Action::Settle(index(), Verdict::Accept));
+                self.perform(&Action::Settle(index(), AckAction::Accept));
             }
         }
         panic!("the group never comes to its end");

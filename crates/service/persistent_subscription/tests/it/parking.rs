@@ -142,7 +142,7 @@ async fn a_parked_event_that_is_gone_is_passed_over() {
 }
 
 #[tokio::test]
-async fn what_a_group_on_all_parks_does_not_feed_it() {
+async fn a_group_on_all_does_not_consume_its_parked_events() {
     let node = Node::start().await;
     node.append("order-1", &["a"]).await;
     // An event without a stream is parked by its position.

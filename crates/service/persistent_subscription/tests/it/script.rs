@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use daybook_persistent_subscription::core::{
-    ConsumerId, Effect, Group, ItemId, Lane, MonotonicMs, ParkCause, Phase, Policy, Strategy, Verdict,
+    AckAction, ConsumerId, Effect, Group, ItemId, Lane, MonotonicMs, ParkCause, Phase, Policy, Strategy,
 };
 
 #[test]
@@ -64,17 +64,17 @@ impl Stage {
             }
             "pass" => group.pass(Lane::Main, words[0].parse().unwrap(), now),
             "accept" | "retry" | "park" | "skip" | "renew" => {
-                let verdict = match verb {
-                    "accept" => Verdict::Accept,
-                    "retry" => Verdict::Retry,
-                    "park" => Verdict::Park,
-                    "skip" => Verdict::Skip,
-                    _ => Verdict::Renew,
+                let ack_action = match verb {
+                    "accept" => AckAction::Accept,
+                    "retry" => AckAction::Retry,
+                    "park" => AckAction::Park,
+                    "skip" => AckAction::Skip,
+                    _ => AckAction::Renew,
                 };
                 let id = id(&self.names, words[0]);
                 let mut effects = Vec::new();
                 for item in items(&words[1..]) {
-                    match group.settle(id, item, verdict, now) {
+                    match group.settle(id, item, ack_action, now) {
                         Ok(came) => effects.extend(came),
                         Err(refused) => return vec![format!("refused: {refused}")],
                     }

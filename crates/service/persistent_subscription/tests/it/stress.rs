@@ -14,9 +14,9 @@ const STREAMS: u64 = 10;
 const EVENTS: u64 = 300;
 
 /// A small generator, so that a failure names its seed.
-struct Dice(u64);
+struct TestRng(u64);
 
-impl Dice {
+impl TestRng {
     fn throw(&mut self, sides: u64) -> u64 {
         // Knuth's MMIX.
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -30,11 +30,11 @@ type Places = Arc<Mutex<BTreeSet<(String, u64)>>>;
 async fn every_event_is_accepted_or_parked() {
     let strategies = [ConsumerStrategy::RoundRobin, ConsumerStrategy::DispatchToSingle, ConsumerStrategy::Pinned];
     for (strategy, seed) in strategies.into_iter().zip(1..) {
-        storm(strategy, seed).await;
+        stress(strategy, seed).await;
     }
 }
 
-async fn storm(strategy: ConsumerStrategy, seed: u64) {
+async fn stress(strategy: ConsumerStrategy, seed: u64) {
     let mut node = Node::start().await;
     let settings = Settings {
         strategy,
@@ -57,8 +57,8 @@ async fn storm(strategy: ConsumerStrategy, seed: u64) {
     for round in 0..4 {
         let consumers = (0..4).map(|number| {
             let (node, name, accepted) = (node.subscriptions.clone(), name.clone(), accepted.clone());
-            let dice = Dice(seed * 1000 + round * 10 + number);
-            tokio::spawn(async move { misbehave(&node, &name, &accepted, dice).await })
+            let rng = TestRng(seed * 1000 + round * 10 + number);
+            tokio::spawn(async move { misbehave(&node, &name, &accepted, rng).await })
         });
         for consumer in consumers.collect::<Vec<_>>() {
             consumer.await.unwrap();
@@ -99,21 +99,21 @@ async fn misbehave(
     subscriptions: &daybook_persistent_subscription::Subscriptions,
     name: &SubscriptionName,
     accepted: &Places,
-    mut dice: Dice,
+    mut rng: TestRng,
 ) {
     let join = async |slots| patiently(subscriptions.join(name, slots, Default::default())).await.unwrap();
-    let mut consumer = join(1 + dice.throw(8) as usize).await;
+    let mut consumer = join(1 + rng.throw(8) as usize).await;
     for _ in 0..40 {
         let Ok(delivery) = timeout(Duration::from_millis(50), consumer.recv()).await else { continue };
         let delivery = delivery.unwrap();
-        match dice.throw(20) {
+        match rng.throw(20) {
             0..12 => accept(&consumer, &delivery, accepted).await,
             12..15 => consumer.nack(vec![delivery.id], Nack::Retry, "").await.unwrap(),
             15 => consumer.nack(vec![delivery.id], Nack::Park, "").await.unwrap(),
             16..18 => {}
             _ => {
                 drop(consumer);
-                consumer = join(1 + dice.throw(8) as usize).await;
+                consumer = join(1 + rng.throw(8) as usize).await;
             }
         }
     }

@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use crate::harness::{Node, ack, all, eager, event, patiently, retries, stream, take, types};
 
 #[tokio::test]
-async fn history_and_what_comes_are_shared() {
+async fn existing_and_new_events_are_shared() {
     let node = Node::start().await;
     node.append("order-1", &["a", "b"]).await;
     let name = node.create(stream("order-1"), eager()).await;
@@ -31,7 +31,7 @@ async fn history_and_what_comes_are_shared() {
 }
 
 #[tokio::test]
-async fn what_a_consumer_held_goes_to_others_when_it_is_gone() {
+async fn events_of_a_dropped_consumer_are_delivered_to_others() {
     let node = Node::start().await;
     node.append("order-1", &["a", "b", "c"]).await;
     let name = node.create(stream("order-1"), eager()).await;
@@ -133,7 +133,7 @@ async fn what_is_withdrawn_is_not_seen() {
 }
 
 #[tokio::test]
-async fn who_asks_to_be_stopped_is_put_out() {
+async fn a_consumer_that_requests_a_stop_is_dropped() {
     let node = Node::start().await;
     node.append("order-1", &["a"]).await;
     let name = node.create(stream("order-1"), eager()).await;
@@ -364,7 +364,7 @@ async fn a_start_after_the_end_is_refused() {
 }
 
 #[tokio::test]
-async fn extra_statistics_tell_how_long_consumers_take() {
+async fn extra_statistics_report_processing_times() {
     let node = Node::start().await;
     node.append("order-1", &["a"]).await;
     let name = node.create(stream("order-1"), Settings { extra_statistics: true, ..eager() }).await;

@@ -8,7 +8,7 @@ fn of(connection: &str) -> String {
 }
 
 #[test]
-fn what_the_user_wrote_counts() {
+fn user_parameters_override_defaults() {
     const OURS: &str = "connect_timeout=10&tcp_user_timeout=60000";
     assert_eq!(of("postgresql://a@h/db"), format!("postgresql://a@h/db?{OURS}&replication=database"));
     assert_eq!(
@@ -19,7 +19,7 @@ fn what_the_user_wrote_counts() {
 }
 
 #[test]
-fn a_text_in_sql_stays_what_it_is() {
+fn sql_literals_preserve_text() {
     assert_eq!(literal("it's"), "'it''s'");
     assert_eq!(literal(r"a\'b"), r" E'a\\''b'");
 }

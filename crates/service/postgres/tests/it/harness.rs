@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tokio_postgres::{Client, NoTls};
 
 /// Much longer than any step, so that only a missing step causes a timeout.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_secs(1);
 
 pub async fn connect(postgres: &Postgres) -> Client {
@@ -22,7 +22,7 @@ pub async fn connect(postgres: &Postgres) -> Client {
     client
 }
 
-pub struct Taker {
+pub struct CaptureConsumer {
     source: SourceDefinition,
     capture: Option<Capture>,
     pub status: watch::Receiver<SourceStatus>,
@@ -36,7 +36,7 @@ pub struct Taker {
     pub repeats: bool,
 }
 
-impl Taker {
+impl CaptureConsumer {
     /// `options` are those of `CREATE SOURCE`, in addition to a short heartbeat interval.
     pub fn new(postgres: &Postgres, options: &[(&str, &str)]) -> Self {
         let ours = [("connection", postgres.connection()), ("heartbeat_interval_ms", "100".to_owned())];
@@ -69,7 +69,7 @@ impl Taker {
             self.capture = Some(Capture::open(&self.source, &self.progress, self.status_out.clone())?);
         }
         let capture = self.capture.as_mut().unwrap();
-        let step = timeout(PATIENCE, capture.next()).await.expect("a step comes")?;
+        let step = timeout(WAIT_MAX, capture.next()).await.expect("a step comes")?;
         for record in step.records {
             let mut before = self.records.iter().chain(&self.open);
             if !record.is_beginning || before.any(|other| other.topic == record.topic) {
@@ -163,7 +163,7 @@ pub async fn wal_lsn(client: &Client) -> u64 {
     row.get::<_, String>(0).parse().unwrap()
 }
 
-/// A table's rows as PostgreSQL has them, in the form of [`Taker::rows`]; every column must be a number, a boolean or a text.
+/// A table's rows as PostgreSQL has them, in the form of [`CaptureConsumer::rows`]; every column must be a number, a boolean or a text.
 pub async fn rows_of(client: &Client, table: &str, key: &[&str]) -> BTreeMap<String, Value> {
     let rows = client.query(&format!("SELECT to_jsonb(t)::text FROM {table} t"), &[]).await.unwrap();
     let row = |row: &tokio_postgres::Row| {

@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio_postgres::Client;
 
-use crate::harness::{Taker, connect, rows_of};
+use crate::harness::{CaptureConsumer, connect, rows_of};
 
 const SCHEMA: &str = r#"
 CREATE TABLE numbered (id int PRIMARY KEY, word text, amount bigint);
@@ -69,7 +69,7 @@ async fn write(client: Client, seed: u64, ends: Arc<AtomicBool>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn records_tell_the_tables_whatever_is_cut_off() {
+async fn records_reproduce_the_tables_despite_interruptions() {
     let Some(postgres) = Postgres::start(&[]) else { return };
     let client = connect(&postgres).await;
     client.batch_execute(SCHEMA).await.unwrap();
@@ -80,24 +80,24 @@ async fn records_tell_the_tables_whatever_is_cut_off() {
         .map(|(client, seed)| tokio::spawn(write(client, seed, Arc::clone(&ends))))
         .collect();
 
-    let mut taker = Taker::new(&postgres, &[("snapshot_chunk_rows", "170"), ("snapshot_workers", "3")]);
+    let mut consumer = CaptureConsumer::new(&postgres, &[("snapshot_chunk_rows", "170"), ("snapshot_workers", "3")]);
     let mut random = StdRng::seed_from_u64(7);
     for _ in 0..60 {
         for _ in 0..random.random_range(1..25) {
-            taker.step().await.unwrap();
+            consumer.step().await.unwrap();
         }
-        taker.restart();
+        consumer.restart();
     }
     ends.store(true, Ordering::Relaxed);
     for writer in writers {
         writer.await.unwrap();
     }
-    taker.catch_up(&client).await;
+    consumer.catch_up(&client).await;
     for (table, topic, key) in TABLES {
-        let (told, there) = (taker.rows(topic), rows_of(&client, table, key).await);
-        let differs = told.iter().find(|(key, row)| there.get(*key) != Some(row));
+        let (emitted, there) = (consumer.rows(topic), rows_of(&client, table, key).await);
+        let differs = emitted.iter().find(|(key, row)| there.get(*key) != Some(row));
         assert_eq!(differs, None, "{table}: {:?}", differs.map(|(key, _)| there.get(key)));
-        assert_eq!(told.len(), there.len(), "{table}: rows are missing");
+        assert_eq!(emitted.len(), there.len(), "{table}: rows are missing");
     }
-    assert!(taker.records.iter().any(|record| record.value.is_none()), "deletes leave tombstones");
+    assert!(consumer.records.iter().any(|record| record.value.is_none()), "deletes leave tombstones");
 }

@@ -2,7 +2,7 @@
 
 use daybook_test_postgres::Postgres;
 
-use crate::harness::{Taker, connect};
+use crate::harness::{CaptureConsumer, connect};
 
 const OUTBOX: &str = "CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, type text,
     payload jsonb, headers jsonb)";
@@ -19,8 +19,8 @@ async fn rows_of_an_outbox_are_events_though_they_are_deleted_at_once() {
         )
     };
     client.batch_execute(&row(1)).await.unwrap();
-    let mut taker = Taker::new(&postgres, &[("outbox", "outbox"), ("outbox_messages", "events")]);
-    taker.catch_up(&client).await;
+    let mut consumer = CaptureConsumer::new(&postgres, &[("outbox", "outbox"), ("outbox_messages", "events")]);
+    consumer.catch_up(&client).await;
     client.batch_execute(&format!("BEGIN; {}; DELETE FROM outbox; COMMIT", row(2))).await.unwrap();
     let message = r#"{"aggregatetype": "order", "aggregateid": "3", "type": "OrderPaid", "payload": {"by": "card"}}"#;
     for is_in_transaction in [true, false] {
@@ -32,8 +32,8 @@ async fn rows_of_an_outbox_are_events_though_they_are_deleted_at_once() {
     let unfit =
         "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order', repeat('9', 2000), 'T', '1')";
     client.batch_execute(unfit).await.unwrap();
-    taker.catch_up(&client).await;
-    let events: Vec<_> = taker
+    consumer.catch_up(&client).await;
+    let events: Vec<_> = consumer
         .events
         .iter()
         .map(|event| {
@@ -47,9 +47,9 @@ async fn rows_of_an_outbox_are_events_though_they_are_deleted_at_once() {
         ("order-3", "OrderPaid", r#"{"by": "card"}"#, true),
     ];
     assert_eq!(events, expected);
-    assert_eq!(&taker.events[0].metadata[..], br#"{"trace": "t"}"#);
-    assert_ne!(taker.events[2].id, taker.events[3].id, "each message has an id of its own");
-    let others: Vec<_> = taker.records.iter().map(|record| record.value.clone().unwrap()).collect();
+    assert_eq!(&consumer.events[0].metadata[..], br#"{"trace": "t"}"#);
+    assert_ne!(consumer.events[2].id, consumer.events[3].id, "each message has an id of its own");
+    let others: Vec<_> = consumer.records.iter().map(|record| record.value.clone().unwrap()).collect();
     assert_eq!((others.len(), &others[0][..]), (2, &b"nonsense"[..]), "what is no event is kept as what it is");
     assert!(others[1].starts_with(b"{\"before\":null"), "a row that no stream takes too");
 }

@@ -7,25 +7,25 @@ use daybook_test_postgres::Postgres;
 use tokio::time::timeout;
 use tokio_postgres::Client;
 
-use crate::harness::{Taker, connect, rows_of, version, wal_lsn};
+use crate::harness::{CaptureConsumer, connect, rows_of, version, wal_lsn};
 
 fn copied(source: &SourceDefinition, table: &str) -> SourceDefinition {
     source.altered(&Alteration::CopyTable(TableName { schema: "public".into(), table: table.into() })).unwrap()
 }
 
 /// Asserts that the records reproduce the upstream table.
-async fn assert_same(taker: &Taker, client: &Client, table: &str) {
-    assert_eq!(taker.rows(&format!("shop.public.{table}")), rows_of(client, table, &["id"]).await, "{table}");
+async fn assert_same(consumer: &CaptureConsumer, client: &Client, table: &str) {
+    assert_eq!(consumer.rows(&format!("shop.public.{table}")), rows_of(client, table, &["id"]).await, "{table}");
 }
 
-fn reads(taker: &Taker, topic: &str) -> usize {
+fn reads(consumer: &CaptureConsumer, topic: &str) -> usize {
     let is_read = |value: &[u8]| value.windows(8).any(|part| part == br#""op":"r""#);
-    let of_topic = taker.records.iter().filter(|record| &*record.topic == topic);
+    let of_topic = consumer.records.iter().filter(|record| &*record.topic == topic);
     of_topic.filter(|record| record.value.as_ref().is_some_and(|value| is_read(value))).count()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_are_told_again_beside_their_changes() {
+async fn rows_are_copied_again_during_changes() {
     const ROWS: usize = 3000;
     let Some(postgres) = Postgres::start(&[]) else { return };
     let client = connect(&postgres).await;
@@ -36,11 +36,11 @@ async fn rows_are_told_again_beside_their_changes() {
         ))
         .await
         .unwrap();
-    let mut taker = Taker::new(&postgres, &[("snapshot_chunk_rows", "100")]);
-    taker.catch_up(&client).await;
-    assert_eq!(reads(&taker, "shop.public.t"), ROWS);
-    taker.repeats = true;
-    taker.alter(copied(taker.source(), "t"));
+    let mut consumer = CaptureConsumer::new(&postgres, &[("snapshot_chunk_rows", "100")]);
+    consumer.catch_up(&client).await;
+    assert_eq!(reads(&consumer, "shop.public.t"), ROWS);
+    consumer.repeats = true;
+    consumer.alter(copied(consumer.source(), "t"));
     let writer = connect(&postgres).await;
     let writing = tokio::spawn(async move {
         for number in 0..300 {
@@ -53,14 +53,14 @@ async fn rows_are_told_again_beside_their_changes() {
     });
     for steps in [3, 8, 20] {
         for _ in 0..steps {
-            taker.step().await.unwrap();
+            consumer.step().await.unwrap();
         }
-        taker.restart();
+        consumer.restart();
     }
     writing.await.unwrap();
-    taker.catch_up(&client).await;
-    assert_same(&taker, &client, "t").await;
-    assert!(reads(&taker, "shop.public.t") > ROWS + ROWS / 2, "{}", reads(&taker, "shop.public.t"));
+    consumer.catch_up(&client).await;
+    assert_same(&consumer, &client, "t").await;
+    assert!(reads(&consumer, "shop.public.t") > ROWS + ROWS / 2, "{}", reads(&consumer, "shop.public.t"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,9 +75,9 @@ async fn a_partition_brings_its_rows() {
         )
         .await
         .unwrap();
-    let mut taker = Taker::new(&postgres, &[("tables", "parted")]);
-    taker.catch_up(&client).await;
-    taker.repeats = true;
+    let mut consumer = CaptureConsumer::new(&postgres, &[("tables", "parted")]);
+    consumer.catch_up(&client).await;
+    consumer.repeats = true;
     client
         .batch_execute(
             "ALTER TABLE parted ATTACH PARTITION parted2 FOR VALUES FROM (100) TO (200);
@@ -85,16 +85,16 @@ async fn a_partition_brings_its_rows() {
         )
         .await
         .unwrap();
-    while reads(&taker, "shop.public.parted") < 100 {
-        taker.step().await.unwrap();
+    while reads(&consumer, "shop.public.parted") < 100 {
+        consumer.step().await.unwrap();
     }
-    taker.catch_up(&client).await;
-    assert_same(&taker, &client, "parted").await;
-    assert_eq!(reads(&taker, "shop.public.parted"), 100, "the others are not told again");
+    consumer.catch_up(&client).await;
+    assert_same(&consumer, &client, "parted").await;
+    assert_eq!(reads(&consumer, "shop.public.parted"), 100, "the others are not told again");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_others_do_to_a_publication_loses_nothing() {
+async fn external_changes_to_a_publication_lose_nothing() {
     let Some(postgres) = Postgres::start(&[]) else { return };
     let client = connect(&postgres).await;
     client
@@ -106,8 +106,8 @@ async fn what_others_do_to_a_publication_loses_nothing() {
         .unwrap();
     for publication in ["daybook_shop", "theirs"] {
         let own = [("publication", publication), ("slot", "daybook_of_theirs")];
-        let mut taker = Taker::new(&postgres, if publication == "theirs" { &own } else { &[] });
-        taker.catch_up(&client).await;
+        let mut consumer = CaptureConsumer::new(&postgres, if publication == "theirs" { &own } else { &[] });
+        consumer.catch_up(&client).await;
         let insert = "INSERT INTO t SELECT max(id) + 1, 'unseen' FROM t";
         let delete = "DELETE FROM t WHERE id IN (SELECT min(id) FROM t)";
         let alter = |what: &str| format!("ALTER PUBLICATION {publication} {what} TABLE t");
@@ -115,17 +115,17 @@ async fn what_others_do_to_a_publication_loses_nothing() {
         for statement in [&alter("DROP"), insert, delete, &alter("ADD")] {
             client.batch_execute(statement).await.unwrap();
         }
-        taker.catch_up(&client).await;
+        consumer.catch_up(&client).await;
         for statement in [&alter("DROP"), insert, delete] {
             client.batch_execute(statement).await.unwrap();
         }
-        taker.look().await;
+        consumer.look().await;
         if publication == "theirs" {
             client.batch_execute(&alter("ADD")).await.unwrap();
         }
         client.batch_execute("UPDATE t SET w = 'seen'").await.unwrap();
-        while taker.rows("shop.public.t") != rows_of(&client, "t", &["id"]).await {
-            taker.step().await.unwrap();
+        while consumer.rows("shop.public.t") != rows_of(&client, "t", &["id"]).await {
+            consumer.step().await.unwrap();
         }
     }
 }
@@ -135,7 +135,7 @@ async fn what_others_do_to_a_publication_loses_nothing() {
 async fn a_publication_that_is_gone_is_noticed() {
     let Some(postgres) = Postgres::start(&[]) else { return };
     let client = connect(&postgres).await;
-    let tells_its_end = version(&client).await < 18;
+    let reports_its_end = version(&client).await < 18;
     let schema =
         "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0); CREATE PUBLICATION everything FOR ALL TABLES";
     client.batch_execute(schema).await.unwrap();
@@ -145,36 +145,36 @@ async fn a_publication_that_is_gone_is_noticed() {
     {
         // No periodic check runs before the stream reaches that point.
         let options: Vec<_> = options.iter().copied().chain([("heartbeat_interval_ms", "3000")]).collect();
-        let mut taker = Taker::new(&postgres, &options);
-        taker.catch_up(&client).await;
+        let mut consumer = CaptureConsumer::new(&postgres, &options);
+        consumer.catch_up(&client).await;
         for statement in
             [&format!("DROP PUBLICATION {publication}"), "INSERT INTO t SELECT max(id) + 1 FROM t", made_again]
         {
             client.batch_execute(statement).await.unwrap();
         }
-        if tells_its_end {
-            let error = taker.failure().await;
+        if reports_its_end {
+            let error = consumer.failure().await;
             assert!(error.stops && error.what.contains("dropped"), "{error:?}");
             continue;
         }
-        while taker.rows("shop.public.t") != rows_of(&client, "t", &["id"]).await {
-            taker.step().await.unwrap();
+        while consumer.rows("shop.public.t") != rows_of(&client, "t", &["id"]).await {
+            consumer.step().await.unwrap();
         }
     }
 }
 
 /// A commit is streamed before it is visible to other sessions; much earlier if it waits for a standby.
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_are_copied_when_all_is_seen_that_was_told() {
+async fn rows_are_copied_when_all_streamed_commits_are_visible() {
     const LATE: i32 = 1500;
     let Some(postgres) = Postgres::start(&[]) else { return };
     let client = connect(&postgres).await;
     let schema =
         "CREATE TABLE t (id int PRIMARY KEY, w text); INSERT INTO t SELECT i, 'old' FROM generate_series(1, 3000) i";
     client.batch_execute(schema).await.unwrap();
-    let mut taker = Taker::new(&postgres, &[("snapshot_chunk_rows", "10")]);
-    while reads(&taker, "shop.public.t") == 0 {
-        taker.step().await.unwrap();
+    let mut consumer = CaptureConsumer::new(&postgres, &[("snapshot_chunk_rows", "10")]);
+    while reads(&consumer, "shop.public.t") == 0 {
+        consumer.step().await.unwrap();
     }
     let standby = async |names: &str| {
         client.batch_execute(&format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'")).await.unwrap();
@@ -189,21 +189,21 @@ async fn rows_are_copied_when_all_is_seen_that_was_told() {
     let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     while client.query_one(waiting, &[]).await.unwrap().get::<_, i64>(0) == 0 {}
     let target = wal_lsn(&client).await;
-    while taker.lsn() < target {
-        taker.step().await.unwrap();
+    while consumer.lsn() < target {
+        consumer.step().await.unwrap();
     }
-    assert!(reads(&taker, "shop.public.t") < LATE as usize, "else this tests nothing");
-    taker.restart();
+    assert!(reads(&consumer, "shop.public.t") < LATE as usize, "else this tests nothing");
+    consumer.restart();
     // Allow enough time for an incorrect copy of the old row.
     let copying = async {
         loop {
-            taker.step().await.unwrap();
+            consumer.step().await.unwrap();
         }
     };
     let _: Result<(), _> = timeout(Duration::from_secs(2), copying).await;
-    taker.restart();
+    consumer.restart();
     standby("").await;
     writing.await.unwrap();
-    taker.catch_up(&client).await;
-    assert_same(&taker, &client, "t").await;
+    consumer.catch_up(&client).await;
+    assert_same(&consumer, &client, "t").await;
 }

@@ -4,7 +4,7 @@ use daybook_postgres::{drop_upstream, examine};
 use daybook_source::SourceDefinition;
 use daybook_test_postgres::Postgres;
 
-use crate::harness::{Taker, connect, version};
+use crate::harness::{CaptureConsumer, connect, version};
 
 fn source(postgres: &Postgres, options: &[(&str, &str)]) -> SourceDefinition {
     let options = options.iter().map(|(name, value)| (*name, (*value).to_owned()));
@@ -12,7 +12,7 @@ fn source(postgres: &Postgres, options: &[(&str, &str)]) -> SourceDefinition {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mistakes_are_told_before_anything_is_made() {
+async fn errors_are_reported_before_anything_is_created() {
     let Some(postgres) = Postgres::start(&[]) else { return };
     let client = connect(&postgres).await;
     client
@@ -47,8 +47,8 @@ async fn a_slot_follows_a_failover_if_it_is_asked_to() {
         return;
     }
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await.unwrap();
-    let mut taker = Taker::new(&postgres, &[("failover", "true")]);
-    taker.catch_up(&client).await;
+    let mut consumer = CaptureConsumer::new(&postgres, &[("failover", "true")]);
+    consumer.catch_up(&client).await;
     let slots = client.query("SELECT failover FROM pg_replication_slots", &[]).await.unwrap();
     assert!(matches!(&slots[..], [slot] if slot.get(0)));
 }
@@ -76,14 +76,14 @@ async fn nothing_is_left_upstream() {
     let Some(postgres) = Postgres::start(&[]) else { return };
     let client = connect(&postgres).await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
-    let mut taker = Taker::new(&postgres, &[]);
-    taker.catch_up(&client).await;
-    let clash = examine(taker.source(), true).unwrap_err();
+    let mut consumer = CaptureConsumer::new(&postgres, &[]);
+    consumer.catch_up(&client).await;
+    let clash = examine(consumer.source(), true).unwrap_err();
     assert!(clash.what.contains("daybook_shop already"), "{clash:?}");
-    taker.restart();
-    let done = drop_upstream(taker.source()).unwrap();
+    consumer.restart();
+    let done = drop_upstream(consumer.source()).unwrap();
     assert_eq!(done.len(), 3, "{done:?}");
     let left = "SELECT (SELECT count(*) FROM pg_replication_slots) + (SELECT count(*) FROM pg_publication)";
     assert_eq!(client.query_one(left, &[]).await.unwrap().get::<_, i64>(0), 0);
-    assert_eq!(drop_upstream(taker.source()).unwrap(), Vec::<String>::new());
+    assert_eq!(drop_upstream(consumer.source()).unwrap(), Vec::<String>::new());
 }

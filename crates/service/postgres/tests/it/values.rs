@@ -3,7 +3,7 @@
 use daybook_test_postgres::Postgres;
 use serde_json::{Value, json};
 
-use crate::harness::{Taker, connect};
+use crate::harness::{CaptureConsumer, connect};
 
 const TYPES: &str = r#"
 CREATE EXTENSION hstore;
@@ -34,8 +34,8 @@ const ROWS: [&str; 4] = [
     "INSERT INTO every DEFAULT VALUES",
 ];
 
-fn after(taker: &Taker, op: &str) -> Vec<Value> {
-    let of_table = taker.records.iter().filter(|record| &*record.topic == "shop.public.every");
+fn after(consumer: &CaptureConsumer, op: &str) -> Vec<Value> {
+    let of_table = consumer.records.iter().filter(|record| &*record.topic == "shop.public.every");
     let changes = of_table.filter_map(|record| serde_json::from_slice::<Value>(record.value.as_ref()?).ok());
     changes.filter(|change| change["op"] == op).map(|change| change["after"].clone()).collect()
 }
@@ -46,14 +46,14 @@ async fn a_value_is_the_same_copied_and_changed_and_is_all_there() {
     let client = connect(&postgres).await;
     client.batch_execute(TYPES).await.unwrap();
     client.batch_execute(&ROWS.join(";")).await.unwrap();
-    let mut taker = Taker::new(&postgres, &[]);
-    taker.catch_up(&client).await;
+    let mut consumer = CaptureConsumer::new(&postgres, &[]);
+    consumer.catch_up(&client).await;
     client.batch_execute(&ROWS.join(";")).await.unwrap();
     client.batch_execute("ALTER TYPE mood ADD VALUE 'puzzled'").await.unwrap();
     client.batch_execute("INSERT INTO every (e) VALUES ('puzzled')").await.unwrap();
-    taker.catch_up(&client).await;
+    consumer.catch_up(&client).await;
 
-    let (copied, mut created) = (after(&taker, "r"), after(&taker, "c"));
+    let (copied, mut created) = (after(&consumer, "r"), after(&consumer, "c"));
     assert_eq!(created.pop().unwrap()["e"], "puzzled", "a value that was added later");
     assert_eq!((copied.len(), created.len()), (ROWS.len(), ROWS.len()));
     for (mut copied, mut created) in copied.iter().cloned().zip(created) {

@@ -49,7 +49,7 @@ fn durations_are_read_as_java_reads_them() {
 }
 
 #[test]
-fn what_is_set_holds_and_the_rest_is_as_by_default() {
+fn set_configs_apply_and_others_use_defaults() {
     let settings = Settings::default();
     let set = [("share.delivery.count.limit", "2"), ("share.auto.offset.reset", "by_duration:PT1H")];
     let configs: ConfigsOfGroup = set.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();

@@ -19,7 +19,7 @@ pub fn assign(
     let mut shares = Shares::new(wanted);
     shares.keep(wanted, before);
     shares.cover_partitions(wanted);
-    shares.employ_members(wanted);
+    shares.assign_idle_members(wanted);
     shares.by_member
 }
 
@@ -70,7 +70,7 @@ impl Shares {
     }
 
     /// Gives each member without a partition the partition with the fewest members.
-    fn employ_members(&mut self, wanted: &BTreeMap<MemberId, Assignment>) {
+    fn assign_idle_members(&mut self, wanted: &BTreeMap<MemberId, Assignment>) {
         for (member, wanted) in wanted {
             if self.by_member.get(member).is_some_and(BTreeSet::is_empty) {
                 let least =

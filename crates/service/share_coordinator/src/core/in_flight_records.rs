@@ -8,7 +8,7 @@
 use std::ops::RangeInclusive;
 
 use daybook_command::{SharePartitionState, ShareRun};
-use daybook_delivery::{Ledger, MonotonicMs, Place};
+use daybook_delivery::{DeliveryState, DeliveryStatus, MonotonicMs};
 use daybook_types::Offset;
 use thiserror::Error;
 
@@ -29,7 +29,7 @@ pub struct Rules {
 
 /// A request to acquire records.
 #[derive(Clone, Copy, Debug)]
-pub struct Ask {
+pub struct AcquireRequest {
     /// May be exceeded to the end of a batch, unless `exact`.
     pub records_max: u64,
     pub exact: bool,
@@ -51,7 +51,7 @@ pub struct Acquired {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AcknowledgeType {
     /// There is no record at this offset.
     Gap,
     Accept,
@@ -69,7 +69,7 @@ pub struct Acknowledgement {
     pub first: u64,
     pub last: u64,
     /// One value for all records, or one per record.
-    pub verdicts: Vec<Verdict>,
+    pub ack_types: Vec<AcknowledgeType>,
 }
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
@@ -84,7 +84,7 @@ pub enum AckError {
 
 #[derive(Debug)]
 pub struct Window {
-    ledger: Ledger<MemberId>,
+    delivery_state: DeliveryState<MemberId>,
     epoch: i32,
     revision: u64,
 }
@@ -92,44 +92,44 @@ pub struct Window {
 impl Window {
     /// Restores a window from its stored state. Records that were acquired become available again.
     pub fn restore(state: &SharePartitionState) -> Self {
-        let mut ledger = Ledger::new(number(state.start));
+        let mut delivery_state = DeliveryState::new(number(state.start));
         for run in &state.runs {
             let (first, last) = (number(run.first), number(run.last));
-            ledger.open_below(first);
+            delivery_state.open_below(first);
             if run.is_done {
-                ledger.pass(last.saturating_add(1));
+                delivery_state.pass(last.saturating_add(1));
             } else {
-                ledger.open_below(last.saturating_add(1));
-                ledger.change(first..=last, |_, open| open.deliveries = run.deliveries.into());
+                delivery_state.open_below(last.saturating_add(1));
+                delivery_state.change(first..=last, |_, open| open.deliveries = run.deliveries.into());
             }
         }
-        Self { ledger, epoch: state.epoch, revision: 0 }
+        Self { delivery_state, epoch: state.epoch, revision: 0 }
     }
 
     /// The state to store. Deliveries in progress are not counted.
     pub fn state(&self) -> SharePartitionState {
         let mut runs = Vec::new();
-        let start = self.ledger.floor();
+        let start = self.delivery_state.floor();
         let mut at = start;
         let mut push = |first: u64, last: u64, is_done, deliveries: u32| {
             let deliveries = u16::try_from(deliveries).unwrap_or(u16::MAX);
             runs.push(ShareRun { first: offset(first), last: offset(last), is_done, deliveries });
         };
-        for (range, run) in self.ledger.iter() {
+        for (range, run) in self.delivery_state.iter() {
             if *range.start() > at {
                 push(at, range.start() - 1, true, 0);
             }
             at = range.end() + 1;
             let deliveries = match run.place {
-                Place::Held { .. } => run.deliveries.saturating_sub(1),
-                Place::Ready | Place::Parking => run.deliveries,
+                DeliveryStatus::Held { .. } => run.deliveries.saturating_sub(1),
+                DeliveryStatus::Ready | DeliveryStatus::Parking => run.deliveries,
             };
             if deliveries > 0 {
                 push(*range.start(), *range.end(), false, deliveries);
             }
         }
-        if self.ledger.next() > at {
-            push(at, self.ledger.next() - 1, true, 0);
+        if self.delivery_state.next() > at {
+            push(at, self.delivery_state.next() - 1, true, 0);
         }
         SharePartitionState { epoch: self.epoch, start: offset(start), runs }
     }
@@ -144,18 +144,18 @@ impl Window {
 
     /// All records below this offset are finished.
     pub fn start(&self) -> u64 {
-        self.ledger.floor()
+        self.delivery_state.floor()
     }
 
     /// Ascending ranges of available records, about `records_max` in total.
     pub fn spans(&self, records_max: u64, rules: &Rules) -> Vec<Span> {
         let mut spans: Vec<Span> = Vec::new();
         let mut records = 0;
-        for (range, run) in self.ledger.iter() {
+        for (range, run) in self.delivery_state.iter() {
             if records >= records_max {
                 return spans;
             }
-            if run.place == Place::Ready {
+            if run.place == DeliveryStatus::Ready {
                 records += length(&range);
                 match spans.last_mut().filter(|span| span.last.is_some_and(|last| last + 1 == *range.start())) {
                     Some(span) => span.last = Some(*range.end()),
@@ -164,7 +164,7 @@ impl Window {
             }
         }
         if records < records_max && self.has_room(rules) {
-            spans.push(Span { first: self.ledger.next(), last: None });
+            spans.push(Span { first: self.delivery_state.next(), last: None });
         }
         spans
     }
@@ -175,7 +175,7 @@ impl Window {
         &mut self,
         by: &MemberId,
         batches: &[(u64, u64)],
-        ask: Ask,
+        ask: AcquireRequest,
         rules: &Rules,
         now: MonotonicMs,
     ) -> Vec<Acquired> {
@@ -186,14 +186,15 @@ impl Window {
             if left == 0 {
                 break;
             }
-            if end > self.ledger.next() && first <= self.ledger.next() && self.has_room(rules) {
-                let exact_end = self.ledger.next().saturating_add(left);
+            if end > self.delivery_state.next() && first <= self.delivery_state.next() && self.has_room(rules) {
+                let exact_end = self.delivery_state.next().saturating_add(left);
                 let end = if ask.exact { end.min(exact_end) } else { end };
-                self.ledger.open_below(end.min(self.ledger.floor().saturating_add(SPAN_MAX)));
+                self.delivery_state.open_below(end.min(self.delivery_state.floor().saturating_add(SPAN_MAX)));
             }
             let is_ready =
-                |(_, run): &(RangeInclusive<u64>, &daybook_delivery::Run<MemberId>)| run.place == Place::Ready;
-            let parts: Vec<_> = self.ledger.within(first..=end - 1).filter(is_ready).map(|(part, _)| part).collect();
+                |(_, run): &(RangeInclusive<u64>, &daybook_delivery::Run<MemberId>)| run.place == DeliveryStatus::Ready;
+            let parts: Vec<_> =
+                self.delivery_state.within(first..=end - 1).filter(is_ready).map(|(part, _)| part).collect();
             for part in parts {
                 let take = if ask.exact { length(&part).min(left) } else { length(&part) };
                 if take == 0 {
@@ -201,14 +202,14 @@ impl Window {
                 }
                 left = left.saturating_sub(take);
                 let taken = *part.start()..=part.start() + (take - 1);
-                self.ledger.change(taken, |range, run| {
+                self.delivery_state.change(taken, |range, run| {
                     run.deliveries = run.deliveries.saturating_add(1);
-                    run.place = Place::Held { by: by.clone(), until };
+                    run.place = DeliveryStatus::Held { by: by.clone(), until };
                     add(&mut acquired, &range, run.deliveries);
                 });
             }
         }
-        self.ledger.join();
+        self.delivery_state.join();
         acquired
     }
 
@@ -223,14 +224,14 @@ impl Window {
         self.check(by, acknowledgements)?;
         for acknowledgement in acknowledgements {
             let mut first = acknowledgement.first;
-            let count = acknowledgement.verdicts.len() as u64;
-            for verdicts in acknowledgement.verdicts.chunk_by(|one, next| one == next) {
-                let last = if count == 1 { acknowledgement.last } else { first + (verdicts.len() as u64 - 1) };
-                self.settle_run(first..=last, verdicts[0], rules, now);
+            let count = acknowledgement.ack_types.len() as u64;
+            for ack_types in acknowledgement.ack_types.chunk_by(|one, next| one == next) {
+                let last = if count == 1 { acknowledgement.last } else { first + (ack_types.len() as u64 - 1) };
+                self.settle_run(first..=last, ack_types[0], rules, now);
                 first = last.saturating_add(1);
             }
         }
-        self.ledger.join();
+        self.delivery_state.join();
         Ok(())
     }
 
@@ -247,58 +248,63 @@ impl Window {
     /// When the next lock expires.
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         let until = |(_, run): (_, &daybook_delivery::Run<MemberId>)| match run.place {
-            Place::Held { until, .. } => until,
+            DeliveryStatus::Held { until, .. } => until,
             _ => None,
         };
-        self.ledger.iter().filter_map(until).min()
+        self.delivery_state.iter().filter_map(until).min()
     }
 
     /// Advances to the new log start offset, dropping earlier records even if they are held. Returns whether anything
     /// changed.
     pub fn advance(&mut self, start: u64) -> bool {
-        if start <= self.ledger.floor() {
+        if start <= self.delivery_state.floor() {
             return false;
         }
-        self.ledger.finish_all(self.ledger.floor()..=start - 1);
-        self.ledger.pass(start);
+        self.delivery_state.finish_all(self.delivery_state.floor()..=start - 1);
+        self.delivery_state.pass(start);
         self.revision += 1;
         true
     }
 
     /// Archives records that must not be delivered: those of aborted transactions.
     pub fn archive(&mut self, range: RangeInclusive<u64>) {
-        self.ledger.open_below(range.end().saturating_add(1));
-        let ready: Vec<_> = self.ledger.within(range).filter(|(_, run)| run.place == Place::Ready).collect();
+        self.delivery_state.open_below(range.end().saturating_add(1));
+        let ready: Vec<_> =
+            self.delivery_state.within(range).filter(|(_, run)| run.place == DeliveryStatus::Ready).collect();
         let ready: Vec<_> = ready.into_iter().map(|(part, _)| part).collect();
         for part in ready {
-            self.ledger.finish_all(part);
+            self.delivery_state.finish_all(part);
             self.revision += 1;
         }
     }
 
     fn has_room(&self, rules: &Rules) -> bool {
-        self.ledger.next() - self.ledger.floor() < rules.locks_max.min(SPAN_MAX)
+        self.delivery_state.next() - self.delivery_state.floor() < rules.locks_max.min(SPAN_MAX)
     }
 
     fn check(&self, by: &MemberId, acknowledgements: &[Acknowledgement]) -> Result<(), AckError> {
         let mut after = 0;
-        for Acknowledgement { first, last, verdicts } in acknowledgements {
-            let (first, last, count) = (*first, *last, verdicts.len() as u64);
+        for Acknowledgement { first, last, ack_types } in acknowledgements {
+            let (first, last, count) = (*first, *last, ack_types.len() as u64);
             if first < after || last < first || count == 0 || (count > 1 && last - first != count - 1) {
                 return Err(AckError::Malformed);
             }
             after = last.checked_add(1).ok_or(AckError::Malformed)?;
             // Records before the window are already settled, so their acknowledgements are ignored.
-            let first = first.max(self.ledger.floor());
+            let first = first.max(self.delivery_state.floor());
             if last < first {
                 continue;
             }
-            if last >= self.ledger.next() {
+            if last >= self.delivery_state.next() {
                 return Err(AckError::PastTheEnd);
             }
-            let is_theirs = |run: &daybook_delivery::Run<MemberId>| matches!(&run.place, Place::Held { by: holder, .. } if holder == by);
-            let held: u64 =
-                self.ledger.within(first..=last).filter(|(_, run)| is_theirs(run)).map(|(part, _)| length(&part)).sum();
+            let is_theirs = |run: &daybook_delivery::Run<MemberId>| matches!(&run.place, DeliveryStatus::Held { by: holder, .. } if holder == by);
+            let held: u64 = self
+                .delivery_state
+                .within(first..=last)
+                .filter(|(_, run)| is_theirs(run))
+                .map(|(part, _)| length(&part))
+                .sum();
             if held != last - first + 1 {
                 return Err(AckError::NotHeld);
             }
@@ -306,17 +312,17 @@ impl Window {
         Ok(())
     }
 
-    fn settle_run(&mut self, range: RangeInclusive<u64>, verdict: Verdict, rules: &Rules, now: MonotonicMs) {
-        match verdict {
-            Verdict::Gap | Verdict::Accept | Verdict::Reject => {
-                self.ledger.finish_all(range);
+    fn settle_run(&mut self, range: RangeInclusive<u64>, ack_type: AcknowledgeType, rules: &Rules, now: MonotonicMs) {
+        match ack_type {
+            AcknowledgeType::Gap | AcknowledgeType::Accept | AcknowledgeType::Reject => {
+                self.delivery_state.finish_all(range);
                 self.revision += 1;
             }
-            Verdict::Release => self.make_ready(range, rules),
-            Verdict::Renew => {
+            AcknowledgeType::Release => self.make_ready(range, rules),
+            AcknowledgeType::Renew => {
                 let until = Some(now.plus(rules.lock_ms));
-                self.ledger.change(range, |_, run| {
-                    if let Place::Held { until: lock, .. } = &mut run.place {
+                self.delivery_state.change(range, |_, run| {
+                    if let DeliveryStatus::Held { until: lock, .. } = &mut run.place {
                         *lock = until;
                     }
                 });
@@ -326,16 +332,16 @@ impl Window {
 
     fn give_back(&mut self, goes: impl Fn(&MemberId, Option<MonotonicMs>) -> bool, rules: &Rules) -> bool {
         let is_back = |(_, run): &(RangeInclusive<u64>, &daybook_delivery::Run<MemberId>)| match &run.place {
-            Place::Held { by, until } => goes(by, *until),
+            DeliveryStatus::Held { by, until } => goes(by, *until),
             _ => false,
         };
-        let back: Vec<_> = self.ledger.iter().filter(is_back).map(|(range, _)| range).collect();
+        let back: Vec<_> = self.delivery_state.iter().filter(is_back).map(|(range, _)| range).collect();
         let any = !back.is_empty();
         for range in back {
             self.make_ready(range, rules);
         }
         if any {
-            self.ledger.join();
+            self.delivery_state.join();
         }
         any
     }
@@ -343,11 +349,15 @@ impl Window {
     /// Makes records available again, or archives them if they reached the delivery count limit.
     fn make_ready(&mut self, range: RangeInclusive<u64>, rules: &Rules) {
         let mut archived = Vec::new();
-        self.ledger.change(range, |part, run| {
-            if run.deliveries >= rules.delivery_count_limit { archived.push(part) } else { run.place = Place::Ready }
+        self.delivery_state.change(range, |part, run| {
+            if run.deliveries >= rules.delivery_count_limit {
+                archived.push(part)
+            } else {
+                run.place = DeliveryStatus::Ready
+            }
         });
         for part in archived {
-            self.ledger.finish_all(part);
+            self.delivery_state.finish_all(part);
         }
         self.revision += 1;
     }

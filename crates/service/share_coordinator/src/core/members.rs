@@ -38,7 +38,7 @@ pub struct Heartbeat {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heartbeaten {
+pub struct HeartbeatOutcome {
     pub epoch: i32,
     /// `None` if unchanged.
     pub assignment: Option<Assignment>,
@@ -97,10 +97,10 @@ impl Group {
         topics: Topics<'_>,
         rules: &GroupRules,
         now: MonotonicMs,
-    ) -> Result<Heartbeaten, HeartbeatError> {
+    ) -> Result<HeartbeatOutcome, HeartbeatError> {
         if beat.epoch == EPOCH_LEAVE {
             self.remove(&beat.member, topics).ok_or(HeartbeatError::UnknownMember)?;
-            return Ok(Heartbeaten { epoch: EPOCH_LEAVE, assignment: None });
+            return Ok(HeartbeatOutcome { epoch: EPOCH_LEAVE, assignment: None });
         }
         let is_changed = self.admit(&beat, rules)?;
         if is_changed {
@@ -110,14 +110,15 @@ impl Group {
         let member = self.members.get_mut(&beat.member).ok_or(HeartbeatError::UnknownMember)?;
         member.expires = now.plus(rules.session_timeout_ms);
         // A member that sends the previous epoch has missed the last response.
-        let tells = beat.epoch == EPOCH_JOIN || beat.epoch != member.epoch || member.assignment != member.target;
+        let sends_assignment =
+            beat.epoch == EPOCH_JOIN || beat.epoch != member.epoch || member.assignment != member.target;
         if member.epoch != self.epoch {
             member.previous_epoch = member.epoch;
             member.epoch = self.epoch;
         }
         member.assignment.clone_from(&member.target);
-        let assignment = tells.then(|| member.assignment.clone());
-        Ok(Heartbeaten { epoch: member.epoch, assignment })
+        let assignment = sends_assignment.then(|| member.assignment.clone());
+        Ok(HeartbeatOutcome { epoch: member.epoch, assignment })
     }
 
     pub fn next_deadline(&self) -> Option<MonotonicMs> {

@@ -96,7 +96,7 @@ impl Sessions {
                 Ok(in_turn)
             }
             epoch => {
-                let session = self.go_on(key, epoch)?;
+                let session = self.proceed(key, epoch)?;
                 session.connection = ask.connection;
                 session.partitions.extend(ask.wanted);
                 for partition in &ask.forgotten {
@@ -116,7 +116,7 @@ impl Sessions {
         match epoch {
             EPOCH_INITIAL => Err(SessionError::WrongEpoch),
             EPOCH_FINAL => self.by_key.get(key).map(drop).ok_or(SessionError::NotFound),
-            epoch => self.go_on(key, epoch).map(drop),
+            epoch => self.proceed(key, epoch).map(drop),
         }
     }
 
@@ -134,7 +134,7 @@ impl Sessions {
         keys
     }
 
-    fn go_on(&mut self, key: &SessionKey, epoch: i32) -> Result<&mut Session, SessionError> {
+    fn proceed(&mut self, key: &SessionKey, epoch: i32) -> Result<&mut Session, SessionError> {
         let session = self.by_key.get_mut(key).ok_or(SessionError::NotFound)?;
         if session.epoch != epoch {
             return Err(SessionError::WrongEpoch);

@@ -37,7 +37,7 @@ pub struct MemberInfo {
 
 /// The progress of a group in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeptOffset {
+pub struct StoredShareOffset {
     pub partition: PartitionId,
     pub start: Offset,
     /// The number of unfinished records from the start offset to the end. `None` if the partition was deleted.
@@ -82,14 +82,14 @@ impl ShareCoordinator {
     }
 
     /// The progress of a group, by partition.
-    pub fn offsets(&self, group: &GroupId) -> Result<Vec<KeptOffset>, ShareError> {
+    pub fn offsets(&self, group: &GroupId) -> Result<Vec<StoredShareOffset>, ShareError> {
         if !self.is_known(group) {
             return Err(ShareError::UnknownGroup { group: group.clone() });
         }
         let kept = self.inner.shard.share_group(group).unwrap_or_default();
         let offset = |(partition, state): (PartitionId, SharePartitionState)| {
             let end = self.inner.shard.partition(partition).map(|ends| ends.end_offset);
-            KeptOffset { partition, start: state.start, lag: end.map(|end| lag(&state, end)) }
+            StoredShareOffset { partition, start: state.start, lag: end.map(|end| lag(&state, end)) }
         };
         Ok(kept.into_iter().map(offset).collect())
     }

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_partition::{Fate, PartitionLog};
+use daybook_partition::{PartitionLog, TransactionOutcome};
 use daybook_record::{BatchHeader, HEADER_BYTES};
 use daybook_shards::{Piece, ReadError, ShardHandle};
 use daybook_types::{GroupId, Offset, PartitionId};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use super::partition::SharePartition;
 use super::{Inner, ShareCoordinator};
 use crate::config::GroupSettings;
-use crate::core::{Acquired, Ask, SessionAsk, SessionKey, Span};
+use crate::core::{AcquireRequest, Acquired, SessionAsk, SessionKey, Span};
 use crate::error::ShareError;
 use crate::ident::MemberId;
 
@@ -48,7 +48,7 @@ pub struct Fetched {
 
 /// Batches as they were read: the first offset that was asked of each, its end, and its bytes.
 #[derive(Default)]
-struct Looked {
+struct ReadBatches {
     batches: Vec<(u64, u64)>,
     pieces: Vec<(Vec<Piece>, usize)>,
     bytes: usize,
@@ -145,7 +145,7 @@ impl Inner {
         }
         let mut has_archived = false;
         let mut records_left = ask.records_max;
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         for (target, one) in looked {
             let fetched = match one {
                 Ok(looked) if !looked.aborted.is_empty() && self.archive(target, &looked.aborted) => {
@@ -155,9 +155,9 @@ impl Inner {
                 Ok(looked) => self.acquire(target, looked, ask, &settings, &mut records_left),
                 Err(error) => Some(Fetched::failed(target.partition, error)),
             };
-            told.extend(fetched);
+            reported.extend(fetched);
         }
-        (told, has_archived)
+        (reported, has_archived)
     }
 
     /// Archives records of aborted transactions, which are never delivered.
@@ -168,7 +168,7 @@ impl Inner {
             window.revision() != before
         });
         if has_archived {
-            self.keep_later(Arc::clone(target));
+            self.store_later(Arc::clone(target));
         }
         has_archived
     }
@@ -181,9 +181,9 @@ impl Inner {
         settings: &GroupSettings,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Result<Looked, ShareError> {
+    ) -> Result<ReadBatches, ShareError> {
         if bytes_max == 0 && !at_least_one {
-            return Ok(Looked::default());
+            return Ok(ReadBatches::default());
         }
         let ends = self.shard.partition(target.partition).ok_or(ShareError::UnknownPartition)?;
         let log = self.shard.log(target.partition).filter(|_| settings.read_committed);
@@ -195,10 +195,10 @@ impl Inner {
             (window.spans(ask.records_max, &settings.rules), has_moved)
         })?;
         if has_moved {
-            self.keep_later(Arc::clone(target));
+            self.store_later(Arc::clone(target));
         }
         let spans: Vec<Span> = spans.into_iter().filter(|span| span.first < end).collect();
-        let Some(first) = spans.first() else { return Ok(Looked::default()) };
+        let Some(first) = spans.first() else { return Ok(ReadBatches::default()) };
         let (partition, records_max) = (target.partition, ask.records_max);
         let is_hot = self.shard.is_hot(partition, Offset(i64::try_from(first.first).unwrap_or(i64::MAX)));
         let shard = self.shard.clone();
@@ -212,7 +212,7 @@ impl Inner {
     fn acquire(
         &self,
         target: &SharePartition,
-        looked: Looked,
+        looked: ReadBatches,
         ask: &FetchAsk,
         settings: &GroupSettings,
         records_left: &mut u64,
@@ -221,8 +221,9 @@ impl Inner {
             return None;
         }
         let now = self.now();
-        let wish = Ask { records_max: *records_left, exact: ask.exact };
-        let acquired = target.with(|window| window.acquire(&ask.member, &looked.batches, wish, &settings.rules, now));
+        let requested = AcquireRequest { records_max: *records_left, exact: ask.exact };
+        let acquired =
+            target.with(|window| window.acquire(&ask.member, &looked.batches, requested, &settings.rules, now));
         let acquired = match acquired {
             Ok(acquired) => acquired,
             Err(error) => return Some(Fetched::failed(target.partition, error)),
@@ -267,9 +268,9 @@ fn read_spans(
     spans: &[Span],
     limits: Limits,
     committed_in: Option<&PartitionLog>,
-) -> Result<Looked, ReadError> {
+) -> Result<ReadBatches, ReadError> {
     let Limits { end, records_max, bytes_max, at_least_one } = limits;
-    let mut looked = Looked::default();
+    let mut looked = ReadBatches::default();
     let mut records = 0;
     // Up to where the last batch reached: a span that begins in it is read already.
     let mut read_to = 0;
@@ -320,7 +321,7 @@ fn aborted(log: &PartitionLog, pieces: &[Piece]) -> Result<Option<u64>, ReadErro
     let header = BatchHeader::read(&head)?;
     let is_aborted = header.is_transactional()
         && !header.is_control()
-        && log.fate(header.producer_id, header.base_offset) == Fate::Aborted;
+        && log.fate(header.producer_id, header.base_offset) == TransactionOutcome::Aborted;
     Ok(is_aborted.then(|| number(header.last_offset())))
 }
 

@@ -30,7 +30,7 @@ impl Log {
         let dir = tempfile::tempdir().unwrap();
         let files = PartitionStore::open(Arc::new(RealDisk::open(dir.path()).unwrap()), dir.path()).unwrap();
         let state = ShardState::empty();
-        let shard = ShardHandle::read_only(ShardId(0), state.posted(), Arc::new(files));
+        let shard = ShardHandle::read_only(ShardId(0), state.derived(), Arc::new(files));
         let mut log = Self { shard, state, lsn: 0, _dir: dir };
         for (index, (name, partitions)) in topics.iter().enumerate() {
             let is_of_events = name.starts_with("event");

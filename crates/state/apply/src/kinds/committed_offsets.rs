@@ -22,12 +22,12 @@ impl MapKind for CommittedOffsetsKind {
         value: Bytes,
     ) -> Result<(), DecodeError> {
         let (offset, protocol_type) = decode_offset(value)?;
-        state.posted.groups.write().restore(group, partition, offset, protocol_type);
+        state.derived.groups.write().restore(group, partition, offset, protocol_type);
         Ok(())
     }
 
     fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
-        let changes = state.posted.groups.write().take_changes().into_iter();
+        let changes = state.derived.groups.write().take_changes().into_iter();
         changes
             .map(|change| {
                 let value = change.offset.map(|(offset, protocol_type)| encode_offset(&offset, &protocol_type));
@@ -37,7 +37,7 @@ impl MapKind for CommittedOffsetsKind {
     }
 
     fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
-        for (group, offsets) in state.posted.groups.read().groups() {
+        for (group, offsets) in state.derived.groups.read().groups() {
             for (partition, offset) in &offsets.offsets {
                 visit(GroupPartition(group.clone(), *partition), encode_offset(offset, &offsets.protocol_type));
             }

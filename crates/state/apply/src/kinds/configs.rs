@@ -23,19 +23,19 @@ impl Kind for ConfigsKind {
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
         let mut configs = DynamicConfigs::default();
         scan(kv, Space::Configs, |resource, value| configs.restore(resource, value))?;
-        Arc::make_mut(&mut state.posted.catalog.write()).restore_configs(configs);
+        Arc::make_mut(&mut state.derived.catalog.write()).restore_configs(configs);
         Ok(())
     }
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
-        let catalog = state.posted.catalog();
+        let catalog = state.derived.catalog();
         for resource in std::mem::take(&mut state.changed.configs) {
             content.ops.push(put_or_remove(Space::Configs, &resource, catalog.dynamic_configs().encode(&resource)));
         }
     }
 
     fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
-        for (resource, configs) in state.posted.catalog().dynamic_configs().all() {
+        for (resource, configs) in state.derived.catalog().dynamic_configs().all() {
             (resource.encode(), configs).hash(out);
         }
     }

@@ -19,18 +19,18 @@ impl MapKind for DefinitionsKind {
 
     fn restore_value(state: &mut ShardState, name: Self::Key, value: Bytes) -> Result<(), DecodeError> {
         let definition = Definition::decode(name, value)?;
-        state.posted.definitions.send_modify(|definitions| Arc::make_mut(definitions).restore(definition));
+        state.derived.definitions.send_modify(|definitions| Arc::make_mut(definitions).restore(definition));
         Ok(())
     }
 
     fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
-        let definitions = state.posted.definitions.borrow();
+        let definitions = state.derived.definitions.borrow();
         let changed = std::mem::take(&mut state.changed.definitions);
         changed.iter().map(|name| (name.clone(), definitions.get(name).map(|definition| definition.encode()))).collect()
     }
 
     fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
-        for definition in state.posted.definitions.borrow().all() {
+        for definition in state.derived.definitions.borrow().all() {
             visit(definition.name.clone(), definition.encode());
         }
     }

@@ -17,17 +17,17 @@ impl MapKind for GroupConfigsKind {
     type Key = GroupId;
 
     fn restore_value(state: &mut ShardState, group: Self::Key, value: Bytes) -> Result<(), DecodeError> {
-        state.posted.group_configs.write().restore(group, decode_configs(value)?);
+        state.derived.group_configs.write().restore(group, decode_configs(value)?);
         Ok(())
     }
 
     fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
-        let changes = state.posted.group_configs.write().take_changes().into_iter();
+        let changes = state.derived.group_configs.write().take_changes().into_iter();
         changes.map(|(group, configs)| (group, configs.as_ref().map(encode_configs))).collect()
     }
 
     fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
-        for (group, configs) in state.posted.group_configs.read().groups() {
+        for (group, configs) in state.derived.group_configs.read().groups() {
             visit(group.clone(), encode_configs(configs));
         }
     }

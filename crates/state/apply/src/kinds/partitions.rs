@@ -54,7 +54,7 @@ impl Kind for PartitionsKind {
             Ok(())
         })?;
         for (id, stored) in partitions {
-            if state.posted.catalog.read().topic_by_id(id.topic).is_none() {
+            if state.derived.catalog.read().topic_by_id(id.topic).is_none() {
                 return Err(RestoreError::Stray { partition: id });
             }
             let partition = Partition::restore(
@@ -64,7 +64,7 @@ impl Kind for PartitionsKind {
                 compactions.remove(&id).unwrap_or_default(),
                 AbortedIndex::restore(aborted.remove(&id).unwrap_or_default()),
             );
-            state.posted.logs.write().insert(id, Arc::clone(partition.log()));
+            state.derived.logs.write().insert(id, Arc::clone(partition.log()));
             state.partitions.insert(id, partition);
         }
         Ok(())
@@ -83,7 +83,7 @@ impl Kind for PartitionsKind {
             }
             content.removed.push(id);
         }
-        let catalog = state.posted.catalog();
+        let catalog = state.derived.catalog();
         for id in std::mem::take(&mut state.changed.partitions) {
             let Some(partition) = state.partitions.get_mut(&id) else { continue };
             let Some(changes) = partition.take_changes() else { continue };

@@ -19,12 +19,12 @@ impl MapKind for PendingOffsetsKind {
 
     fn restore_value(state: &mut ShardState, key: Self::Key, value: Bytes) -> Result<(), DecodeError> {
         let (GroupPartition(group, partition), producer) = key;
-        state.posted.groups.write().restore_pending(group, partition, producer, decode_pending(value)?);
+        state.derived.groups.write().restore_pending(group, partition, producer, decode_pending(value)?);
         Ok(())
     }
 
     fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
-        let changes = state.posted.groups.write().take_pending_changes().into_iter();
+        let changes = state.derived.groups.write().take_pending_changes().into_iter();
         changes
             .map(|change| {
                 let key = (GroupPartition(change.group, change.partition), change.producer);
@@ -34,7 +34,7 @@ impl MapKind for PendingOffsetsKind {
     }
 
     fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
-        for (group, partition, producer, pending) in state.posted.groups.read().pending() {
+        for (group, partition, producer, pending) in state.derived.groups.read().pending() {
             visit((GroupPartition(group.clone(), partition), producer), encode_pending(pending));
         }
     }

@@ -21,12 +21,12 @@ impl MapKind for ShareGroupsKind {
         GroupPartition(group, partition): Self::Key,
         value: Bytes,
     ) -> Result<(), DecodeError> {
-        state.posted.share_groups.write().restore(group, partition, decode_share_partition(value)?);
+        state.derived.share_groups.write().restore(group, partition, decode_share_partition(value)?);
         Ok(())
     }
 
     fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
-        let changes = state.posted.share_groups.write().take_changes().into_iter();
+        let changes = state.derived.share_groups.write().take_changes().into_iter();
         changes
             .map(|change| {
                 (GroupPartition(change.group, change.partition), change.state.as_ref().map(encode_share_partition))
@@ -35,7 +35,7 @@ impl MapKind for ShareGroupsKind {
     }
 
     fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
-        for (group, partitions) in state.posted.share_groups.read().groups() {
+        for (group, partitions) in state.derived.share_groups.read().groups() {
             for (partition, value) in partitions {
                 visit(GroupPartition(group.clone(), *partition), encode_share_partition(value));
             }

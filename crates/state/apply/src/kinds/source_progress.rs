@@ -16,17 +16,17 @@ impl MapKind for SourceProgressKind {
     type Key = String;
 
     fn restore_value(state: &mut ShardState, name: Self::Key, value: Bytes) -> Result<(), DecodeError> {
-        state.posted.sources.write().restore(name, Progress::decode(value)?);
+        state.derived.sources.write().restore(name, Progress::decode(value)?);
         Ok(())
     }
 
     fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
-        let changes = state.posted.sources.write().take_changes().into_iter();
+        let changes = state.derived.sources.write().take_changes().into_iter();
         changes.map(|(name, progress)| (name, progress.as_ref().map(Progress::encode))).collect()
     }
 
     fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
-        for (name, progress) in state.posted.sources.read().all() {
+        for (name, progress) in state.derived.sources.read().all() {
             visit(name.to_owned(), progress.encode());
         }
     }

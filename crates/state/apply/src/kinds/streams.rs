@@ -20,7 +20,7 @@ impl Kind for StreamsKind {
 
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
         state.streams = EventStreams::restore(kv)?;
-        let shared = Arc::get_mut(&mut state.posted).expect("the state has no readers until it is restored");
+        let shared = Arc::get_mut(&mut state.derived).expect("the state has no readers until it is restored");
         shared.streams = Arc::clone(state.streams.index());
         Ok(())
     }
@@ -29,7 +29,7 @@ impl Kind for StreamsKind {
         let frozen = state.streams.freeze();
         let mut written = frozen.clone();
         content.deferred_ops.push(Box::new(move |kv| written.ops(kv)));
-        content.on_published.push(Box::new(move || frozen.let_go()));
+        content.on_published.push(Box::new(move || frozen.release_memory()));
     }
 
     fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {

@@ -15,16 +15,16 @@ impl MapKind for SubscriptionsKind {
     type Key = String;
 
     fn restore_value(state: &mut ShardState, name: Self::Key, value: Bytes) -> Result<(), DecodeError> {
-        state.posted.subscriptions.write().restore(name, value);
+        state.derived.subscriptions.write().restore(name, value);
         Ok(())
     }
 
     fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
-        state.posted.subscriptions.write().take_changes()
+        state.derived.subscriptions.write().take_changes()
     }
 
     fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
-        for (name, body) in state.posted.subscriptions.read().all() {
+        for (name, body) in state.derived.subscriptions.read().all() {
             visit(name.to_owned(), body.clone());
         }
     }

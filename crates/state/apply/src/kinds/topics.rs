@@ -19,18 +19,18 @@ impl MapKind for TopicsKind {
     type Key = TopicId;
 
     fn restore_value(state: &mut ShardState, id: Self::Key, value: Bytes) -> Result<(), DecodeError> {
-        Arc::make_mut(&mut state.posted.catalog.write()).restore(Topic::decode(id, value)?);
+        Arc::make_mut(&mut state.derived.catalog.write()).restore(Topic::decode(id, value)?);
         Ok(())
     }
 
     fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
-        let catalog = state.posted.catalog();
+        let catalog = state.derived.catalog();
         let changed = std::mem::take(&mut state.changed.topics);
         changed.into_iter().map(|id| (id, catalog.topic_by_id(id).map(|topic| topic.encode()))).collect()
     }
 
     fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
-        for topic in state.posted.catalog().topics() {
+        for topic in state.derived.catalog().topics() {
             visit(topic.id, topic.encode());
         }
     }

@@ -17,16 +17,16 @@ impl MapKind for TransactionsKind {
     type Key = TransactionalId;
 
     fn restore_value(state: &mut ShardState, id: Self::Key, value: Bytes) -> Result<(), DecodeError> {
-        state.posted.transactions.write().restore(id, Transactional::decode(value)?);
+        state.derived.transactions.write().restore(id, Transactional::decode(value)?);
         Ok(())
     }
 
     fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
-        state.posted.transactions.write().take_changes()
+        state.derived.transactions.write().take_changes()
     }
 
     fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
-        for (id, transactional) in state.posted.transactions.read().all() {
+        for (id, transactional) in state.derived.transactions.read().all() {
             visit(id.clone(), transactional.encode());
         }
     }

@@ -14,7 +14,7 @@ fn put(partition: PartitionId, only_if: Option<i32>, epoch: i32, start: i64) -> 
 }
 
 #[test]
-fn a_state_is_kept_by_who_knows_the_epoch_that_is_kept() {
+fn storing_a_state_requires_the_current_epoch() {
     let mut groups = ShareGroups::default();
     let at = partition(1, 0);
     let fenced = |expected, kept| Err(ShareRefusal::Fenced { group: GroupId::new("g"), expected, kept });
@@ -32,7 +32,7 @@ fn a_state_is_kept_by_who_knows_the_epoch_that_is_kept() {
 }
 
 #[test]
-fn what_goes_is_told_once_and_an_empty_group_goes_with_it() {
+fn removals_are_reported_once_and_empty_groups_are_removed() {
     let mut groups = ShareGroups::default();
     for at in [partition(1, 0), partition(1, 1), partition(2, 0)] {
         groups.put(&put(at, None, 0, 5), |_| true).unwrap();

@@ -16,7 +16,7 @@ fn steps_are_taken_in_order_and_once() {
 }
 
 #[test]
-fn a_checkpoint_is_told_of_what_changed_and_of_what_went() {
+fn a_checkpoint_includes_changes_and_removals() {
     let mut sources = SourceProgress::default();
     sources.advance("a", 1, &Bytes::from_static(b"x"));
     let changes = sources.take_changes();

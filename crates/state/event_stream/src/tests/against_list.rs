@@ -12,8 +12,8 @@ use daybook_types::{Offset, PartitionIndex, Position, StreamVersion, TopicId};
 use proptest::prelude::*;
 use tempfile::TempDir;
 
-use crate::streams::{EventStreams, FrozenIndex, PostedBatch};
-use crate::{Order, Place};
+use crate::streams::{BatchToIndex, EventStreams, FrozenIndex};
+use crate::{EventLocation, Order};
 
 const PARTITIONS: i32 = 3;
 
@@ -31,8 +31,10 @@ enum Step {
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let event = (proptest::option::weighted(0.9, 0..12_u8), 0..4_u8, proptest::collection::vec(0..5_u8, 0..3));
-    let post = (0..PARTITIONS, proptest::collection::vec(event, 1..20)).prop_map(|(p, events)| Step::Post(p, events));
-    let step = prop_oneof![6 => post, 2 => Just(Step::Freeze), 2 => Just(Step::Publish), 1 => Just(Step::Restart)];
+    let index_batches =
+        (0..PARTITIONS, proptest::collection::vec(event, 1..20)).prop_map(|(p, events)| Step::Post(p, events));
+    let step =
+        prop_oneof![6 => index_batches, 2 => Just(Step::Freeze), 2 => Just(Step::Publish), 1 => Just(Step::Restart)];
     proptest::collection::vec(step, 1..40)
 }
 
@@ -45,7 +47,7 @@ struct Listed {
     offset: Offset,
 }
 
-struct Bed {
+struct Fixture {
     dir: TempDir,
     topic: TopicId,
     kv: Arc<Store>,
@@ -60,7 +62,7 @@ fn open(dir: &Path) -> Arc<Store> {
     Arc::new(Store::open(dir, Options::default()).expect("the store opens"))
 }
 
-impl Bed {
+impl Fixture {
     fn new() -> Self {
         let dir = TempDir::new().expect("a temporary directory can be made");
         let kv = open(&dir.path().join("0"));
@@ -73,7 +75,7 @@ impl Bed {
 
     fn run(&mut self, step: &Step) {
         match step {
-            Step::Post(partition, events) => self.post(*partition, events),
+            Step::Post(partition, events) => self.index_batches(*partition, events),
             Step::Freeze => self.frozen.push(self.streams.freeze()),
             Step::Publish => self.publish(),
             Step::Restart => {
@@ -88,7 +90,7 @@ impl Bed {
         }
     }
 
-    fn post(&mut self, partition: i32, events: &[(Option<u8>, u8, Vec<u8>)]) {
+    fn index_batches(&mut self, partition: i32, events: &[(Option<u8>, u8, Vec<u8>)]) {
         let base = *self.ends.entry(partition).or_default();
         let mut facts = Vec::new();
         for (delta, (stream, event_type, tags)) in events.iter().enumerate() {
@@ -114,8 +116,8 @@ impl Bed {
             self.list.push(Listed { stream, event_type: *event_type, tags: tags.clone(), partition, offset });
         }
         self.ends.insert(partition, Offset(base.0 + events.len() as i64));
-        let batch = PostedBatch { topic: self.topic, partition: PartitionIndex(partition), base, facts: &facts };
-        self.streams.post(&[batch]).expect("the store can be read");
+        let batch = BatchToIndex { topic: self.topic, partition: PartitionIndex(partition), base, facts: &facts };
+        self.streams.index_batches(&[batch]).expect("the store can be read");
     }
 
     fn publish(&mut self) {
@@ -125,7 +127,7 @@ impl Bed {
         let mut frozen = self.frozen.remove(0);
         let ops = frozen.ops(&self.kv).expect("the store can be read");
         self.kv.commit(ops).expect("the store can be written");
-        frozen.let_go();
+        frozen.release_memory();
     }
 
     /// Runs lookups from several starting points and compares them with the list.
@@ -142,7 +144,7 @@ impl Bed {
         for (name, count) in &self.versions {
             let stream = index.stream(self.topic, name).expect("readable").expect("the stream is known");
             assert_eq!(stream.next, StreamVersion(*count));
-            let places: Vec<(StreamVersion, Place)> = self
+            let places: Vec<(StreamVersion, EventLocation)> = self
                 .list
                 .iter()
                 .enumerate()
@@ -150,7 +152,7 @@ impl Bed {
                     let (_, version) = listed.stream.as_ref().filter(|(stream, _)| stream == name)?;
                     let partition = PartitionIndex(listed.partition);
                     let position = Position(position as u64);
-                    Some((*version, Place { partition, offset: listed.offset, position, id: position.0 + 1 }))
+                    Some((*version, EventLocation { partition, offset: listed.offset, position, id: position.0 + 1 }))
                 })
                 .collect();
             assert_eq!(stream.last, places.last().map(|(_, place)| *place));
@@ -228,44 +230,44 @@ proptest! {
 
     #[test]
     fn look_ups_agree_with_a_list_of_all_events(steps in steps()) {
-        let mut bed = Bed::new();
+        let mut fixture = Fixture::new();
         for step in &steps {
-            bed.run(step);
+            fixture.run(step);
         }
-        bed.check();
+        fixture.check();
     }
 }
 
 #[test]
 fn chunks_longer_than_a_page_are_cut_and_found_again() {
-    let mut bed = Bed::new();
+    let mut fixture = Fixture::new();
     for round in 0..6 {
         for _ in 0..30 {
-            bed.post(round % PARTITIONS, &vec![(Some(1), 1, vec![2]); 100]);
+            fixture.index_batches(round % PARTITIONS, &vec![(Some(1), 1, vec![2]); 100]);
         }
-        bed.run(&Step::Freeze);
-        bed.run(&Step::Publish);
+        fixture.run(&Step::Freeze);
+        fixture.run(&Step::Publish);
     }
-    bed.check();
-    bed.run(&Step::Restart);
-    bed.check();
-    drop(bed.dir);
+    fixture.check();
+    fixture.run(&Step::Restart);
+    fixture.check();
+    drop(fixture.dir);
 }
 
 #[test]
 fn a_dropped_topic_leaves_no_stream_behind() {
-    let mut bed = Bed::new();
-    bed.post(0, &vec![(Some(1), 1, vec![]); 10]);
-    bed.run(&Step::Restart);
-    bed.streams.drop_topic(bed.topic);
-    bed.streams.add_topic(bed.topic, std::iter::empty());
-    assert_eq!(bed.streams.index().stream(bed.topic, b"s-1").expect("readable"), None);
-    bed.run(&Step::Restart);
-    bed.run(&Step::Restart);
-    assert_eq!(bed.kv.scan(daybook_kv::Space::Streams, &[]).count(), 0);
-    assert_eq!(bed.kv.scan(daybook_kv::Space::Versions, &[]).count(), 0);
+    let mut fixture = Fixture::new();
+    fixture.index_batches(0, &vec![(Some(1), 1, vec![]); 10]);
+    fixture.run(&Step::Restart);
+    fixture.streams.drop_topic(fixture.topic);
+    fixture.streams.add_topic(fixture.topic, std::iter::empty());
+    assert_eq!(fixture.streams.index().stream(fixture.topic, b"s-1").expect("readable"), None);
+    fixture.run(&Step::Restart);
+    fixture.run(&Step::Restart);
+    assert_eq!(fixture.kv.scan(daybook_kv::Space::Streams, &[]).count(), 0);
+    assert_eq!(fixture.kv.scan(daybook_kv::Space::Versions, &[]).count(), 0);
     // Positions continue; those of the dropped topic remain gaps.
-    assert_eq!(*bed.streams.index().end().borrow(), Position(10));
-    let found = bed.streams.index().located(Position(0), Order::Ascending, 20).expect("readable");
+    assert_eq!(*fixture.streams.index().end().borrow(), Position(10));
+    let found = fixture.streams.index().located(Position(0), Order::Ascending, 20).expect("readable");
     assert!(found.iter().all(|located| located.topic.is_none()) && found.len() == 10);
 }

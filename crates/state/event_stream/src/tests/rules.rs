@@ -6,7 +6,7 @@ use daybook_command::{ActualVersion, ExpectedVersion};
 use daybook_event::DELETED;
 use daybook_types::StreamVersion;
 
-use crate::decide::{IDEMPOTENCE_WINDOW, Verdict, judge};
+use crate::decide::{IDEMPOTENCE_WINDOW, StreamDecision, judge};
 use crate::stored::{Stream, StreamId};
 
 /// A stream whose events have these ids.
@@ -14,7 +14,7 @@ fn stream(ids: &[u64]) -> Stream {
     Stream { next: StreamVersion(ids.len() as u64), ..Stream::new(StreamId(1)) }
 }
 
-fn judge_with(stream: Option<&Stream>, stored: &[u64], expected: ExpectedVersion, ids: &[u64]) -> Verdict {
+fn judge_with(stream: Option<&Stream>, stored: &[u64], expected: ExpectedVersion, ids: &[u64]) -> StreamDecision {
     let stored_ids = |from: StreamVersion, to: StreamVersion| -> Result<Vec<u64>, Infallible> {
         Ok(stored[(from.0 as usize).min(stored.len())..(to.0 as usize).min(stored.len())].to_vec())
     };
@@ -25,16 +25,16 @@ fn exact(version: u64) -> ExpectedVersion {
     ExpectedVersion::Exact(StreamVersion(version))
 }
 
-fn take(version: u64) -> Verdict {
-    Verdict::Take(StreamVersion(version))
+fn take(version: u64) -> StreamDecision {
+    StreamDecision::Take(StreamVersion(version))
 }
 
-fn repeated(version: u64) -> Verdict {
-    Verdict::Repeated(StreamVersion(version))
+fn repeated(version: u64) -> StreamDecision {
+    StreamDecision::Repeated(StreamVersion(version))
 }
 
-fn conflict_at(version: u64) -> Verdict {
-    Verdict::Conflict(ActualVersion::At(StreamVersion(version)))
+fn conflict_at(version: u64) -> StreamDecision {
+    StreamDecision::Conflict(ActualVersion::At(StreamVersion(version)))
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn a_new_stream_is_taken_by_any_and_no_stream_only() {
         assert_eq!(judge_with(None, &[], expected, &[7]), take(0));
     }
     for expected in [ExpectedVersion::Exists, ExpectedVersion::SoftDeleted, exact(0)] {
-        assert_eq!(judge_with(None, &[], expected, &[7]), Verdict::Conflict(ActualVersion::None));
+        assert_eq!(judge_with(None, &[], expected, &[7]), StreamDecision::Conflict(ActualVersion::None));
     }
 }
 
@@ -54,8 +54,8 @@ fn an_exact_version_is_taken_once_and_a_retry_gets_the_first_answer() {
     assert_eq!(judge_with(Some(&stream), &stored, exact(3), &[9]), take(4));
     assert_eq!(judge_with(Some(&stream), &stored, exact(1), &[3, 4]), repeated(2));
     assert_eq!(judge_with(Some(&stream), &stored, exact(1), &[3]), repeated(2));
-    assert_eq!(judge_with(Some(&stream), &stored, exact(1), &[3, 4, 5]), Verdict::PartlyRepeated);
-    assert_eq!(judge_with(Some(&stream), &stored, exact(1), &[3, 9]), Verdict::PartlyRepeated);
+    assert_eq!(judge_with(Some(&stream), &stored, exact(1), &[3, 4, 5]), StreamDecision::PartlyRepeated);
+    assert_eq!(judge_with(Some(&stream), &stored, exact(1), &[3, 9]), StreamDecision::PartlyRepeated);
     assert_eq!(judge_with(Some(&stream), &stored, exact(1), &[9, 4]), conflict_at(3));
     assert_eq!(judge_with(Some(&stream), &stored, exact(7), &[9]), conflict_at(3));
     // The ids are there, but not where the expectation says.
@@ -83,8 +83,8 @@ fn any_and_exists_know_a_repeat_among_the_last_events() {
     let next = stored.len() as u64;
     for expected in [ExpectedVersion::Any, ExpectedVersion::Exists] {
         assert_eq!(judge_with(Some(&stream), &stored, expected, &[next - 1, next]), repeated(next - 2));
-        assert_eq!(judge_with(Some(&stream), &stored, expected, &[9999, next]), Verdict::PartlyRepeated);
-        assert_eq!(judge_with(Some(&stream), &stored, expected, &[next, 9999]), Verdict::PartlyRepeated);
+        assert_eq!(judge_with(Some(&stream), &stored, expected, &[9999, next]), StreamDecision::PartlyRepeated);
+        assert_eq!(judge_with(Some(&stream), &stored, expected, &[next, 9999]), StreamDecision::PartlyRepeated);
         assert_eq!(judge_with(Some(&stream), &stored, expected, &[5]), take(next), "too long ago to be known");
     }
 }
@@ -106,16 +106,16 @@ fn a_deleted_stream_takes_the_same_ids_as_new_events() {
         assert_eq!(judge_with(Some(&deleted), &stored, expected, &[1, 2]), take(2), "{expected}");
     }
     let actual = ActualVersion::SoftDeleted(StreamVersion(1));
-    assert_eq!(judge_with(Some(&deleted), &stored, ExpectedVersion::Exists, &[1, 2]), Verdict::Conflict(actual));
-    assert_eq!(judge_with(Some(&deleted), &stored, exact(0), &[2]), Verdict::Conflict(actual));
+    assert_eq!(judge_with(Some(&deleted), &stored, ExpectedVersion::Exists, &[1, 2]), StreamDecision::Conflict(actual));
+    assert_eq!(judge_with(Some(&deleted), &stored, exact(0), &[2]), StreamDecision::Conflict(actual));
 
     // Recreated with the same ids. A retry of the new append is a repeat; a retry of the old one is not.
     let stored = [1, 2, 1, 2];
-    let reborn = Stream { born: StreamVersion(2), ..stream(&stored) };
+    let recreated = Stream { created_version: StreamVersion(2), ..stream(&stored) };
     for expected in [ExpectedVersion::NoStream, ExpectedVersion::SoftDeleted, ExpectedVersion::Any, exact(1)] {
-        assert_eq!(judge_with(Some(&reborn), &stored, expected, &[1, 2]), repeated(2), "{expected}");
+        assert_eq!(judge_with(Some(&recreated), &stored, expected, &[1, 2]), repeated(2), "{expected}");
     }
-    assert_eq!(judge_with(Some(&reborn), &stored, exact(0), &[2]), conflict_at(3));
+    assert_eq!(judge_with(Some(&recreated), &stored, exact(0), &[2]), conflict_at(3));
 }
 
 #[test]
@@ -123,8 +123,8 @@ fn a_tombstoned_stream_takes_nothing() {
     let mut stream = stream(&[1, 2]);
     stream.is_tombstoned = true;
     for expected in [ExpectedVersion::Any, ExpectedVersion::Exists, ExpectedVersion::NoStream, exact(1)] {
-        assert_eq!(judge_with(Some(&stream), &[1, 2], expected, &[3]), Verdict::Tombstoned);
-        assert_eq!(judge_with(Some(&stream), &[1, 2], expected, &[]), Verdict::Tombstoned);
+        assert_eq!(judge_with(Some(&stream), &[1, 2], expected, &[3]), StreamDecision::Tombstoned);
+        assert_eq!(judge_with(Some(&stream), &[1, 2], expected, &[]), StreamDecision::Tombstoned);
     }
 }
 

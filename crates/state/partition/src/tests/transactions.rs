@@ -10,7 +10,8 @@ use proptest::prelude::*;
 
 use super::{at, batch};
 use crate::{
-    AbortedIndex, AbortedTransaction, Fate, Partition, PartitionChanges, ProducerWindow, StoredPartition, show,
+    AbortedIndex, AbortedTransaction, Partition, PartitionChanges, ProducerWindow, StoredPartition, TransactionOutcome,
+    show,
 };
 
 fn transactional(producer: i64, epoch: i16, sequence: i32, count: usize) -> Bytes {
@@ -41,8 +42,8 @@ fn ends(partition: &Partition) -> (i64, i64) {
 
 /// (producer, first, last)
 fn aborted(partition: &Partition, from: i64, to: i64) -> Vec<(i64, i64, i64)> {
-    let told = |aborted: AbortedTransaction| (aborted.producer.0, aborted.first_offset.0, aborted.last_offset.0);
-    partition.log().aborted(Offset(from)..Offset(to)).into_iter().map(told).collect()
+    let summary = |aborted: AbortedTransaction| (aborted.producer.0, aborted.first_offset.0, aborted.last_offset.0);
+    partition.log().aborted(Offset(from)..Offset(to)).into_iter().map(summary).collect()
 }
 
 fn restored(partition: &mut Partition) -> Partition {
@@ -155,7 +156,12 @@ fn aborted_transactions_are_listed_where_they_matter() {
     let fate = |producer, offset| partition.log().fate(ProducerId(producer), Offset(offset));
     assert_eq!(
         [fate(1, 0), fate(1, 1), fate(2, 2), fate(1, 4)],
-        [Fate::Aborted, Fate::Aborted, Fate::Aborted, Fate::Committed]
+        [
+            TransactionOutcome::Aborted,
+            TransactionOutcome::Aborted,
+            TransactionOutcome::Aborted,
+            TransactionOutcome::Committed
+        ]
     );
 }
 
@@ -169,7 +175,7 @@ fn an_open_transaction_and_the_aborted_survive_a_checkpoint() {
     let mut restored = restored(&mut partition);
     assert_eq!(ends(&restored), (3, 5));
     assert_eq!(aborted(&restored, 0, 5), [(1, 0, 2)]);
-    assert_eq!(restored.log().fate(ProducerId(2), Offset(4)), Fate::Open);
+    assert_eq!(restored.log().fate(ProducerId(2), Offset(4)), TransactionOutcome::Open);
     end(&mut restored, 1, 0, true);
     assert_eq!(ends(&restored), (4, 6));
     end(&mut restored, 2, 6, false);
@@ -215,7 +221,7 @@ proptest! {
     fn readers_of_committed_records_see_just_those(steps in steps()) {
         let mut partition = Partition::create(PartitionId::default());
         // For each offset, its producer and outcome; `None` for plain records and markers.
-        let mut records: Vec<Option<(i64, Fate)>> = Vec::new();
+        let mut records: Vec<Option<(i64, TransactionOutcome)>> = Vec::new();
         let mut markers: BTreeMap<usize, i64> = BTreeMap::new();
         let mut sequences = [0; 4];
         for step in steps {
@@ -224,12 +230,12 @@ proptest! {
                     let sequence = &mut sequences[producer as usize];
                     write(&mut partition, &transactional(producer, 0, *sequence, count)).unwrap();
                     *sequence += count as i32;
-                    records.extend(std::iter::repeat_n(Some((producer, Fate::Open)), count));
+                    records.extend(std::iter::repeat_n(Some((producer, TransactionOutcome::Open)), count));
                 }
                 Step::End { producer, commits } => {
                     end(&mut partition, producer, 0, commits);
-                    let fate = if commits { Fate::Committed } else { Fate::Aborted };
-                    let open = records.iter_mut().flatten().filter(|record| **record == (producer, Fate::Open));
+                    let fate = if commits { TransactionOutcome::Committed } else { TransactionOutcome::Aborted };
+                    let open = records.iter_mut().flatten().filter(|record| **record == (producer, TransactionOutcome::Open));
                     open.for_each(|record| record.1 = fate);
                     if !commits {
                         markers.insert(records.len(), producer);
@@ -248,7 +254,7 @@ proptest! {
                 }
             }
         }
-        let open = |record: &Option<(i64, Fate)>| matches!(record, Some((_, Fate::Open)));
+        let open = |record: &Option<(i64, TransactionOutcome)>| matches!(record, Some((_, TransactionOutcome::Open)));
         let stable = records.iter().position(open).unwrap_or(records.len());
         prop_assert_eq!(ends(&partition), (stable as i64, records.len() as i64));
         for (offset, record) in records.iter().enumerate() {
@@ -274,7 +280,7 @@ proptest! {
                         hidden.retain(|hidden| hidden != producer);
                     }
                     if let Some((producer, fate)) = record {
-                        prop_assert_eq!(hidden.contains(producer), *fate == Fate::Aborted, "offset {} of {}..{}", offset, from, to);
+                        prop_assert_eq!(hidden.contains(producer), *fate == TransactionOutcome::Aborted, "offset {} of {}..{}", offset, from, to);
                     }
                 }
             }

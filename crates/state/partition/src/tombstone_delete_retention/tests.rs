@@ -11,7 +11,7 @@ fn bounds(to: i64, tombstones_below: i64) -> CompactionBounds {
 }
 
 #[test]
-fn tombstones_go_a_grace_after_the_pass_that_met_them() {
+fn tombstones_expire_one_grace_period_after_their_first_pass() {
     let mut compaction = Compaction::default();
     compaction.pass(Offset(10), TimestampMs(0), 24 * HOUR_MS);
     compaction.pass(Offset(20), TimestampMs(12 * HOUR_MS), 24 * HOUR_MS);
@@ -25,7 +25,7 @@ fn tombstones_go_a_grace_after_the_pass_that_met_them() {
 }
 
 #[test]
-fn without_grace_they_go_with_the_second_pass() {
+fn without_a_grace_period_the_second_pass_removes_tombstones() {
     let mut compaction = Compaction::default();
     compaction.pass(Offset(10), TimestampMs(5), 0);
     assert_eq!(compaction.bounds, bounds(10, 0));

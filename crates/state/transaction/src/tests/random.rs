@@ -11,7 +11,7 @@ use crate::{Ending, Transactional, Transactions};
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Init,
-    GoOn { back: i16 },
+    Recover { back: i16 },
     Write { back: i16, partition: i32 },
     End { back: i16, commits: bool, bumps: bool },
     TimeOut,
@@ -21,7 +21,7 @@ fn steps() -> impl Strategy<Value = Vec<(u8, Step)>> {
     let back = 0..3i16;
     let step = prop_oneof![
         1 => Just(Step::Init),
-        1 => back.clone().prop_map(|back| Step::GoOn { back }),
+        1 => back.clone().prop_map(|back| Step::Recover { back }),
         6 => (back.clone(), 0..3).prop_map(|(back, partition)| Step::Write { back, partition }),
         4 => (back, any::<bool>(), any::<bool>()).prop_map(|(back, commits, bumps)| Step::End { back, commits, bumps }),
         1 => Just(Step::TimeOut),
@@ -41,7 +41,7 @@ proptest! {
             let id = TransactionalId::new(&number.to_string());
             let before = transactions.get(&id).cloned();
             let (producer, epoch) = before.as_ref().map_or((0, 0), |state| (state.producer.0, state.epoch.0));
-            let speaker = |back: i16| TransactionalProducer {
+            let requester = |back: i16| TransactionalProducer {
                 transactional_id: id.clone(),
                 id: ProducerId(producer),
                 epoch: ProducerEpoch((epoch - back).max(0)),
@@ -54,27 +54,27 @@ proptest! {
             let init = |expected| InitProducer { transactional_id: id.clone(), timeout_ms: 5, expected };
             let ending: Option<Ending> = match step {
                 Step::Init => transactions.init(&init(None), time, &mut ids).ok().and_then(|(_, ending)| ending),
-                Step::GoOn { back } => {
-                    let TransactionalProducer { id, epoch, .. } = speaker(back);
+                Step::Recover { back } => {
+                    let TransactionalProducer { id, epoch, .. } = requester(back);
                     transactions.init(&init(Some((id, epoch))), time, &mut ids).ok().and_then(|(_, ending)| ending)
                 }
                 Step::Write { back, partition } => {
                     let partition = PartitionId { index: PartitionIndex(partition), ..PartitionId::default() };
-                    if transactions.admit(&speaker(back), partition, true, time).is_ok() {
-                        prop_assert_eq!(speaker(back).epoch.0, epoch, "a zombie wrote");
+                    if transactions.admit(&requester(back), partition, true, time).is_ok() {
+                        prop_assert_eq!(requester(back).epoch.0, epoch, "a zombie wrote");
                         written.entry(ProducerId(producer)).or_default().insert(partition);
                     }
                     None
                 }
                 Step::End { back, commits, bumps } => {
-                    let end = EndTransaction { producer: speaker(back), commits, bumps_epoch: bumps };
+                    let end = EndTransaction { producer: requester(back), commits, bumps_epoch: bumps };
                     let ended = transactions.end(&end, time, &mut ids).ok().and_then(|(_, ending)| ending);
                     prop_assert!(ended.as_ref().is_none_or(|ended| ended.commits == commits && end.producer.epoch.0 == epoch));
                     ended
                 }
                 Step::TimeOut => {
                     let started = before.as_ref().and_then(Transactional::open).map_or(TimestampMs(0), |open| open.started);
-                    transactions.time_out(&speaker(0), started, time).ok()
+                    transactions.time_out(&requester(0), started, time).ok()
                 }
             };
             if let Some(ending) = ending {

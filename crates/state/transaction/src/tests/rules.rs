@@ -15,7 +15,7 @@ use crate::{Ending, Phase, Transactional, Transactions};
 const TIMEOUT_MS: i32 = 1_000;
 
 /// One transactional id, with a source of producer ids.
-struct Bed {
+struct Fixture {
     transactions: Transactions,
     next_id: i64,
 }
@@ -32,7 +32,7 @@ fn by(id_: i64, epoch: i16) -> TransactionalProducer {
     TransactionalProducer { transactional_id: id(), id: ProducerId(id_), epoch: ProducerEpoch(epoch) }
 }
 
-fn told(id: i64, epoch: i16) -> ProducerIdAllocated {
+fn producer_identity(id: i64, epoch: i16) -> ProducerIdAllocated {
     ProducerIdAllocated { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
 }
 
@@ -40,19 +40,19 @@ fn fenced(epoch: i16, current: i16) -> TransactionRefusal {
     TransactionRefusal::Fenced { epoch: ProducerEpoch(epoch), current: ProducerEpoch(current) }
 }
 
-impl Bed {
+impl Fixture {
     /// Producer 0 has epoch 0.
     fn new() -> Self {
-        let mut bed = Self { transactions: Transactions::default(), next_id: 0 };
-        assert_eq!(bed.init(None), Ok((told(0, 0), None)));
-        bed
+        let mut fixture = Self { transactions: Transactions::default(), next_id: 0 };
+        assert_eq!(fixture.init(None), Ok((producer_identity(0, 0), None)));
+        fixture
     }
 
     fn at_epoch(epoch: i16) -> Self {
-        let mut bed = Self::new();
-        let state = Transactional { epoch: ProducerEpoch(epoch), ..bed.state().clone() };
-        bed.transactions.put(id(), state);
-        bed
+        let mut fixture = Self::new();
+        let state = Transactional { epoch: ProducerEpoch(epoch), ..fixture.state().clone() };
+        fixture.transactions.put(id(), state);
+        fixture
     }
 
     fn state(&self) -> &Transactional {
@@ -102,188 +102,191 @@ fn ending(id: i64, epoch: i16, commits: bool) -> Option<Ending> {
 }
 
 #[test]
-fn whoever_initialises_last_is_the_producer() {
-    let mut bed = Bed::new();
-    assert_eq!(bed.init(None), Ok((told(0, 1), None)));
-    assert_eq!(bed.write(by(0, 0), true), Err(fenced(0, 1)));
-    assert_eq!(bed.end(by(0, 0), true, false), Err(fenced(0, 1)));
-    assert_eq!(bed.write(by(0, 1), true), Ok(()));
-    assert!(matches!(bed.write(by(9, 1), true), Err(TransactionRefusal::OtherProducer { .. })));
+fn the_last_producer_to_initialize_owns_the_id() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.init(None), Ok((producer_identity(0, 1), None)));
+    assert_eq!(fixture.write(by(0, 0), true), Err(fenced(0, 1)));
+    assert_eq!(fixture.end(by(0, 0), true, false), Err(fenced(0, 1)));
+    assert_eq!(fixture.write(by(0, 1), true), Ok(()));
+    assert!(matches!(fixture.write(by(9, 1), true), Err(TransactionRefusal::OtherProducer { .. })));
     // A higher epoch than the current one was never given to anybody.
-    assert_eq!(bed.write(by(0, 2), true), Err(fenced(2, 1)));
+    assert_eq!(fixture.write(by(0, 2), true), Err(fenced(2, 1)));
 }
 
 #[test]
 fn initialising_aborts_what_is_open_and_its_marker_fences() {
-    let mut bed = Bed::new();
-    bed.write(by(0, 0), true).unwrap();
-    assert_eq!(bed.init(None), Ok((told(0, 1), ending(0, 1, false))));
-    assert_eq!(bed.state().phase, Phase::Empty);
+    let mut fixture = Fixture::new();
+    fixture.write(by(0, 0), true).unwrap();
+    assert_eq!(fixture.init(None), Ok((producer_identity(0, 1), ending(0, 1, false))));
+    assert_eq!(fixture.state().phase, Phase::Empty);
     // The previous producer must not regain the id by asking to recover.
-    assert_eq!(bed.init(Some((0, 0))), Err(fenced(0, 1)));
+    assert_eq!(fixture.init(Some((0, 0))), Err(fenced(0, 1)));
     // Nor end what the new one has open.
-    bed.write(by(0, 1), true).unwrap();
-    assert_eq!(bed.init(Some((0, 0))), Err(fenced(0, 1)));
-    assert!(bed.state().open().is_some());
+    fixture.write(by(0, 1), true).unwrap();
+    assert_eq!(fixture.init(Some((0, 0))), Err(fenced(0, 1)));
+    assert!(fixture.state().open().is_some());
 }
 
 #[test]
-fn a_producer_goes_on_after_an_error_and_may_ask_twice() {
-    let mut bed = Bed::new();
-    assert_eq!(bed.init(Some((0, 0))), Ok((told(0, 1), None)));
+fn a_producer_recovers_from_an_error_and_may_retry() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.init(Some((0, 0))), Ok((producer_identity(0, 1), None)));
     // The answer got lost.
-    assert_eq!(bed.init(Some((0, 0))), Ok((told(0, 1), None)));
-    assert_eq!(bed.init(Some((0, 1))), Ok((told(0, 2), None)));
-    assert_eq!(bed.init(Some((0, 0))), Err(fenced(0, 2)));
-    assert_eq!(bed.init(Some((5, 2))), Err(fenced(2, 2)));
+    assert_eq!(fixture.init(Some((0, 0))), Ok((producer_identity(0, 1), None)));
+    assert_eq!(fixture.init(Some((0, 1))), Ok((producer_identity(0, 2), None)));
+    assert_eq!(fixture.init(Some((0, 0))), Err(fenced(0, 2)));
+    assert_eq!(fixture.init(Some((5, 2))), Err(fenced(2, 2)));
     // Another process took over, so a recovery request is refused.
-    assert_eq!(bed.init(None), Ok((told(0, 3), None)));
-    assert_eq!(bed.init(Some((0, 2))), Err(fenced(2, 3)));
+    assert_eq!(fixture.init(None), Ok((producer_identity(0, 3), None)));
+    assert_eq!(fixture.init(Some((0, 2))), Err(fenced(2, 3)));
 }
 
 #[test]
 fn with_one_epoch_for_all_transactions_an_end_may_be_repeated() {
-    let mut bed = Bed::new();
+    let mut fixture = Fixture::new();
     for commits in [true, false] {
-        assert!(matches!(bed.write(by(0, 0), false), Err(TransactionRefusal::PartitionNotAdded { .. })));
+        assert!(matches!(fixture.write(by(0, 0), false), Err(TransactionRefusal::PartitionNotAdded { .. })));
         let add = AddToTransaction { producer: by(0, 0), partitions: vec![partition(0)], groups: Vec::new() };
-        bed.transactions.add(&add, TimestampMs(15)).unwrap();
-        assert_eq!(bed.write(by(0, 0), false), Ok(()));
-        assert_eq!(bed.end(by(0, 0), commits, false), Ok((told(0, 0), ending(0, 0, commits))));
-        assert_eq!(bed.end(by(0, 0), commits, false), Ok((told(0, 0), None)));
-        assert!(matches!(bed.end(by(0, 0), !commits, false), Err(TransactionRefusal::InvalidState { .. })));
+        fixture.transactions.add(&add, TimestampMs(15)).unwrap();
+        assert_eq!(fixture.write(by(0, 0), false), Ok(()));
+        assert_eq!(fixture.end(by(0, 0), commits, false), Ok((producer_identity(0, 0), ending(0, 0, commits))));
+        assert_eq!(fixture.end(by(0, 0), commits, false), Ok((producer_identity(0, 0), None)));
+        assert!(matches!(fixture.end(by(0, 0), !commits, false), Err(TransactionRefusal::InvalidState { .. })));
     }
 }
 
 #[test]
 fn nothing_to_end_is_an_error_without_bumps() {
-    let mut bed = Bed::new();
-    assert!(matches!(bed.end(by(0, 0), true, false), Err(TransactionRefusal::InvalidState { .. })));
-    assert!(matches!(bed.end(by(0, 0), false, false), Err(TransactionRefusal::InvalidState { .. })));
+    let mut fixture = Fixture::new();
+    assert!(matches!(fixture.end(by(0, 0), true, false), Err(TransactionRefusal::InvalidState { .. })));
+    assert!(matches!(fixture.end(by(0, 0), false, false), Err(TransactionRefusal::InvalidState { .. })));
 }
 
 #[test]
-fn with_an_epoch_a_transaction_an_end_may_be_repeated_and_the_next_begins_at_once() {
-    let mut bed = Bed::new();
+fn with_one_epoch_per_transaction_an_end_may_be_repeated() {
+    let mut fixture = Fixture::new();
     for epoch in 0..4 {
         let commits = epoch % 2 == 0;
-        bed.write(by(0, epoch), true).unwrap();
-        assert_eq!(bed.end(by(0, epoch), commits, true), Ok((told(0, epoch + 1), ending(0, epoch + 1, commits))));
-        assert_eq!(bed.end(by(0, epoch), commits, true), Ok((told(0, epoch + 1), None)));
-        assert!(matches!(bed.end(by(0, epoch), !commits, true), Err(TransactionRefusal::InvalidState { .. })));
+        fixture.write(by(0, epoch), true).unwrap();
+        assert_eq!(
+            fixture.end(by(0, epoch), commits, true),
+            Ok((producer_identity(0, epoch + 1), ending(0, epoch + 1, commits)))
+        );
+        assert_eq!(fixture.end(by(0, epoch), commits, true), Ok((producer_identity(0, epoch + 1), None)));
+        assert!(matches!(fixture.end(by(0, epoch), !commits, true), Err(TransactionRefusal::InvalidState { .. })));
         // A batch that was late.
-        assert_eq!(bed.write(by(0, epoch), true), Err(fenced(epoch, epoch + 1)));
+        assert_eq!(fixture.write(by(0, epoch), true), Err(fenced(epoch, epoch + 1)));
     }
     // Once the next transaction is open, the previous end cannot be retried.
-    bed.write(by(0, 4), true).unwrap();
-    assert_eq!(bed.end(by(0, 3), false, true), Err(fenced(3, 4)));
+    fixture.write(by(0, 4), true).unwrap();
+    assert_eq!(fixture.end(by(0, 3), false, true), Err(fenced(3, 4)));
 }
 
 #[test]
 fn aborting_nothing_bumps_since_a_batch_may_be_on_its_way() {
-    let mut bed = Bed::new();
-    assert!(matches!(bed.end(by(0, 0), true, true), Err(TransactionRefusal::InvalidState { .. })));
-    assert_eq!(bed.end(by(0, 0), false, true), Ok((told(0, 1), None)));
-    assert_eq!(bed.end(by(0, 1), false, true), Ok((told(0, 2), None)));
-    assert!(matches!(bed.end(by(0, 2), true, true), Err(TransactionRefusal::InvalidState { .. })));
+    let mut fixture = Fixture::new();
+    assert!(matches!(fixture.end(by(0, 0), true, true), Err(TransactionRefusal::InvalidState { .. })));
+    assert_eq!(fixture.end(by(0, 0), false, true), Ok((producer_identity(0, 1), None)));
+    assert_eq!(fixture.end(by(0, 1), false, true), Ok((producer_identity(0, 2), None)));
+    assert!(matches!(fixture.end(by(0, 2), true, true), Err(TransactionRefusal::InvalidState { .. })));
 }
 
 #[test]
 fn used_up_epochs_give_a_new_producer_id() {
-    let mut bed = Bed::at_epoch(i16::MAX - 1);
-    bed.write(by(0, i16::MAX - 1), true).unwrap();
+    let mut fixture = Fixture::at_epoch(i16::MAX - 1);
+    fixture.write(by(0, i16::MAX - 1), true).unwrap();
     // The marker has the maximum epoch, so that it fences the producer.
-    let ended = bed.end(by(0, i16::MAX - 1), true, true);
-    assert_eq!(ended, Ok((told(1, 0), ending(0, i16::MAX, true))));
-    assert_eq!(bed.end(by(0, i16::MAX - 1), true, true), Ok((told(1, 0), None)));
-    assert!(bed.write(by(0, i16::MAX - 1), true).is_err());
-    assert_eq!(bed.write(by(1, 0), true), Ok(()));
+    let ended = fixture.end(by(0, i16::MAX - 1), true, true);
+    assert_eq!(ended, Ok((producer_identity(1, 0), ending(0, i16::MAX, true))));
+    assert_eq!(fixture.end(by(0, i16::MAX - 1), true, true), Ok((producer_identity(1, 0), None)));
+    assert!(fixture.write(by(0, i16::MAX - 1), true).is_err());
+    assert_eq!(fixture.write(by(1, 0), true), Ok(()));
 
-    let mut bed = Bed::at_epoch(i16::MAX - 1);
-    assert_eq!(bed.init(Some((0, i16::MAX - 1))), Ok((told(1, 0), None)));
-    assert_eq!(bed.init(Some((0, i16::MAX - 1))), Ok((told(1, 0), None)));
-    let mut bed = Bed::at_epoch(i16::MAX - 1);
-    assert_eq!(bed.init(None), Ok((told(1, 0), None)));
-    assert_eq!(bed.init(Some((0, i16::MAX - 1))), Err(fenced(i16::MAX - 1, 0)));
+    let mut fixture = Fixture::at_epoch(i16::MAX - 1);
+    assert_eq!(fixture.init(Some((0, i16::MAX - 1))), Ok((producer_identity(1, 0), None)));
+    assert_eq!(fixture.init(Some((0, i16::MAX - 1))), Ok((producer_identity(1, 0), None)));
+    let mut fixture = Fixture::at_epoch(i16::MAX - 1);
+    assert_eq!(fixture.init(None), Ok((producer_identity(1, 0), None)));
+    assert_eq!(fixture.init(Some((0, i16::MAX - 1))), Err(fenced(i16::MAX - 1, 0)));
     // Fenced at the end of its epochs.
-    let mut bed = Bed::at_epoch(i16::MAX - 1);
-    bed.write(by(0, i16::MAX - 1), true).unwrap();
-    let timed_out = bed.transactions.time_out(&by(0, i16::MAX - 1), TimestampMs(20), TimestampMs(5_000));
+    let mut fixture = Fixture::at_epoch(i16::MAX - 1);
+    fixture.write(by(0, i16::MAX - 1), true).unwrap();
+    let timed_out = fixture.transactions.time_out(&by(0, i16::MAX - 1), TimestampMs(20), TimestampMs(5_000));
     assert_eq!(timed_out.ok(), ending(0, i16::MAX, false));
-    assert_eq!(bed.init(None), Ok((told(1, 0), None)));
+    assert_eq!(fixture.init(None), Ok((producer_identity(1, 0), None)));
 }
 
 #[test]
 fn a_transaction_times_out_when_its_time_is_over_and_not_before() {
-    let mut bed = Bed::new();
-    assert!(bed.transactions.timed_out(TimestampMs(i64::MAX), 10).is_empty());
-    bed.write(by(0, 0), true).unwrap();
-    assert!(bed.transactions.timed_out(TimestampMs(1_019), 10).is_empty());
-    let due = bed.transactions.timed_out(TimestampMs(1_020), 10);
+    let mut fixture = Fixture::new();
+    assert!(fixture.transactions.timed_out(TimestampMs(i64::MAX), 10).is_empty());
+    fixture.write(by(0, 0), true).unwrap();
+    assert!(fixture.transactions.timed_out(TimestampMs(1_019), 10).is_empty());
+    let due = fixture.transactions.timed_out(TimestampMs(1_020), 10);
     let started = TimestampMs(20);
     assert_eq!(due, [SweepTransaction::TimedOut { producer: by(0, 0), started }]);
-    let mut out = |at| bed.transactions.time_out(&by(0, 0), started, TimestampMs(at));
+    let mut out = |at| fixture.transactions.time_out(&by(0, 0), started, TimestampMs(at));
     assert!(out(1_019).is_err());
     assert_eq!(out(1_020).ok(), ending(0, 1, false));
     assert_eq!(out(1_020), Err(fenced(0, 1)));
-    assert_eq!(bed.state().phase, Phase::Aborted);
-    assert!(bed.transactions.timed_out(TimestampMs(i64::MAX), 10).is_empty());
+    assert_eq!(fixture.state().phase, Phase::Aborted);
+    assert!(fixture.transactions.timed_out(TimestampMs(i64::MAX), 10).is_empty());
     // With the old protocol, every request reports that the producer is fenced.
-    assert_eq!(bed.end(by(0, 0), false, false), Err(fenced(0, 1)));
-    assert_eq!(bed.init(Some((0, 0))), Err(fenced(0, 1)));
+    assert_eq!(fixture.end(by(0, 0), false, false), Err(fenced(0, 1)));
+    assert_eq!(fixture.init(Some((0, 0))), Err(fenced(0, 1)));
     // With the new protocol, an abort counts as a retry, as in Kafka; a commit fails.
-    assert!(matches!(bed.end(by(0, 0), true, true), Err(TransactionRefusal::InvalidState { .. })));
-    assert_eq!(bed.end(by(0, 0), false, true), Ok((told(0, 1), None)));
+    assert!(matches!(fixture.end(by(0, 0), true, true), Err(TransactionRefusal::InvalidState { .. })));
+    assert_eq!(fixture.end(by(0, 0), false, true), Ok((producer_identity(0, 1), None)));
 }
 
 #[test]
 fn a_begun_and_empty_transaction_times_out_too() {
-    let mut bed = Bed::new();
+    let mut fixture = Fixture::new();
     let add = AddToTransaction { producer: by(0, 0), partitions: Vec::new(), groups: vec![GroupId::new("g")] };
-    bed.transactions.add(&add, TimestampMs(15)).unwrap();
-    assert_eq!(bed.transactions.timed_out(TimestampMs(1_015), 10).len(), 1);
-    let out = bed.transactions.time_out(&by(0, 0), TimestampMs(15), TimestampMs(1_015)).unwrap();
+    fixture.transactions.add(&add, TimestampMs(15)).unwrap();
+    assert_eq!(fixture.transactions.timed_out(TimestampMs(1_015), 10).len(), 1);
+    let out = fixture.transactions.time_out(&by(0, 0), TimestampMs(15), TimestampMs(1_015)).unwrap();
     assert_eq!((out.partitions.len(), out.groups.len()), (0, 1));
 }
 
 #[test]
 fn a_sweep_that_comes_late_meets_another_transaction_and_leaves_it() {
-    let mut bed = Bed::new();
-    bed.write(by(0, 0), true).unwrap();
-    let _ = bed.end(by(0, 0), true, false).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.write(by(0, 0), true).unwrap();
+    let _ = fixture.end(by(0, 0), true, false).unwrap();
     let add = AddToTransaction { producer: by(0, 0), partitions: vec![partition(0)], groups: Vec::new() };
-    bed.transactions.add(&add, TimestampMs(900)).unwrap();
-    assert!(bed.transactions.time_out(&by(0, 0), TimestampMs(20), TimestampMs(1_020)).is_err());
-    assert!(bed.state().open().is_some());
+    fixture.transactions.add(&add, TimestampMs(900)).unwrap();
+    assert!(fixture.transactions.time_out(&by(0, 0), TimestampMs(20), TimestampMs(1_020)).is_err());
+    assert!(fixture.state().open().is_some());
 }
 
 #[test]
 fn an_administrator_aborts_all_of_a_transaction() {
-    let mut bed = Bed::new();
-    bed.write(by(0, 0), true).unwrap();
-    assert_eq!(bed.transactions.abort_hanging(partition(1), ProducerId(0), TimestampMs(40)), None);
-    assert_eq!(bed.transactions.abort_hanging(partition(0), ProducerId(8), TimestampMs(40)), None);
-    let aborted = bed.transactions.abort_hanging(partition(0), ProducerId(0), TimestampMs(40));
+    let mut fixture = Fixture::new();
+    fixture.write(by(0, 0), true).unwrap();
+    assert_eq!(fixture.transactions.abort_hanging(partition(1), ProducerId(0), TimestampMs(40)), None);
+    assert_eq!(fixture.transactions.abort_hanging(partition(0), ProducerId(8), TimestampMs(40)), None);
+    let aborted = fixture.transactions.abort_hanging(partition(0), ProducerId(0), TimestampMs(40));
     assert_eq!(aborted, ending(0, 1, false));
-    assert_eq!(bed.transactions.abort_hanging(partition(0), ProducerId(0), TimestampMs(40)), None);
+    assert_eq!(fixture.transactions.abort_hanging(partition(0), ProducerId(0), TimestampMs(40)), None);
 }
 
 #[test]
 fn an_id_is_forgotten_when_it_was_not_used_and_has_nothing_open() {
-    let mut bed = Bed::new();
-    bed.write(by(0, 0), true).unwrap();
-    let all = |bed: &Bed, now| bed.transactions.unused(TimestampMs(now), 100, None, 10).0;
-    assert!(all(&bed, 10_000).is_empty());
-    assert!(bed.transactions.forget_unused(&id(), 100, TimestampMs(10_000)).is_err());
-    let _ = bed.end(by(0, 0), true, false).unwrap();
-    assert!(all(&bed, 129).is_empty());
-    assert_eq!(all(&bed, 130).len(), 1);
-    assert!(bed.transactions.forget_unused(&id(), 100, TimestampMs(129)).is_err());
-    bed.transactions.forget_unused(&id(), 100, TimestampMs(130)).unwrap();
-    assert!(matches!(bed.write(by(0, 0), true), Err(TransactionRefusal::UnknownId { .. })));
-    assert_eq!(bed.transactions.take_changes(), [(id(), None)]);
+    let mut fixture = Fixture::new();
+    fixture.write(by(0, 0), true).unwrap();
+    let all = |fixture: &Fixture, now| fixture.transactions.unused(TimestampMs(now), 100, None, 10).0;
+    assert!(all(&fixture, 10_000).is_empty());
+    assert!(fixture.transactions.forget_unused(&id(), 100, TimestampMs(10_000)).is_err());
+    let _ = fixture.end(by(0, 0), true, false).unwrap();
+    assert!(all(&fixture, 129).is_empty());
+    assert_eq!(all(&fixture, 130).len(), 1);
+    assert!(fixture.transactions.forget_unused(&id(), 100, TimestampMs(129)).is_err());
+    fixture.transactions.forget_unused(&id(), 100, TimestampMs(130)).unwrap();
+    assert!(matches!(fixture.write(by(0, 0), true), Err(TransactionRefusal::UnknownId { .. })));
+    assert_eq!(fixture.transactions.take_changes(), [(id(), None)]);
     // A returning producer gets a new producer id, so it cannot be confused with the old one.
-    assert_eq!(bed.init(None), Ok((told(1, 0), None)));
+    assert_eq!(fixture.init(None), Ok((producer_identity(1, 0), None)));
 }
 
 #[test]

@@ -192,7 +192,7 @@ impl Log {
         if let Some(files) = self.running.shard.files().get(partition()) {
             files.verify(|_| {}).unwrap();
         }
-        let live = self.running.posted.state.lock().digest();
+        let live = self.running.derived.state.lock().digest();
         assert_eq!(live, self.machine.journal.replay(), "replaying the log gives another state");
     }
 
@@ -269,7 +269,7 @@ async fn power_cuts_in_the_middle_leave_nothing_wrong() {
             tokio::time::sleep(Duration::from_millis(log.random.random_range(0..40))).await;
             // The disk is as the power cut left it; what the dead program still does, it does to nothing.
             log.machine.disk = log.machine.disk.power_cut(seed * 100 + cut);
-            stop.tell();
+            stop.request_stop();
             working.await.unwrap();
             log = log.restart().await;
             log.check(keeps_tombstones);

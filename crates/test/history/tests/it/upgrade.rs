@@ -25,7 +25,7 @@ const SHARD: &str = "shard-0";
 fn every_old_command_encodes_to_the_same_bytes() {
     let dir = unpack();
     let root = dir.path().join("crashed");
-    let checkpoint = *open(&root).1.posted().applied().borrow();
+    let checkpoint = *open(&root).1.derived().applied().borrow();
     let (wal, _) = Wal::open(disk(&root), &Storage::wal_dir(Path::new(SHARD)), wal_options()).unwrap();
     let end: Lsn = wal.last().unwrap().1.next();
     let mut names = BTreeSet::new();
@@ -44,7 +44,7 @@ fn an_old_checkpoint_is_restored() {
     let dir = unpack();
     let (storage, state) = open(&dir.path().join("crashed"));
     assert_eq!(Space::ALL.iter().filter(|space| !values(&storage.kv, **space).is_empty()).count(), 19);
-    let state = state.posted();
+    let state = state.derived();
     assert_eq!(state.rules(), RulesVersion::INITIAL);
 
     let orders = Arc::clone(state.catalog().topic("orders-1").unwrap());
@@ -85,7 +85,7 @@ async fn a_log_that_requires_newer_rules_does_not_start() {
     let dir = TempDir::new().unwrap();
     let version = RulesVersion(RulesVersion::LATEST.0 + 1);
     let (storage, state) = open(dir.path());
-    let handle = ShardHandle::read_only(ShardId(0), state.posted(), Arc::clone(&storage.files));
+    let handle = ShardHandle::read_only(ShardId(0), state.derived(), Arc::clone(&storage.files));
     let shard = start(storage, state).await.unwrap();
     handle.connected(shard.sender(), shard.status()).propose(UpgradeRules { version }).await.unwrap_err();
     shard.stop().await;

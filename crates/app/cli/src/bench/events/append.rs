@@ -8,9 +8,9 @@ use daybook_record::partition_of_key;
 
 use super::{Events, batch, load, topic};
 use crate::bench::arguments::{EventsBench, Span};
-use crate::bench::process::Watch;
+use crate::bench::process::UsageMonitor;
 use crate::bench::produce::{ANSWER_TIMEOUT_MS, check};
-use crate::bench::report::{Counted, Latencies, Report};
+use crate::bench::report::{Latencies, Report, RunCounters};
 use crate::session::Session;
 
 /// A connection and the writers that share it. Answers come in the order of the requests.
@@ -66,7 +66,7 @@ pub async fn run(
             batch_bytes: 0,
         });
     }
-    let watch = Watch::start(bench.pid)?;
+    let watch = UsageMonitor::start(bench.pid)?;
     let begin = Instant::now() + Duration::from_secs_f64(span.warmup_seconds);
     let end = begin + Duration::from_secs_f64(span.seconds);
     let tasks: Vec<_> = all.into_iter().map(|connection| tokio::spawn(connection.run(events, begin, end))).collect();
@@ -78,7 +78,7 @@ pub async fn run(
         batch_bytes = bytes;
     }
     let usage = watch.stop()?;
-    let counted = Counted { seconds: span.seconds, records, answered: Some(answered), received: None };
+    let counted = RunCounters { seconds: span.seconds, records, answered: Some(answered), received: None };
     Ok(Report::new("events append", session, &load(bench, connections, events, batch_bytes), &counted, usage))
 }
 

@@ -6,10 +6,10 @@ use daybook_kafka_client::{Acks, PartitionBatch};
 
 use super::{Events, batch, load, topic};
 use crate::bench::arguments::EventsBench;
-use crate::bench::process::Watch;
+use crate::bench::process::UsageMonitor;
 use crate::bench::produce::{ANSWER_TIMEOUT_MS, check};
-use crate::bench::report::{Counted, Report};
-use crate::progress::{Progress, Unit};
+use crate::bench::report::{Report, RunCounters};
+use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
 
 /// Number of events in flight, unless small batches would make that too many requests.
@@ -36,8 +36,8 @@ pub async fn run(
     let mut wire = cluster.open_leader(&topic.name, partition).await?;
     let mut made = Events::new(bench.event_bytes, u64::from(rand::random::<u16>()));
     let total = streams * u64::from(events);
-    let mut progress = Progress::new(Unit::Records, Some(total));
-    let watch = Watch::start(bench.pid)?;
+    let mut progress = ProgressDisplay::new(Unit::Records, Some(total));
+    let watch = UsageMonitor::start(bench.pid)?;
     let begin = Instant::now();
     let in_flight = (EVENTS_IN_FLIGHT / batch_events as usize).clamp(1, BATCHES_IN_FLIGHT_MAX);
     let (mut sent, mut waiting, mut batch_bytes) = (0, 0, 0);
@@ -64,7 +64,7 @@ pub async fn run(
     progress.finish();
     let seconds = begin.elapsed().as_secs_f64();
     let usage = watch.stop()?;
-    let counted = Counted { seconds, records: total, answered: None, received: None };
+    let counted = RunCounters { seconds, records: total, answered: None, received: None };
     Ok(Report::new("events fill", session, &load(bench, 1, events, batch_bytes), &counted, usage))
 }
 

@@ -9,8 +9,8 @@ use tokio::net::TcpStream;
 
 use super::{fill, load};
 use crate::bench::arguments::{EventsBench, Span};
-use crate::bench::process::Watch;
-use crate::bench::report::{Counted, Latencies, Report};
+use crate::bench::process::UsageMonitor;
+use crate::bench::report::{Latencies, Report, RunCounters};
 use crate::session::Session;
 
 pub async fn run(
@@ -22,7 +22,7 @@ pub async fn run(
     http: &str,
     span: &Span,
 ) -> anyhow::Result<Report> {
-    let watch = Watch::start(bench.pid)?;
+    let watch = UsageMonitor::start(bench.pid)?;
     let begin = Instant::now() + Duration::from_secs_f64(span.warmup_seconds);
     let end = begin + Duration::from_secs_f64(span.seconds);
     let mut tasks = Vec::new();
@@ -37,7 +37,7 @@ pub async fn run(
         answered.add(&latencies);
     }
     let usage = watch.stop()?;
-    let counted = Counted { seconds: span.seconds, records, answered: Some(answered), received: None };
+    let counted = RunCounters { seconds: span.seconds, records, answered: Some(answered), received: None };
     Ok(Report::new("events read", session, &load(bench, readers, events, 0), &counted, usage))
 }
 

@@ -26,7 +26,7 @@ pub struct LatencyWriter {
     next: u64,
     batches: usize,
     /// Numbers of the records in each request that isn't answered.
-    flights: VecDeque<std::ops::Range<u64>>,
+    pending_requests: VecDeque<std::ops::Range<u64>>,
     answered: Latencies,
 }
 
@@ -40,31 +40,31 @@ impl LatencyWriter {
             waker,
             next: 0,
             batches: 0,
-            flights: VecDeque::new(),
+            pending_requests: VecDeque::new(),
             answered: Latencies::new(),
         }
     }
 
     pub async fn run(mut self) -> anyhow::Result<Latencies> {
-        while self.next < self.schedule.total() || !self.flights.is_empty() {
-            let may_send =
-                self.next < self.schedule.total() && self.flights.len() < usize::from(self.bench.load.in_flight);
+        while self.next < self.schedule.total() || !self.pending_requests.is_empty() {
+            let may_send = self.next < self.schedule.total()
+                && self.pending_requests.len() < usize::from(self.bench.load.in_flight);
             let event = tokio::select! {
                 biased;
-                answer = self.lane.wire.receive_in_time(), if !self.flights.is_empty() => Event::Answer(answer),
+                answer = self.lane.wire.receive_in_time(), if !self.pending_requests.is_empty() => Event::Answer(answer),
                 () = self.waker.notified(), if may_send => Event::Due,
             };
             if let Event::Answer(answer) = event {
                 self.take(answer?)?;
             }
-            if self.flights.len() < usize::from(self.bench.load.in_flight) {
-                self.send_what_is_due().await?;
+            if self.pending_requests.len() < usize::from(self.bench.load.in_flight) {
+                self.send_due_records().await?;
             }
         }
         Ok(self.answered)
     }
 
-    async fn send_what_is_due(&mut self) -> anyhow::Result<()> {
+    async fn send_due_records(&mut self) -> anyhow::Result<()> {
         let Some(elapsed) = Instant::now().checked_duration_since(self.schedule.start) else { return Ok(()) };
         let due = self.schedule.due_count(elapsed);
         let linger = Duration::from_secs_f64(self.bench.linger_ms / 1000.0);
@@ -91,7 +91,7 @@ impl LatencyWriter {
         };
         self.lane.wire.send_produce(self.bench.load.acks, ANSWER_TIMEOUT_MS, &[batch]).await?;
         if self.bench.load.acks != Acks::None {
-            self.flights.push_back(self.next..until);
+            self.pending_requests.push_back(self.next..until);
         }
         self.batches += 1;
         self.next = until;
@@ -105,7 +105,7 @@ impl LatencyWriter {
     fn take(&mut self, answer: Answer) -> anyhow::Result<()> {
         let now = Instant::now();
         check(&self.lane.wire.decode_produce(answer)?)?;
-        for number in self.flights.pop_front().expect("an answer belongs to a request") {
+        for number in self.pending_requests.pop_front().expect("an answer belongs to a request") {
             let due = self.schedule.due(number);
             if self.schedule.is_measured(due) {
                 self.answered.record(now.saturating_duration_since(self.schedule.start + due), 1);

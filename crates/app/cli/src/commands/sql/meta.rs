@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use anyhow::{Context, bail};
 
-use super::Work;
+use super::SqlSession;
 
 const HELP: &str = "\
   \\d            tables, views and materialized views
@@ -17,7 +17,7 @@ const HELP: &str = "\
 A statement ends with a semicolon. Ctrl-C cancels it.";
 
 /// `Break`: the shell ends.
-pub fn run(work: &mut Work, command: &str) -> anyhow::Result<ControlFlow<()>> {
+pub fn run(work: &mut SqlSession, command: &str) -> anyhow::Result<ControlFlow<()>> {
     let command = command.trim().trim_end_matches(';').trim();
     let (word, argument) = command.split_once(char::is_whitespace).unwrap_or((command, ""));
     let argument = argument.trim();
@@ -45,7 +45,7 @@ fn toggle(what: &str, flag: &mut bool) {
     println!("{what} is {}.", if *flag { "on" } else { "off" });
 }
 
-fn relations(work: &mut Work, types: &[&str]) -> anyhow::Result<()> {
+fn relations(work: &mut SqlSession, types: &[&str]) -> anyhow::Result<()> {
     let condition = match types {
         [] => "table_schema = 'public'".to_owned(),
         types => format!("table_schema = 'public' AND table_type IN ('{}')", types.join("', '")),
@@ -57,7 +57,7 @@ fn relations(work: &mut Work, types: &[&str]) -> anyhow::Result<()> {
     work.client.query(&text, &mut work.printer)
 }
 
-fn columns(work: &mut Work, name: &str) -> anyhow::Result<()> {
+fn columns(work: &mut SqlSession, name: &str) -> anyhow::Result<()> {
     let (schema, table) = name.split_once('.').unwrap_or(("public", name));
     let quoted = |text: &str| text.trim_matches('"').replace('\'', "''");
     let (schema, table) = (quoted(schema), quoted(table));

@@ -5,14 +5,14 @@ use std::ops::ControlFlow;
 use super::client::ServerError;
 use super::split::Splitter;
 use super::terminal::Terminal;
-use super::{Work, meta};
+use super::{SqlSession, meta};
 use crate::advice;
 
 const PROMPT: &str = "daybook=> ";
 /// The prompt while a statement is incomplete.
 const MORE_PROMPT: &str = "daybook-> ";
 
-pub fn run(work: &mut Work) -> anyhow::Result<()> {
+pub fn run(work: &mut SqlSession) -> anyhow::Result<()> {
     println!("daybook sql {}: a semicolon ends a statement, \\? shows help.", env!("CARGO_PKG_VERSION"));
     let mut terminal = Terminal::open();
     let mut splitter = Splitter::default();
@@ -25,7 +25,7 @@ pub fn run(work: &mut Work) -> anyhow::Result<()> {
         if let Some(command) = line.trim_start().strip_prefix('\\') {
             match meta::run(work, command) {
                 Ok(ControlFlow::Break(())) => return Ok(()),
-                result => tell(result.map(drop)),
+                result => print_if_error(result.map(drop)),
             }
             continue;
         }
@@ -33,7 +33,7 @@ pub fn run(work: &mut Work) -> anyhow::Result<()> {
         match line.trim().trim_end_matches(';') {
             "exit" | "quit" if splitter.is_blank() => return Ok(()),
             "help" if splitter.is_blank() => {
-                tell(meta::run(work, "?").map(drop));
+                print_if_error(meta::run(work, "?").map(drop));
                 continue;
             }
             _ => {}
@@ -41,13 +41,13 @@ pub fn run(work: &mut Work) -> anyhow::Result<()> {
         splitter.push(&format!("{line}\n"));
         while let Some(statement) = splitter.next_statement() {
             work.printer.start_clock();
-            tell(work.run_statement(&statement));
+            print_if_error(work.run_statement(&statement));
         }
     }
     Ok(())
 }
 
-fn tell(result: anyhow::Result<()>) {
+fn print_if_error(result: anyhow::Result<()>) {
     let Err(error) = result else { return };
     match error.downcast_ref::<ServerError>() {
         Some(error) => eprint!("{}", explain(error)),

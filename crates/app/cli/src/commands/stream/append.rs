@@ -19,7 +19,7 @@ use crate::session::Session;
 const APPEND_EVENTS_MAX: usize = 1000;
 const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long to wait for an unreachable server after the first successful append, as a producer does.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
@@ -198,16 +198,16 @@ impl Writer<'_> {
         loop {
             match self.client.post::<Answer>(&self.path, body) {
                 Ok(answer) => return Ok(answer),
-                Err(error) if self.last.is_some() && error.may_pass() && started.elapsed() < PATIENCE => {
+                Err(error) if self.last.is_some() && error.is_retriable() && started.elapsed() < RETRY_TIMEOUT => {
                     std::thread::sleep(PAUSE);
                 }
-                Err(error) => return Err(self.told(error)),
+                Err(error) => return Err(self.reported(error)),
             }
         }
     }
 
     /// Adds the number of events already appended to the error.
-    fn told(&self, error: HttpError) -> anyhow::Error {
+    fn reported(&self, error: HttpError) -> anyhow::Error {
         match &self.last {
             Some(answer) => {
                 let (count, last) = (self.count, answer.last_version);

@@ -60,7 +60,7 @@ fn problem_text(title: &str, detail: &str) -> String {
 
 impl HttpError {
     /// Whether a retry may succeed.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_retriable(&self) -> bool {
         match self {
             Self::Unreachable { .. } => true,
             Self::Problem { status, .. } => *status == StatusCode::SERVICE_UNAVAILABLE.as_u16(),

@@ -12,7 +12,7 @@ use crate::output::{print_json, print_line};
 use crate::session::Session;
 
 const PATH: &str = "/scavenge";
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub struct ScavengeArguments {
@@ -60,7 +60,7 @@ pub fn run(session: &Session, client: &Client, arguments: &ScavengeArguments) ->
         client.post(PATH, "")?
     };
     while report.state == "running" && !arguments.no_wait && !arguments.show {
-        sleep(LOOK_INTERVAL);
+        sleep(POLL_INTERVAL);
         report = client.get(PATH)?;
     }
     if session.is_json {

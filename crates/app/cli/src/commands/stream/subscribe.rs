@@ -13,7 +13,7 @@ use super::event::Event;
 use super::source::SourceArguments;
 
 /// How long to wait for an unreachable server.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(250);
 /// Longest line of an event stream.
 const LINE_BYTES_MAX: u64 = 512 * 1024 * 1024;
@@ -52,17 +52,18 @@ pub fn run(is_json: bool, client: &Client, arguments: &SubscribeArguments) -> an
         is_one_stream: arguments.source.stream.is_some(),
         rest: arguments.max.unwrap_or(u64::MAX),
         last_id: None,
-        last_heard: Instant::now(),
+        last_message_at: Instant::now(),
     };
     let mut was_connected = false;
     while follower.rest > 0 {
         match client.follow(&path, follower.last_id) {
             Ok(mut stream) => {
                 was_connected = true;
-                follower.last_heard = Instant::now();
+                follower.last_message_at = Instant::now();
                 follower.take(&mut stream)?;
             }
-            Err(error) if was_connected && error.may_pass() && follower.last_heard.elapsed() < PATIENCE => {}
+            Err(error)
+                if was_connected && error.is_retriable() && follower.last_message_at.elapsed() < RETRY_TIMEOUT => {}
             Err(error) => return Err(error.into()),
         }
         if follower.rest > 0 {
@@ -101,7 +102,7 @@ struct Follower {
     rest: u64,
     /// The id after which a new connection resumes.
     last_id: Option<u64>,
-    last_heard: Instant,
+    last_message_at: Instant,
 }
 
 impl Follower {
@@ -109,7 +110,7 @@ impl Follower {
     fn take(&mut self, stream: &mut impl BufRead) -> anyhow::Result<()> {
         // An incomplete message means the connection broke; the message will be sent again.
         while let Ok(Some(message)) = next_message(stream) {
-            self.last_heard = Instant::now();
+            self.last_message_at = Instant::now();
             self.show(&message)?;
             self.last_id = message.id.or(self.last_id);
             if self.rest == 0 {
@@ -126,7 +127,7 @@ impl Follower {
                 self.show_event(&message.data)
             }
             "problem" => match HttpError::of_document(message.data.as_bytes()) {
-                Some(error) if error.may_pass() => Ok(()),
+                Some(error) if error.is_retriable() => Ok(()),
                 Some(error) => Err(error.into()),
                 None => Ok(()),
             },

@@ -16,7 +16,7 @@ fn names_are_encoded_where_a_url_would_read_them() {
 }
 
 #[test]
-fn messages_are_told_apart_and_comments_skipped() {
+fn messages_are_split_and_comments_skipped() {
     let text = ": hello\n\nid: 3\ndata: {\"a\":\ndata: 1}\n\n: nothing new\n\nevent: caught-up\r\ndata: {}\r\n\r\nid: 4\ndata: cut";
     let mut stream = text.as_bytes();
     let mut next = || next_message(&mut stream).expect("text can be read");

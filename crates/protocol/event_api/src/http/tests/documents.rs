@@ -82,7 +82,7 @@ async fn the_parameters_of_a_read_are_those_that_are_described() {
 }
 
 #[tokio::test]
-async fn what_a_type_of_problem_may_be_is_described() {
+async fn every_problem_type_is_documented() {
     let document: Value = serde_json::from_str(crate::http::OPENAPI).expect("JSON");
     let described = document["components"]["schemas"]["Problem"]["properties"]["type"]["enum"].to_string();
     let sources = [
@@ -127,8 +127,8 @@ async fn refusals_name_their_cause() {
     ] {
         let (kind, document) = node.post(path, body).await.problem(StatusCode::BAD_REQUEST);
         assert_eq!(kind, "malformed-request");
-        let told = document["detail"].as_str().expect("text");
-        assert!(told.contains(detail), "{told}");
+        let reported = document["detail"].as_str().expect("text");
+        assert!(reported.contains(detail), "{reported}");
     }
     for path in [
         "/all?limit=0",

@@ -26,7 +26,7 @@ async fn caught_up(messages: &mut Messages) -> serde_json::Value {
 }
 
 #[tokio::test]
-async fn a_stream_is_followed_from_history_to_what_comes() {
+async fn a_stream_is_followed_from_existing_to_new_events() {
     let node = Node::start().await;
     node.fill("other-1", 100, 2).await;
     node.fill("s-1", 0, 2).await;
@@ -117,7 +117,7 @@ async fn data_of_several_lines_stay_one_message() {
 }
 
 #[tokio::test]
-async fn a_quiet_stream_says_that_it_lives_and_ends_with_the_server() {
+async fn an_idle_stream_sends_keep_alives_and_ends_with_the_server() {
     let node = Node::start_with(|options| options.keep_alive = Duration::from_millis(5)).await;
     let mut messages = node.follow("/all", &[]).await;
     caught_up(&mut messages).await;

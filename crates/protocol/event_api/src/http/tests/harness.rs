@@ -16,7 +16,7 @@ use tower::ServiceExt;
 use crate::http::{HttpOptions, routes};
 
 /// An upper bound on waits in tests, not a performance requirement.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub router: Router,
@@ -48,7 +48,7 @@ impl Node {
     pub async fn send(&self, request: Request<Body>) -> Answer {
         let answer = self.router.clone().oneshot(request).await.expect("a router always answers");
         let (parts, body) = answer.into_parts();
-        let read = tokio::time::timeout(PATIENCE, to_bytes(body, 1 << 28)).await;
+        let read = tokio::time::timeout(TEST_TIMEOUT, to_bytes(body, 1 << 28)).await;
         Answer { status: parts.status, headers: parts.headers, body: read.expect("in time").expect("a whole body") }
     }
 
@@ -138,7 +138,7 @@ impl Messages {
                 self.read = rest.to_owned();
                 return Some(lines);
             }
-            let chunk = tokio::time::timeout(PATIENCE, self.chunks.next()).await.expect("a chunk in time")?;
+            let chunk = tokio::time::timeout(TEST_TIMEOUT, self.chunks.next()).await.expect("a chunk in time")?;
             self.read.push_str(std::str::from_utf8(&chunk.expect("no broken stream")).expect("text"));
         }
     }

@@ -152,7 +152,7 @@ async fn a_stream_is_read_in_pages_both_ways() {
 }
 
 #[tokio::test]
-async fn a_page_of_large_events_is_shorter_and_goes_on() {
+async fn a_page_of_large_events_is_shorter_and_has_a_next_page() {
     let node = Node::start().await;
     let data = "x".repeat(300_000);
     for _ in 0..3 {

@@ -147,7 +147,7 @@ async fn a_condition_is_decided_by_what_came_after_the_read() {
 }
 
 #[tokio::test]
-async fn deleted_streams_go_on_and_tombstoned_ones_do_not() {
+async fn deleted_streams_can_be_written_again_and_tombstoned_ones_cannot() {
     let node = Node::start().await;
     node.fill("s-1", 0, 3).await;
     let (_, problem) = node.delete("/streams/s-1?expected=7").await.problem(StatusCode::CONFLICT);

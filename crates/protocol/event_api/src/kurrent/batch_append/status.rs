@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use crate::kurrent::{expected_revision, ids};
 use crate::proto::event_store::client::wrong_expected_version::{
-    CurrentStreamRevisionOption as Current, ExpectedStreamPositionOption as Wanted,
+    CurrentStreamRevisionOption as Current, ExpectedStreamPositionOption as EventFilter,
 };
 use crate::proto::event_store::client::{
     BadRequest, MaximumAppendEventSizeExceeded, MaximumAppendSizeExceeded, StreamDeleted, Timeout, Unknown,
@@ -73,10 +73,10 @@ fn wrong_expected_version(conflict: &Conflict) -> Status {
             Err(_) => Current::CurrentNoStream(()),
         }),
         expected_stream_position_option: Some(match conflict.expected {
-            Expected::Any => Wanted::ExpectedAny(()),
-            Expected::NoStream => Wanted::ExpectedNoStream(()),
-            Expected::Exists | Expected::SoftDeleted => Wanted::ExpectedStreamExists(()),
-            Expected::Exact(version) => Wanted::ExpectedStreamPosition(version.0),
+            Expected::Any => EventFilter::ExpectedAny(()),
+            Expected::NoStream => EventFilter::ExpectedNoStream(()),
+            Expected::Exists | Expected::SoftDeleted => EventFilter::ExpectedStreamExists(()),
+            Expected::Exact(version) => EventFilter::ExpectedStreamPosition(version.0),
         }),
     };
     status(Code::AlreadyExists, "WrongExpectedVersion", &detail)

@@ -16,11 +16,13 @@ use uuid::Uuid;
 
 use super::super::category_and_type_streams::Virtual;
 use super::super::error_code;
-use super::super::event::{Resolved, Shown};
+use super::super::event::{ClientEvent, ResolvedEvent};
 use super::super::ids::{self, IdForm};
 use super::super::options::Options;
-use super::super::response_stream::{Answers, End, Gone, answer};
-use super::messages::read_req::{self, Content as Asked, nack::Action, options::StreamOption, options::uuid_option};
+use super::super::response_stream::{Answers, ClientDisconnected, End, answer};
+use super::messages::read_req::{
+    self, Content as ParsedRead, nack::Action, options::StreamOption, options::uuid_option,
+};
 use super::messages::read_resp::read_event::{Count, Position, RecordedEvent};
 use super::messages::read_resp::{Content, ReadEvent, SubscriptionConfirmation};
 use super::messages::{ReadReq, ReadResp};
@@ -39,7 +41,7 @@ pub(super) async fn read(
     let profile = profile(request.metadata());
     let mut requests = request.into_inner();
     let Some(first) = requests.message().await? else { return Ok(futures::stream::empty().boxed()) };
-    let Some(Asked::Options(asked)) = first.content else {
+    let Some(ParsedRead::Options(asked)) = first.content else {
         return Err(error_code::invalid("the first message of a consumer must contain its options"));
     };
     let stream = match asked.stream_option.ok_or_else(name::no_stream)? {
@@ -58,7 +60,7 @@ pub(super) async fn read(
                 Some(uuid_option::Content::Structured(_)) | None => IdForm::Structured,
             },
         },
-        held: Held::new(slots),
+        held: HeldEventIds::new(slots),
         consumer,
         name,
     };
@@ -77,7 +79,7 @@ fn profile(metadata: &MetadataMap) -> Profile {
 struct Session {
     name: SubscriptionName,
     consumer: Consumer,
-    held: Held,
+    held: HeldEventIds,
     show: Show,
 }
 
@@ -105,18 +107,18 @@ impl Session {
     /// consumers.
     async fn listen(&self, mut requests: Streaming<ReadReq>) -> Result<(), End> {
         // The connection is closed or the call was cancelled, so no status can be sent.
-        while let Some(request) = requests.message().await.map_err(|_| Gone)? {
+        while let Some(request) = requests.message().await.map_err(|_| ClientDisconnected)? {
             match request.content {
-                Some(Asked::Ack(ack)) => {
+                Some(ParsedRead::Ack(ack)) => {
                     let items = self.held.take(&ack.ids)?;
                     self.consumer.ack(items).await.map_err(|ended| self.end(ended))?;
                 }
-                Some(Asked::Nack(nack)) => {
+                Some(ParsedRead::Nack(nack)) => {
                     let action = action(&nack)?;
                     let items = self.held.take(&nack.ids)?;
                     self.consumer.nack(items, action, &nack.reason).await.map_err(|ended| self.end(ended))?;
                 }
-                Some(Asked::Options(_)) => {
+                Some(ParsedRead::Options(_)) => {
                     return Err(error_code::invalid("a consumer may send its options only once").into());
                 }
                 None => {}
@@ -141,12 +143,12 @@ fn action(nack: &read_req::Nack) -> Result<Nack, Status> {
 }
 
 /// Maps event ids to the items that the consumer holds.
-pub(super) struct Held {
+pub(super) struct HeldEventIds {
     slots: usize,
     items: Mutex<HashMap<Uuid, VecDeque<ItemId>>>,
 }
 
-impl Held {
+impl HeldEventIds {
     pub(super) fn new(slots: usize) -> Self {
         Self { slots, items: Mutex::default() }
     }
@@ -204,7 +206,7 @@ impl Show {
             (Some(stream), Some(event), None) => stream.show(event, self.follow_links),
             (_, event, link) => {
                 let position = link.as_ref().or(event.as_ref()).map_or(0, |original| original.position.0);
-                Resolved { event: event.map(Shown::of), link: link.map(Shown::of), position }
+                ResolvedEvent { event: event.map(ClientEvent::of), link: link.map(ClientEvent::of), position }
             }
         };
         let id = resolved.link.as_ref().or(resolved.event.as_ref()).map_or(Uuid::nil(), |original| original.id);
@@ -217,7 +219,7 @@ impl Show {
         (id, ReadResp { content: Some(Content::Event(event)) })
     }
 
-    fn recorded(&self, shown: Shown) -> RecordedEvent {
+    fn recorded(&self, shown: ClientEvent) -> RecordedEvent {
         RecordedEvent {
             id: Some(ids::id_message(shown.id, self.id_form)),
             stream_identifier: Some(ids::stream_identifier(&shown.stream)),

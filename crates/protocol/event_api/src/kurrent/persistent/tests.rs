@@ -146,7 +146,7 @@ fn a_negative_count_is_refused() {
 }
 
 #[test]
-fn clients_tell_refusals_apart() {
+fn clients_can_distinguish_refusals() {
     let name = SubscriptionName::new("order-1", "g");
     let cases = [
         (refusal::unknown(&name), Code::NotFound, "persistent-subscription-does-not-exist"),
@@ -169,8 +169,8 @@ fn clients_tell_refusals_apart() {
 }
 
 #[test]
-fn an_id_that_stands_twice_means_the_older_one() {
-    let held = super::read::Held::new(10);
+fn a_duplicate_id_refers_to_the_older_event() {
+    let held = super::read::HeldEventIds::new(10);
     let id = Uuid::from_u128(7);
     let message = super::super::ids::id_message(id, super::super::ids::IdForm::Text);
     held.add(id, ItemId::main(1), |_| true);
@@ -187,7 +187,7 @@ fn an_id_that_stands_twice_means_the_older_one() {
 
 #[test]
 fn ids_that_were_lost_are_forgotten() {
-    let held = super::read::Held::new(2);
+    let held = super::read::HeldEventIds::new(2);
     for number in 0..100 {
         held.add(Uuid::from_u128(number), ItemId::main(number as u64), |item| item.number + 2 > number as u64);
     }

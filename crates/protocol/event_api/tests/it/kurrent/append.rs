@@ -67,7 +67,7 @@ async fn a_retry_gets_the_first_answer_and_half_a_retry_a_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_append_of_nothing_says_where_the_stream_is() {
+async fn an_empty_append_reports_the_stream_version() {
     let node = Node::start().await;
     let mut streams = streams(&node);
     let Answer::Success(success) = append_events(&mut streams, "s-1", ANY, Vec::new()).await.unwrap() else {
@@ -82,7 +82,7 @@ async fn an_append_of_nothing_says_where_the_stream_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_event_must_have_is_asked_for() {
+async fn required_event_fields_are_checked() {
     let node = Node::start().await;
     let mut streams = streams(&node);
     let mut without_type = event(0, "t");

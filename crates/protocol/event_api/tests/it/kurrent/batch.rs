@@ -15,7 +15,7 @@ use prost::Message;
 use tokio::time::timeout;
 
 use super::{Streams, events, from_start, id, identifier, metadata, numbers, read, read_options, streams};
-use crate::harness::{Node, PATIENCE};
+use crate::harness::{Node, TEST_TIMEOUT};
 
 fn options(stream: &str, expected: ExpectedStreamPosition) -> Option<Options> {
     Some(Options {
@@ -43,7 +43,7 @@ fn part(correlation: u64, options: Option<Options>, numbers: std::ops::Range<u64
 async fn batch(streams: &mut Streams, requests: Vec<BatchAppendReq>) -> Vec<BatchAppendResp> {
     let mut answers = streams.batch_append(stream::iter(requests)).await.unwrap().into_inner();
     let mut all = Vec::new();
-    while let Some(answer) = timeout(PATIENCE, answers.message()).await.expect("an answer in time").unwrap() {
+    while let Some(answer) = timeout(TEST_TIMEOUT, answers.message()).await.expect("an answer in time").unwrap() {
         all.push(answer);
     }
     all
@@ -120,7 +120,7 @@ async fn an_append_whose_time_is_over_is_answered_so() {
         Some(DeadlineOption::Deadline(prost_types::Duration { seconds: 0, nanos: 50_000_000 }));
     let requests = stream::StreamExt::chain(stream::iter([part(2, soon, 1..2, false)]), stream::pending());
     let mut answers = streams.batch_append(requests).await.unwrap().into_inner();
-    let answer = timeout(PATIENCE, answers.message()).await.expect("an answer in time").unwrap().unwrap();
+    let answer = timeout(TEST_TIMEOUT, answers.message()).await.expect("an answer in time").unwrap().unwrap();
     assert!(matches!(answer.result, Some(Answer::Error(ref error)) if error.code() == rpc::Code::DeadlineExceeded));
     let contents = read(&mut streams, read_options(from_start("s-1"))).await.unwrap();
     assert!(events(contents).is_empty(), "neither was appended");

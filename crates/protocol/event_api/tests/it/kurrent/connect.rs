@@ -52,7 +52,7 @@ async fn the_calls_that_are_served_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_served_says_so() {
+async fn unsupported_calls_return_an_error() {
     let node = Node::start().await;
     let mut operations = OperationsClient::new(routes(node.store.clone(), Options::default()));
     let refused = operations.merge_indexes(Empty {}).await.unwrap_err();

@@ -35,7 +35,7 @@ async fn tombstone(streams: &mut Streams, stream: &str) -> Result<(), Status> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_stream_is_gone_and_its_versions_go_on() {
+async fn a_deleted_stream_is_hidden_and_its_versions_continue() {
     let node = Node::start().await;
     let mut streams = streams(&node);
     append(&mut streams, "s-1", 0..3).await;
@@ -50,7 +50,7 @@ async fn a_deleted_stream_is_gone_and_its_versions_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delete_says_what_the_stream_is_instead() {
+async fn a_conflicting_delete_reports_the_actual_state() {
     let node = Node::start().await;
     let mut streams = streams(&node);
     append(&mut streams, "s-1", 0..3).await;
@@ -67,7 +67,7 @@ async fn a_delete_says_what_the_stream_is_instead() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tombstoned_stream_is_an_error_for_ever() {
+async fn a_tombstoned_stream_is_a_permanent_error() {
     let node = Node::start().await;
     let mut streams = streams(&node);
     append(&mut streams, "s-1", 0..2).await;

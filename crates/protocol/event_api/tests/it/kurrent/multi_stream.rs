@@ -122,7 +122,7 @@ async fn records_are_written_if_all_checks_hold_also_of_streams_not_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_deleted_for_ever_is_no_stream_to_a_check_and_no_target() {
+async fn a_tombstoned_stream_checks_as_no_stream_and_cannot_be_written() {
     let node = Node::start().await;
     let (mut client, mut streams) = (client(&node), streams(&node));
     let write = |number, to: &str, checks| AppendRecordsRequest { records: vec![record(number, Some(to))], checks };

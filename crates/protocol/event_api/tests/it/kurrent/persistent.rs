@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tonic::{Code, Status, Streaming};
 
 use super::identifier;
-use crate::harness::{Node, PATIENCE};
+use crate::harness::{Node, TEST_TIMEOUT};
 
 type Client = PersistentSubscriptionsClient<PersistentSubscriptionsServer<Service>>;
 
@@ -112,7 +112,7 @@ async fn info_when(client: &mut Client, stream: &str, wanted: impl Fn(&Subscript
             tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         }
     };
-    timeout(PATIENCE, look).await.unwrap()
+    timeout(TEST_TIMEOUT, look).await.unwrap()
 }
 
 /// A consumer's call.
@@ -141,7 +141,7 @@ impl Call {
     }
 
     async fn next(&mut self) -> Result<ReadResp, Status> {
-        let next = timeout(PATIENCE, self.answers.message()).await.expect("an answer in time")?;
+        let next = timeout(TEST_TIMEOUT, self.answers.message()).await.expect("an answer in time")?;
         next.ok_or_else(|| Status::ok("the call is over"))
     }
 
@@ -327,7 +327,7 @@ async fn a_change_keeps_what_it_does_not_name() {
             tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         }
     };
-    timeout(PATIENCE, reached).await.unwrap();
+    timeout(TEST_TIMEOUT, reached).await.unwrap();
     client.restart_subsystem(Empty {}).await.unwrap();
     assert_eq!(exception(&call.next().await.unwrap_err()), "persistent-subscription-dropped");
     let everything = list(list_req::options::ListOption::ListAllSubscriptions(Empty {}));

@@ -53,7 +53,7 @@ async fn a_stream_is_read_from_anywhere_in_both_directions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_past_the_end_says_where_the_stream_goes_on() {
+async fn a_read_past_the_end_reports_the_stream_bounds() {
     let node = Node::start().await;
     let mut streams = streams(&node);
     append(&mut streams, "s-1", 0..3).await;

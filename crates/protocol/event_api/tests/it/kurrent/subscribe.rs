@@ -18,7 +18,7 @@ use super::{
     Streams, all_from_start, append, append_events, event, from_start, identifier, metadata_of, next, number, of_all,
     of_stream, open, read_options, streams,
 };
-use crate::harness::{Node, PATIENCE};
+use crate::harness::{Node, TEST_TIMEOUT};
 
 fn subscription(stream_option: asked::StreamOption) -> read_req::Options {
     let mut options = read_options(stream_option);
@@ -61,7 +61,7 @@ async fn next_number(answers: &mut Streaming<ReadResp>) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_is_followed_from_its_history_into_what_comes() {
+async fn a_subscription_delivers_existing_and_then_new_events() {
     let node = Node::start().await;
     let mut streams = streams(&node);
     append(&mut streams, "s-1", 0..700).await;
@@ -117,7 +117,7 @@ async fn all_is_followed_after_a_position() {
 
 /// Checkpoints come although nothing passes, and never lie before an event that is still to come.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filtered_subscription_says_how_far_it_has_looked() {
+async fn a_filtered_subscription_sends_checkpoints() {
     let node = Node::start().await;
     let mut streams = streams(&node);
     // The second uses look-ahead, so the protocol layer applies it, not the store.
@@ -231,7 +231,7 @@ async fn a_stream_that_begins_while_it_is_looked_for_is_followed_from_its_first_
             }
         });
         let first = loop {
-            let message = timeout(PATIENCE, subscription.next()).await.expect("an event in time");
+            let message = timeout(TEST_TIMEOUT, subscription.next()).await.expect("an event in time");
             if let Followed::Event(event) = message.unwrap().unwrap() {
                 break event;
             }

@@ -53,7 +53,7 @@ fn offsets_make_an_empty_group_of_one_without_members() {
 }
 
 #[test]
-fn a_group_that_nobody_knows_is_dead() {
+fn an_unknown_group_is_dead() {
     for version in 0..=6 {
         let group = describe(version, Ok(None), || None);
         assert_eq!(group.group_state.as_str(), "Dead");

@@ -6,7 +6,7 @@ use crate::answer::{Answer, AnswerPiece};
 use crate::broker::{Broker, Endpoint};
 use crate::error_code::{self, ErrorCode};
 use crate::fetch_session::NO_SESSION;
-use crate::handlers::fetch::read_partitions::Gathered;
+use crate::handlers::fetch::read_partitions::PartitionReadResult;
 use crate::topic_ref::{PartitionRef, TopicRef};
 use crate::wire::{LENGTH_BYTES, Writer};
 
@@ -15,9 +15,9 @@ const TAG_CURRENT_LEADER: u32 = 1;
 const TAG_NODE_ENDPOINTS: u32 = 0;
 
 /// A partition that is included in the response.
-pub(super) struct Told<'a> {
+pub(super) struct ReportedPartition<'a> {
     pub at: &'a PartitionRef,
-    pub gathered: Gathered,
+    pub gathered: PartitionReadResult,
 }
 
 struct Context<'a> {
@@ -45,23 +45,23 @@ pub(super) fn encode(
     version: i16,
     correlation_id: i32,
     session_id: i32,
-    told: Vec<Told<'_>>,
+    reported: Vec<ReportedPartition<'_>>,
 ) -> Answer {
     let leader = &broker.advertised;
     let context = Context { version, leader, leader_epoch: broker.shards.of_whole_request().leader_epoch().0 };
-    let names_leader =
-        version >= 16 && told.iter().any(|told| told.gathered.error.is_some_and(error_code::asks_for_leader));
-    let mut out = head(version, correlation_id, 0, None, session_id, topics(&told));
+    let names_leader = version >= 16
+        && reported.iter().any(|reported| reported.gathered.error.is_some_and(error_code::asks_for_leader));
+    let mut out = head(version, correlation_id, 0, None, session_id, topics(&reported));
     let mut pieces = Vec::new();
-    let mut told = told.into_iter().peekable();
-    while let Some(first) = told.next() {
+    let mut reported = reported.into_iter().peekable();
+    while let Some(first) = reported.next() {
         let topic = &first.at.topic;
         match topic {
             TopicRef::Name(name) => out.text(name),
             TopicRef::Id(id) => out.uuid(*id),
         }
         let mut of_topic = vec![first.gathered_with_index()];
-        while let Some(next) = told.next_if(|next| next.at.topic == *topic) {
+        while let Some(next) = reported.next_if(|next| next.at.topic == *topic) {
             of_topic.push(next.gathered_with_index());
         }
         out.length(of_topic.len());
@@ -80,16 +80,16 @@ pub(super) fn encode(
     with_length(pieces)
 }
 
-impl Told<'_> {
-    fn gathered_with_index(self) -> (i32, Gathered) {
+impl ReportedPartition<'_> {
+    fn gathered_with_index(self) -> (i32, PartitionReadResult) {
         (self.at.partition, self.gathered)
     }
 }
 
 /// The number of runs of partitions of one topic. A topic may have several after a session has reordered its
 /// partitions.
-fn topics(told: &[Told<'_>]) -> usize {
-    told.chunk_by(|one, next| one.at.topic == next.at.topic).count()
+fn topics(reported: &[ReportedPartition<'_>]) -> usize {
+    reported.chunk_by(|one, next| one.at.topic == next.at.topic).count()
 }
 
 fn head(
@@ -112,7 +112,13 @@ fn head(
     out
 }
 
-fn partition(context: &Context<'_>, out: &mut Writer, pieces: &mut Vec<AnswerPiece>, index: i32, gathered: Gathered) {
+fn partition(
+    context: &Context<'_>,
+    out: &mut Writer,
+    pieces: &mut Vec<AnswerPiece>,
+    index: i32,
+    gathered: PartitionReadResult,
+) {
     let version = context.version;
     out.i32(index);
     out.i16(error_code::code(gathered.error));

@@ -9,7 +9,7 @@ use tracing::error;
 
 use crate::answer::{AnswerPiece, FileRange};
 use crate::error_code::{self, ErrorCode};
-use crate::fetch_session::{Found, Wanted};
+use crate::fetch_session::{Found, PartitionFetch};
 use crate::topic_ref::PartitionRef;
 
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ pub(super) struct Target {
 
 /// The result of a fetch for one partition.
 #[derive(Debug)]
-pub(super) struct Gathered {
+pub(super) struct PartitionReadResult {
     pub error: Option<ErrorCode>,
     /// -1 on error, as in Kafka; the same applies to the next two fields.
     pub high_watermark: i64,
@@ -44,7 +44,7 @@ pub(super) struct Gathered {
     pub aborted: Option<Vec<AbortedTransaction>>,
 }
 
-impl Gathered {
+impl PartitionReadResult {
     fn nothing(error: ErrorCode) -> Self {
         Self { error: Some(error), ..Self::empty() }
     }
@@ -73,8 +73,12 @@ impl Gathered {
 }
 
 /// Finds the partitions that a request names.
-pub(super) fn targets(catalog: &Catalog, limits: &Limits, partitions: &[(PartitionRef, Wanted)]) -> Vec<Target> {
-    let target = |(at, wanted): &(PartitionRef, Wanted)| Target {
+pub(super) fn targets(
+    catalog: &Catalog,
+    limits: &Limits,
+    partitions: &[(PartitionRef, PartitionFetch)],
+) -> Vec<Target> {
+    let target = |(at, wanted): &(PartitionRef, PartitionFetch)| Target {
         partition: find(catalog, limits.leader_epoch, at, wanted),
         from: Offset(wanted.fetch_offset),
         bytes_max: usize::try_from(wanted.bytes_max).unwrap_or(0),
@@ -86,7 +90,7 @@ fn find(
     catalog: &Catalog,
     leader_epoch: LeaderEpoch,
     at: &PartitionRef,
-    wanted: &Wanted,
+    wanted: &PartitionFetch,
 ) -> Result<PartitionId, ErrorCode> {
     let topic = at.topic.find(catalog)?;
     let partition = topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
@@ -95,7 +99,11 @@ fn find(
 }
 
 /// Reads all targets and returns them for the next pass. Uses a blocking thread if disk access may be needed.
-pub(super) async fn gather(shard: &ShardHandle, targets: Vec<Target>, limits: Limits) -> (Vec<Target>, Vec<Gathered>) {
+pub(super) async fn gather(
+    shard: &ShardHandle,
+    targets: Vec<Target>,
+    limits: Limits,
+) -> (Vec<Target>, Vec<PartitionReadResult>) {
     let hot = |target: &Target| target.partition.map_or(true, |partition| shard.is_hot(partition, target.from));
     if targets.iter().all(hot) {
         let gathered = read_all(shard, &targets, limits);
@@ -108,12 +116,12 @@ pub(super) async fn gather(shard: &ShardHandle, targets: Vec<Target>, limits: Li
     };
     let gathered = blocking.unwrap_or_else(|fault| {
         error!(%fault, "a read ended without a result");
-        targets.iter().map(|_| Gathered::nothing(ErrorCode::UnknownServerError)).collect()
+        targets.iter().map(|_| PartitionReadResult::nothing(ErrorCode::UnknownServerError)).collect()
     });
     (Arc::unwrap_or_clone(targets), gathered)
 }
 
-fn read_all(shard: &ShardHandle, targets: &[Target], limits: Limits) -> Vec<Gathered> {
+fn read_all(shard: &ShardHandle, targets: &[Target], limits: Limits) -> Vec<PartitionReadResult> {
     let mut bytes_left = limits.bytes_max;
     // The first batch of a response is sent regardless of its size; otherwise an oversized batch would block its
     // consumer permanently.
@@ -131,7 +139,7 @@ fn read_all(shard: &ShardHandle, targets: &[Target], limits: Limits) -> Vec<Gath
                 }
                 gathered
             }
-            Err(error) => Gathered::nothing(error),
+            Err(error) => PartitionReadResult::nothing(error),
         };
         bytes_left = bytes_left.saturating_sub(gathered.bytes);
         is_empty &= gathered.bytes == 0;
@@ -148,8 +156,8 @@ fn read(
     isolation: Isolation,
     bytes_max: usize,
     at_least_one: bool,
-) -> Gathered {
-    let mut gathered = Gathered::empty();
+) -> PartitionReadResult {
+    let mut gathered = PartitionReadResult::empty();
     let mut from = target.from;
     loop {
         let bytes_left = bytes_max.saturating_sub(gathered.bytes);
@@ -172,7 +180,7 @@ fn read(
                 if !matches!(fault, ReadError::UnknownPartition { .. } | ReadError::OffsetOutOfRange { .. }) {
                     error!(%partition, offset = from.0, %fault, "cannot read records for a fetch");
                 }
-                return Gathered::nothing(error_code::of_read(&fault));
+                return PartitionReadResult::nothing(error_code::of_read(&fault));
             }
         }
     }

@@ -12,7 +12,7 @@ use crate::wire::{LENGTH_BYTES, Writer, uuid};
 
 /// The response for one partition.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct SharePartitionResponse {
     pub error: Option<ErrorCode>,
     pub acknowledge_error: Option<ErrorCode>,
     pub bytes: usize,
@@ -34,28 +34,28 @@ pub(super) fn encode(
     correlation_id: i32,
     throttle_ms: u32,
     lock_ms: u64,
-    mut told: IndexMap<PartitionId, Told>,
+    mut reported: IndexMap<PartitionId, SharePartitionResponse>,
 ) -> Answer {
     let leader = &broker.advertised;
     let leader_epoch = broker.shards.of_whole_request().leader_epoch().0;
     // Group the partitions by topic; the stable sort preserves their order.
-    told.sort_by(|one, _, other, _| one.topic.cmp(&other.topic));
-    let topics = told.as_slice().keys().collect::<Vec<_>>().chunk_by(|one, next| one.topic == next.topic).count();
-    let names_leader = told.values().any(|told| told.error.is_some_and(error_code::asks_for_leader));
+    reported.sort_by(|one, _, other, _| one.topic.cmp(&other.topic));
+    let topics = reported.as_slice().keys().collect::<Vec<_>>().chunk_by(|one, next| one.topic == next.topic).count();
+    let names_leader = reported.values().any(|reported| reported.error.is_some_and(error_code::asks_for_leader));
     let mut out = head(correlation_id, throttle_ms);
     outcome(&mut out, None, None, lock_ms, topics);
     let mut pieces = Vec::new();
-    let mut told = told.into_iter().peekable();
-    while let Some(first) = told.next() {
+    let mut reported = reported.into_iter().peekable();
+    while let Some(first) = reported.next() {
         let topic = first.0.topic;
         out.uuid(uuid(topic));
         let mut of_topic = vec![first];
-        while let Some(next) = told.next_if(|(next, _)| next.topic == topic) {
+        while let Some(next) = reported.next_if(|(next, _)| next.topic == topic) {
             of_topic.push(next);
         }
         out.length(of_topic.len());
-        for (at, told) in of_topic {
-            partition(&mut out, &mut pieces, at.index.0, told, leader, leader_epoch);
+        for (at, reported) in of_topic {
+            partition(&mut out, &mut pieces, at.index.0, reported, leader, leader_epoch);
         }
         out.no_tags();
     }
@@ -92,26 +92,26 @@ fn partition(
     out: &mut Writer,
     pieces: &mut Vec<AnswerPiece>,
     index: i32,
-    told: Told,
+    reported: SharePartitionResponse,
     leader: &Endpoint,
     leader_epoch: i32,
 ) {
     out.i32(index);
-    out.i16(error_code::code(told.error));
+    out.i16(error_code::code(reported.error));
     out.null_list(); // error message
-    out.i16(error_code::code(told.acknowledge_error));
+    out.i16(error_code::code(reported.acknowledge_error));
     out.null_list(); // acknowledge error message
-    let names_leader = told.error.is_some_and(error_code::asks_for_leader);
+    let names_leader = reported.error.is_some_and(error_code::asks_for_leader);
     out.i32(if names_leader { leader.node.0 } else { 0 });
     out.i32(if names_leader { leader_epoch } else { 0 });
     out.no_tags();
-    out.length(told.bytes);
-    if told.bytes > 0 {
+    out.length(reported.bytes);
+    if reported.bytes > 0 {
         pieces.push(AnswerPiece::Memory(out.split()));
-        pieces.extend(told.pieces);
+        pieces.extend(reported.pieces);
     }
-    out.length(told.acquired.len());
-    for run in &told.acquired {
+    out.length(reported.acquired.len());
+    for run in &reported.acquired {
         out.i64(i64::try_from(run.first).unwrap_or(i64::MAX));
         out.i64(i64::try_from(run.last).unwrap_or(i64::MAX));
         out.i16(i16::try_from(run.deliveries).unwrap_or(i16::MAX));

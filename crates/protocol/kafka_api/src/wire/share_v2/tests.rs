@@ -25,7 +25,7 @@ fn an_acknowledgement_of_version_2_is_one_of_version_1_and_whether_it_renews() {
 }
 
 #[test]
-fn the_lock_time_stands_behind_the_message() {
+fn the_lock_time_follows_the_message() {
     for message in [None, Some(text("m")), Some(text("m".repeat(200)))] {
         let response = ShareAcknowledgeResponse::default().with_error_code(7).with_error_message(message);
         let old = encode(9, 1, &response).unwrap();

@@ -24,7 +24,7 @@ fn another_topic_counts() {
 }
 
 #[test]
-fn what_is_no_subscription_compares_as_bytes() {
+fn malformed_subscriptions_compare_as_bytes() {
     let cut = &subscription(3, &["topic"], b"")[..9];
     assert!(same_topics(cut, cut));
     assert!(!same_topics(cut, &subscription(3, &["topic"], b"")));

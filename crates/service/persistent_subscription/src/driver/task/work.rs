@@ -26,7 +26,7 @@ const RETRY_MAX: Duration = Duration::from_secs(10);
 pub(super) type ReplayPage = Result<(Vec<(u64, Option<Item>)>, u64), ReadError>;
 
 /// The result of a job.
-pub(super) enum Done {
+pub(super) enum JobResult {
     Parked(ItemId),
     Kept(Lane, u64),
     Followed(u64, Box<Result<Item, ReadError>>),
@@ -59,7 +59,8 @@ impl Task {
         } else if self.definition.settings.resolve_links && is_link(&event) {
             self.is_following_link = true;
             let store = self.store.clone();
-            self.jobs.push(Box::pin(async move { Done::Followed(number, Box::new(follow(&store, *event).await)) }));
+            self.jobs
+                .push(Box::pin(async move { JobResult::Followed(number, Box::new(follow(&store, *event).await)) }));
         } else {
             self.take_in(ItemId::main(number), Item { event: Some(*event), link: None });
         }
@@ -122,7 +123,11 @@ impl Task {
             Effect::Keep { lane: Lane::Replay, checkpoint } => {
                 let parked = self.parked.clone();
                 self.jobs.push(Box::pin(async move {
-                    if parked.cut(checkpoint).await { Done::Kept(Lane::Replay, checkpoint) } else { Done::StoreClosed }
+                    if parked.cut(checkpoint).await {
+                        JobResult::Kept(Lane::Replay, checkpoint)
+                    } else {
+                        JobResult::StoreClosed
+                    }
                 }));
             }
         }
@@ -139,36 +144,36 @@ impl Task {
         let number = item.original().and_then(|event| self.feed.number_of(event)).unwrap_or(id.number);
         let parked = self.parked.clone();
         self.jobs.push(Box::pin(async move {
-            if parked.park(item, number, reason).await { Done::Parked(id) } else { Done::StoreClosed }
+            if parked.park(item, number, reason).await { JobResult::Parked(id) } else { JobResult::StoreClosed }
         }));
     }
 
     fn keep(&mut self, checkpoint: u64) {
         let (store, name, definition) = (self.store.clone(), self.name.to_string(), self.definition.clone());
         self.jobs.push(Box::pin(async move {
-            let progress = Progress { checkpoint, has_come_on: true };
+            let progress = Progress { checkpoint, has_advanced: true };
             if keep(&store, &name, progress, &definition).await {
-                Done::Kept(Lane::Main, checkpoint)
+                JobResult::Kept(Lane::Main, checkpoint)
             } else {
-                Done::StoreClosed
+                JobResult::StoreClosed
             }
         }));
     }
 
-    pub(super) fn on_done(&mut self, done: Done) {
+    pub(super) fn on_done(&mut self, done: JobResult) {
         match done {
-            Done::Parked(item) => {
+            JobResult::Parked(item) => {
                 let effects = self.group.parked(item, self.now());
                 self.perform(effects);
             }
-            Done::Kept(lane, checkpoint) => {
+            JobResult::Kept(lane, checkpoint) => {
                 if lane == Lane::Main {
-                    self.progress = Progress { checkpoint, has_come_on: true };
+                    self.progress = Progress { checkpoint, has_advanced: true };
                 }
                 let effects = self.group.kept(lane, self.now());
                 self.perform(effects);
             }
-            Done::Followed(number, item) => {
+            JobResult::Followed(number, item) => {
                 self.is_following_link = false;
                 match *item {
                     Ok(item) => self.take_in(ItemId::main(number), item),
@@ -176,19 +181,19 @@ impl Task {
                     Err(error) => self.reopen_source_later(&error),
                 }
             }
-            Done::ReplayRange(limit, answer, range) => {
+            JobResult::ReplayRange(limit, answer, range) => {
                 let begun = range.map(|(first, end)| self.replay_range(limit, first, end));
                 let _ = answer.send(begun.map_err(ManageError::from));
             }
-            Done::ReplayPage(page) => self.on_replay_page(page),
-            Done::Nothing => {}
-            Done::StoreClosed => self.close(Ended::Closed),
+            JobResult::ReplayPage(page) => self.on_replay_page(page),
+            JobResult::Nothing => {}
+            JobResult::StoreClosed => self.close(Ended::Closed),
         }
     }
 
     pub(super) fn begin_replay(&mut self, limit: Option<u64>, answer: oneshot::Sender<Result<(), ManageError>>) {
         let parked = self.parked.clone();
-        self.jobs.push(Box::pin(async move { Done::ReplayRange(limit, answer, parked.range().await) }));
+        self.jobs.push(Box::pin(async move { JobResult::ReplayRange(limit, answer, parked.range().await) }));
     }
 
     fn replay_range(&mut self, limit: Option<u64>, first: u64, end: u64) {
@@ -199,7 +204,7 @@ impl Task {
     }
 
     /// Reads more parked events if a replay is active and there is room.
-    pub(super) fn go_on_replaying(&mut self) {
+    pub(super) fn continue_replay(&mut self) {
         let from = self.group.next_number(Lane::Replay);
         let room = self.group.room().min(REPLAY_PAGE_MAX);
         let is_free = !self.is_reading_parked && !self.is_over && room > 0 && self.has_memory();
@@ -207,7 +212,7 @@ impl Task {
             let max = room.min(usize::try_from(self.replay_end - from).unwrap_or(usize::MAX));
             let parked = self.parked.clone();
             self.is_reading_parked = true;
-            self.jobs.push(Box::pin(async move { Done::ReplayPage(parked.read(from, max).await) }));
+            self.jobs.push(Box::pin(async move { JobResult::ReplayPage(parked.read(from, max).await) }));
         }
     }
 
@@ -244,16 +249,16 @@ impl Task {
                 Ok(range) => range,
                 Err(error) => {
                     let _ = answer.send(Err(error.into()));
-                    return Done::Nothing;
+                    return JobResult::Nothing;
                 }
             };
             let before = limit.map_or(end, |limit| first.saturating_add(limit).min(end));
             if before > first && !parked.cut(before).await {
                 let _ = answer.send(Err(ManageError::Closed));
-                return Done::StoreClosed;
+                return JobResult::StoreClosed;
             }
             let _ = answer.send(Ok(()));
-            Done::Nothing
+            JobResult::Nothing
         }));
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use daybook_delivery::MonotonicMs;
 use proptest::prelude::*;
 
-use crate::core::{AckError, Acknowledgement, Acquired, Ask, Rules, Span, Verdict, Window};
+use crate::core::{AckError, AcknowledgeType, Acknowledgement, AcquireRequest, Acquired, Rules, Span, Window};
 use crate::ident::MemberId;
 
 const RULES: Rules = Rules { delivery_count_limit: 3, locks_max: 40, lock_ms: 100 };
@@ -18,12 +18,12 @@ fn window() -> Window {
     Window::restore(&Default::default())
 }
 
-fn some(records_max: u64) -> Ask {
-    Ask { records_max, exact: false }
+fn some(records_max: u64) -> AcquireRequest {
+    AcquireRequest { records_max, exact: false }
 }
 
-fn said(first: u64, last: u64, verdicts: &[Verdict]) -> Vec<Acknowledgement> {
-    vec![Acknowledgement { first, last, verdicts: verdicts.to_vec() }]
+fn said(first: u64, last: u64, ack_types: &[AcknowledgeType]) -> Vec<Acknowledgement> {
+    vec![Acknowledgement { first, last, ack_types: ack_types.to_vec() }]
 }
 
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ enum Step {
         by: u8,
         at: usize,
         count: usize,
-        verdict: u8,
+        ack_type: u8,
     },
     Pass(u64),
     Leave(u8),
@@ -54,7 +54,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (1..8u64).prop_map(Step::Append),
         5 => (0..3u8, 1..12u64, any::<bool>()).prop_map(|(by, records_max, exact)| Step::Acquire { by, records_max, exact }),
         6 => (0..3u8, 0..6usize, 1..6usize, 0..5u8)
-            .prop_map(|(by, at, count, verdict)| Step::Settle { by, at, count, verdict }),
+            .prop_map(|(by, at, count, ack_type)| Step::Settle { by, at, count, ack_type }),
         2 => (1..120u64).prop_map(Step::Pass),
         1 => (0..3u8).prop_map(Step::Leave),
         1 => (0..6u64).prop_map(Step::Trim),
@@ -143,13 +143,13 @@ fn returned(deliveries: u32) -> Fate {
     if deliveries >= RULES.delivery_count_limit { Fate::Done } else { Fate::Ready { deliveries } }
 }
 
-fn verdict(code: u8) -> Verdict {
+fn ack_type(code: u8) -> AcknowledgeType {
     match code {
-        0 => Verdict::Gap,
-        1 => Verdict::Accept,
-        2 => Verdict::Release,
-        3 => Verdict::Reject,
-        _ => Verdict::Renew,
+        0 => AcknowledgeType::Gap,
+        1 => AcknowledgeType::Accept,
+        2 => AcknowledgeType::Release,
+        3 => AcknowledgeType::Reject,
+        _ => AcknowledgeType::Renew,
     }
 }
 
@@ -159,31 +159,31 @@ fn play(plain: &mut Plain, window: &mut Window, step: Step) -> Result<(), TestCa
         Step::Append(records) => plain.ends.push(plain.end() + records),
         Step::Acquire { by, records_max, exact } => {
             let batches = plain.batches(&window.spans(records_max, &RULES));
-            let acquired = window.acquire(&member(by), &batches, Ask { records_max, exact }, &RULES, now);
+            let acquired = window.acquire(&member(by), &batches, AcquireRequest { records_max, exact }, &RULES, now);
             let count: u64 = acquired.iter().map(|run| run.last - run.first + 1).sum();
             prop_assert!(!exact || count <= records_max);
             prop_assert!(acquired.windows(2).all(|pair| pair[0].last < pair[1].first));
             plain.acquired(by, &acquired)?;
         }
-        Step::Settle { by, at, count, verdict: code } => {
+        Step::Settle { by, at, count, ack_type: code } => {
             let held = plain.held(by);
             let Some(first) = held.get(at).copied() else { return Ok(()) };
             let run = held[at..].iter().zip(first..).take(count).take_while(|(offset, want)| *offset == want).count();
             let last = first + run as u64 - 1;
-            prop_assert_eq!(window.settle(&member(by), &said(first, last, &[verdict(code)]), &RULES, now), Ok(()));
+            prop_assert_eq!(window.settle(&member(by), &said(first, last, &[ack_type(code)]), &RULES, now), Ok(()));
             for offset in first..=last {
                 let Fate::Held { deliveries, .. } = plain.fate(offset) else { unreachable!("it is held") };
                 let until = plain.now + RULES.lock_ms;
-                let fate = match verdict(code) {
-                    Verdict::Gap | Verdict::Accept | Verdict::Reject => Fate::Done,
-                    Verdict::Release => returned(deliveries),
-                    Verdict::Renew => Fate::Held { by, until, deliveries },
+                let fate = match ack_type(code) {
+                    AcknowledgeType::Gap | AcknowledgeType::Accept | AcknowledgeType::Reject => Fate::Done,
+                    AcknowledgeType::Release => returned(deliveries),
+                    AcknowledgeType::Renew => Fate::Held { by, until, deliveries },
                 };
                 plain.fates.insert(offset, fate);
             }
             // Another member cannot acknowledge the records.
             let stranger = member(by + 1);
-            let again = window.settle(&stranger, &said(first, last, &[Verdict::Accept]), &RULES, now);
+            let again = window.settle(&stranger, &said(first, last, &[AcknowledgeType::Accept]), &RULES, now);
             let is_before_start = last < window.start();
             prop_assert_eq!(again, if is_before_start { Ok(()) } else { Err(AckError::NotHeld) });
         }
@@ -244,7 +244,7 @@ proptest! {
             let acquired = window.acquire(&member(9), &batches, some(5), &RULES, MonotonicMs(now));
             plain.acquired(9, &acquired)?;
             for run in acquired {
-                let all = said(run.first, run.last, &[Verdict::Accept]);
+                let all = said(run.first, run.last, &[AcknowledgeType::Accept]);
                 prop_assert_eq!(window.settle(&member(9), &all, &RULES, MonotonicMs(now)), Ok(()));
                 (run.first..=run.last).for_each(|offset| { plain.fates.insert(offset, Fate::Done); });
             }
@@ -262,7 +262,7 @@ fn acquire(window: &mut Window, by: u8, batches: &[(u64, u64)], records_max: u64
 fn a_batch_is_acquired_whole_unless_the_limit_is_exact() {
     let mut window = window();
     assert_eq!(acquire(&mut window, 1, &[(0, 10), (10, 20)], 3), [(0, 9, 1)]);
-    let exact = Ask { records_max: 3, exact: true };
+    let exact = AcquireRequest { records_max: 3, exact: true };
     let acquired = window.acquire(&member(1), &[(10, 20)], exact, &RULES, MonotonicMs(0));
     assert_eq!(acquired, [Acquired { first: 10, last: 12, deliveries: 1 }]);
     assert_eq!(window.spans(5, &RULES), [Span { first: 13, last: None }]);
@@ -273,7 +273,7 @@ fn the_window_bounds_what_is_new_and_not_what_is_released() {
     let mut window = window();
     assert_eq!(acquire(&mut window, 1, &[(0, 30), (30, 60)], 100), [(0, 59, 1)]);
     assert_eq!(window.spans(5, &RULES), []);
-    window.settle(&member(1), &said(20, 29, &[Verdict::Release]), &RULES, MonotonicMs(0)).unwrap();
+    window.settle(&member(1), &said(20, 29, &[AcknowledgeType::Release]), &RULES, MonotonicMs(0)).unwrap();
     assert_eq!(window.spans(5, &RULES), [Span { first: 20, last: Some(29) }]);
     assert_eq!(acquire(&mut window, 2, &[(20, 30)], 5), [(20, 29, 2)]);
 }
@@ -292,24 +292,24 @@ fn acknowledgements_are_taken_whole_or_not_at_all() {
     let now = MonotonicMs(0);
     let refused =
         |window: &mut Window, said: &[Acknowledgement]| window.settle(&member(1), said, &RULES, now).unwrap_err();
-    let good = said(0, 3, &[Verdict::Accept])[0].clone();
+    let good = said(0, 3, &[AcknowledgeType::Accept])[0].clone();
     for (bad, error) in [
-        (said(4, 3, &[Verdict::Accept]), AckError::Malformed),
-        (said(3, 5, &[Verdict::Accept]), AckError::Malformed),
+        (said(4, 3, &[AcknowledgeType::Accept]), AckError::Malformed),
+        (said(3, 5, &[AcknowledgeType::Accept]), AckError::Malformed),
         (said(4, 6, &[]), AckError::Malformed),
-        (said(4, 6, &[Verdict::Accept, Verdict::Accept]), AckError::Malformed),
-        (said(8, 10, &[Verdict::Accept]), AckError::PastTheEnd),
+        (said(4, 6, &[AcknowledgeType::Accept, AcknowledgeType::Accept]), AckError::Malformed),
+        (said(8, 10, &[AcknowledgeType::Accept]), AckError::PastTheEnd),
     ] {
         let both = [good.clone(), bad[0].clone()];
         assert_eq!(refused(&mut window, &both), error, "{bad:?}");
         assert_eq!(window.start(), 0);
     }
-    let each = [Verdict::Accept, Verdict::Gap, Verdict::Release, Verdict::Reject];
+    let each = [AcknowledgeType::Accept, AcknowledgeType::Gap, AcknowledgeType::Release, AcknowledgeType::Reject];
     window.settle(&member(1), &said(0, 3, &each), &RULES, now).unwrap();
     assert_eq!(window.start(), 2);
     // Settled records below the start may be named again; above it they may not.
-    window.settle(&member(1), &said(0, 1, &[Verdict::Accept]), &RULES, now).unwrap();
-    assert_eq!(refused(&mut window, &said(3, 3, &[Verdict::Accept])), AckError::NotHeld);
+    window.settle(&member(1), &said(0, 1, &[AcknowledgeType::Accept]), &RULES, now).unwrap();
+    assert_eq!(refused(&mut window, &said(3, 3, &[AcknowledgeType::Accept])), AckError::NotHeld);
 }
 
 #[test]
@@ -317,6 +317,6 @@ fn records_of_aborted_transactions_are_nobodys() {
     let mut window = window();
     window.archive(2..=4);
     assert_eq!(acquire(&mut window, 1, &[(0, 8)], 10), [(0, 1, 1), (5, 7, 1)]);
-    window.settle(&member(1), &said(0, 1, &[Verdict::Accept]), &RULES, MonotonicMs(0)).unwrap();
+    window.settle(&member(1), &said(0, 1, &[AcknowledgeType::Accept]), &RULES, MonotonicMs(0)).unwrap();
     assert_eq!(window.start(), 5);
 }

@@ -33,7 +33,7 @@ fn send(group: &mut Group, beat: Heartbeat, now: u64) -> Result<(i32, Option<usi
 }
 
 #[test]
-fn members_come_share_and_go() {
+fn members_join_share_and_leave() {
     let mut group = Group::default();
     assert_eq!(send(&mut group, beat("a", 0, &[]), 0), Err(HeartbeatError::NoTopics));
     assert_eq!(send(&mut group, beat("a", 1, &["t4"]), 0), Err(HeartbeatError::UnknownMember));
@@ -65,7 +65,7 @@ fn a_topic_that_appears_or_grows_is_assigned() {
 }
 
 #[test]
-fn the_silent_are_put_out_and_a_full_group_takes_nobody() {
+fn expired_members_are_removed_and_a_full_group_refuses_joins() {
     let mut group = Group::default();
     for (member, now) in [("a", 0), ("b", 500), ("c", 500)] {
         send(&mut group, beat(member, 0, &["t6"]), now).unwrap();

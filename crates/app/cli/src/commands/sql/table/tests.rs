@@ -9,7 +9,7 @@ fn rows() -> Vec<Vec<Option<String>>> {
 }
 
 #[test]
-fn text_stands_left_and_numbers_right() {
+fn text_is_aligned_left_and_numbers_right() {
     let (columns, rows) = (columns(), rows());
     let widths = columns.widths(&rows, 0);
     let shown = columns.head(&widths) + &rows.iter().map(|row| columns.row(row, &widths)).collect::<String>();
@@ -17,6 +17,6 @@ fn text_stands_left_and_numbers_right() {
 }
 
 #[test]
-fn expanded_has_a_line_a_column() {
+fn expanded_has_one_line_per_column() {
     assert_eq!(columns().expanded(&rows()[0], 1), "-[ RECORD 1 ]\ncustomer | ann\nn        | 12\n");
 }

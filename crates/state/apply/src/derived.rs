@@ -22,7 +22,7 @@ use crate::steps::Steps;
 
 /// Shared between apply, which writes, and any number of readers.
 #[derive(Debug)]
-pub struct Posted {
+pub struct DerivedState {
     pub(crate) catalog: RwLock<Arc<Catalog>>,
     pub(crate) logs: RwLock<HashMap<PartitionId, Arc<PartitionLog>>>,
     pub(crate) groups: RwLock<Groups>,
@@ -39,7 +39,7 @@ pub struct Posted {
     pub(crate) rules: RwLock<RulesVersion>,
 }
 
-impl Posted {
+impl DerivedState {
     pub(crate) fn new(streams: Arc<StreamIndex>) -> Self {
         Self {
             catalog: RwLock::default(),
@@ -83,7 +83,7 @@ impl Posted {
     }
 
     /// Calls `look` with the transactional ids. Apply is blocked meanwhile, so keep it short.
-    pub fn look_at_transactions<T>(&self, look: impl FnOnce(&Transactions) -> T) -> T {
+    pub fn inspect_transactions<T>(&self, look: impl FnOnce(&Transactions) -> T) -> T {
         look(&self.transactions.read())
     }
 
@@ -133,7 +133,7 @@ impl Posted {
     }
 
     /// Calls `look` with the recent steps of the log. Apply is blocked meanwhile, so keep it short.
-    pub fn look_at_steps<T>(&self, look: impl FnOnce(&Steps) -> T) -> T {
+    pub fn inspect_steps<T>(&self, look: impl FnOnce(&Steps) -> T) -> T {
         look(&self.steps.read())
     }
 

@@ -30,7 +30,7 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(50);
 const GRACE: Duration = Duration::from_secs(5);
 
 /// The running listener.
-pub struct SqlDoor {
+pub struct SqlFrontend {
     address: SocketAddr,
     sql: Sql,
     views: Views,
@@ -79,7 +79,7 @@ impl Drop for Threads {
     }
 }
 
-impl SqlDoor {
+impl SqlFrontend {
     /// On return, the listener accepts connections. It stops when `stopped` is signalled.
     pub async fn open(
         settings: &Settings,
@@ -98,7 +98,7 @@ impl SqlDoor {
         let sql = Sql::new(SqlParts { shard, views: views.clone(), sources: Some(Arc::new(sources)), options });
         let address = resolve(&settings.sql.listen)?;
         let server = runtime
-            .spawn(Server::bind(address, door_options(settings), sql.clone()))
+            .spawn(Server::bind(address, listener_options(settings), sql.clone()))
             .await?
             .with_context(|| format!("can't listen for SQL clients on {}", settings.sql.listen))?;
         let address = server.local_addr();
@@ -116,7 +116,7 @@ impl SqlDoor {
 
     /// The SQL routes of the HTTP port.
     pub fn routes(&self, settings: &Settings, stopping: &watch::Receiver<bool>) -> Router {
-        subscribe::routes(self.sql.clone(), door_options(settings), stopping.clone())
+        subscribe::routes(self.sql.clone(), listener_options(settings), stopping.clone())
     }
 
     /// Waits until every client is notified, then saves the state of the views. Call after signalling shutdown.
@@ -139,7 +139,7 @@ fn view_options(settings: &Settings) -> ViewOptions {
     }
 }
 
-fn door_options(settings: &Settings) -> Options {
+fn listener_options(settings: &Settings) -> Options {
     let sql = &settings.sql;
     Options {
         connections_max: sql.connections_max as usize,
