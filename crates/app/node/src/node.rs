@@ -9,7 +9,6 @@ use anyhow::Context;
 use daybook::{DataDir, Daybook, SyncPolicy};
 use daybook_admin_api::{HttpPort, OperatorOptions, PortOptions, ShardView};
 use daybook_capture::Sources;
-use daybook_cleaner::{Cleaner, TransactionTimeout};
 use daybook_group_coordinator::{GroupService, MigrationPolicy};
 use daybook_kafka_api::Coordinators;
 use daybook_persistent_subscription::{SubscriptionService, Subscriptions};
@@ -18,6 +17,7 @@ use daybook_settings::{Address, GroupMigration, Settings, SourceSettings, WalSyn
 use daybook_shards::{ServiceHandle, Services};
 use daybook_share_coordinator::ShareService;
 use daybook_source::SourceDefinition;
+use daybook_upkeep::{Cleaner, TransactionTimeout};
 use daybook_world::RealClock;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
@@ -228,9 +228,9 @@ fn engine_options(settings: &Settings) -> daybook::Options {
     }
 }
 
-fn cleaner_options(settings: &Settings) -> daybook_cleaner::Options {
+fn cleaner_options(settings: &Settings) -> daybook_upkeep::Options {
     let cleaner = &settings.cleaner;
-    daybook_cleaner::Options {
+    daybook_upkeep::Options {
         retention_interval: Duration::from_millis(cleaner.retention_interval_ms),
         compaction_interval: Duration::from_millis(cleaner.compaction_interval_ms),
         bytes_per_second_max: cleaner.bytes_per_second_max.0,

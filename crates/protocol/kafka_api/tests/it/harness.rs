@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use daybook_cleaner::TransactionTimeout;
 use daybook_group_coordinator::GroupService;
 use daybook_kafka_api::{Coordinators, Options, Server};
 use daybook_record::{BatchBuilder, Compression};
@@ -13,6 +12,7 @@ use daybook_shards::Services;
 use daybook_share_coordinator::ShareService;
 use daybook_test_shard::TestShard;
 use daybook_types::TimestampMs;
+use daybook_upkeep::TransactionTimeout;
 use daybook_world::RealClock;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};

@@ -11,10 +11,10 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use daybook_event::{Facts, METADATA_PREFIX};
 use daybook_record::Record;
-use daybook_rewrite::Pace;
 use daybook_segment::RewriteFilter;
 use daybook_shards::{ShardHandle, Stream, StreamIndex};
 use daybook_types::{Offset, PartitionId, StreamVersion, TimestampMs};
+use daybook_upkeep::rewrite::Pace;
 
 use super::ScavengeError;
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use daybook_cleaner::{Compacted, Options, Worker};
 use daybook_command::{AppendBatch, Command, CreateTopic, Outcome};
 use daybook_history::{Machine, Running};
 use daybook_record::{BatchBuilder, Compression, Record, batches, records, verify};
 use daybook_shards::Piece;
 use daybook_types::{Offset, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicName};
+use daybook_upkeep::{Compacted, Options, Worker};
 use daybook_world::{Disk, RealClock};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -236,7 +236,7 @@ async fn random_histories_keep_the_latest_of_each_key() {
             }
             log = log.restart().await;
             // Sometimes too little for all keys: then it takes several.
-            let bytes = if log.random.random_bool(0.3) { 14 * daybook_cleaner::ENTRY_BYTES_MAX } else { PLENTY };
+            let bytes = if log.random.random_bool(0.3) { 14 * daybook_upkeep::ENTRY_BYTES_MAX } else { PLENTY };
             let compacted = log.compact(bytes).await;
             assert!(!compacted.is_empty());
             log.check(keeps_tombstones);

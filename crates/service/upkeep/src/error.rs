@@ -2,11 +2,12 @@
 
 use daybook_command::ProposeError;
 use daybook_record::BatchError;
-use daybook_rewrite::{Stopped, TakeoverError};
 use daybook_shards::ReadError;
 use daybook_types::{Offset, PartitionId};
 use daybook_world::DiskError;
 use thiserror::Error;
+
+use crate::rewrite::{Stopped, TakeoverError};
 
 #[derive(Debug, Error)]
 pub enum CleanerError {

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_rewrite::Stop;
 use daybook_shards::{Service, ShardHandle, StopSignal};
 use daybook_types::PartitionId;
 use daybook_world::Clock;
 use tokio::runtime::Handle;
 
 use crate::error::CleanerError;
+use crate::rewrite::Stop;
 
 /// Check intervals and resource limits.
 #[derive(Clone, Debug)]

@@ -14,7 +14,6 @@ use daybook_catalog::Topic;
 use daybook_command::{CompactedTo, CompactionBounds};
 use daybook_partition::PartitionLog;
 use daybook_record::{batches, records};
-use daybook_rewrite::{Pace, Takeover};
 use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
@@ -23,6 +22,7 @@ use crate::compaction_filter::{Bounds, CompactionFilter, is_aborted};
 use crate::compaction_plan::{Compactable, Dirty, Plan, groups, plan};
 use crate::error::CleanerError;
 use crate::key_map::KeyMap;
+use crate::rewrite::{Pace, Takeover};
 
 /// Bytes per read while the key map is built.
 const READ_BYTES: usize = 1024 * 1024;

@@ -9,7 +9,7 @@ use daybook_shards::ShardHandle;
 use thiserror::Error;
 use tokio::runtime::Handle;
 
-use crate::pace::{Stop, Stopped};
+use super::pace::{Stop, Stopped};
 
 /// When this many rewritten bytes are not yet installed, the work waits for a checkpoint.
 const WAITING_BYTES_MAX: u64 = 256 * 1024 * 1024;

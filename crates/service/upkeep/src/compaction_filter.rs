@@ -4,12 +4,12 @@
 
 use daybook_partition::{PartitionLog, TransactionOutcome};
 use daybook_record::{BatchHeader, Record};
-use daybook_rewrite::Pace;
 use daybook_segment::{BatchDecision, RewriteFilter};
 use daybook_types::Offset;
 
 use crate::error::CleanerError;
 use crate::key_map::KeyMap;
+use crate::rewrite::Pace;
 
 /// Filters the records of one partition.
 pub(crate) struct CompactionFilter<'a> {

@@ -1,3 +1,5 @@
+//! The periodic work of a leader: retention, compaction and transaction timeouts.
+//!
 //! Retention and compaction: finds expired and superseded records and removes them.
 //!
 //! Visibility changes through commands: `TrimPartition` advances the start of a partition, and `CompactedTo` sets the
@@ -16,6 +18,7 @@ mod error;
 mod key_map;
 mod propose_trims;
 mod retention;
+pub mod rewrite;
 mod transaction_timeout;
 
 pub use cleaner::{Cleaner, Options, Worker};
