@@ -9,12 +9,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::connection::Connection;
 use crate::copy_out;
 use crate::error_response::notice;
-use crate::portal::{Progress, Rows};
+use crate::portal::{FetchOutcome, Rows};
 use crate::row_description::row_description;
 use crate::termination::Failure;
 
 /// Statements that also remove the prepared statements of the extended protocol.
-const FORGETTING: [&str; 2] = ["DEALLOCATE ALL", "DISCARD ALL"];
+const DEALLOCATING_TAGS: [&str; 2] = ["DEALLOCATE ALL", "DISCARD ALL"];
 
 impl<R, W> Connection<R, W>
 where
@@ -32,11 +32,11 @@ where
         let zone = Zone::named(self.session.time_zone());
         let mut rows = Rows::new(stream, tag);
         match rows.send(&mut self.guard, &mut self.output, &[], zone, None).await? {
-            Progress::Complete(count) => {
+            FetchOutcome::Complete(count) => {
                 self.meter.rows.increment(count as u64);
                 self.complete(tag.complete(count))
             }
-            Progress::Suspended => Ok(()),
+            FetchOutcome::Suspended => Ok(()),
         }
     }
 
@@ -53,7 +53,7 @@ where
                 if let Some(said) = said {
                     self.output.push(&notice(&said))?;
                 }
-                if FORGETTING.contains(&tag.as_str()) {
+                if DEALLOCATING_TAGS.contains(&tag.as_str()) {
                     self.statements.clear();
                 }
                 self.complete(tag)

@@ -23,7 +23,7 @@ use crate::startup::{self, Arrival, Client};
 use crate::termination::{End, Failure};
 
 /// Timeout for sending the final error message to a client.
-const FAREWELL: Duration = Duration::from_secs(1);
+const FINAL_ERROR_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// State shared by all connections.
 #[derive(Clone)]
@@ -69,13 +69,13 @@ where
             End::Terminated
         }
         Ok(Arrival::Client(client)) => Connection::new(&shared, &client, input, output).run(client).await,
-        Err(failure) => farewell(&mut output, ended(failure)).await,
+        Err(failure) => send_final_error(&mut output, ended(failure)).await,
     }
 }
 
 /// Refuses a connection without reading from it.
 pub async fn refuse<W: AsyncWrite + Unpin>(writing: W, error: SqlError) {
-    farewell(&mut Output::new(writing), End::Refused { error }).await;
+    send_final_error(&mut Output::new(writing), End::Refused { error }).await;
 }
 
 fn ended(failure: Failure) -> End {
@@ -85,11 +85,11 @@ fn ended(failure: Failure) -> End {
     }
 }
 
-async fn farewell<W: AsyncWrite + Unpin>(output: &mut Output<W>, end: End) -> End {
-    if let Some(words) = end.last_words() {
+async fn send_final_error<W: AsyncWrite + Unpin>(output: &mut Output<W>, end: End) -> End {
+    if let Some(words) = end.final_error() {
         // Best effort: the client may have disconnected or stopped reading.
         if output.push(&error_response::fatal(&words)).is_ok() {
-            let _ = tokio::time::timeout(FAREWELL, output.flush()).await;
+            let _ = tokio::time::timeout(FINAL_ERROR_TIMEOUT, output.flush()).await;
         }
     }
     end
@@ -124,7 +124,7 @@ where
             },
             Err(failure) => ended(failure),
         };
-        farewell(&mut self.output, end).await
+        send_final_error(&mut self.output, end).await
     }
 
     async fn welcome(&mut self, client: Client) -> Result<(), Failure> {

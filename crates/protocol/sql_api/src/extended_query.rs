@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::connection::Connection;
 use crate::data_row::Format;
 use crate::parameter::{self, Bound};
-use crate::portal::{Progress, Rows};
+use crate::portal::{FetchOutcome, Rows};
 use crate::prepared::{Parameter, Portal, PortalState, Prepared};
 use crate::row_description::{row_description, types};
 use crate::termination::{End, Failure};
@@ -164,11 +164,11 @@ where
         };
         let progress = rows.send(&mut self.guard, &mut self.output, &portal.formats, zone, max).await?;
         match progress {
-            Progress::Suspended => {
+            FetchOutcome::Suspended => {
                 portal.state = PortalState::Running(rows);
                 self.output.push(&PgWireBackendMessage::PortalSuspended(PortalSuspended::new()))
             }
-            Progress::Complete(count) => {
+            FetchOutcome::Complete(count) => {
                 let tag = rows.tag().complete(count);
                 portal.state = PortalState::Exhausted(rows);
                 self.meter.rows.increment(count as u64);

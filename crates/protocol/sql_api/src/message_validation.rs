@@ -4,7 +4,7 @@ use thiserror::Error;
 
 /// The reason why a message is malformed.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-pub enum Misshapen {
+pub enum MalformedMessage {
     #[error("unknown message type {0:?}")]
     Unknown(char),
     #[error("a message of type {0:?} is truncated")]
@@ -18,7 +18,7 @@ pub enum Misshapen {
 }
 
 /// `body` is the part after the length field.
-pub fn check(kind: u8, body: &[u8]) -> Result<(), Misshapen> {
+pub fn check(kind: u8, body: &[u8]) -> Result<(), MalformedMessage> {
     let mut rest = Rest { kind: kind.into(), body };
     match kind {
         b'Q' | b'f' => rest.text()?,
@@ -39,12 +39,12 @@ pub fn check(kind: u8, body: &[u8]) -> Result<(), Misshapen> {
         }
         b'H' | b'S' | b'X' | b'c' => {}
         b'd' | b'p' => return Ok(()),
-        _ => return Err(Misshapen::Unknown(kind.into())),
+        _ => return Err(MalformedMessage::Unknown(kind.into())),
     }
-    if rest.body.is_empty() { Ok(()) } else { Err(Misshapen::Long(kind.into())) }
+    if rest.body.is_empty() { Ok(()) } else { Err(MalformedMessage::Long(kind.into())) }
 }
 
-fn bind(rest: &mut Rest<'_>) -> Result<(), Misshapen> {
+fn bind(rest: &mut Rest<'_>) -> Result<(), MalformedMessage> {
     rest.text()?;
     rest.text()?;
     let formats = rest.count()?;
@@ -52,7 +52,7 @@ fn bind(rest: &mut Rest<'_>) -> Result<(), Misshapen> {
     for _ in 0..rest.count()? {
         match i32::from_be_bytes(rest.take()?) {
             -1 => {}
-            length => rest.skip(usize::try_from(length).map_err(|_| Misshapen::Negative(rest.kind))?)?,
+            length => rest.skip(usize::try_from(length).map_err(|_| MalformedMessage::Negative(rest.kind))?)?,
         }
     }
     let formats = rest.count()?;
@@ -66,24 +66,24 @@ struct Rest<'a> {
 
 impl Rest<'_> {
     /// Text up to a zero byte.
-    fn text(&mut self) -> Result<(), Misshapen> {
-        let end = self.body.iter().position(|byte| *byte == 0).ok_or(Misshapen::Short(self.kind))?;
-        std::str::from_utf8(&self.body[..end]).map_err(|_| Misshapen::NotUtf8(self.kind))?;
+    fn text(&mut self) -> Result<(), MalformedMessage> {
+        let end = self.body.iter().position(|byte| *byte == 0).ok_or(MalformedMessage::Short(self.kind))?;
+        std::str::from_utf8(&self.body[..end]).map_err(|_| MalformedMessage::NotUtf8(self.kind))?;
         self.skip(end + 1)
     }
 
-    fn count(&mut self) -> Result<usize, Misshapen> {
+    fn count(&mut self) -> Result<usize, MalformedMessage> {
         Ok(u16::from_be_bytes(self.take()?).into())
     }
 
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], Misshapen> {
-        let (taken, rest) = self.body.split_first_chunk::<N>().ok_or(Misshapen::Short(self.kind))?;
+    fn take<const N: usize>(&mut self) -> Result<[u8; N], MalformedMessage> {
+        let (taken, rest) = self.body.split_first_chunk::<N>().ok_or(MalformedMessage::Short(self.kind))?;
         self.body = rest;
         Ok(*taken)
     }
 
-    fn skip(&mut self, bytes: usize) -> Result<(), Misshapen> {
-        self.body = self.body.get(bytes..).ok_or(Misshapen::Short(self.kind))?;
+    fn skip(&mut self, bytes: usize) -> Result<(), MalformedMessage> {
+        self.body = self.body.get(bytes..).ok_or(MalformedMessage::Short(self.kind))?;
         Ok(())
     }
 }

@@ -25,7 +25,7 @@ pub struct Rows {
 
 /// The outcome of fetching from a portal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum FetchOutcome {
     /// As many rows as were asked for; there may be more.
     Suspended,
     /// The result is complete after this many rows.
@@ -49,7 +49,7 @@ impl Rows {
         formats: &[Format],
         zone: Zone,
         max: Option<usize>,
-    ) -> Result<Progress, Failure>
+    ) -> Result<FetchOutcome, Failure>
     where
         R: AsyncRead + Unpin,
         W: AsyncWrite + Unpin,
@@ -59,7 +59,7 @@ impl Rows {
             if self.batch.is_none() {
                 match next_batch(&mut self.stream, guard, output).await? {
                     Some(batch) => self.batch = Some((RowEncoder::new(&batch)?, 0)),
-                    None => return Ok(Progress::Complete(sent)),
+                    None => return Ok(FetchOutcome::Complete(sent)),
                 }
             }
             let Some((encoder, next)) = &mut self.batch else { continue };
@@ -75,7 +75,7 @@ impl Rows {
                 guard.send(output.flush()).await?;
             }
         }
-        Ok(Progress::Suspended)
+        Ok(FetchOutcome::Suspended)
     }
 }
 

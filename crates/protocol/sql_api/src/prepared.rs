@@ -53,12 +53,12 @@ pub enum PortalState {
 pub struct Named<T> {
     entries: HashMap<String, T>,
     max: usize,
-    words: Words,
+    words: ErrorTerms,
 }
 
 /// The noun and SQLSTATE codes to use in errors.
 #[derive(Clone, Copy, Debug)]
-struct Words {
+struct ErrorTerms {
     noun: &'static str,
     missing: &'static str,
     duplicate: &'static str,
@@ -66,14 +66,14 @@ struct Words {
 
 impl Named<Arc<Prepared>> {
     pub fn statements(max: usize) -> Self {
-        let words = Words { noun: "prepared statement", missing: "26000", duplicate: "42P05" };
+        let words = ErrorTerms { noun: "prepared statement", missing: "26000", duplicate: "42P05" };
         Self { entries: HashMap::new(), max, words }
     }
 }
 
 impl Named<Portal> {
     pub fn portals(max: usize) -> Self {
-        let words = Words { noun: "portal", missing: "34000", duplicate: "42P03" };
+        let words = ErrorTerms { noun: "portal", missing: "34000", duplicate: "42P03" };
         Self { entries: HashMap::new(), max, words }
     }
 }
@@ -81,7 +81,7 @@ impl Named<Portal> {
 impl<T> Named<T> {
     /// Checks that an item with this name can be added, before the cost of creating it.
     pub fn check_free(&self, name: &str) -> Result<(), SqlError> {
-        let Words { noun, duplicate, .. } = self.words;
+        let ErrorTerms { noun, duplicate, .. } = self.words;
         if !name.is_empty() && self.entries.contains_key(name) {
             return Err(SqlError::new(duplicate, format!("{noun} \"{name}\" already exists")));
         }
@@ -98,7 +98,7 @@ impl<T> Named<T> {
     }
 
     pub fn get(&mut self, name: &str) -> Result<&mut T, SqlError> {
-        let Words { noun, missing, .. } = self.words;
+        let ErrorTerms { noun, missing, .. } = self.words;
         self.entries.get_mut(name).ok_or_else(|| SqlError::new(missing, format!("{noun} \"{name}\" does not exist")))
     }
 

@@ -33,7 +33,7 @@ impl End {
     }
 
     /// The final error to send to the client, if any.
-    pub fn last_words(&self) -> Option<SqlError> {
+    pub fn final_error(&self) -> Option<SqlError> {
         Some(match self {
             Self::Terminated | Self::Left | Self::Io(_) => return None,
             Self::Protocol { what } => SqlError::new("08P01", what.clone()),

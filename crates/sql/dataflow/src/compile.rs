@@ -34,7 +34,7 @@ use crate::state::{Cache, Entry};
 use crate::{CompileError, Source, SourceId, StateTables};
 
 /// A dataflow's operators, each after its inputs; the last one gives the result.
-pub(crate) struct Compiled {
+pub(crate) struct CompiledOperators {
     pub nodes: Vec<Node>,
     pub root: usize,
 }
@@ -59,7 +59,7 @@ pub(crate) fn compile_plan(
     session: &SessionState,
     sources: &dyn Fn(&TableScan) -> Option<Source>,
     state: &StateTables,
-) -> Result<Compiled, CompileError> {
+) -> Result<CompiledOperators, CompileError> {
     refuse_changing_functions(plan)?;
     let mut compiler = Compiler {
         session: for_maintenance(session, |builder| builder),
@@ -71,7 +71,7 @@ pub(crate) fn compile_plan(
     refuse_recursion(plan)?;
     compiler.sources(plan)?;
     let root = compiler.plan(plan)?;
-    Ok(Compiled { nodes: compiler.nodes, root })
+    Ok(CompiledOperators { nodes: compiler.nodes, root })
 }
 
 struct Compiler<'a> {
@@ -84,12 +84,12 @@ struct Compiler<'a> {
 }
 
 /// A human-readable description of a node.
-struct About {
+struct NodeDescription {
     name: &'static str,
     detail: String,
 }
 
-impl About {
+impl NodeDescription {
     fn new(name: &'static str, detail: impl ToString) -> Self {
         Self { name, detail: detail.to_string() }
     }
@@ -158,13 +158,13 @@ impl Compiler<'_> {
             return input;
         }
         let project = Project { expressions, schema: Arc::clone(&schema) };
-        self.add(project, vec![input], schema, key, About::new("Project", detail))
+        self.add(project, vec![input], schema, key, NodeDescription::new("Project", detail))
     }
 
     fn filter(&mut self, predicate: &Expr, schema: &DFSchema, input: usize) -> Result<usize, CompileError> {
         let filter = Filter { predicate: self.expression(predicate, schema)? };
         let (key, schema) = (self.nodes[input].key.clone(), Arc::clone(&self.nodes[input].schema));
-        Ok(self.add(filter, vec![input], schema, key, About::new("Filter", predicate)))
+        Ok(self.add(filter, vec![input], schema, key, NodeDescription::new("Filter", predicate)))
     }
 
     fn union(&mut self, inputs: Vec<usize>, schema: &SchemaRef) -> Result<usize, CompileError> {
@@ -178,14 +178,14 @@ impl Compiler<'_> {
             }
         }
         let union = Union { schema: Arc::clone(schema) };
-        Ok(self.add(union, inputs, Arc::clone(schema), None, About::new("Union", "")))
+        Ok(self.add(union, inputs, Arc::clone(schema), None, NodeDescription::new("Union", "")))
     }
 
     fn constant(&mut self, plan: &LogicalPlan) -> Result<usize, CompileError> {
         let rows = SlotPlan::new(plan, &self.session)?.run(Vec::new())?;
         let schema = Arc::clone(plan.schema().inner());
         let constant = Constant { rows, schema: Arc::clone(&schema) };
-        Ok(self.add(constant, Vec::new(), schema, None, About::new("Constant", plan.display())))
+        Ok(self.add(constant, Vec::new(), schema, None, NodeDescription::new("Constant", plan.display())))
     }
 
     fn unnest(&mut self, unnest: &Unnest) -> Result<usize, CompileError> {
@@ -204,7 +204,7 @@ impl Compiler<'_> {
         })?;
         let columns = unnest.exec_columns.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let flat_map = FlatMap { plan, input: input_schema, output: Arc::clone(&output) };
-        Ok(self.add(flat_map, vec![input], output, None, About::new("Unnest", columns)))
+        Ok(self.add(flat_map, vec![input], output, None, NodeDescription::new("Unnest", columns)))
     }
 
     /// Runs a DataFusion operator over the rows of the changed keys. `node` has a leaf in place of its input.
@@ -215,7 +215,7 @@ impl Compiler<'_> {
         keys: &[Expr],
         input: usize,
         key: Option<Vec<usize>>,
-        about: About,
+        about: NodeDescription,
     ) -> Result<usize, CompileError> {
         let keys = self.expressions(keys, input_schema)?;
         let output = Arc::clone(node.schema().inner());
@@ -223,7 +223,7 @@ impl Compiler<'_> {
         let recompute = recompute::Recompute {
             plan: SlotPlan::new(node, &self.session)?,
             key_codec: self.codec_of(&keys, &input_arrow)?,
-            of_nothing: keys.is_empty() && matches!(node, LogicalPlan::Aggregate(_)),
+            is_global: keys.is_empty() && matches!(node, LogicalPlan::Aggregate(_)),
             keys,
             input_codec: codec(&input_arrow)?,
             input: input_arrow,
@@ -240,7 +240,7 @@ impl Compiler<'_> {
         inputs: Vec<usize>,
         schema: SchemaRef,
         key: Option<Vec<usize>>,
-        about: About,
+        about: NodeDescription,
     ) -> usize {
         let operator = NodeOperator::Other(Box::new(operator));
         self.nodes.push(Node { operator, inputs, schema, key, name: about.name, detail: about.detail });

@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::RowCodec;
-use crate::compile::{Compiled, Node, NodeOperator, compile_plan};
+use crate::compile::{CompiledOperators, Node, NodeOperator, compile_plan};
 use crate::state::{Size, State};
 use crate::{CompileError, DataflowError, Input, Source, SourceId, StateTables, ZBatch};
 
@@ -24,7 +24,7 @@ const PLAN: &[u8] = b"plan";
 pub struct Dataflow {
     schema: SchemaRef,
     codec: RowCodec,
-    nodes: Vec<Running>,
+    nodes: Vec<RunningNode>,
     root: usize,
     about: Option<Table>,
     fingerprint: Vec<u8>,
@@ -38,7 +38,7 @@ pub struct Dataflow {
     failed: bool,
 }
 
-struct Running {
+struct RunningNode {
     node: Node,
     /// An empty batch per input, used when that input is unchanged.
     nothing: Vec<ZBatch>,
@@ -76,7 +76,7 @@ pub fn compile(
     if kept.as_ref().is_some_and(|kept| *kept != fingerprint) {
         return Err(CompileError::StateOfAnotherPlan);
     }
-    let Compiled { nodes, root } = compile_plan(plan, session, sources, &state)?;
+    let CompiledOperators { nodes, root } = compile_plan(plan, session, sources, &state)?;
     let schema = Arc::clone(plan.schema().inner());
     let codec = RowCodec::of_schema(&schema)
         .map_err(|_| CompileError::unsupported("the result", "rows of its types can't be compared"))?;
@@ -95,11 +95,11 @@ pub fn compile(
     })
 }
 
-fn running(nodes: Vec<Node>) -> Vec<Running> {
+fn running(nodes: Vec<Node>) -> Vec<RunningNode> {
     let schemas = nodes.iter().map(|node| Arc::clone(&node.schema)).collect::<Vec<_>>();
     let start = |node: Node| {
         let nothing = node.inputs.iter().map(|input| ZBatch::empty(Arc::clone(&schemas[*input]))).collect();
-        Running { node, nothing, rows_in: 0, rows_out: 0 }
+        RunningNode { node, nothing, rows_in: 0, rows_out: 0 }
     };
     nodes.into_iter().map(start).collect()
 }
@@ -123,7 +123,7 @@ impl Dataflow {
         }
         // Committed state can be evicted from memory.
         if std::mem::take(&mut self.committed) && self.size().bytes > self.memory_bytes_max {
-            self.nodes.iter_mut().flat_map(Running::states_mut).for_each(State::shrink);
+            self.nodes.iter_mut().flat_map(RunningNode::states_mut).for_each(State::shrink);
         }
         // A step that fails leaves some operators changed and some not.
         self.failed = true;
@@ -186,7 +186,7 @@ impl Dataflow {
             return Err(DataflowError::Poisoned);
         }
         self.failed = true;
-        for state in self.nodes.iter_mut().flat_map(Running::states_mut) {
+        for state in self.nodes.iter_mut().flat_map(RunningNode::states_mut) {
             state.commit_into(batch)?;
         }
         if let Some(about) = &self.about
@@ -202,7 +202,7 @@ impl Dataflow {
     }
 }
 
-impl Running {
+impl RunningNode {
     /// None: nothing changed.
     fn step(
         &mut self,

@@ -25,7 +25,7 @@ use crate::{Named, QueryContext, STACK_BYTES, SqlError, ast};
 const VIEW_DEPTH_MAX: usize = 32;
 
 /// The number of nested views planned on one thread's stack.
-const VIEWS_A_STACK: usize = 4;
+const VIEWS_PER_STACK: usize = 4;
 
 thread_local! {
     /// The view nesting depth of the plan being built on this thread.
@@ -74,7 +74,7 @@ impl<'a> Provider<'a> {
             VIEW_DEPTH.set(outer);
             plan
         };
-        let plan = if depth % VIEWS_A_STACK == VIEWS_A_STACK - 1 { on_own_stack(plan) } else { plan() };
+        let plan = if depth % VIEWS_PER_STACK == VIEWS_PER_STACK - 1 { on_own_stack(plan) } else { plan() };
         let plan = plan.map_err(|mut error| {
             error.position = None;
             error.message = format!("in view \"{name}\": {}", error.message);

@@ -207,11 +207,11 @@ impl Pass for Rewriter {
                 let value = std::mem::replace(expr, Expr::value(Value::Null));
                 *expr = call(subqueries::OPTIONAL, vec![value]);
             }
-            Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } => subqueries::rows_again(right),
+            Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } => subqueries::unwrap_set_subquery(right),
             Expr::Exists { subquery, negated } if subqueries::is_one_row(subquery) => {
                 *expr = Expr::value(Value::Boolean(!*negated));
             }
-            Expr::Value(ValueWithSpan { value: Value::Number(number, _), .. }) if literals::is_far(number) => {
+            Expr::Value(ValueWithSpan { value: Value::Number(number, _), .. }) if literals::needs_double(number) => {
                 let text = Expr::value(Value::SingleQuotedString(std::mem::take(number)));
                 *expr = synonyms::cast(text, DataType::DoublePrecision);
             }

@@ -40,7 +40,7 @@ pub(crate) enum Cell<'a> {
 }
 
 /// Why a value doesn't fit its column, without the column's name.
-pub(crate) type Misfit = String;
+pub(crate) type Mismatch = String;
 
 impl<'a> Cell<'a> {
     /// The value in a slot of `text`.
@@ -173,7 +173,7 @@ impl Builder {
     }
 
     /// Appends a value, or null in the place of one that doesn't fit.
-    pub fn push(&mut self, cell: &Cell<'_>) -> Result<(), Misfit> {
+    pub fn push(&mut self, cell: &Cell<'_>) -> Result<(), Mismatch> {
         if cell.is_null() {
             self.push_null();
             return Ok(());
@@ -185,40 +185,40 @@ impl Builder {
         pushed
     }
 
-    fn try_push(&mut self, cell: &Cell<'_>) -> Result<(), Misfit> {
-        let misfit = |what: &str| format!("{} is not a valid {what}", cell.shown());
+    fn try_push(&mut self, cell: &Cell<'_>) -> Result<(), Mismatch> {
+        let mismatch = |what: &str| format!("{} is not a valid {what}", cell.shown());
         let integer = |what: &str| match cell {
             Cell::Integer(number) | Cell::Millis(number) | Cell::Micros(number) => Ok(*number),
-            _ => cell.digits().and_then(|digits| value::integer(&digits)).ok_or_else(|| misfit(what)),
+            _ => cell.digits().and_then(|digits| value::integer(&digits)).ok_or_else(|| mismatch(what)),
         };
         match self {
             Self::Bool(builder) => match cell {
                 Cell::Bool(value) => builder.append_value(*value),
                 _ => builder.append_value(
-                    cell.words().and_then(|text| value::boolean(&text)).ok_or_else(|| misfit("boolean"))?,
+                    cell.words().and_then(|text| value::boolean(&text)).ok_or_else(|| mismatch("boolean"))?,
                 ),
             },
             Self::Int16(builder) => {
                 let value = integer("smallint")?;
-                builder.append_value(i16::try_from(value).map_err(|_| misfit("smallint"))?);
+                builder.append_value(i16::try_from(value).map_err(|_| mismatch("smallint"))?);
             }
             Self::Int32(builder) => {
                 let value = integer("integer")?;
-                builder.append_value(i32::try_from(value).map_err(|_| misfit("integer"))?);
+                builder.append_value(i32::try_from(value).map_err(|_| mismatch("integer"))?);
             }
             Self::Int64(builder) => builder.append_value(integer("bigint")?),
-            Self::Float32(builder) => builder.append_value(float(cell).ok_or_else(|| misfit("real"))? as f32),
-            Self::Float64(builder) => builder.append_value(float(cell).ok_or_else(|| misfit("double precision"))?),
+            Self::Float32(builder) => builder.append_value(float(cell).ok_or_else(|| mismatch("real"))? as f32),
+            Self::Float64(builder) => builder.append_value(float(cell).ok_or_else(|| mismatch("double precision"))?),
             Self::Decimal128(builder, precision, scale) => {
                 let value = cell.digits().and_then(|digits| value::decimal128(&digits, *precision, *scale));
-                builder.append_value(value.ok_or_else(|| misfit(&format!("numeric({precision},{scale})")))?);
+                builder.append_value(value.ok_or_else(|| mismatch(&format!("numeric({precision},{scale})")))?);
             }
             Self::Decimal256(builder, precision, scale) => {
                 let value = cell.digits().and_then(|digits| value::decimal256(&digits, *precision, *scale));
-                builder.append_value(value.ok_or_else(|| misfit(&format!("numeric({precision},{scale})")))?);
+                builder.append_value(value.ok_or_else(|| mismatch(&format!("numeric({precision},{scale})")))?);
             }
             Self::Text(builder) => {
-                let text = cell.text().ok_or_else(|| misfit("UTF-8 string"))?;
+                let text = cell.text().ok_or_else(|| mismatch("UTF-8 string"))?;
                 // Neither PostgreSQL's text type nor its wire protocol allows a NUL character.
                 if text.contains('\0') {
                     return Err("text cannot contain the character U+0000".to_owned());
@@ -226,15 +226,15 @@ impl Builder {
                 builder.append_value(text);
             }
             Self::Uuid(builder) => {
-                let uuid = cell.words().and_then(|text| uuid_of_text(&text)).ok_or_else(|| misfit("uuid"))?;
+                let uuid = cell.words().and_then(|text| uuid_of_text(&text)).ok_or_else(|| mismatch("uuid"))?;
                 builder.append_value(uuid.to_string());
             }
             Self::Json(builder) => push_json(builder, cell, |text, slot| slot.of(text).to_owned())?,
             Self::Jsonb(builder) => push_json(builder, cell, json::normalised)?,
             Self::Bytea(builder) => match cell {
                 Cell::Bytes(bytes) => builder.append_value(bytes),
-                Cell::Text(text) => builder.append_value(value::bytes(text).ok_or_else(|| misfit("bytea"))?),
-                _ => return Err(misfit("bytea")),
+                Cell::Text(text) => builder.append_value(value::bytes(text).ok_or_else(|| mismatch("bytea"))?),
+                _ => return Err(mismatch("bytea")),
             },
             Self::Date(builder) => {
                 let days = match cell {
@@ -245,7 +245,7 @@ impl Builder {
                     }
                     _ => cell.words().and_then(|text| value::date(&text)),
                 };
-                builder.append_value(days.ok_or_else(|| misfit("date"))?);
+                builder.append_value(days.ok_or_else(|| mismatch("date"))?);
             }
             Self::Time(builder) => {
                 let micros = match cell {
@@ -254,18 +254,18 @@ impl Builder {
                     _ => cell.words().and_then(|text| value::time(&text)),
                 };
                 let micros = micros.filter(|micros| (0..=86_400_000_000).contains(micros));
-                builder.append_value(micros.ok_or_else(|| misfit("time"))?);
+                builder.append_value(micros.ok_or_else(|| mismatch("time"))?);
             }
             Self::Timestamp(builder, has_zone) => {
-                builder.append_value(micros(cell, *has_zone).ok_or_else(|| misfit("timestamp"))?);
+                builder.append_value(micros(cell, *has_zone).ok_or_else(|| mismatch("timestamp"))?);
             }
             Self::Interval(builder) => {
                 let parsed = cell.words().and_then(|text| interval(&text));
-                builder.append_value(parsed.ok_or_else(|| misfit("interval"))?);
+                builder.append_value(parsed.ok_or_else(|| mismatch("interval"))?);
             }
             Self::List(lists) => match cell {
                 Cell::Nested(text, slot) if slot.kind == Kind::Array => lists.push(slot.of(text))?,
-                _ => return Err(misfit("array")),
+                _ => return Err(mismatch("array")),
             },
         }
         Ok(())
@@ -356,7 +356,7 @@ impl Builder {
 }
 
 impl Lists {
-    fn push(&mut self, array: &str) -> Result<(), Misfit> {
+    fn push(&mut self, array: &str) -> Result<(), Mismatch> {
         json::for_each_element(array, |slot| self.items.push(&Cell::of(array, slot)))?;
         let end = i32::try_from(self.items.len()).map_err(|_| "the arrays of one batch are too long".to_owned())?;
         self.ends.push(end);
@@ -373,7 +373,11 @@ impl Lists {
     }
 }
 
-fn push_json(builder: &mut StringBuilder, cell: &Cell<'_>, form: impl Fn(&str, Slot) -> String) -> Result<(), Misfit> {
+fn push_json(
+    builder: &mut StringBuilder,
+    cell: &Cell<'_>,
+    form: impl Fn(&str, Slot) -> String,
+) -> Result<(), Mismatch> {
     let text = match cell {
         Cell::Nested(text, slot) => form(text, *slot),
         Cell::Text(text) => quoted(text),

@@ -3,8 +3,8 @@
 //! With a schema, types are known that JSON can't show (Connect's decimals, microseconds). Without one, numbers are read as in other
 //! tables: milliseconds for a timestamp, days for a date, digits for a decimal.
 
-use crate::columns::{Cell, Misfit};
-use crate::json::{self, Kind, Slot, Wanted};
+use crate::columns::{Cell, Mismatch};
+use crate::json::{self, Kind, Slot, WantedPaths};
 use crate::path::{JsonPath, Step};
 
 /// The slots besides the columns: the operation, the presence of the old and new row, and the schema.
@@ -56,7 +56,7 @@ enum Semantic {
 
 impl Debezium {
     /// Registers the column paths for both the old and the new row.
-    pub fn new(paths: &[JsonPath], wanted: &mut Wanted) -> Self {
+    pub fn new(paths: &[JsonPath], wanted: &mut WantedPaths) -> Self {
         let columns = paths.len();
         let mut add = |path: JsonPath, slot: usize| {
             wanted.add(&path.below("payload"), slot);
@@ -82,7 +82,7 @@ impl Debezium {
         2 * self.columns + OTHERS
     }
 
-    pub fn operation(&self, text: &str, slots: &[Slot]) -> Result<Operation, Misfit> {
+    pub fn operation(&self, text: &str, slots: &[Slot]) -> Result<Operation, Mismatch> {
         let other = |which: usize| slots[2 * self.columns + which];
         let row = |which: usize, first: usize| (other(which).kind == Kind::Object).then_some(first);
         let operation = other(OPERATION);
@@ -101,7 +101,7 @@ impl Debezium {
     }
 
     /// Whether an update omits a large unchanged value: it is missing or replaced by Debezium's placeholder.
-    pub fn is_untold(text: &str, slot: Slot) -> bool {
+    pub fn is_unchanged(text: &str, slot: Slot) -> bool {
         match slot.kind {
             Kind::Missing => true,
             Kind::Plain => slot.of(text) == UNAVAILABLE,
@@ -164,7 +164,7 @@ fn semantic(schema: &str, name: &str) -> Option<Semantic> {
 }
 
 fn variable_decimal(object: &str) -> Option<String> {
-    let mut wanted = Wanted::default();
+    let mut wanted = WantedPaths::default();
     wanted.add(&JsonPath::field("scale"), 0);
     wanted.add(&JsonPath::field("value"), 1);
     let mut slots = [Slot::default(); 2];

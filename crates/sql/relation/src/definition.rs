@@ -29,12 +29,12 @@ pub struct Column {
     /// The PostgreSQL type, if the Arrow type does not determine it.
     pub pg_type: Option<&'static str>,
     pub nullable: bool,
-    pub place: Place,
+    pub place: ColumnOrigin,
 }
 
 /// The part of a record that a column is read from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ColumnOrigin {
     /// In the value, at the path. A whole value that isn't structured (`TEXT`, `BYTES`) is at the empty path.
     Value(JsonPath),
     /// In the key: the whole of it, or at the path if it is JSON.

@@ -12,13 +12,13 @@ const DEPTH_MAX: usize = 128;
 
 /// The paths to extract, each with the slots that it fills.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Wanted {
+pub(crate) struct WantedPaths {
     slots: Vec<usize>,
-    fields: Vec<(String, Wanted)>,
-    elements: Vec<(usize, Wanted)>,
+    fields: Vec<(String, WantedPaths)>,
+    elements: Vec<(usize, WantedPaths)>,
 }
 
-impl Wanted {
+impl WantedPaths {
     /// Whether all paths start with a field, so that the value must be an object.
     pub fn is_of_object(&self) -> bool {
         self.slots.is_empty() && self.elements.is_empty() && !self.fields.is_empty()
@@ -51,11 +51,11 @@ pub(crate) enum Kind {
 
 /// The byte at which the text stops being valid JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Fault {
+pub(crate) struct InvalidJson {
     pub at: usize,
 }
 
-impl Wanted {
+impl WantedPaths {
     pub fn add(&mut self, path: &JsonPath, slot: usize) {
         let mut at = self;
         for step in &path.steps {
@@ -82,9 +82,9 @@ impl Wanted {
     }
 }
 
-fn child<K: PartialEq>(children: &mut Vec<(K, Wanted)>, key: K) -> &mut Wanted {
+fn child<K: PartialEq>(children: &mut Vec<(K, WantedPaths)>, key: K) -> &mut WantedPaths {
     let at = children.iter().position(|(known, _)| *known == key).unwrap_or_else(|| {
-        children.push((key, Wanted::default()));
+        children.push((key, WantedPaths::default()));
         children.len() - 1
     });
     &mut children[at].1
@@ -97,7 +97,7 @@ impl Slot {
 }
 
 /// Reads `text`, one JSON value, and fills the slots. Where an object names a field twice, the last one counts.
-pub(crate) fn scan(text: &str, wanted: &Wanted, slots: &mut [Slot]) -> Result<(), Fault> {
+pub(crate) fn scan(text: &str, wanted: &WantedPaths, slots: &mut [Slot]) -> Result<(), InvalidJson> {
     slots.fill(Slot::default());
     let mut scanner = Scanner { bytes: text.as_bytes(), at: 0, depth: 0 };
     scanner.blank();
@@ -109,7 +109,7 @@ pub(crate) fn scan(text: &str, wanted: &Wanted, slots: &mut [Slot]) -> Result<()
 /// The whole of `text`, if it is one JSON value.
 pub(crate) fn whole(text: &str) -> Option<Slot> {
     let mut slots = [Slot::default()];
-    scan(text, &Wanted { slots: vec![0], ..Wanted::default() }, &mut slots).ok().map(|()| slots[0])
+    scan(text, &WantedPaths { slots: vec![0], ..WantedPaths::default() }, &mut slots).ok().map(|()| slots[0])
 }
 
 /// The jsonb text of a scanned value of `text`.
@@ -130,7 +130,7 @@ pub(crate) fn normalised(text: &str, slot: Slot) -> String {
 
 /// Calls `each` with every element of `text`, a JSON array that was scanned before.
 pub(crate) fn for_each_element<E>(text: &str, mut each: impl FnMut(Slot) -> Result<(), E>) -> Result<(), E> {
-    let wanted = Wanted { slots: vec![0], ..Wanted::default() };
+    let wanted = WantedPaths { slots: vec![0], ..WantedPaths::default() };
     let mut scanner = Scanner { bytes: text.as_bytes(), at: 1, depth: 1 };
     let mut slot = [Slot::default()];
     scanner.blank();
@@ -199,7 +199,7 @@ struct Scanner<'t> {
 }
 
 impl Scanner<'_> {
-    fn value(&mut self, wanted: Option<&Wanted>, slots: &mut [Slot]) -> Result<(), Fault> {
+    fn value(&mut self, wanted: Option<&WantedPaths>, slots: &mut [Slot]) -> Result<(), InvalidJson> {
         let mut start = self.at;
         let mut end = None;
         let kind = match self.peek() {
@@ -223,7 +223,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    fn nested(&mut self, read: impl FnOnce(&mut Self) -> Result<(), Fault>) -> Result<(), Fault> {
+    fn nested(&mut self, read: impl FnOnce(&mut Self) -> Result<(), InvalidJson>) -> Result<(), InvalidJson> {
         if self.depth == DEPTH_MAX {
             return Err(self.fault());
         }
@@ -234,7 +234,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    fn object(&mut self, wanted: Option<&Wanted>, slots: &mut [Slot]) -> Result<(), Fault> {
+    fn object(&mut self, wanted: Option<&WantedPaths>, slots: &mut [Slot]) -> Result<(), InvalidJson> {
         self.blank();
         if self.take(b'}') {
             return Ok(());
@@ -269,7 +269,7 @@ impl Scanner<'_> {
         }
     }
 
-    fn array(&mut self, wanted: Option<&Wanted>, slots: &mut [Slot]) -> Result<(), Fault> {
+    fn array(&mut self, wanted: Option<&WantedPaths>, slots: &mut [Slot]) -> Result<(), InvalidJson> {
         self.blank();
         if self.take(b']') {
             return Ok(());
@@ -287,7 +287,7 @@ impl Scanner<'_> {
     }
 
     /// Skips a string. Returns true if it has no escapes.
-    fn string(&mut self) -> Result<bool, Fault> {
+    fn string(&mut self) -> Result<bool, InvalidJson> {
         self.at += 1;
         let mut is_plain = true;
         loop {
@@ -317,7 +317,7 @@ impl Scanner<'_> {
         }
     }
 
-    fn number(&mut self) -> Result<(), Fault> {
+    fn number(&mut self) -> Result<(), InvalidJson> {
         self.take(b'-');
         if !self.take(b'0') {
             self.digits()?;
@@ -332,7 +332,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    fn digits(&mut self) -> Result<(), Fault> {
+    fn digits(&mut self) -> Result<(), InvalidJson> {
         let start = self.at;
         while self.peek().is_some_and(|byte| byte.is_ascii_digit()) {
             self.at += 1;
@@ -340,7 +340,7 @@ impl Scanner<'_> {
         if self.at > start { Ok(()) } else { Err(self.fault()) }
     }
 
-    fn word(&mut self, word: &[u8]) -> Result<(), Fault> {
+    fn word(&mut self, word: &[u8]) -> Result<(), InvalidJson> {
         if !self.bytes[self.at..].starts_with(word) {
             return Err(self.fault());
         }
@@ -354,7 +354,7 @@ impl Scanner<'_> {
         }
     }
 
-    fn expect(&mut self, byte: u8) -> Result<(), Fault> {
+    fn expect(&mut self, byte: u8) -> Result<(), InvalidJson> {
         if self.take(byte) { Ok(()) } else { Err(self.fault()) }
     }
 
@@ -368,8 +368,8 @@ impl Scanner<'_> {
         self.bytes.get(self.at).copied()
     }
 
-    fn fault(&self) -> Fault {
-        Fault { at: self.at }
+    fn fault(&self) -> InvalidJson {
+        InvalidJson { at: self.at }
     }
 }
 

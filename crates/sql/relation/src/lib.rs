@@ -26,7 +26,7 @@ mod value;
 mod watermark;
 
 pub use decode::{Change, Decoded, Decoder, Rejected};
-pub use definition::{Column, Envelope, Format, PG_TYPE_KEY, Place, TableDefinition, Watermark};
+pub use definition::{Column, ColumnOrigin, Envelope, Format, PG_TYPE_KEY, TableDefinition, Watermark};
 pub use path::{JsonPath, Step};
 pub use relation::{Relation, RelationError, RelationId};
 pub use scan::RelationTable;

@@ -18,7 +18,7 @@ mod types;
 use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
 use daybook_text::{SqlError, Token, TokenCursor, tokenize};
 
-use crate::definition::{Column, Envelope, Format, Place, TableDefinition, Watermark};
+use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition, Watermark};
 use crate::path::JsonPath;
 
 /// More than any table needs; PostgreSQL has this limit too.
@@ -142,7 +142,8 @@ impl Body {
         }
         let type_at = cursor.position();
         let (data_type, pg_type) = types::column_type(&cursor.data_type()?).map_err(|error| error.at(type_at))?;
-        let mut column = Column { name, data_type, pg_type, nullable: true, place: Place::Value(JsonPath::default()) };
+        let mut column =
+            Column { name, data_type, pg_type, nullable: true, place: ColumnOrigin::Value(JsonPath::default()) };
         let mut place = None;
         loop {
             let option_at = cursor.position();
@@ -160,7 +161,7 @@ impl Body {
                 break;
             }
         }
-        column.place = place.unwrap_or_else(|| Place::Value(JsonPath::field(&column.name)));
+        column.place = place.unwrap_or_else(|| ColumnOrigin::Value(JsonPath::field(&column.name)));
         self.columns.push((column, at));
         Ok(())
     }
@@ -216,24 +217,24 @@ fn topic(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
     Ok(name)
 }
 
-fn read_place(cursor: &mut TokenCursor<'_>) -> Result<Option<Place>, SqlError> {
+fn read_place(cursor: &mut TokenCursor<'_>) -> Result<Option<ColumnOrigin>, SqlError> {
     if cursor.accept(&["PATH"]) {
-        return Ok(Some(Place::Value(path(cursor)?)));
+        return Ok(Some(ColumnOrigin::Value(path(cursor)?)));
     }
     if !cursor.accept(&["FROM"]) {
         return Ok(None);
     }
     let at = cursor.position();
     let place = if cursor.accept(&["KEY"]) {
-        Place::Key(if cursor.peek_string().is_some() { Some(path(cursor)?) } else { None })
+        ColumnOrigin::Key(if cursor.peek_string().is_some() { Some(path(cursor)?) } else { None })
     } else if cursor.accept(&["HEADER"]) {
-        Place::Header(cursor.string()?)
+        ColumnOrigin::Header(cursor.string()?)
     } else if cursor.accept(&["TIMESTAMP"]) {
-        Place::Timestamp
+        ColumnOrigin::Timestamp
     } else if cursor.accept(&["PARTITION"]) {
-        Place::Partition
+        ColumnOrigin::Partition
     } else if cursor.accept(&["OFFSET"]) {
-        Place::Offset
+        ColumnOrigin::Offset
     } else {
         let what =
             "a column comes FROM KEY, HEADER 'name', TIMESTAMP, PARTITION or OFFSET, or from a PATH of the value";

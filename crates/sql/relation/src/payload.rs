@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use daybook_text::SqlError;
 
 use crate::avro::Avro;
-use crate::columns::Misfit;
+use crate::columns::Mismatch;
 use crate::definition::Format;
 use crate::protobuf::Protobuf;
 
@@ -33,7 +33,7 @@ impl Payload {
     }
 
     /// The value as JSON; `None` if it is taken whole.
-    pub fn to_json<'r>(&self, value: &'r [u8]) -> Result<Option<Cow<'r, str>>, Misfit> {
+    pub fn to_json<'r>(&self, value: &'r [u8]) -> Result<Option<Cow<'r, str>>, Mismatch> {
         match self {
             Self::Whole => Ok(None),
             Self::Avro(avro) => avro.to_json(value).map(|text| Some(Cow::Owned(text))),

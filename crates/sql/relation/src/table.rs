@@ -13,11 +13,11 @@ use daybook_record::Record;
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId};
 
-use crate::columns::{Builder, Cell, Misfit};
+use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Operation};
 use crate::decode::{Change, Decoded, Rejected, Remembered};
-use crate::definition::{Column, Envelope, Place, TableDefinition};
-use crate::json::{self, Slot, Wanted};
+use crate::definition::{Column, ColumnOrigin, Envelope, TableDefinition};
+use crate::json::{self, Slot, WantedPaths};
 use crate::payload::Payload;
 use crate::relation::RelationError;
 use crate::watermark::Late;
@@ -25,19 +25,19 @@ use crate::watermark::Late;
 #[derive(Debug)]
 pub(crate) struct TableDecoder {
     schema: SchemaRef,
-    columns: Vec<Growing>,
+    columns: Vec<ColumnBuilder>,
     payload: Payload,
     envelope: Enveloped,
     /// The paths to extract from values and keys, and the slots that they fill.
-    value: Wanted,
+    value: WantedPaths,
     value_slots: Vec<Slot>,
-    key: Wanted,
+    key: WantedPaths,
     key_slots: Vec<Slot>,
     late: Option<Late>,
 }
 
 #[derive(Debug)]
-struct Growing {
+struct ColumnBuilder {
     name: String,
     nullable: bool,
     source: Source,
@@ -103,18 +103,18 @@ enum KeyFrom {
 impl TableDecoder {
     pub fn new(definition: &TableDefinition, schema: SchemaRef) -> Result<Self, SqlError> {
         let payload = Payload::new(&definition.format)?;
-        let (mut value, mut key) = (Wanted::default(), Wanted::default());
+        let (mut value, mut key) = (WantedPaths::default(), WantedPaths::default());
         let (mut values, mut keys) = (Vec::new(), 0);
         let mut columns = Vec::new();
         for (index, column) in definition.columns.iter().enumerate() {
             let source = match &column.place {
-                Place::Value(_) if payload.is_whole() => Source::WholeValue,
-                Place::Value(path) => {
+                ColumnOrigin::Value(_) if payload.is_whole() => Source::WholeValue,
+                ColumnOrigin::Value(path) => {
                     values.push((index, path.clone()));
                     Source::Value(values.len() - 1)
                 }
-                Place::Key(None) => Source::WholeKey,
-                Place::Key(Some(path)) => {
+                ColumnOrigin::Key(None) => Source::WholeKey,
+                ColumnOrigin::Key(Some(path)) => {
                     key.add(path, keys);
                     if definition.envelope == Envelope::Debezium {
                         key.add(&path.below("payload"), keys);
@@ -122,12 +122,12 @@ impl TableDecoder {
                     keys += 1;
                     Source::Key(keys - 1)
                 }
-                Place::Header(name) => Source::Header(name.clone()),
-                Place::Timestamp => Source::Timestamp,
-                Place::Partition => Source::Partition,
-                Place::Offset => Source::Offset,
+                ColumnOrigin::Header(name) => Source::Header(name.clone()),
+                ColumnOrigin::Timestamp => Source::Timestamp,
+                ColumnOrigin::Partition => Source::Partition,
+                ColumnOrigin::Offset => Source::Offset,
             };
-            columns.push(Growing::new(column, source)?);
+            columns.push(ColumnBuilder::new(column, source)?);
         }
         let envelope = match definition.envelope {
             Envelope::Append => Enveloped::Append,
@@ -178,7 +178,7 @@ impl TableDecoder {
         Ok(self.finish(output, partition).map_err(|error| SqlError::syntax(error.to_string()))?)
     }
 
-    fn take(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Misfit> {
+    fn take(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Mismatch> {
         if let Enveloped::Debezium { .. } = self.envelope {
             return self.take_debezium(record, partition, output);
         }
@@ -198,7 +198,7 @@ impl TableDecoder {
         Ok(())
     }
 
-    fn take_debezium(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Misfit> {
+    fn take_debezium(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Mismatch> {
         let of_record = record.key.as_ref().map(|key| named(partition, key));
         if record.value.is_none() {
             // A tombstone follows a delete event so that compaction can remove the key.
@@ -227,7 +227,7 @@ impl TableDecoder {
                 let built = output.keep.len();
                 self.push(record, partition, Some(&text), first, output)?;
                 let (key, row) = (KeyFrom::of(of_record, built), Some(output.kept - 1));
-                let kept = if is_update { self.untold(&text, first) } else { Vec::new() };
+                let kept = if is_update { self.unchanged(&text, first) } else { Vec::new() };
                 output.changes.push(PendingChange { key, row, offset: record.offset, kept, clears: false });
             }
             Operation::Delete { first } => {
@@ -244,17 +244,17 @@ impl TableDecoder {
     }
 
     /// Columns whose values an update leaves out.
-    fn untold(&self, text: &str, first: usize) -> Vec<usize> {
-        let is_untold = |column: &Growing| match column.source {
-            Source::Value(index) => Debezium::is_untold(text, self.value_slots[first + index]),
+    fn unchanged(&self, text: &str, first: usize) -> Vec<usize> {
+        let is_unchanged = |column: &ColumnBuilder| match column.source {
+            Source::Value(index) => Debezium::is_unchanged(text, self.value_slots[first + index]),
             _ => false,
         };
         let columns = self.columns.iter().enumerate();
-        columns.filter(|(_, column)| is_untold(column)).map(|(index, _)| index).collect()
+        columns.filter(|(_, column)| is_unchanged(column)).map(|(index, _)| index).collect()
     }
 
     /// Converts the value to JSON and scans it. Returns `None` if the value is missing or the format is unstructured.
-    fn read_value<'r>(&mut self, record: &'r Record) -> Result<Option<Cow<'r, str>>, Misfit> {
+    fn read_value<'r>(&mut self, record: &'r Record) -> Result<Option<Cow<'r, str>>, Mismatch> {
         self.value_slots.fill(Slot::default());
         let Some(value) = &record.value else { return Ok(None) };
         let Some(text) = self.payload.to_json(value)? else { return Ok(None) };
@@ -266,7 +266,7 @@ impl TableDecoder {
         Ok(Some(text))
     }
 
-    fn read_key(&mut self, record: &Record) -> Result<(), Misfit> {
+    fn read_key(&mut self, record: &Record) -> Result<(), Mismatch> {
         if self.key_slots.is_empty() {
             return Ok(());
         }
@@ -285,11 +285,11 @@ impl TableDecoder {
         text: Option<&str>,
         first: usize,
         output: &mut Output,
-    ) -> Result<(), Misfit> {
-        let misfit = self.build(record, partition, text, first);
-        let misfit = misfit.or_else(|| self.is_late(partition).then(|| "late".to_owned()));
-        output.keep.push(misfit.is_none());
-        if let Some(reason) = misfit {
+    ) -> Result<(), Mismatch> {
+        let mismatch = self.build(record, partition, text, first);
+        let mismatch = mismatch.or_else(|| self.is_late(partition).then(|| "late".to_owned()));
+        output.keep.push(mismatch.is_none());
+        if let Some(reason) = mismatch {
             return Err(reason);
         }
         output.kept += 1;
@@ -298,8 +298,8 @@ impl TableDecoder {
     }
 
     /// Appends one value to every column, using null for invalid values. Returns the first error.
-    fn build(&mut self, record: &Record, partition: PartitionId, text: Option<&str>, first: usize) -> Option<Misfit> {
-        let mut misfit = None;
+    fn build(&mut self, record: &Record, partition: PartitionId, text: Option<&str>, first: usize) -> Option<Mismatch> {
+        let mut mismatch = None;
         let typed = match &self.envelope {
             Enveloped::Debezium { debezium, .. } => Some(debezium),
             _ => None,
@@ -308,7 +308,7 @@ impl TableDecoder {
             let cell = match &column.source {
                 Source::Value(index) => match (text, self.value_slots.get(first + index)) {
                     (Some(text), Some(slot)) => match typed {
-                        Some(_) if Debezium::is_untold(text, *slot) => Cell::Null,
+                        Some(_) if Debezium::is_unchanged(text, *slot) => Cell::Null,
                         Some(debezium) => debezium.cell(*index, text, *slot),
                         None => Cell::of(text, *slot),
                     },
@@ -336,11 +336,11 @@ impl TableDecoder {
                 }
                 cell => column.builder.push(&cell),
             };
-            if let (Err(reason), None) = (pushed, &misfit) {
-                misfit = Some(format!("column \"{}\": {reason}", column.name));
+            if let (Err(reason), None) = (pushed, &mismatch) {
+                mismatch = Some(format!("column \"{}\": {reason}", column.name));
             }
         }
-        misfit
+        mismatch
     }
 
     fn is_late(&mut self, partition: PartitionId) -> bool {
@@ -371,7 +371,7 @@ impl TableDecoder {
     }
 }
 
-impl Growing {
+impl ColumnBuilder {
     fn new(column: &Column, source: Source) -> Result<Self, SqlError> {
         let builder = Builder::new(&column.data_type, column.pg_type).ok_or_else(|| {
             SqlError::syntax(format!("column \"{}\" can't have the type {}", column.name, column.data_type))

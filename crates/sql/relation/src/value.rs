@@ -5,8 +5,8 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE};
 use datafusion::arrow::datatypes::i256;
 use daybook_value::calendar::{civil, days_of_month, days_since_1970};
 
-const MICROS_A_SECOND: i64 = 1_000_000;
-const SECONDS_A_DAY: i64 = 86_400;
+const MICROS_PER_SECOND: i64 = 1_000_000;
+const SECONDS_PER_DAY: i64 = 86_400;
 /// More digits than a decimal holds, so nothing is lost by stopping there.
 const EXPONENT_MAX: i64 = 1_000;
 /// The last year that PostgreSQL supports.
@@ -196,8 +196,8 @@ pub(crate) fn timestamp(text: &str) -> Option<(i64, Option<i64>)> {
         zone = reader.zone()?;
         reader.at_end()?;
     }
-    let shown = days.checked_mul(SECONDS_A_DAY * MICROS_A_SECOND)?.checked_add(micros)?;
-    Some((shown, zone.map(|seconds| seconds * MICROS_A_SECOND)))
+    let shown = days.checked_mul(SECONDS_PER_DAY * MICROS_PER_SECOND)?.checked_add(micros)?;
+    Some((shown, zone.map(|seconds| seconds * MICROS_PER_SECOND)))
 }
 
 /// Months, days and nanoseconds of a duration in ISO 8601: `P1Y2M3W4DT5H6M7.5S`.
@@ -280,13 +280,13 @@ pub(crate) fn date_text(days: i64) -> String {
 
 /// Microseconds of the day as `13:30:00.500000`.
 pub(crate) fn time_text(micros: i64) -> String {
-    let (seconds, micros) = (micros / MICROS_A_SECOND, micros % MICROS_A_SECOND);
+    let (seconds, micros) = (micros / MICROS_PER_SECOND, micros % MICROS_PER_SECOND);
     format!("{:02}:{:02}:{:02}.{micros:06}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
 /// Microseconds since 1970 as `2024-02-29T13:30:00.500000`.
 pub(crate) fn timestamp_text(micros: i64) -> String {
-    const DAY: i64 = SECONDS_A_DAY * MICROS_A_SECOND;
+    const DAY: i64 = SECONDS_PER_DAY * MICROS_PER_SECOND;
     format!("{}T{}", date_text(micros.div_euclid(DAY)), time_text(micros.rem_euclid(DAY)))
 }
 
@@ -323,7 +323,7 @@ impl<'t> TimeReader<'t> {
         let is_end_of_day = hour == 24 && minute + second + micros == 0;
         // A leap second is the next minute's first, as in PostgreSQL.
         (hour < 24 && minute < 60 && second <= 60 || is_end_of_day)
-            .then_some((hour * 3600 + minute * 60 + second) * MICROS_A_SECOND + micros)
+            .then_some((hour * 3600 + minute * 60 + second) * MICROS_PER_SECOND + micros)
     }
 
     /// The offset in seconds east of UTC, or `Some(None)` if there is no offset.

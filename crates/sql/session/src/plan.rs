@@ -41,12 +41,12 @@ pub(crate) struct Planned {
 /// Plans by statement.
 #[derive(Debug, Default)]
 pub(crate) struct Plans {
-    kept: HashMap<usize, Kept>,
+    kept: HashMap<usize, CachedPlan>,
     clock: u64,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct CachedPlan {
     /// Keeps the statement alive, so that its address is not reused.
     _statement: Arc<Kind>,
     given: Vec<Option<DataType>>,
@@ -92,7 +92,7 @@ impl Plans {
         {
             self.kept.remove(&oldest);
         }
-        let kept = Kept {
+        let kept = CachedPlan {
             _statement: Arc::clone(statement),
             given: given.to_vec(),
             definitions: Arc::clone(definitions),

@@ -13,11 +13,11 @@ use crate::relations::snapshot_error;
 
 /// The position that a statement requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum RequestedPosition {
     /// This LSN or a later one.
     AtLeast(Lsn),
     /// The position that views can serve without waiting.
-    AtHand,
+    Available,
     Exactly(Lsn),
     /// The state at this time.
     Time(TimestampMs),
@@ -25,12 +25,12 @@ pub(crate) enum Wanted {
 
 /// A statement's deadline for waiting.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct WaitLimit {
     pub deadline: Instant,
     pub wait: Duration,
 }
 
-impl Patience {
+impl WaitLimit {
     pub fn new(wait: Duration) -> Self {
         Self { deadline: Instant::now() + wait, wait }
     }
@@ -62,29 +62,29 @@ pub(crate) fn token_lsn(shard: &ShardHandle, token: &str) -> Result<Lsn, SqlErro
 pub(crate) async fn find(
     shard: &ShardHandle,
     uses: &Uses,
-    wanted: Wanted,
-    patience: Patience,
+    wanted: RequestedPosition,
+    wait_limit: WaitLimit,
     attempt: usize,
 ) -> Result<Cut, SqlError> {
     match wanted {
-        Wanted::Exactly(lsn) => {
-            reach(shard, uses, lsn, patience).await?;
+        RequestedPosition::Exactly(lsn) => {
+            reach(shard, uses, lsn, wait_limit).await?;
             at(shard, uses, lsn)
         }
-        Wanted::Time(time) => {
+        RequestedPosition::Time(time) => {
             let cut = shard.cut_at_time(time).ok_or_else(|| gone("that time", shard))?;
-            reach(shard, uses, cut.lsn, patience).await?;
+            reach(shard, uses, cut.lsn, wait_limit).await?;
             Ok(cut)
         }
-        Wanted::AtHand if uses.views.is_empty() => Ok(shard.cut()),
-        Wanted::AtHand => at(shard, uses, common(uses, false)),
-        Wanted::AtLeast(lsn) => {
-            reach(shard, uses, lsn, patience).await?;
+        RequestedPosition::Available if uses.views.is_empty() => Ok(shard.cut()),
+        RequestedPosition::Available => at(shard, uses, common(uses, false)),
+        RequestedPosition::AtLeast(lsn) => {
+            reach(shard, uses, lsn, wait_limit).await?;
             if uses.views.is_empty() {
                 return Ok(shard.cut());
             }
             let lsn = common(uses, attempt > 0);
-            reach(shard, uses, lsn, patience).await?;
+            reach(shard, uses, lsn, wait_limit).await?;
             at(shard, uses, lsn)
         }
     }
@@ -113,21 +113,21 @@ fn gone(what: &str, shard: &ShardHandle) -> SqlError {
 }
 
 /// Waits until the log and every view have reached `lsn`.
-pub(crate) async fn reach(shard: &ShardHandle, uses: &Uses, lsn: Lsn, patience: Patience) -> Result<(), SqlError> {
-    if tokio::time::timeout_at(patience.deadline, shard.wait_applied(lsn)).await.is_err() {
+pub(crate) async fn reach(shard: &ShardHandle, uses: &Uses, lsn: Lsn, wait_limit: WaitLimit) -> Result<(), SqlError> {
+    if tokio::time::timeout_at(wait_limit.deadline, shard.wait_applied(lsn)).await.is_err() {
         let applied = shard.applied();
-        return Err(late(format!("the log has not reached LSN {lsn} after {}", seconds(patience.wait)))
+        return Err(late(format!("the log has not reached LSN {lsn} after {}", seconds(wait_limit.wait)))
             .with_detail(format!("it is at LSN {applied}"))
             .with_hint("check that the token or LSN comes from this server, or SET daybook.wait_ms to wait longer"));
     }
     for (name, view) in &uses.views {
-        match view.wait(lsn, patience.deadline.saturating_duration_since(Instant::now())).await {
+        match view.wait(lsn, wait_limit.deadline.saturating_duration_since(Instant::now())).await {
             Ok(()) => {}
             Err(SnapshotError::NotYet { lsn: at, .. }) => {
                 let behind = lsn.0.saturating_sub(at.0);
                 return Err(late(format!(
                     "view \"{name}\" has not reached LSN {lsn} after {}",
-                    seconds(patience.wait)
+                    seconds(wait_limit.wait)
                 ))
                 .with_detail(format!("it is at LSN {at}, {behind} entries behind"))
                 .with_hint(

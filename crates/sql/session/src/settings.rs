@@ -138,9 +138,9 @@ pub(crate) struct Settings {
     values: BTreeMap<&'static str, String>,
     /// The values that RESET restores.
     initial: BTreeMap<&'static str, String>,
-    told: BTreeMap<&'static str, String>,
+    last_reported: BTreeMap<&'static str, String>,
     /// Whether there may be changes not yet reported to the client.
-    is_untold: bool,
+    has_unreported: bool,
 }
 
 impl Settings {
@@ -149,7 +149,7 @@ impl Settings {
         initial.insert("application_name", application.to_owned());
         initial.insert("session_authorization", user.to_owned());
         initial.insert("daybook.wait_ms", wait.as_millis().to_string());
-        Self { values: initial.clone(), initial, told: BTreeMap::new(), is_untold: true }
+        Self { values: initial.clone(), initial, last_reported: BTreeMap::new(), has_unreported: true }
     }
 
     /// Sets `name`. `None` restores the initial value.
@@ -163,13 +163,13 @@ impl Settings {
             None => self.initial.get(row.name).cloned().unwrap_or_default(),
         };
         self.values.insert(row.name, value);
-        self.is_untold = true;
+        self.has_unreported = true;
         Ok(())
     }
 
     pub fn reset_all(&mut self) {
         self.values = self.initial.clone();
-        self.is_untold = true;
+        self.has_unreported = true;
     }
 
     pub fn get(&self, name: &str) -> Result<&str, SqlError> {
@@ -185,14 +185,14 @@ impl Settings {
     /// The settings that changed since they were last reported.
     pub fn take_changes(&mut self) -> Vec<(String, String)> {
         let mut changes = Vec::new();
-        if !std::mem::take(&mut self.is_untold) {
+        if !std::mem::take(&mut self.has_unreported) {
             return changes;
         }
         for row in ROWS.iter().filter(|row| row.reported) {
             let value = self.values.get(row.name).cloned().unwrap_or_default();
-            if self.told.get(row.name) != Some(&value) {
+            if self.last_reported.get(row.name) != Some(&value) {
                 changes.push((row.name.to_owned(), value.clone()));
-                self.told.insert(row.name, value);
+                self.last_reported.insert(row.name, value);
             }
         }
         changes
@@ -322,6 +322,6 @@ impl Settings {
     /// Restores earlier values, but keeps the record of which values were reported.
     pub fn return_to(&mut self, outer: Self) {
         self.values = outer.values;
-        self.is_untold = true;
+        self.has_unreported = true;
     }
 }

@@ -21,7 +21,7 @@ fn name(schema: &str, table: &str) -> TableName {
 }
 
 #[test]
-fn a_definition_reads_what_it_writes() {
+fn definition_text_round_trips() {
     let shop = parse(SHOP);
     assert_eq!(parse(&shop.text()), shop);
     assert_eq!((shop.snapshot, shop.partitions, shop.slot.as_str()), (SnapshotMode::Never, 3, "daybook_shop"));
@@ -33,7 +33,7 @@ fn a_definition_reads_what_it_writes() {
 }
 
 #[test]
-fn what_people_see_has_no_password() {
+fn displayed_definitions_hide_passwords() {
     assert!(parse(SHOP).shown().contains("postgresql://ann:****@db:5432/shop?sslmode=require"));
     for (connection, shown) in [
         ("host=db password=s3cret user=ann", "host=db password=**** user=ann"),
@@ -49,7 +49,7 @@ fn what_people_see_has_no_password() {
 }
 
 #[test]
-fn tables_come_and_go() {
+fn tables_are_added_and_dropped() {
     let shop = parse(SHOP);
     let alter = |source: &SourceDefinition, what: &str| {
         let statement = SourceStatement::parse(&format!("ALTER SOURCE shop {what}")).expect("the statement is right");

@@ -19,7 +19,7 @@ pub struct Change {
     pub time: TimestampMs,
     /// The LSN after which the step began. If the step skipped changes, the view is unreadable between this and `lsn`.
     pub after: Lsn,
-    pub is_leap: bool,
+    pub skips_lsns: bool,
     pub batch: ZBatch,
 }
 
@@ -39,9 +39,9 @@ pub(crate) struct Window {
 
 /// Why an earlier LSN is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Gone {
+pub(crate) enum HistoryGap {
     Before { oldest: Lsn },
-    Leapt { before: Lsn, after: Lsn },
+    Skipped { before: Lsn, after: Lsn },
 }
 
 impl Window {
@@ -110,13 +110,15 @@ impl Window {
     }
 
     /// The changes after `lsn`, oldest first.
-    pub fn after(&self, lsn: Lsn) -> Result<impl Iterator<Item = &Arc<Change>>, Gone> {
+    pub fn after(&self, lsn: Lsn) -> Result<impl Iterator<Item = &Arc<Change>>, HistoryGap> {
         if lsn < self.oldest {
-            return Err(Gone::Before { oldest: self.oldest });
+            return Err(HistoryGap::Before { oldest: self.oldest });
         }
         let first = self.changes.partition_point(|change| change.lsn <= lsn);
         match self.changes.get(first) {
-            Some(next) if next.is_leap && next.after < lsn => Err(Gone::Leapt { before: next.after, after: next.lsn }),
+            Some(next) if next.skips_lsns && next.after < lsn => {
+                Err(HistoryGap::Skipped { before: next.after, after: next.lsn })
+            }
             _ => Ok(self.changes.range(first..)),
         }
     }

@@ -138,10 +138,10 @@ impl Live<'_> {
         self.find_topics()?;
         let cut = ahead.position.to_cut();
         let changelog = self.changelog.take();
-        let went = self.advance(Goal { cut: &cut, is_exact: ahead.is_exact, is_leap: true });
+        let went = self.advance(Goal { cut: &cut, is_exact: ahead.is_exact, skips_lsns: true });
         self.changelog = changelog;
         went.map_err(|error| match error {
-            RunError::OpenAgain(reason) => RunError::Stalled(format!(
+            RunError::Reopen(reason) => RunError::Stalled(format!(
                 "the state that its changelog topic reflects is no longer available ({reason}); drop the view and \
                  create it again with another topic"
             )),
@@ -307,7 +307,7 @@ fn last_emitted(runner: &Runner, partition: PartitionId, version: Lsn) -> Result
     for searched in SEARCHED {
         let from = ends.start_offset.max(Offset(ends.end_offset.0.saturating_sub(searched)));
         let found = latest_from(runner, partition, from, ends.end_offset, version)
-            .map_err(|cause| RunError::Hindered(format!("its changelog topic can't be read: {cause}")))?;
+            .map_err(|cause| RunError::Blocked(format!("its changelog topic can't be read: {cause}")))?;
         if found.is_some() || from == ends.start_offset {
             return Ok(found);
         }

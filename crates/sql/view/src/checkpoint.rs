@@ -19,7 +19,7 @@ use crate::rejected::RejectedRecords;
 use crate::result::ResultRows;
 use crate::row_codec::RowCodec;
 use crate::runner::{RunError, Runner};
-use crate::shared::Kept;
+use crate::shared::Published;
 use crate::step::{InputRelation, Live, cannot_encode, relation_failed, state_failed};
 
 const META: &str = "view";
@@ -50,7 +50,7 @@ struct Progress {
 }
 
 /// The metadata loaded from a checkpoint.
-struct Found {
+struct LoadedCheckpoint {
     position: Position,
     progress: Progress,
     topics: BTreeMap<TopicId, String>,
@@ -66,15 +66,15 @@ impl<'a> Live<'a> {
         let is_new = found.is_none();
         let state = StateTables::stored(tables.clone()).with_memory_bytes_max(runner.options.memory_bytes_max);
         let dataflow = runner.compiled.dataflow(state).map_err(|error| match error {
-            CompileError::StateOfAnotherPlan => RunError::StartOver(error.to_string()),
-            CompileError::State(error) => RunError::StartOver(error.to_string()),
+            CompileError::StateOfAnotherPlan => RunError::Rebuild(error.to_string()),
+            CompileError::State(error) => RunError::Rebuild(error.to_string()),
             error => RunError::Stalled(format!("{}; drop the view and create it again", refused(error))),
         })?;
         let codec = RowCodec::new(output_schema(&dataflow), dataflow.key()).map_err(cannot_encode)?;
         let codec = Arc::new(codec);
-        let found = found.unwrap_or_else(|| Found::nothing(runner));
+        let found = found.unwrap_or_else(|| LoadedCheckpoint::nothing(runner));
         let inputs = open_inputs(runner, &meta)?;
-        let Found { position, progress, topics, rejected } = found;
+        let LoadedCheckpoint { position, progress, topics, rejected } = found;
         let result = tables.table(RESULT).map_err(state_failed)?;
         let bytes_max = runner.options.memory_bytes_max;
         let result = ResultRows::open(result, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
@@ -88,7 +88,8 @@ impl<'a> Live<'a> {
             Some((topic, partitions)) => Changelog::open(runner, topic, *partitions, progress.emitted)?,
             None => None,
         };
-        let kept = Kept { codec: Arc::clone(&codec), result, window, lsn: position.lsn, is_exact: progress.is_exact };
+        let kept =
+            Published { codec: Arc::clone(&codec), result, window, lsn: position.lsn, is_exact: progress.is_exact };
         *runner.shared.kept.write() = Some(kept);
         *runner.shared.rejected.lock() = rejected;
         let mut about = runner.shared.about.lock();
@@ -136,7 +137,7 @@ impl<'a> Live<'a> {
             if self.is_checkpoint_due() {
                 let reason =
                     "its unsaved changes reached the memory limit, and only the leader can write its changelog topic";
-                return Err(RunError::Hindered(reason.to_owned()));
+                return Err(RunError::Blocked(reason.to_owned()));
             }
             return Ok(());
         }
@@ -187,7 +188,7 @@ impl<'a> Live<'a> {
         Ok(())
     }
 
-    fn put_window(&self, table: &Table, kept: &Kept, batch: &mut TablesBatch) -> Result<(), RunError> {
+    fn put_window(&self, table: &Table, kept: &Published, batch: &mut TablesBatch) -> Result<(), RunError> {
         for lsn in kept.window.stored_and_gone() {
             batch.remove(table, &lsn.0.to_be_bytes()).map_err(state_failed)?;
         }
@@ -213,30 +214,30 @@ impl<'a> Live<'a> {
 
 fn open_tables(runner: &Runner) -> Result<Tables, RunError> {
     let make = std::fs::create_dir_all(&runner.dir);
-    make.map_err(|error| RunError::Hindered(format!("can't create {}: {error}", runner.dir.display())))?;
+    make.map_err(|error| RunError::Blocked(format!("can't create {}: {error}", runner.dir.display())))?;
     Tables::open(&runner.dir, TablesOptions::default()).map_err(|error| match error {
-        TablesError::Locked { .. } => RunError::OpenAgain(error.to_string()),
-        error => RunError::StartOver(error.to_string()),
+        TablesError::Locked { .. } => RunError::Reopen(error.to_string()),
+        error => RunError::Rebuild(error.to_string()),
     })
 }
 
 /// Returns `None` if nothing is stored yet. Incompatible state gives an error that requests a rebuild.
-fn read_meta(runner: &Runner, meta: &Table) -> Result<Option<Found>, RunError> {
+fn read_meta(runner: &Runner, meta: &Table) -> Result<Option<LoadedCheckpoint>, RunError> {
     let Some(fingerprint) = meta.get(FINGERPRINT).map_err(lost)? else { return Ok(None) };
     if fingerprint != runner.compiled.fingerprint().as_bytes() {
         let reason = "the stored state belongs to another definition or another version of this program";
-        return Err(RunError::StartOver(reason.to_owned()));
+        return Err(RunError::Rebuild(reason.to_owned()));
     }
     let get = |key: &[u8]| meta.get(key).map_err(lost);
     let (Some(position), Some(progress)) = (get(POSITION)?, get(PROGRESS)?) else { return Ok(None) };
-    let malformed = || RunError::StartOver("the stored state is malformed".to_owned());
-    let position = Position::decode(position).map_err(|error| RunError::StartOver(error.to_string()))?;
+    let malformed = || RunError::Rebuild("the stored state is malformed".to_owned());
+    let position = Position::decode(position).map_err(|error| RunError::Rebuild(error.to_string()))?;
     let progress = Progress::decode(progress).ok_or_else(malformed)?;
     let topics = get(TOPICS)?.map_or_else(|| Some(BTreeMap::new()), decode_topics).ok_or_else(malformed)?;
     let max = runner.options.rejected_max;
     let rejected =
         get(REJECTED)?.map_or_else(|| Some(RejectedRecords::new(max)), |bytes| RejectedRecords::decode(bytes, max));
-    Ok(Some(Found { position, progress, topics, rejected: rejected.ok_or_else(malformed)? }))
+    Ok(Some(LoadedCheckpoint { position, progress, topics, rejected: rejected.ok_or_else(malformed)? }))
 }
 
 /// Written before any state. A fingerprint without a checkpoint counts as no state.
@@ -251,7 +252,7 @@ fn open_inputs(runner: &Runner, meta: &Table) -> Result<Vec<InputRelation>, RunE
         let decoder = relation.decoder(&runner.shard).map_err(relation_failed)?;
         let mut input = InputRelation { relation: Arc::clone(relation), decoder };
         if let Some(state) = meta.get(decoder_key(&input).as_bytes()).map_err(lost)? {
-            input.decoder.restore(state).map_err(|error| RunError::StartOver(error.to_string()))?;
+            input.decoder.restore(state).map_err(|error| RunError::Rebuild(error.to_string()))?;
         }
         Ok(input)
     };
@@ -269,8 +270,8 @@ fn open_window(
     let mut changes = Vec::new();
     for entry in table.scan(&[]) {
         let (_, value) = entry.map_err(lost)?;
-        let change = decode_change(value, codec)
-            .ok_or_else(|| RunError::StartOver("a stored change is malformed".to_owned()))?;
+        let change =
+            decode_change(value, codec).ok_or_else(|| RunError::Rebuild("a stored change is malformed".to_owned()))?;
         changes.push(Arc::new(change));
     }
     let retain = runner.definition.retain;
@@ -286,14 +287,14 @@ fn decoder_key(input: &InputRelation) -> String {
 }
 
 fn lost(error: TablesError) -> RunError {
-    RunError::StartOver(error.to_string())
+    RunError::Rebuild(error.to_string())
 }
 
 fn commit_failed(error: DataflowError) -> RunError {
-    RunError::Hindered(format!("the state can't be stored: {error}"))
+    RunError::Blocked(format!("the state can't be stored: {error}"))
 }
 
-impl Found {
+impl LoadedCheckpoint {
     fn nothing(runner: &Runner) -> Self {
         Self {
             position: Position::default(),
@@ -360,7 +361,7 @@ fn encode_change(change: &Change, codec: &RowCodec) -> Result<Vec<u8>, datafusio
     out.put_u64(change.lsn.0);
     out.put_i64(change.time.0);
     out.put_u64(change.after.0);
-    out.put_u8(change.is_leap.into());
+    out.put_u8(change.skips_lsns.into());
     for (index, weight) in change.batch.weights.iter().enumerate() {
         out.put_i64(*weight);
         out.put_u32(rows.row(index).len() as u32);
@@ -371,7 +372,7 @@ fn encode_change(change: &Change, codec: &RowCodec) -> Result<Vec<u8>, datafusio
 
 fn decode_change(mut bytes: Bytes, codec: &RowCodec) -> Option<Change> {
     let (lsn, time) = (Lsn(bytes.try_get_u64().ok()?), TimestampMs(bytes.try_get_i64().ok()?));
-    let (after, is_leap) = (Lsn(bytes.try_get_u64().ok()?), bytes.try_get_u8().ok()? != 0);
+    let (after, skips_lsns) = (Lsn(bytes.try_get_u64().ok()?), bytes.try_get_u8().ok()? != 0);
     let (mut rows, mut weights) = (Vec::new(), Vec::new());
     while !bytes.is_empty() {
         weights.push(bytes.try_get_i64().ok()?);
@@ -379,5 +380,5 @@ fn decode_change(mut bytes: Bytes, codec: &RowCodec) -> Option<Change> {
         rows.push((length <= bytes.len()).then(|| bytes.split_to(length))?);
     }
     let rows = codec.decode(rows.iter().map(|row| &row[..])).ok()?;
-    Some(Change { lsn, time, after, is_leap, batch: ZBatch { rows, weights } })
+    Some(Change { lsn, time, after, skips_lsns, batch: ZBatch { rows, weights } })
 }

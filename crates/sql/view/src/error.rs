@@ -26,7 +26,7 @@ pub enum SnapshotError {
         "view \"{view}\" was behind and skipped from LSN {before} to {after} in one step; it can be read as of these \
          LSNs, but not as of {wanted}"
     )]
-    Leapt { view: String, wanted: Lsn, before: Lsn, after: Lsn },
+    Skipped { view: String, wanted: Lsn, before: Lsn, after: Lsn },
     /// It stopped; the reason says what to do.
     #[error("view \"{view}\" is stalled: {reason}")]
     Stalled { view: String, reason: String },

@@ -23,7 +23,7 @@ use crate::step::Live;
 /// How often a view trims its change window and updates its status.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
 /// The multiplier of the retry pause when an operator must act.
-const HINDERED_PAUSES: u32 = 10;
+const BLOCKED_PAUSE_FACTOR: u32 = 10;
 /// Maximum rebuilds caused by topics changing while the view reads them.
 const STARTS_MAX: usize = 10;
 /// The minimum interval between wakeups while the view has no new input.
@@ -50,13 +50,13 @@ pub(crate) enum RunError {
     Stalled(String),
     /// The stored state is unusable; rebuild from the beginning.
     #[error("{0}")]
-    StartOver(String),
+    Rebuild(String),
     /// The state in memory is unusable; reopen the last checkpoint.
     #[error("{0}")]
-    OpenAgain(String),
+    Reopen(String),
     /// An external failure, such as a disk error. Retry from the last checkpoint until it is fixed.
     #[error("{0}")]
-    Hindered(String),
+    Blocked(String),
     /// This node leads again. The view continues from its checkpoint to write the changes that its changelog topic lacks.
     #[error("a new term has begun")]
     NewTerm,
@@ -96,25 +96,25 @@ impl Runner {
             let ended = Live::open(self).and_then(|mut live| self.follow(&mut live));
             // The result visible to readers uses the tables that are about to be reopened.
             match ended {
-                Err(RunError::StartOver(reason)) if starts < STARTS_MAX => {
+                Err(RunError::Rebuild(reason)) if starts < STARTS_MAX => {
                     starts += 1;
                     tracing::warn!(view = %self.shared.name, %reason, "rebuilding the view from the log");
                     self.forget()?;
                 }
-                Err(RunError::OpenAgain(reason)) => {
+                Err(RunError::Reopen(reason)) => {
                     tracing::warn!(view = %self.shared.name, %reason, "resuming from the view's last checkpoint");
                     if self.rest(ViewState::Opening, self.options.retry_pause) {
                         return Err(RunError::Stopped);
                     }
                 }
-                Err(RunError::Hindered(reason)) => {
+                Err(RunError::Blocked(reason)) => {
                     tracing::error!(view = %self.shared.name, %reason, "view stalled; retrying");
                     let reason = format!("{reason}; the view resumes automatically once this is fixed");
-                    if self.rest(ViewState::Stalled { reason }, self.options.retry_pause * HINDERED_PAUSES) {
+                    if self.rest(ViewState::Stalled { reason }, self.options.retry_pause * BLOCKED_PAUSE_FACTOR) {
                         return Err(RunError::Stopped);
                     }
                 }
-                Err(RunError::StartOver(reason)) => {
+                Err(RunError::Rebuild(reason)) => {
                     return Err(RunError::Stalled(format!(
                         "{reason}; this interrupted all {STARTS_MAX} attempts to rebuild the view. Restart the \
                          server, or drop the view and create it again"

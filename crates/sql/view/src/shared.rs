@@ -12,7 +12,7 @@ use daybook_world::Clock;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::change_history::{Gone, Window};
+use crate::change_history::{HistoryGap, Window};
 use crate::error::SnapshotError;
 use crate::rejected::RejectedRecords;
 use crate::result::ResultRows;
@@ -27,9 +27,9 @@ pub(crate) struct Shared {
     /// The topic its changes are written to.
     pub topic: Option<String>,
     /// `None` until the runner has opened the stored state.
-    pub kept: RwLock<Option<Kept>>,
+    pub kept: RwLock<Option<Published>>,
     pub rejected: Mutex<RejectedRecords>,
-    pub about: Mutex<About>,
+    pub about: Mutex<StatusDetails>,
     pub state: Mutex<ViewState>,
     /// The latest readable LSN. Waiters also wake when the view's state changes.
     pub lsn: watch::Sender<Lsn>,
@@ -56,7 +56,7 @@ pub(crate) enum Stop {
 }
 
 /// The result and its history, updated under the lock one whole step at a time.
-pub(crate) struct Kept {
+pub(crate) struct Published {
     pub codec: Arc<RowCodec>,
     pub result: ResultRows,
     pub window: Window,
@@ -68,7 +68,7 @@ pub(crate) struct Kept {
 
 /// Data for the view's status.
 #[derive(Debug, Default)]
-pub(crate) struct About {
+pub(crate) struct StatusDetails {
     pub topics: Vec<TopicId>,
     /// The names of input topics, kept for messages after a topic is deleted.
     pub names: BTreeMap<TopicId, String>,
@@ -100,11 +100,11 @@ impl Shared {
         }
     }
 
-    pub fn gone(&self, wanted: Lsn, gone: Gone) -> SnapshotError {
+    pub fn gone(&self, wanted: Lsn, gone: HistoryGap) -> SnapshotError {
         let view = self.name.clone();
         match gone {
-            Gone::Before { oldest } => SnapshotError::TooOld { view, wanted, oldest },
-            Gone::Leapt { before, after } => SnapshotError::Leapt { view, wanted, before, after },
+            HistoryGap::Before { oldest } => SnapshotError::TooOld { view, wanted, oldest },
+            HistoryGap::Skipped { before, after } => SnapshotError::Skipped { view, wanted, before, after },
         }
     }
 

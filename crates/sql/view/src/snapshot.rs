@@ -13,7 +13,7 @@ use hashbrown::{HashMap, HashSet};
 use crate::error::SnapshotError;
 use crate::result::Rows;
 use crate::row_codec::RowCodec;
-use crate::shared::{Kept, Shared};
+use crate::shared::{Published, Shared};
 
 /// Rows per batch.
 const BATCH_ROWS: usize = 8192;
@@ -70,7 +70,7 @@ impl Shared {
         batches.map(Some).map_err(|error| self.unreadable(error))
     }
 
-    fn readable<'a>(&self, kept: Option<&'a Kept>, at: Lsn) -> Result<&'a Kept, SnapshotError> {
+    fn readable<'a>(&self, kept: Option<&'a Published>, at: Lsn) -> Result<&'a Published, SnapshotError> {
         match kept {
             Some(kept) if kept.is_exact && at <= kept.lsn && !self.is_stopped() => Ok(kept),
             _ => Err(self.refusal(at)),
@@ -88,7 +88,7 @@ impl Shared {
     }
 
     /// Each row's change in multiplicity after `at`, restricted to `place` if given.
-    fn later(&self, kept: &Kept, at: Lsn, place: Option<&[u8]>) -> Result<HashMap<Box<[u8]>, i64>, SnapshotError> {
+    fn later(&self, kept: &Published, at: Lsn, place: Option<&[u8]>) -> Result<HashMap<Box<[u8]>, i64>, SnapshotError> {
         let mut later: HashMap<Box<[u8]>, i64> = HashMap::new();
         for change in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
             let rows = kept.codec.encode(&change.batch.rows).map_err(|error| self.unreadable(error))?;

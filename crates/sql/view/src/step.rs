@@ -65,7 +65,7 @@ pub(crate) struct Goal<'c> {
     /// Whether the cut is an exact cut of the log.
     pub is_exact: bool,
     /// Whether the step skips LSNs at which inputs changed.
-    pub is_leap: bool,
+    pub skips_lsns: bool,
 }
 
 /// Input that was read but is not published yet.
@@ -95,12 +95,12 @@ impl Live<'_> {
                     if self.runner.is_stopping() {
                         return Ok(true);
                     }
-                    self.advance(Goal { cut, is_exact: true, is_leap: false })?;
+                    self.advance(Goal { cut, is_exact: true, skips_lsns: false })?;
                     if self.is_checkpoint_due() {
                         self.checkpoint()?;
                     }
                 }
-                self.show_nothing_new(applied);
+                self.publish_progress(applied);
                 Ok(!cuts.is_empty())
             }
             None => {
@@ -108,7 +108,7 @@ impl Live<'_> {
                 if self.was_exact {
                     tracing::info!(view = %self.runner.shared.name, from = %self.position.lsn, to = %cut.lsn, "view skips to the latest position");
                 }
-                self.advance(Goal { cut: &cut, is_exact: true, is_leap: true })?;
+                self.advance(Goal { cut: &cut, is_exact: true, skips_lsns: true })?;
                 Ok(true)
             }
         }
@@ -124,7 +124,7 @@ impl Live<'_> {
             .map(|(id, to)| (id, self.position.partition(id), to.clone()))
             .filter(|(_, from, to)| from != to)
             .collect();
-        if !self.is_exact || goal.is_leap {
+        if !self.is_exact || goal.skips_lsns {
             self.measure(goal.cut, &mut step);
         }
         for (partition, from, to) in &changed {
@@ -136,7 +136,7 @@ impl Live<'_> {
             self.step_dataflow(&mut step)?;
         }
         self.note_ends(changed.iter().map(|(partition, _, to)| (*partition, to.end)));
-        if goal.is_exact { self.show_step(goal, step) } else { self.show_part(goal, &mut step) }
+        if goal.is_exact { self.publish_step(goal, step) } else { self.publish_part(goal, &mut step) }
     }
 
     fn read_partition(
@@ -165,7 +165,7 @@ impl Live<'_> {
                 let is_much = step.changes_bytes > CHANGES_BYTES_MAX
                     || self.dataflow.dirty_bytes() > runner.options.dirty_bytes_max;
                 if !self.is_exact || is_much {
-                    self.show_part(goal, step)?;
+                    self.publish_part(goal, step)?;
                     if self.is_checkpoint_due() {
                         self.checkpoint()?;
                     }
@@ -231,7 +231,7 @@ impl Live<'_> {
     }
 
     /// Completes the step and makes the view readable at its goal.
-    fn show_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
+    fn publish_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
         let (before, lsn) = (self.position.lsn, goal.cut.lsn.max(self.position.lsn));
         self.position.lsn = lsn;
         self.position.time = goal.cut.time;
@@ -241,7 +241,7 @@ impl Live<'_> {
         if !batch.is_empty() || !was_exact {
             self.is_dirty = true;
         }
-        let change = Arc::new(Change { lsn, time: goal.cut.time, after: before, is_leap: goal.is_leap, batch });
+        let change = Arc::new(Change { lsn, time: goal.cut.time, after: before, skips_lsns: goal.skips_lsns, batch });
         {
             let mut kept = self.runner.shared.kept.write();
             let kept = kept.as_mut().expect("the view is open while it is followed");
@@ -249,7 +249,7 @@ impl Live<'_> {
             kept.result.apply(&rows, &change.batch.weights).map_err(state_failed)?;
             if !was_exact {
                 kept.window.restart(lsn);
-            } else if !change.batch.is_empty() || goal.is_leap {
+            } else if !change.batch.is_empty() || goal.skips_lsns {
                 kept.window.push(Arc::clone(&change));
             }
             (kept.lsn, kept.is_exact) = (lsn, true);
@@ -264,7 +264,7 @@ impl Live<'_> {
     }
 
     /// Applies part of a step. The view is unreadable until the step completes.
-    fn show_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
+    fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         let batch = concat(std::mem::take(&mut step.changes), &self.codec).map_err(cannot_encode)?;
         step.changes_bytes = 0;
         self.is_exact = false;
@@ -288,7 +288,7 @@ impl Live<'_> {
     }
 
     /// Publishes `lsn` when the inputs have no new records up to it.
-    fn show_nothing_new(&mut self, lsn: Lsn) {
+    fn publish_progress(&mut self, lsn: Lsn) {
         if lsn <= self.position.lsn || !self.is_exact {
             return;
         }
@@ -355,9 +355,9 @@ impl Live<'_> {
     fn unreadable(&self, error: VisibleError) -> RunError {
         match error {
             // Retry with a later cut.
-            VisibleError::Compacted { .. } => RunError::OpenAgain(error.to_string()),
+            VisibleError::Compacted { .. } => RunError::Reopen(error.to_string()),
             VisibleError::Trimmed { .. } | VisibleError::DeletionsGone { .. } if !self.was_exact => {
-                RunError::StartOver(error.to_string())
+                RunError::Rebuild(error.to_string())
             }
             VisibleError::Trimmed { partition, wanted, start } => RunError::Stalled(format!(
                 "topic \"{}\" was trimmed past the view's position: partition {} begins at offset {start} now, and \
@@ -371,8 +371,8 @@ impl Live<'_> {
                 self.topic_name(partition.topic),
                 partition.index,
             )),
-            VisibleError::Read(ReadError::UnknownPartition { .. }) => RunError::OpenAgain(error.to_string()),
-            VisibleError::Read(error) => RunError::Hindered(format!("the log can't be read: {error}")),
+            VisibleError::Read(ReadError::UnknownPartition { .. }) => RunError::Reopen(error.to_string()),
+            VisibleError::Read(error) => RunError::Blocked(format!("the log can't be read: {error}")),
         }
     }
 
@@ -432,7 +432,7 @@ fn concat(mut changes: Vec<ZBatch>, codec: &RowCodec) -> Result<ZBatch, ArrowErr
 fn step_failed(error: DataflowError) -> RunError {
     match error {
         DataflowError::State(error) => state_failed(error),
-        DataflowError::Malformed => RunError::StartOver(error.to_string()),
+        DataflowError::Malformed => RunError::Rebuild(error.to_string()),
         error => RunError::Stalled(format!(
             "{error}; drop the view and create it with an expression that is valid for every row, using NULLIF or CASE"
         )),
@@ -441,17 +441,17 @@ fn step_failed(error: DataflowError) -> RunError {
 
 pub(crate) fn relation_failed(error: RelationError) -> RunError {
     match error {
-        RelationError::Indexing { .. } | RelationError::Index { .. } => RunError::OpenAgain(error.to_string()),
-        RelationError::Decoder(_) => RunError::StartOver(error.to_string()),
+        RelationError::Indexing { .. } | RelationError::Index { .. } => RunError::Reopen(error.to_string()),
+        RelationError::Decoder(_) => RunError::Rebuild(error.to_string()),
         RelationError::UnknownTopic { .. } | RelationError::NotEventTopic { .. } => {
             RunError::Stalled(format!("{error}; drop the view and create it again from the current data"))
         }
-        error => RunError::Hindered(error.to_string()),
+        error => RunError::Blocked(error.to_string()),
     }
 }
 
 pub(crate) fn state_failed(error: TablesError) -> RunError {
-    RunError::Hindered(error.to_string())
+    RunError::Blocked(error.to_string())
 }
 
 pub(crate) fn cannot_encode(error: impl std::fmt::Display) -> RunError {

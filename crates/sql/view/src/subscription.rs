@@ -9,7 +9,7 @@ use std::sync::Arc;
 use daybook_types::Lsn;
 use tokio::sync::watch;
 
-use crate::change_history::{Change, Gone};
+use crate::change_history::{Change, HistoryGap};
 use crate::error::{SnapshotError, SubscriptionError};
 use crate::shared::Shared;
 
@@ -22,7 +22,7 @@ pub struct Subscription {
     /// Every change up to here was taken.
     at: Lsn,
     /// The last progress reported.
-    told: Option<Lsn>,
+    reported: Option<Lsn>,
     /// The progress to report after the buffered changes.
     due: Option<Lsn>,
     from: Lsn,
@@ -43,12 +43,12 @@ impl Subscription {
     /// Starts after `from`.
     pub(crate) fn new(view: Arc<Shared>, from: Lsn) -> Self {
         let lsn = view.lsn.subscribe();
-        Self { view, at: from, told: None, due: None, from, taken: VecDeque::new(), lsn }
+        Self { view, at: from, reported: None, due: None, from, taken: VecDeque::new(), lsn }
     }
 
     /// The last progress reported. A new subscription from this LSN continues without a gap.
     pub fn at(&self) -> Lsn {
-        self.told.unwrap_or(self.from)
+        self.reported.unwrap_or(self.from)
     }
 
     /// Waits for the next change, or for progress if nothing changed. Cancel safe.
@@ -58,7 +58,7 @@ impl Subscription {
                 return Ok(SubscriptionEvent::Change(change));
             }
             if let Some(lsn) = self.due.take() {
-                self.told = Some(lsn);
+                self.reported = Some(lsn);
                 return Ok(SubscriptionEvent::Progress(lsn));
             }
             self.lsn.borrow_and_update();
@@ -84,8 +84,8 @@ impl Subscription {
         }
         let after = kept.window.after(self.at).map_err(|gone| {
             let resume = match gone {
-                Gone::Before { oldest } => oldest,
-                Gone::Leapt { after, .. } => after,
+                HistoryGap::Before { oldest } => oldest,
+                HistoryGap::Skipped { after, .. } => after,
             };
             SubscriptionError::FellBehind { view: self.view.name.clone(), at: self.at, resume }
         })?;
@@ -94,7 +94,7 @@ impl Subscription {
             Some(last) if self.taken.len() == TAKEN_MAX => last.lsn,
             _ => kept.lsn,
         };
-        let is_news = self.told != Some(reached);
+        let is_news = self.reported != Some(reached);
         if is_news {
             (self.at, self.due) = (reached, Some(reached));
         }

@@ -24,7 +24,7 @@ use crate::metrics::Gauges;
 use crate::options::ViewOptions;
 use crate::rejected::RejectedRecords;
 use crate::runner::{Runner, TICK};
-use crate::shared::{About, Shared, Stop};
+use crate::shared::{Shared, StatusDetails, Stop};
 use crate::status::ViewState;
 
 /// The directory of temporary views, emptied at startup.
@@ -97,7 +97,7 @@ impl Views {
         let started = tokio::task::spawn_blocking(move || {
             starting.prepare_dir()?;
             starting.follow_definitions();
-            starting.remove_strangers()
+            starting.remove_orphaned_state()
         });
         started.await.expect("starting views does not panic, and is not cancelled")?;
         let follower = tokio::spawn(follow(Arc::downgrade(&inner), inner.shard.watch_definitions()));
@@ -263,7 +263,7 @@ impl Inner {
     }
 
     /// Removes the state of views that were dropped while this process was not running.
-    fn remove_strangers(&self) -> Result<(), ViewsError> {
+    fn remove_orphaned_state(&self) -> Result<(), ViewsError> {
         let fail = |source| ViewsError::Io { verb: "list", path: self.dir.clone(), source };
         let running = self.running.lock();
         for entry in std::fs::read_dir(&self.dir).map_err(fail)? {
@@ -343,7 +343,7 @@ impl Inner {
             topic: view.topic.as_ref().map(|(topic, _)| topic.clone()),
             kept: parking_lot::RwLock::new(None),
             rejected: Mutex::new(RejectedRecords::new(self.options.rejected_max)),
-            about: Mutex::new(About::default()),
+            about: Mutex::new(StatusDetails::default()),
             state: Mutex::new(ViewState::Opening),
             lsn: watch::Sender::new(Lsn(0)),
             stop: watch::Sender::new(Stop::Not),

@@ -53,7 +53,7 @@ impl ShardState {
             Decision::Repeat(answer) => return Ok(Ok(answer)),
             Decision::Refuse(refusal) => return Ok(Err(refusal)),
         };
-        let mut derived = Vec::with_capacity(append.batches.len());
+        let mut to_index = Vec::with_capacity(append.batches.len());
         let mut begin = 0;
         for (batch, end) in append.batches.iter().zip(ends) {
             let id = batch.partition;
@@ -67,10 +67,10 @@ impl ShardState {
             };
             self.changed.append(id);
             let facts = &all[begin..end];
-            derived.push(BatchToIndex { topic: id.topic, partition: id.index, base: appended.base_offset, facts });
+            to_index.push(BatchToIndex { topic: id.topic, partition: id.index, base: appended.base_offset, facts });
             begin = end;
         }
-        let first = self.streams.index_batches(&derived)?;
+        let first = self.streams.index_batches(&to_index)?;
         // The append is complete now.
         for batch in &append.batches {
             if let Some(partition) = self.partitions.get(&batch.partition) {

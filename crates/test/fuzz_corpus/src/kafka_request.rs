@@ -2,18 +2,18 @@
 
 use daybook_kafka_api::{decode_request, frame};
 
-use crate::Verdict;
+use crate::DecodeOutcome;
 
 /// What a server lets in at most, by default.
 const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;
 
 /// The bytes after the length are read as a request whatever the length says.
-pub fn kafka_request(bytes: &[u8]) -> Verdict {
-    let Some((prefix, rest)) = bytes.split_first_chunk() else { return Verdict::Refused };
+pub fn kafka_request(bytes: &[u8]) -> DecodeOutcome {
+    let Some((prefix, rest)) = bytes.split_first_chunk() else { return DecodeOutcome::Refused };
     let length = frame::request_bytes(*prefix, REQUEST_BYTES_MAX);
     let decoded = decode_request(rest);
     match length {
-        Ok(length) if length == rest.len() => Verdict::of(&decoded),
-        _ => Verdict::Refused,
+        Ok(length) if length == rest.len() => DecodeOutcome::of(&decoded),
+        _ => DecodeOutcome::Refused,
     }
 }

@@ -17,19 +17,19 @@ pub use wal_segment::wal_segment;
 
 /// What the decoder said of the bytes as they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum DecodeOutcome {
     Accepted,
     Refused,
 }
 
-impl Verdict {
+impl DecodeOutcome {
     fn of<T, E>(result: &Result<T, E>) -> Self {
         if result.is_ok() { Self::Accepted } else { Self::Refused }
     }
 }
 
 /// A fuzz target: its name, which is that of its corpus, and its function.
-pub type Target = (&'static str, fn(&[u8]) -> Verdict);
+pub type Target = (&'static str, fn(&[u8]) -> DecodeOutcome);
 
 pub const TARGETS: [Target; 5] = [
     ("entry", entry),

@@ -7,7 +7,7 @@ use daybook_record::{
 };
 use daybook_types::{Offset, TimestampMs};
 
-use crate::Verdict;
+use crate::DecodeOutcome;
 
 /// Keeps a compressed batch from costing seconds.
 const DECOMPRESSED_BYTES_MAX: usize = 1024 * 1024;
@@ -15,7 +15,7 @@ const CRC_AT: usize = 17;
 const CRC_FROM: usize = 21;
 
 /// The same batches, read by the stream and read in memory, are the same records; a batch that is whole stays so when it is given a time.
-pub fn record_batch(bytes: &[u8]) -> Verdict {
+pub fn record_batch(bytes: &[u8]) -> DecodeOutcome {
     let verdict = look(&Bytes::copy_from_slice(bytes));
     look(&sealed(bytes));
     verdict
@@ -34,19 +34,19 @@ fn sealed(bytes: &[u8]) -> Bytes {
     sealed.into()
 }
 
-fn look(bytes: &Bytes) -> Verdict {
-    let mut verdict = Verdict::Refused;
+fn look(bytes: &Bytes) -> DecodeOutcome {
+    let mut verdict = DecodeOutcome::Refused;
     for batch in batches(bytes.clone()) {
-        let Ok((header, batch)) = batch else { return Verdict::Refused };
+        let Ok((header, batch)) = batch else { return DecodeOutcome::Refused };
         verdict = look_at(&header, &batch);
-        if verdict == Verdict::Refused {
+        if verdict == DecodeOutcome::Refused {
             return verdict;
         }
     }
     verdict
 }
 
-fn look_at(header: &BatchHeader, batch: &Bytes) -> Verdict {
+fn look_at(header: &BatchHeader, batch: &Bytes) -> DecodeOutcome {
     let is_whole = verify(batch).is_ok();
     let checked = check(batch);
     assert!(is_whole || checked.is_err(), "a batch accepted for writing is intact");
@@ -69,5 +69,5 @@ fn look_at(header: &BatchHeader, batch: &Bytes) -> Verdict {
         assert_eq!(stamped.len(), batch.len(), "setting the timestamp does not change the length");
         assert!(!is_whole || verify(&stamped).is_ok(), "an intact batch stays intact");
     }
-    if checked.is_ok() { Verdict::of(&walked) } else { Verdict::Refused }
+    if checked.is_ok() { DecodeOutcome::of(&walked) } else { DecodeOutcome::Refused }
 }

@@ -9,7 +9,7 @@ use daybook_partition::{ProducerWindow, StoredPartition};
 use daybook_segment::FileEnds;
 use daybook_types::TopicId;
 
-use crate::Verdict;
+use crate::DecodeOutcome;
 
 /// Which value: the first byte of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +23,8 @@ pub enum StoredKind {
 }
 
 /// What was decoded is decoded again from what it is encoded to.
-pub fn stored(bytes: &[u8]) -> Verdict {
-    let Some((&kind, value)) = bytes.split_first() else { return Verdict::Refused };
+pub fn stored(bytes: &[u8]) -> DecodeOutcome {
+    let Some((&kind, value)) = bytes.split_first() else { return DecodeOutcome::Refused };
     let value = Bytes::copy_from_slice(value);
     match kind {
         0 => round_trip(value, |value| Topic::decode(TopicId::default(), value), Topic::encode),
@@ -32,11 +32,11 @@ pub fn stored(bytes: &[u8]) -> Verdict {
         2 => round_trip(value, ProducerWindow::decode, ProducerWindow::encode),
         3 => round_trip(value, decode_offset, |(offset, protocol_type)| encode_offset(offset, protocol_type)),
         4 => round_trip(value, |value| FileEnds::decode(&value), |ends| ends.encode().into()),
-        _ => Verdict::Refused,
+        _ => DecodeOutcome::Refused,
     }
 }
 
-fn round_trip<T, E>(value: Bytes, decode: impl Fn(Bytes) -> Result<T, E>, encode: impl Fn(&T) -> Bytes) -> Verdict
+fn round_trip<T, E>(value: Bytes, decode: impl Fn(Bytes) -> Result<T, E>, encode: impl Fn(&T) -> Bytes) -> DecodeOutcome
 where
     T: Debug + PartialEq,
     E: Debug,
@@ -46,5 +46,5 @@ where
         let again = decode(encode(decoded)).expect("what was encoded here can be decoded");
         assert_eq!(&again, decoded, "a value survives encoding");
     }
-    Verdict::of(&decoded)
+    DecodeOutcome::of(&decoded)
 }

@@ -3,7 +3,7 @@
 use crc_fast::{CrcAlgorithm, Digest};
 use daybook_wal::recover_bytes;
 
-use crate::Verdict;
+use crate::DecodeOutcome;
 
 // As `docs/formats/wal.md` has them.
 const SEGMENT_HEADER_BYTES: usize = 64;
@@ -11,7 +11,7 @@ const RECORD_HEADER_BYTES: usize = 48;
 const ALIGN: usize = 8;
 
 /// Recovery says of any bytes what is in them; what it counts is there.
-pub fn wal_segment(bytes: &[u8]) -> Verdict {
+pub fn wal_segment(bytes: &[u8]) -> DecodeOutcome {
     let verdict = look(bytes);
     if let Some(sealed) = sealed(bytes) {
         look(&sealed);
@@ -19,7 +19,7 @@ pub fn wal_segment(bytes: &[u8]) -> Verdict {
     verdict
 }
 
-fn look(bytes: &[u8]) -> Verdict {
+fn look(bytes: &[u8]) -> DecodeOutcome {
     let recovered = recover_bytes(bytes);
     if let Ok(recovered) = &recovered {
         let length = bytes.len() as u64;
@@ -29,7 +29,7 @@ fn look(bytes: &[u8]) -> Verdict {
             assert!(cut.byte + cut.bytes <= length, "the truncated range is within the file");
         }
     }
-    Verdict::of(&recovered)
+    DecodeOutcome::of(&recovered)
 }
 
 /// The bytes as a file of their own length with every checksum made right, as far as there are records.

@@ -89,14 +89,14 @@ pub enum Actual {
 
 /// A look at the end of a stream or of a tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Look {
+pub struct Observation {
     pub begin: u64,
     pub end: u64,
-    pub at: LookedAt,
+    pub at: Observed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LookedAt {
+pub enum Observed {
     Stream {
         stream: String,
         last_version: Option<u64>,
@@ -145,7 +145,7 @@ pub struct Found {
 pub struct History {
     pub requests: Vec<Request>,
     pub attempts: Vec<Attempt>,
-    pub looks: Vec<Look>,
+    pub looks: Vec<Observation>,
     pub found: Found,
 }
 

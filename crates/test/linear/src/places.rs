@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use crate::checker::Violation;
 use crate::history::{Event, Found, TopicRecord, topic_of};
-use crate::verdict::Violation;
 
 pub fn check(found: &Found) -> Result<(), Violation> {
     let mut ids: HashMap<&str, u64> = HashMap::with_capacity(found.all.len());

@@ -2,17 +2,17 @@
 
 use std::collections::HashMap;
 
+use crate::checker::Violation;
 use crate::history::{Attempt, Event, History, Outcome, Request, event_data, event_id};
-use crate::verdict::Violation;
 
 /// Where each request's events stand, by their numbers. Empty: it didn't happen.
-pub type Standing<'a> = Vec<Vec<&'a Event>>;
+pub type StoredEvents<'a> = Vec<Vec<&'a Event>>;
 
 /// Finds each request's events: all of them side by side with the data they were given, or none.
-pub fn locate(history: &History) -> Result<Standing<'_>, Violation> {
+pub fn locate(history: &History) -> Result<StoredEvents<'_>, Violation> {
     let by_id: HashMap<&str, &Event> = history.found.all.iter().map(|event| (event.id.as_str(), event)).collect();
     let mut known = 0;
-    let mut standing = Vec::with_capacity(history.requests.len());
+    let mut stored_events = Vec::with_capacity(history.requests.len());
     for (request, number) in history.requests.iter().zip(0..) {
         let mut events = Vec::new();
         let mut missing = None;
@@ -33,14 +33,14 @@ pub fn locate(history: &History) -> Result<Standing<'_>, Violation> {
         }
         check_side_by_side(number, request, &events)?;
         known += events.len();
-        standing.push(events);
+        stored_events.push(events);
     }
     if known < history.found.all.len() {
-        let is_known = |event: &&Event| standing.iter().flatten().any(|known| known.id == event.id);
+        let is_known = |event: &&Event| stored_events.iter().flatten().any(|known| known.id == event.id);
         let event = history.found.all.iter().find(|event| !is_known(event)).expect("there are more than are known");
-        return Err(Violation::Stranger { event: event.clone() });
+        return Err(Violation::NeverSent { event: event.clone() });
     }
-    Ok(standing)
+    Ok(stored_events)
 }
 
 /// One append stands in one piece, and its events of one stream in their order.
@@ -61,19 +61,19 @@ fn check_side_by_side(number: u32, request: &Request, events: &[&Event]) -> Resu
     Ok(())
 }
 
-pub fn check(history: &History, standing: &Standing<'_>) -> Result<(), Violation> {
+pub fn check(history: &History, stored_events: &StoredEvents<'_>) -> Result<(), Violation> {
     // Whether any attempt may have done it.
-    let mut may_stand = vec![false; history.requests.len()];
+    let mut may_be_stored = vec![false; history.requests.len()];
     for attempt in &history.attempts {
         let number = attempt.request as usize;
-        may_stand[number] |= check_attempt(attempt, &history.requests[number], &standing[number])?;
+        may_be_stored[number] |= check_attempt(attempt, &history.requests[number], &stored_events[number])?;
     }
-    for (request, events) in (0..).zip(standing) {
-        if !events.is_empty() && !may_stand[request as usize] {
-            return Err(Violation::RefusedStands { request });
+    for (request, events) in (0..).zip(stored_events) {
+        if !events.is_empty() && !may_be_stored[request as usize] {
+            return Err(Violation::RefusedButStored { request });
         }
     }
-    check_real_time(history, standing)
+    check_real_time(history, stored_events)
 }
 
 /// Whether the attempt may have done it.
@@ -118,7 +118,7 @@ fn check_attempt(attempt: &Attempt, request: &Request, events: &[&Event]) -> Res
 }
 
 /// What had been answered before another was asked for stands before it, whatever stream it is of.
-fn check_real_time(history: &History, standing: &Standing<'_>) -> Result<(), Violation> {
+fn check_real_time(history: &History, stored_events: &StoredEvents<'_>) -> Result<(), Violation> {
     // It happened between its first attempt and its first acknowledgement.
     let mut spans: HashMap<u32, (u64, Option<u64>)> = HashMap::new();
     for attempt in &history.attempts {
@@ -131,7 +131,7 @@ fn check_real_time(history: &History, standing: &Standing<'_>) -> Result<(), Vio
     let mut begun: Vec<(u64, u64, u32)> = Vec::new();
     let mut ended: Vec<(u64, u64, u32)> = Vec::new();
     for (request, (begin, end)) in spans {
-        let Some(position) = standing[request as usize].iter().map(|event| event.position).min() else { continue };
+        let Some(position) = stored_events[request as usize].iter().map(|event| event.position).min() else { continue };
         begun.push((begin, position, request));
         ended.extend(end.map(|end| (end, position, request)));
     }

@@ -28,7 +28,7 @@ pub enum StreamOp {
     },
     /// The expectation alone.
     Check(Expected),
-    Look,
+    Observation,
     ReadAll,
 }
 
@@ -131,7 +131,7 @@ impl StreamModel {
             }
             StreamOp::Check(expected) if self.fits(expected) => StreamRet::Fits,
             StreamOp::Check(_) => StreamRet::Conflict { next: Some(self.next()) },
-            StreamOp::Look => StreamRet::Looked { next: self.next() },
+            StreamOp::Observation => StreamRet::Looked { next: self.next() },
             StreamOp::ReadAll => StreamRet::All(self.log.clone()),
         }
     }

@@ -18,7 +18,7 @@ pub enum TagOp {
         after: After,
         positions: Vec<u64>,
     },
-    Look,
+    Observation,
     ReadAll,
 }
 
@@ -104,7 +104,7 @@ impl SequentialSpec for TagModel {
                 };
                 !self.has(*request) && is_match && is_after
             }
-            (TagOp::Look, TagRet::Looked { last }) => self.last() == *last,
+            (TagOp::Observation, TagRet::Looked { last }) => self.last() == *last,
             (TagOp::ReadAll, TagRet::All(positions)) => self.log.iter().map(|(_, position)| position).eq(positions),
             _ => false,
         }

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 /// PostgreSQL doesn't run as root; Debian's packages make this user for it.
 const USER: &str = "postgres";
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cluster at work. It ends with this value, or with the process.
 #[derive(Debug)]
@@ -112,7 +112,7 @@ impl Postgres {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         // The child gets a signal when the thread that started it ends, so that thread waits for the child.
         std::thread::spawn(move || command.spawn().expect("postgres can be started").wait());
-        let deadline = Instant::now() + START_PATIENCE;
+        let deadline = Instant::now() + START_TIMEOUT;
         let mut ready = self.command("pg_isready");
         ready.args(["--quiet", "--host=127.0.0.1", "--port"]).arg(self.port.to_string());
         while !ready.status().expect("pg_isready can be started").success() {

@@ -26,12 +26,12 @@ fn complaint(folder: &TempDir) -> String {
 }
 
 #[test]
-fn a_script_that_tells_what_happens_holds() {
+fn a_matching_script_passes() {
     check_or_update(script("# A word.\n\none two\n  1: one\n  1: two\nthree\n  2: three\n").path(), false, stage);
 }
 
 #[test]
-fn what_is_told_otherwise_is_found() {
+fn a_mismatch_is_detected() {
     let wrong = complaint(&script("one two\n  1: one\n  1: three\n"));
     assert!(wrong.ends_with("line 3\n  written:  Some(\"  1: three\")\n  happened: Some(\"  1: two\")"), "{wrong}");
     assert!(complaint(&script("one\n")).contains("line 2"));
@@ -40,7 +40,7 @@ fn what_is_told_otherwise_is_found() {
 }
 
 #[test]
-fn what_happens_is_written_when_asked_for() {
+fn scripts_are_updated_on_request() {
     let folder = script("# A word.\none\n  nothing\n");
     check_or_update(folder.path(), true, stage);
     assert_eq!(fs::read_to_string(folder.path().join("a.txt")).unwrap(), "# A word.\none\n  1: one\n");

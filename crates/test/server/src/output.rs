@@ -62,8 +62,8 @@ impl Output {
     }
 
     /// The first whole line; `None` if the output ends before, or the time is up.
-    pub(crate) fn first_line(&self, patience: Duration) -> Option<String> {
-        let deadline = Instant::now() + patience;
+    pub(crate) fn first_line(&self, timeout: Duration) -> Option<String> {
+        let deadline = Instant::now() + timeout;
         let mut gathered = self.shared.lock();
         loop {
             if let Some(end) = gathered.bytes.iter().position(|byte| *byte == b'\n') {

@@ -14,9 +14,9 @@ use crate::ready::Ready;
 use crate::wait::wait_until;
 
 /// How long a start may take on a machine that does much else. No figure of the server's: a start that hangs is to fail.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same for an orderly stop.
-const STOP_PATIENCE: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Lines of a child's log that a failing test shows.
 const SHOWN_LINES: usize = 60;
 
@@ -44,7 +44,7 @@ pub enum StartError {
     Spawn { source: io::Error },
     #[error("the server ended with {} instead of becoming ready; its output:\n{}{}", .0.status, .0.stdout, .0.stderr)]
     Ended(Exit),
-    #[error("the server was not ready within {START_PATIENCE:?}; its output:\n{stderr}")]
+    #[error("the server was not ready within {START_TIMEOUT:?}; its output:\n{stderr}")]
     NotReady { stderr: String },
     #[error("the server's first line is not a ready line: {line:?}")]
     Line { line: String },
@@ -78,7 +78,7 @@ impl Process {
     }
 
     pub fn wait_ready(self) -> Result<Server, StartError> {
-        let Some(line) = self.stdout.first_line(START_PATIENCE) else {
+        let Some(line) = self.stdout.first_line(START_TIMEOUT) else {
             let stderr = self.log();
             return match self.wait() {
                 Some(exit) => Err(StartError::Ended(exit)),
@@ -100,12 +100,12 @@ impl Process {
         self.into_exit(status)
     }
 
-    /// Waits for the child's own end; `None` if it doesn't come in [`STOP_PATIENCE`], and the child is killed.
+    /// Waits for the child's own end; `None` if it doesn't come in [`STOP_TIMEOUT`], and the child is killed.
     pub fn wait(mut self) -> Option<Exit> {
         let wait = |process: &mut Self| process.child.try_wait().expect("the child is ours to wait for");
         // Dropped before the child is reaped; from here on only Drop ends it.
         self.guard = None;
-        let status = wait_until(STOP_PATIENCE, || wait(&mut self))?;
+        let status = wait_until(STOP_TIMEOUT, || wait(&mut self))?;
         Some(self.into_exit(status))
     }
 
@@ -186,7 +186,7 @@ impl Server {
         let log = self.log();
         match self.process.wait() {
             Some(exit) => exit,
-            None => panic!("the server didn't end within {STOP_PATIENCE:?} of {signal:?}; its log:\n{log}"),
+            None => panic!("the server didn't end within {STOP_TIMEOUT:?} of {signal:?}; its log:\n{log}"),
         }
     }
 }

@@ -14,12 +14,12 @@ impl Ready {
     pub fn read(line: &str) -> Option<Self> {
         let fields = line.strip_prefix("daybook ready ")?;
         // The data directory comes last and may have spaces in it.
-        let (doors, data) = fields.split_once("data=")?;
-        let door = |name: &str| {
-            let mut doors = doors.split_whitespace();
-            doors.find_map(|field| field.strip_prefix(name)?.strip_prefix('=')).map(str::to_owned)
+        let (listeners, data) = fields.split_once("data=")?;
+        let listener = |name: &str| {
+            let mut listeners = listeners.split_whitespace();
+            listeners.find_map(|field| field.strip_prefix(name)?.strip_prefix('=')).map(str::to_owned)
         };
-        Some(Self { kafka: door("kafka")?, http: door("http")?, sql: door("sql")?, data: data.to_owned() })
+        Some(Self { kafka: listener("kafka")?, http: listener("http")?, sql: listener("sql")?, data: data.to_owned() })
     }
 }
 

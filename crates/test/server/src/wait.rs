@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Looks until there is something to see; `None` when the time is up first.
-pub fn wait_until<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + patience;
+pub fn wait_until<T>(timeout: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+    let deadline = Instant::now() + timeout;
     loop {
         if let Some(seen) = look() {
             return Some(seen);
@@ -20,8 +20,8 @@ pub fn wait_until<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) ->
 }
 
 /// Looks until `look` succeeds; fails the test with the last reason when the time is up first.
-pub fn eventually<T>(what: &str, patience: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
+pub fn eventually<T>(what: &str, timeout: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
     let mut last = String::new();
-    let seen = wait_until(patience, || look().map_err(|reason| last = reason).ok());
-    seen.unwrap_or_else(|| panic!("{what}: timed out after {patience:?}; last result: {last}"))
+    let seen = wait_until(timeout, || look().map_err(|reason| last = reason).ok());
+    seen.unwrap_or_else(|| panic!("{what}: timed out after {timeout:?}; last result: {last}"))
 }

@@ -112,7 +112,7 @@ fn the_old_disk_is_dead_after_a_cut() {
 }
 
 #[test]
-fn a_failed_sync_loses_for_good_what_it_did_not_write() {
+fn a_failed_sync_permanently_loses_unwritten_bytes() {
     let mut lost = 0;
     for seed in 0..SEEDS {
         let (disk, file) = disk_with_file();

@@ -1,7 +1,7 @@
 //! Consume, transform, produce: each record of the input once, and the group's offset where the last transaction left it.
 
+use crate::checker::Violation;
 use crate::history::{Consumed, History};
-use crate::verdict::Violation;
 
 /// Transactions that are there and consumed from a place.
 pub fn visible<'a>(

@@ -1,8 +1,8 @@
 //! What became of each transaction: what its producer was told decides what may be seen of it.
 
+use crate::checker::Violation;
 use crate::history::{Ending, History};
 use crate::placed::Placed;
-use crate::verdict::Violation;
 
 /// What may have become of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

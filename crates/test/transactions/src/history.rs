@@ -9,7 +9,7 @@ pub struct History {
     /// In the order in which they were begun.
     pub transactions: Vec<Transaction>,
     pub followers: Vec<Follower>,
-    pub looks: Vec<Look>,
+    pub looks: Vec<Observation>,
     pub found: Found,
 }
 
@@ -111,14 +111,14 @@ pub struct FoundRecord {
 
 /// A look at what can be seen of transactions' ends without reading.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Look {
+pub struct Observation {
     pub begin: u64,
     pub end: u64,
-    pub at: LookedAt,
+    pub at: Observed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LookedAt {
+pub enum Observed {
     /// The last stable offset of a place.
     Stable { place: usize, offset: i64 },
     /// The group's offset at a place that is consumed from.

@@ -3,10 +3,10 @@
 //! Whatever was seen, asked or answered says that a transaction had not ended yet when something began, or had ended when
 //! something was over. The latest of the one must not be after the earliest of the other.
 
+use crate::checker::{Evidence, Violation};
 use crate::consumed::visible;
-use crate::history::{Ending, History, Isolation, LookedAt, RecordId};
+use crate::history::{Ending, History, Isolation, Observed, RecordId};
 use crate::placed::Placed;
-use crate::verdict::{Evidence, Violation};
 
 /// What is known of the moment at which a transaction ended.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,7 +60,7 @@ fn add_answers(history: &History, is_visible: &[bool], moments: &mut [Moment]) {
             Ending::Committed { asked, .. } | Ending::Unknown { asked } | Ending::Refused { asked, .. }
                 if *is_visible =>
             {
-                moment.open_at(asked, Evidence::Wish);
+                moment.open_at(asked, Evidence::CommitRequest);
             }
             _ => {}
         }
@@ -101,7 +101,7 @@ fn add_stable_offsets(history: &History, placed: &Placed, moments: &mut [Moment]
     for (place, firsts) in firsts.iter_mut().enumerate() {
         firsts.sort_unstable();
         let sights = history.looks.iter().filter_map(|look| match look.at {
-            LookedAt::Stable { place: at, offset } if at == place => {
+            Observed::Stable { place: at, offset } if at == place => {
                 let ended = firsts.partition_point(|(first, _)| *first < offset);
                 let next_is_open = firsts.get(ended).is_some_and(|(first, _)| *first == offset);
                 Some(Sight { begin: look.begin, end: look.end, ended, next_is_open })
@@ -121,7 +121,7 @@ fn add_group_offsets(history: &History, is_visible: &[bool], moments: &mut [Mome
         nexts.sort_unstable();
         let mut sights = Vec::new();
         for look in &history.looks {
-            let LookedAt::Group { place: at, offset } = look.at else { continue };
+            let Observed::Group { place: at, offset } = look.at else { continue };
             if at != place {
                 continue;
             }

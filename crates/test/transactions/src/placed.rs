@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
+use crate::checker::Violation;
 use crate::history::{FoundRecord, History, Isolation, Polled, RecordId};
-use crate::verdict::Violation;
 
 /// Where the records of every transaction are.
 pub struct Placed {
@@ -48,7 +48,7 @@ pub fn locate(history: &History) -> Result<Placed, Violation> {
 }
 
 fn identify(history: &History, place: usize, record: &FoundRecord) -> Result<RecordId, Violation> {
-    let stranger = || Violation::Stranger { place, record: record.clone() };
+    let stranger = || Violation::NeverSent { place, record: record.clone() };
     let id = RecordId::of(&record.value).ok_or_else(stranger)?;
     let sent = history.transactions.get(id.transaction).and_then(|transaction| transaction.records.get(id.number));
     sent.filter(|sent| sent.place == place).ok_or_else(stranger)?;
@@ -65,8 +65,8 @@ fn locate_at(history: &History, place: usize, records: &[FoundRecord], placed: &
         }
         end = record.offset;
         let id = identify(history, place, record)?;
-        let stands = &mut placed.offsets[id.transaction][id.number];
-        if let Some(first) = stands.replace(record.offset) {
+        let stored_at = &mut placed.offsets[id.transaction][id.number];
+        if let Some(first) = stored_at.replace(record.offset) {
             return Err(Violation::Doubled { id, first, second: record.offset });
         }
         let instance = history.transactions[id.transaction].instance;
@@ -80,11 +80,11 @@ fn locate_at(history: &History, place: usize, records: &[FoundRecord], placed: &
 
 /// Aborted or not, what was acknowledged is in the log.
 fn check_answers(history: &History, placed: &Placed) -> Result<(), Violation> {
-    for (number, (transaction, stands)) in history.transactions.iter().zip(&placed.offsets).enumerate() {
-        for (record, (sent, stands)) in transaction.records.iter().zip(stands).enumerate() {
-            if let Some(answered) = sent.offset.filter(|answered| *stands != Some(*answered)) {
+    for (number, (transaction, stored_at)) in history.transactions.iter().zip(&placed.offsets).enumerate() {
+        for (record, (sent, stored_at)) in transaction.records.iter().zip(stored_at).enumerate() {
+            if let Some(answered) = sent.offset.filter(|answered| *stored_at != Some(*answered)) {
                 let id = RecordId { transaction: number, number: record };
-                return Err(Violation::Missing { id, answered, stands: *stands });
+                return Err(Violation::Missing { id, answered, stored_at: *stored_at });
             }
         }
     }

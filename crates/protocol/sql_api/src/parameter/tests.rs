@@ -73,7 +73,7 @@ fn a_number_fits_the_type_that_is_wanted_or_is_refused() {
 }
 
 #[test]
-fn bytes_that_are_no_value_are_refused() {
+fn invalid_bytes_are_refused() {
     let types = [
         Type::BOOL,
         Type::INT2,

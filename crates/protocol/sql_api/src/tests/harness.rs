@@ -18,7 +18,7 @@ use crate::options::Options;
 use crate::termination::End;
 
 /// An upper bound on waits in tests, not a performance requirement.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Less than most answers, so that writes have to wait for reads.
 const PIPE_BYTES: usize = 4096;
 
@@ -73,21 +73,21 @@ impl TestServer {
 
 impl Client {
     pub async fn send(&mut self, bytes: &[u8]) {
-        timeout(PATIENCE, self.pipe.write_all(bytes)).await.expect("the door reads").expect("the door is open");
+        timeout(TEST_TIMEOUT, self.pipe.write_all(bytes)).await.expect("the door reads").expect("the door is open");
     }
 
     /// Sends as much as the server accepts; it may have closed the connection.
     pub async fn send_all(&mut self, bytes: &[u8]) {
-        let _ = timeout(PATIENCE, self.pipe.write_all(bytes)).await.expect("the door reads or closes");
+        let _ = timeout(TEST_TIMEOUT, self.pipe.write_all(bytes)).await.expect("the door reads or closes");
     }
 
     pub async fn byte(&mut self) -> u8 {
-        timeout(PATIENCE, self.pipe.read_u8()).await.expect("an answer").expect("the door is open")
+        timeout(TEST_TIMEOUT, self.pipe.read_u8()).await.expect("an answer").expect("the door is open")
     }
 
     /// `None` at the end.
     pub async fn next(&mut self) -> Option<Answer> {
-        timeout(PATIENCE, async {
+        timeout(TEST_TIMEOUT, async {
             let kind = self.pipe.read_u8().await.ok()?;
             let length = self.pipe.read_i32().await.ok()?;
             let mut body = vec![0; usize::try_from(length - 4).expect("a length counts itself")];
@@ -121,7 +121,8 @@ impl Client {
         while let Some(answer) = self.next().await {
             answers.push(answer);
         }
-        let end = timeout(PATIENCE, &mut self.served).await.expect("the connection ends").expect("it does not panic");
+        let end =
+            timeout(TEST_TIMEOUT, &mut self.served).await.expect("the connection ends").expect("it does not panic");
         assert!(!matches!(end, End::Panicked), "{end}");
         answers
     }

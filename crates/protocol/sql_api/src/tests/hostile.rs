@@ -67,7 +67,7 @@ fn answers_to(runtime: &tokio::runtime::Runtime, server: &TestServer, bytes: &[u
 }
 
 #[test]
-fn no_bytes_make_the_door_panic() {
+fn arbitrary_input_does_not_panic() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let server = runtime.block_on(TestServer::open());
     let mut runner = TestRunner::new(Config { cases: CASES, ..Config::default() });

@@ -6,7 +6,7 @@ use futures::StreamExt;
 use serde_json::Value;
 use tower::ServiceExt;
 
-use super::harness::{PATIENCE, TestServer};
+use super::harness::{TEST_TIMEOUT, TestServer};
 
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
@@ -26,14 +26,14 @@ async fn refusal(server: &TestServer, path: &str) -> (StatusCode, Value) {
 async fn until(stream: &mut BodyDataStream, word: &str) -> String {
     let mut text = String::new();
     while !text.contains(word) {
-        let chunk = tokio::time::timeout(PATIENCE, stream.next()).await.expect("a message").expect("no end");
+        let chunk = tokio::time::timeout(TEST_TIMEOUT, stream.next()).await.expect("a message").expect("no end");
         text.push_str(std::str::from_utf8(&chunk.unwrap()).unwrap());
     }
     text
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_told_as_a_problem() {
+async fn errors_are_problem_documents() {
     let server = TestServer::open().await;
     for (path, status, sqlstate) in [
         ("/sql/subscribe", 400, "22023"),
@@ -59,7 +59,7 @@ async fn rows_come_as_messages_until_the_server_stops() {
     assert!(text.contains("\"diff\":1,\"row\":{\"one\":1,\"text\":\"a\\\"b\"}}\n\n"), "{text}");
     assert!(text.contains("\nid: "), "{text}");
     server.stop.send_replace(true);
-    while let Some(chunk) = tokio::time::timeout(PATIENCE, stream.next()).await.expect("an end") {
+    while let Some(chunk) = tokio::time::timeout(TEST_TIMEOUT, stream.next()).await.expect("an end") {
         chunk.unwrap();
     }
 }

@@ -177,7 +177,7 @@ async fn copy_streams_lines() {
 }
 
 #[tokio::test]
-async fn a_stop_is_told_to_who_waits_and_to_who_runs_something() {
+async fn shutdown_notifies_idle_and_active_clients() {
     let server = TestServer::open().await;
     let mut idle = server.client().await;
     let mut busy = server.client().await;

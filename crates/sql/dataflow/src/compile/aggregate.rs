@@ -11,7 +11,7 @@ use datafusion::logical_expr::{Aggregate, Cast, Expr, ExprSchemable, LogicalPlan
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::{Column as PhysicalColumn, Literal};
 
-use super::{About, Compiler, list, row_codec};
+use super::{Compiler, NodeDescription, list, row_codec};
 use crate::operator::aggregate::{Aggregate as AggregateOperator, Call, Extreme, Kind};
 use crate::{CompileError, batch_plan};
 
@@ -32,7 +32,7 @@ impl Compiler<'_> {
         let Some(linear_calls) = calls else {
             let leaf = Arc::new(batch_plan::leaf(Arc::clone(schema)));
             let node = Aggregate::try_new(leaf, aggregate.group_expr.clone(), aggregate.aggr_expr.clone())?;
-            let about = About::new("AggregateByGroup", detail);
+            let about = NodeDescription::new("AggregateByGroup", detail);
             return self.recompute(&LogicalPlan::Aggregate(node), schema, &groups, input, key, about);
         };
         let output = Arc::clone(aggregate.schema.inner());
@@ -46,7 +46,7 @@ impl Compiler<'_> {
         let groups = self.cache("groups")?;
         let operator = AggregateOperator { keys, key_codec, calls, output: Arc::clone(&output), groups, extremes };
         let name = if aggregate.aggr_expr.is_empty() { "Distinct" } else { "Aggregate" };
-        Ok(self.add(operator, vec![input], output, key, About::new(name, detail)))
+        Ok(self.add(operator, vec![input], output, key, NodeDescription::new(name, detail)))
     }
 
     fn call(&self, call: Linear<'_>, schema: &DFSchemaRef, extremes: &mut Vec<Extreme>) -> Result<Call, CompileError> {

@@ -6,9 +6,9 @@ use datafusion::common::{DFSchemaRef, JoinType, NullEquality};
 use datafusion::logical_expr::{Expr, Join};
 use datafusion::physical_expr::PhysicalExpr;
 
-use super::{About, Compiler, codec};
+use super::{Compiler, NodeDescription, codec};
 use crate::CompileError;
-use crate::operator::join::{Join as JoinOperator, Keep, Residual, Side};
+use crate::operator::join::{Join as JoinOperator, Residual, Side, SideOutput};
 use crate::operator::not_in::NotIn;
 
 impl Compiler<'_> {
@@ -16,7 +16,7 @@ impl Compiler<'_> {
         let (left, right) = (self.plan(&join.left)?, self.plan(&join.right)?);
         let output = Arc::clone(join.schema.inner());
         let key = self.join_key(join, left, right);
-        let about = About::new("Join", detail(join));
+        let about = NodeDescription::new("Join", detail(join));
         let (pairs, keep_left, keep_right) = kept(join.join_type);
         let (left_keys, right_keys): (Vec<_>, Vec<_>) = join.on.iter().cloned().unzip();
         let left_keys = self.expressions(&left_keys, join.left.schema())?;
@@ -32,7 +32,7 @@ impl Compiler<'_> {
         });
         let residual = residual.transpose()?;
         // Without output pairs or a residual predicate, a side's rows are only needed if they are output on their own.
-        let counted = |keep| !pairs && residual.is_none() && keep == Keep::Nothing;
+        let counted = |keep| !pairs && residual.is_none() && keep == SideOutput::Nothing;
         let operator = JoinOperator {
             left: self.side("left", left_keys, join.left.schema(), keep_left, counted(keep_left))?,
             right: self.side("right", right_keys, join.right.schema(), keep_right, counted(keep_right))?,
@@ -49,7 +49,7 @@ impl Compiler<'_> {
         name: &str,
         keys: Vec<Arc<dyn PhysicalExpr>>,
         schema: &DFSchemaRef,
-        keep: Keep,
+        keep: SideOutput,
         counted_only: bool,
     ) -> Result<Side, CompileError> {
         let key_codec = self.codec_of(&keys, schema.inner())?;
@@ -63,15 +63,15 @@ impl Compiler<'_> {
         (left, left_keys): (usize, Vec<Arc<dyn PhysicalExpr>>),
         (right, right_keys): (usize, Vec<Arc<dyn PhysicalExpr>>),
         key: Option<Vec<usize>>,
-        about: About,
+        about: NodeDescription,
     ) -> Result<usize, CompileError> {
         if join.join_type != JoinType::LeftAnti || join.on.len() != 1 || join.filter.is_some() {
             return Err(CompileError::unsupported(detail(join), "NOT IN over more than one plain value"));
         }
         let output = Arc::clone(join.schema.inner());
         let operator = NotIn {
-            left: self.side("left", left_keys, join.left.schema(), Keep::Unmatched, false)?,
-            right: self.side("right", right_keys, join.right.schema(), Keep::Nothing, true)?,
+            left: self.side("left", left_keys, join.left.schema(), SideOutput::Unmatched, false)?,
+            right: self.side("right", right_keys, join.right.schema(), SideOutput::Nothing, true)?,
             nulls: self.cache("nulls")?,
             totals: self.cache("totals")?,
             output: Arc::clone(&output),
@@ -115,18 +115,18 @@ impl Compiler<'_> {
 }
 
 /// Whether the join outputs pairs, and which left and right rows it outputs on their own.
-fn kept(join_type: JoinType) -> (bool, Keep, Keep) {
+fn kept(join_type: JoinType) -> (bool, SideOutput, SideOutput) {
     match join_type {
-        JoinType::Inner => (true, Keep::Nothing, Keep::Nothing),
-        JoinType::Left => (true, Keep::Extended, Keep::Nothing),
-        JoinType::Right => (true, Keep::Nothing, Keep::Extended),
-        JoinType::Full => (true, Keep::Extended, Keep::Extended),
-        JoinType::LeftSemi => (false, Keep::Matched, Keep::Nothing),
-        JoinType::RightSemi => (false, Keep::Nothing, Keep::Matched),
-        JoinType::LeftAnti => (false, Keep::Unmatched, Keep::Nothing),
-        JoinType::RightAnti => (false, Keep::Nothing, Keep::Unmatched),
-        JoinType::LeftMark => (false, Keep::Marked, Keep::Nothing),
-        JoinType::RightMark => (false, Keep::Nothing, Keep::Marked),
+        JoinType::Inner => (true, SideOutput::Nothing, SideOutput::Nothing),
+        JoinType::Left => (true, SideOutput::Extended, SideOutput::Nothing),
+        JoinType::Right => (true, SideOutput::Nothing, SideOutput::Extended),
+        JoinType::Full => (true, SideOutput::Extended, SideOutput::Extended),
+        JoinType::LeftSemi => (false, SideOutput::Matched, SideOutput::Nothing),
+        JoinType::RightSemi => (false, SideOutput::Nothing, SideOutput::Matched),
+        JoinType::LeftAnti => (false, SideOutput::Unmatched, SideOutput::Nothing),
+        JoinType::RightAnti => (false, SideOutput::Nothing, SideOutput::Unmatched),
+        JoinType::LeftMark => (false, SideOutput::Marked, SideOutput::Nothing),
+        JoinType::RightMark => (false, SideOutput::Nothing, SideOutput::Marked),
     }
 }
 

@@ -12,7 +12,7 @@ use datafusion::logical_expr::{
     Window,
 };
 
-use super::{About, Compiler, codec};
+use super::{Compiler, NodeDescription, codec};
 use crate::CompileError;
 use crate::codec::RowCodec;
 use crate::operator::top_n::TopN;
@@ -79,7 +79,7 @@ fn bound(predicate: &Expr, number: &datafusion::common::Column) -> Option<usize>
 }
 
 /// The requested range of the sorted rows.
-struct Span {
+struct RowRange {
     skip: usize,
     fetch: usize,
 }
@@ -88,7 +88,7 @@ impl Compiler<'_> {
     pub(super) fn numbered(&mut self, first: FirstNumbers<'_>) -> Result<usize, CompileError> {
         let FirstNumbers { window, params, count, projections } = first;
         let input = self.plan(&window.input)?;
-        let span = Span { skip: 0, fetch: count };
+        let span = RowRange { skip: 0, fetch: count };
         let schema = window.input.schema();
         let top = self.top_n(&params.partition_by, &params.order_by, schema, span, Some(&window.schema), input)?;
         projections.into_iter().rev().try_fold(top, |input, projection| self.projection(projection, input))
@@ -99,7 +99,7 @@ impl Compiler<'_> {
         match sort.fetch {
             // A materialized result is unordered; the reader sorts it.
             None => Ok(input),
-            Some(fetch) => self.top_n(&[], &sort.expr, sort.input.schema(), Span { skip: 0, fetch }, None, input),
+            Some(fetch) => self.top_n(&[], &sort.expr, sort.input.schema(), RowRange { skip: 0, fetch }, None, input),
         }
     }
 
@@ -108,12 +108,12 @@ impl Compiler<'_> {
         else {
             return Err(CompileError::unsupported("LIMIT or OFFSET", "its value isn't a constant"));
         };
-        let span = Span { skip, fetch: fetch.unwrap_or(usize::MAX) };
+        let span = RowRange { skip, fetch: fetch.unwrap_or(usize::MAX) };
         self.limited(&limit.input, span)
     }
 
     /// Searches for the sort below order-preserving nodes.
-    fn limited(&mut self, plan: &LogicalPlan, span: Span) -> Result<usize, CompileError> {
+    fn limited(&mut self, plan: &LogicalPlan, span: RowRange) -> Result<usize, CompileError> {
         match plan {
             LogicalPlan::Projection(projection) => {
                 let input = self.limited(&projection.input, span)?;
@@ -123,7 +123,7 @@ impl Compiler<'_> {
             LogicalPlan::Sort(sort) => {
                 let input = self.plan(&sort.input)?;
                 let fetch = sort.fetch.map_or(span.fetch, |fetch| span.fetch.min(fetch.saturating_sub(span.skip)));
-                self.top_n(&[], &sort.expr, sort.input.schema(), Span { fetch, ..span }, None, input)
+                self.top_n(&[], &sort.expr, sort.input.schema(), RowRange { fetch, ..span }, None, input)
             }
             // Without an order, any rows are valid. Use the smallest, so that the choice is stable.
             other => {
@@ -139,7 +139,7 @@ impl Compiler<'_> {
         partition: &[Expr],
         order: &[SortExpr],
         schema: &DFSchemaRef,
-        span: Span,
+        span: RowRange,
         numbered: Option<&DFSchemaRef>,
         input: usize,
     ) -> Result<usize, CompileError> {
@@ -170,7 +170,7 @@ impl Compiler<'_> {
         if span.fetch < usize::MAX {
             detail = format!("{detail} LIMIT {}", span.fetch);
         }
-        Ok(self.add(top_n, vec![input], output, key, About::new("TopN", detail)))
+        Ok(self.add(top_n, vec![input], output, key, NodeDescription::new("TopN", detail)))
     }
 }
 

@@ -13,7 +13,7 @@ use crate::operator::source::{SourceKind, SourceOperator};
 use crate::{CompileError, Source};
 
 /// A table that is scanned.
-struct Scanned {
+struct ScannedTable {
     source: Source,
     scan: TableScan,
     columns: BTreeSet<usize>,
@@ -22,7 +22,7 @@ struct Scanned {
 impl Compiler<'_> {
     /// Makes the source of every table that the plan scans.
     pub(super) fn sources(&mut self, plan: &LogicalPlan) -> Result<(), CompileError> {
-        let mut found: Vec<Scanned> = Vec::new();
+        let mut found: Vec<ScannedTable> = Vec::new();
         let mut unknown = None;
         plan.apply(|node| {
             let LogicalPlan::TableScan(scan) = node else { return Ok(TreeNodeRecursion::Continue) };
@@ -33,7 +33,7 @@ impl Compiler<'_> {
             let columns = columns_of(scan);
             match found.iter_mut().find(|other| other.source.id == source.id) {
                 Some(other) => other.columns.extend(columns),
-                None => found.push(Scanned { source, scan: scan.clone(), columns: columns.into_iter().collect() }),
+                None => found.push(ScannedTable { source, scan: scan.clone(), columns: columns.into_iter().collect() }),
             }
             Ok(TreeNodeRecursion::Continue)
         })?;
@@ -43,7 +43,7 @@ impl Compiler<'_> {
         found.into_iter().try_for_each(|scanned| self.source(scanned))
     }
 
-    fn source(&mut self, Scanned { source, scan, columns }: Scanned) -> Result<(), CompileError> {
+    fn source(&mut self, ScannedTable { source, scan, columns }: ScannedTable) -> Result<(), CompileError> {
         let columns = columns.into_iter().collect::<Vec<_>>();
         let schema =
             Arc::new(scan.source.schema().project(&columns).map_err(datafusion::error::DataFusionError::from)?);

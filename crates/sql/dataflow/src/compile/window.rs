@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::{Expr, LogicalPlan, Window};
 
-use super::{About, Compiler, list};
+use super::{Compiler, NodeDescription, list};
 use crate::CompileError;
 use crate::batch_plan;
 
@@ -21,7 +21,7 @@ impl Compiler<'_> {
         let leaf = batch_plan::leaf(Arc::clone(schema));
         let node = Window::try_new(window.window_expr.clone(), Arc::new(leaf))?;
         let key = self.nodes[input].key.clone();
-        let about = About::new("Window", list(&window.window_expr));
+        let about = NodeDescription::new("Window", list(&window.window_expr));
         self.recompute(&LogicalPlan::Window(node), schema, &common, input, key, about)
     }
 }

@@ -11,7 +11,7 @@ fn sum(values: &[f64]) -> ExactSum {
 }
 
 #[test]
-fn what_a_plain_sum_loses_is_there() {
+fn exact_sum_keeps_small_terms() {
     assert_eq!(sum(&[1e300, 1.0, -1e300]).value(), 1.0);
     assert_eq!(sum(&[0.1; 10]).value(), 1.0);
     assert_eq!(sum(&[f64::MAX, f64::MAX, -f64::MAX]).value(), f64::MAX);
@@ -21,7 +21,7 @@ fn what_a_plain_sum_loses_is_there() {
 }
 
 #[test]
-fn a_number_that_is_none_leaves_nothing_behind() {
+fn non_finite_values_can_be_retracted() {
     let mut sum = sum(&[1.5, f64::NAN, f64::INFINITY]);
     assert!(sum.value().is_nan());
     sum.add(f64::NAN, -1);
@@ -47,7 +47,7 @@ proptest! {
     }
 
     #[test]
-    fn what_goes_leaves_nothing(values: Vec<(u64, i8)>, merged: bool) {
+    fn retraction_leaves_no_error(values: Vec<(u64, i8)>, merged: bool) {
         let mut one = ExactSum::default();
         for (bits, weight) in &values {
             one.add(f64::from_bits(*bits), i64::from(*weight));

@@ -3,7 +3,7 @@
 //!
 //! In outer, semi, anti and mark joins, a row can change between matched and unmatched. Without a residual predicate,
 //! this depends only on whether the other side has rows with its key. With one, each row counts its matches
-//! ([`crate::state::Tally::matches`]).
+//! ([`crate::state::RowCounts::matches`]).
 
 mod output;
 
@@ -48,7 +48,7 @@ pub(crate) struct Side {
     pub keys: Vec<Arc<dyn PhysicalExpr>>,
     pub key_codec: RowCodec,
     pub codec: Arc<RowCodec>,
-    pub keep: Keep,
+    pub keep: SideOutput,
     /// Only the number of rows is needed, not the rows themselves.
     pub counted_only: bool,
     pub rows: Cache<Group>,
@@ -56,7 +56,7 @@ pub(crate) struct Side {
 
 /// Which rows of a side are output on their own, outside of pairs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keep {
+pub(crate) enum SideOutput {
     Nothing,
     /// Unmatched rows, padded with nulls for the other side.
     Extended,
@@ -175,7 +175,7 @@ fn by_key(
             group.add(change.row(index), weight);
             (before > 0, group.weight() > 0)
         })?;
-        if theirs.keep != Keep::Nothing && before != after {
+        if theirs.keep != SideOutput::Nothing && before != after {
             for (other, tally) in theirs.rows.get(key)?.into_iter().flat_map(Group::iter) {
                 output.theirs(other, tally.weight, after);
             }
@@ -215,7 +215,7 @@ fn by_pair(
             mine.rows.update(change.keys.row(index), |group| {
                 group.change(change.row(index), |tally| {
                     tally.weight += weight;
-                    if mine.keep != Keep::Nothing {
+                    if mine.keep != SideOutput::Nothing {
                         tally.matches = matches[index];
                     }
                 });
@@ -264,7 +264,7 @@ impl Candidates {
         for at in (0..indices.len()).filter(|at| holds.is_valid(*at) && holds.value(*at)) {
             let index = indices[at] as usize;
             matches[index] += weights[at];
-            if theirs.keep == Keep::Nothing {
+            if theirs.keep == SideOutput::Nothing {
                 continue;
             }
             let weight = change.input.weights[index];

@@ -25,7 +25,7 @@ pub(crate) struct Recompute {
     pub output_codec: RowCodec,
     pub output: SchemaRef,
     /// Whether empty input produces output, as in a global aggregate.
-    pub of_nothing: bool,
+    pub is_global: bool,
     pub rows: Cache<Group>,
 }
 
@@ -39,7 +39,7 @@ impl Recompute {
                 weights.push(tally.weight);
             }
         }
-        if rows.is_empty() && !self.of_nothing {
+        if rows.is_empty() && !self.is_global {
             return Ok(ZBatch::empty(Arc::clone(&self.output)));
         }
         let columns = self.input_codec.decode(rows.iter().map(|row| &**row))?;
@@ -59,7 +59,7 @@ impl Operator for Recompute {
         for index in 0..input.len() {
             changed.entry(keys.row(index)).or_default().push(index);
         }
-        if self.of_nothing {
+        if self.is_global {
             changed.entry(&[]).or_default();
         }
         let mut keys = changed.keys().copied().collect::<Vec<_>>();

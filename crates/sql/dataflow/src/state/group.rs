@@ -25,8 +25,8 @@ pub(crate) struct Group {
 }
 
 enum Rows {
-    Few(Vec<(Box<[u8]>, Tally)>),
-    Many(BTreeMap<Box<[u8]>, Tally>),
+    Few(Vec<(Box<[u8]>, RowCounts)>),
+    Many(BTreeMap<Box<[u8]>, RowCounts>),
 }
 
 impl Default for Rows {
@@ -36,7 +36,7 @@ impl Default for Rows {
 }
 
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Tally {
+pub(crate) struct RowCounts {
     pub weight: i64,
     /// Weight of the rows of the other side that match it, where a join counts them row by row.
     pub matches: i64,
@@ -50,7 +50,7 @@ impl Group {
     }
 
     /// Rows with nonzero weight, ascending.
-    pub fn iter(&self) -> impl Iterator<Item = (&[u8], Tally)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], RowCounts)> {
         let (few, many) = match &self.rows {
             Rows::Few(rows) => (Some(rows.iter().map(|(row, tally)| (&**row, *tally))), None),
             Rows::Many(rows) => (None, Some(rows.iter().map(|(row, tally)| (&**row, *tally)))),
@@ -77,7 +77,7 @@ impl Group {
     }
 
     /// Changes a row's tally.
-    pub fn change(&mut self, row: &[u8], change: impl FnOnce(&mut Tally)) {
+    pub fn change(&mut self, row: &[u8], change: impl FnOnce(&mut RowCounts)) {
         if let Rows::Few(rows) = &mut self.rows
             && rows.len() == FEW_MAX
         {
@@ -90,7 +90,7 @@ impl Group {
                 let at = rows.binary_search_by(|(other, _)| (**other).cmp(row));
                 let at = at.unwrap_or_else(|at| {
                     self.bytes += row.len() + ROW_BYTES;
-                    rows.insert(at, (row.into(), Tally::default()));
+                    rows.insert(at, (row.into(), RowCounts::default()));
                     at
                 });
                 let tally = &mut rows[at].1;
@@ -137,7 +137,7 @@ impl Entry for Group {
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
         let prefix = key_layout::of_key(key);
         let mut group = Self::default();
-        let mut rows: Vec<(Box<[u8]>, Tally)> = Vec::new();
+        let mut rows: Vec<(Box<[u8]>, RowCounts)> = Vec::new();
         for pair in table.scan(&prefix) {
             let (entry, value) = pair?;
             let (_, row, mut value) = key_layout::split(&entry, &value).ok_or(StateError::Malformed)?;
@@ -146,7 +146,7 @@ impl Entry for Group {
             let row = key_layout::row(row, value).ok_or(StateError::Malformed)?;
             group.bytes += row.len() + ROW_BYTES;
             group.weight += weight;
-            rows.push((Box::from(row), Tally { weight, matches, dirty: false }));
+            rows.push((Box::from(row), RowCounts { weight, matches, dirty: false }));
         }
         group.live = rows.len();
         // Rows stored under a hash are not in sorted order.
@@ -157,7 +157,7 @@ impl Entry for Group {
 
     fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
         let prefix = key_layout::of_key(key);
-        let mut save = |row: &[u8], tally: &mut Tally| -> Result<(), StateError> {
+        let mut save = |row: &[u8], tally: &mut RowCounts| -> Result<(), StateError> {
             tally.dirty = false;
             let place = key_layout::of_row(&prefix, row);
             if tally.weight == 0 {

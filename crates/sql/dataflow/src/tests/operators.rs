@@ -13,7 +13,7 @@ fn operators(sql: &str) -> Vec<&'static str> {
 }
 
 #[test]
-fn what_is_common_goes_the_fast_way() {
+fn common_queries_use_incremental_operators() {
     assert_eq!(operators("SELECT * FROM a"), [""; 0]);
     assert_eq!(operators("SELECT id + 1 AS i FROM a WHERE k = 1"), ["Project", "Filter"]);
     assert_eq!(
@@ -130,7 +130,7 @@ fn refusal(sql: &str) -> String {
 }
 
 #[test]
-fn what_cant_be_maintained_is_refused_by_name() {
+fn unmaintainable_expressions_are_named() {
     assert!(refusal("SELECT id, now() FROM a").starts_with("now() can't be maintained"));
     assert!(refusal("SELECT id FROM a WHERE random() < 0.5").starts_with("random() can't be maintained"));
     assert!(refusal("SELECT id FROM a WHERE t < now() - INTERVAL '1 day'").contains("now()"));

@@ -77,7 +77,7 @@ fn nulls_are_a_group() {
 }
 
 #[test]
-fn min_and_max_go_back_when_their_value_goes() {
+fn min_and_max_handle_retraction() {
     let mut harness = Harness::new("SELECT k, min(n), max(n), min(g), max(d), min(b), max(t) FROM a GROUP BY k");
     let rows = [5, 1, 9, 1, 3].map(|n| row(n, Some(1), Some(["x", "y"][n as usize % 2]), Some(n)));
     for each in &rows {
@@ -155,7 +155,7 @@ fn a_delete_of_a_key_never_seen_is_nothing() {
 }
 
 #[test]
-fn an_upsert_takes_back_what_it_replaces() {
+fn an_upsert_retracts_the_previous_row() {
     let mut harness = Harness::keyed("SELECT k, count(*), sum(n) FROM a GROUP BY k");
     harness.put(0, 1, Some(row(1, Some(1), None, Some(5))), 1).check();
     harness.put(0, 1, Some(row(1, Some(2), None, Some(7))), 2).check();

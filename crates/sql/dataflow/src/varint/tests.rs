@@ -4,7 +4,7 @@ use super::*;
 
 proptest! {
     #[test]
-    fn integers_and_bytes_come_back(value: i128, unsigned: u128, bytes: Vec<u8>) {
+    fn integers_and_bytes_round_trip(value: i128, unsigned: u128, bytes: Vec<u8>) {
         let mut out = Vec::new();
         put_signed(&mut out, value);
         put_unsigned(&mut out, unsigned);

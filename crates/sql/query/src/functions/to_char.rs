@@ -115,11 +115,11 @@ fn written(time: NaiveDateTime, offset_seconds: i32, zone: &str, pattern: &str) 
             rest = after.get(end + 1..).unwrap_or_default();
             continue;
         }
-        let stands_here = |known: &&&str| match rest.get(..known.len()) {
+        let matches_here = |known: &&&str| match rest.get(..known.len()) {
             Some(here) => here == **known || !NAMES.contains(*known) && here.eq_ignore_ascii_case(known),
             None => false,
         };
-        match PATTERNS.iter().chain(&SHORT_PATTERNS).find(stands_here) {
+        match PATTERNS.iter().chain(&SHORT_PATTERNS).find(matches_here) {
             Some(known) => {
                 let mut part = String::new();
                 write_part(known, time, offset_seconds, zone, &mut part);

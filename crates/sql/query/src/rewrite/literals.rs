@@ -22,16 +22,16 @@ pub(super) fn array(text: &str) -> Result<Expr, SqlError> {
     let inner = text.trim().strip_prefix('{').and_then(|text| text.strip_suffix('}')).ok_or_else(malformed)?;
     let mut items = Vec::new();
     let mut characters = inner.chars();
-    let mut goes_on = !inner.trim().is_empty();
-    while goes_on {
+    let mut continues = !inner.trim().is_empty();
+    while continues {
         let (mut item, mut is_quoted, mut was_quoted) = (String::new(), false, false);
-        goes_on = false;
+        continues = false;
         while let Some(character) = characters.next() {
             match character {
                 '"' => (is_quoted, was_quoted) = (!is_quoted, true),
                 '\\' => item.extend(characters.next()),
                 ',' if !is_quoted => {
-                    goes_on = true;
+                    continues = true;
                     break;
                 }
                 '{' | '}' if !is_quoted => {
@@ -52,7 +52,7 @@ pub(super) fn array(text: &str) -> Result<Expr, SqlError> {
 }
 
 /// Whether the number can only be represented as a double, such as `1e300`.
-pub(super) fn is_far(number: &str) -> bool {
+pub(super) fn needs_double(number: &str) -> bool {
     let size = number.parse::<f64>().map_or(0.0, f64::abs);
     number.contains(['e', 'E']) && size != 0.0 && !(1e-20..1e38).contains(&size)
 }

@@ -36,7 +36,7 @@ pub(super) fn one_row(query: &mut Query) {
 pub(super) const OPTIONAL: &str = "daybook_optional";
 
 /// The subquery of ANY or ALL is not scalar, so it must not be wrapped.
-pub(super) fn rows_again(expr: &mut Expr) {
+pub(super) fn unwrap_set_subquery(expr: &mut Expr) {
     if let Expr::Function(function) = expr
         && function.name.to_string() == OPTIONAL
         && let FunctionArguments::List(list) = &mut function.args

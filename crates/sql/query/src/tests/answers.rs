@@ -328,7 +328,7 @@ fn equal_rows_count_in_set_operations() {
 }
 
 #[test]
-fn constants_are_what_stands_beside_them() {
+fn constants_take_the_type_of_the_other_operand() {
     for (query, expected) in [
         ("SELECT x FROM (VALUES (0.1::float8 + 0.2::float8)) AS t(x) WHERE x = 0.3", vec![]),
         (

@@ -90,7 +90,7 @@ fn a_subquery_may_refer_to_rows_further_out() {
 }
 
 #[test]
-fn what_cannot_be_joined_is_named() {
+fn unsupported_correlation_is_named() {
     let query = "SELECT * FROM t AS s, LATERAL (SELECT x.a FROM t AS x FULL JOIN t AS y ON x.a = s.a) AS l";
     let error = rows_in(&context("UTC"), query).expect_err("a full join over outer columns");
     assert!(error.message.contains("FULL") || error.message.contains("Full"), "{error:?}");

@@ -36,7 +36,7 @@ fn a_name_that_is_nearly_right_is_suggested() {
 }
 
 #[test]
-fn what_would_be_planned_for_ever_is_refused() {
+fn overly_complex_queries_are_refused() {
     let casts = format!("SELECT 1{}", "::int".repeat(200));
     let arrays = format!("SELECT {}1{}", "ARRAY[".repeat(40), "]".repeat(40));
     let mut doubled = "WITH c0 AS (SELECT 1 a)".to_owned();

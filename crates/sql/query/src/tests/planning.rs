@@ -29,7 +29,7 @@ fn columns_are_named_as_in_postgresql() {
 }
 
 #[test]
-fn equal_names_do_not_hinder_an_answer() {
+fn duplicate_column_names_are_allowed() {
     assert_eq!(rows("SELECT a, a, 1, 1 FROM t WHERE a = 1"), ["1|1|1|1"]);
     assert_eq!(rows("SELECT sum(a), sum(a) FROM t GROUP BY b HAVING sum(a) > 1 ORDER BY sum(a)"), ["2|2"]);
 }
@@ -44,13 +44,13 @@ fn columns_beside_a_wildcard_can_be_referred_to() {
 }
 
 #[test]
-fn views_stand_for_their_text() {
+fn views_expand_to_their_query() {
     assert_eq!(rows("SELECT twice FROM v WHERE a = 2"), ["4"]);
     assert_eq!(rows("SELECT n FROM w"), ["3"]);
 }
 
 #[test]
-fn what_asks_the_clock_or_the_dice_cannot_be_kept() {
+fn volatile_functions_cannot_be_maintained() {
     let refused = |select: &str| context("UTC").maintainable(select).expect_err(select);
     for (select, name) in [
         ("SELECT now() AS n FROM t", "now"),
@@ -69,7 +69,7 @@ fn what_asks_the_clock_or_the_dice_cannot_be_kept() {
 }
 
 #[test]
-fn parameters_have_the_types_of_where_they_stand() {
+fn parameter_types_are_inferred_from_context() {
     let plan = context("UTC").plan("SELECT b FROM t WHERE a = $1 AND b LIKE $2").expect("a plan");
     let types = plan.get_parameter_types().expect("types");
     let kind = |name: &str| types.get(name).cloned().flatten().map(|kind| kind.to_string());

@@ -77,7 +77,7 @@ fn every_type_is_written_as_json() {
 }
 
 #[test]
-fn what_is_not_of_the_schema_is_refused() {
+fn schema_mismatches_are_refused() {
     let avro = Avro::new(SCHEMA).unwrap();
     for end in 0..order().len() {
         assert!(avro.to_json(&order()[..end]).is_err(), "cut at {end}");
@@ -102,7 +102,7 @@ proptest! {
     }
 
     #[test]
-    fn whole_numbers_come_back(number: i64) {
+    fn integers_round_trip(number: i64) {
         prop_assert_eq!(Avro::new("\"long\"").unwrap().to_json(&long(number)), Ok(number.to_string()));
     }
 }

@@ -1,10 +1,10 @@
 use proptest::prelude::*;
 
-use super::{Kind, Slot, Wanted, for_each_element, normalised, scan, unescaped, whole};
+use super::{Kind, Slot, WantedPaths, for_each_element, normalised, scan, unescaped, whole};
 use crate::path::JsonPath;
 
 fn find<'t>(text: &'t str, path: &str) -> (Kind, &'t str) {
-    let mut wanted = Wanted::default();
+    let mut wanted = WantedPaths::default();
     wanted.add(&JsonPath::parse(path).expect("the path is legal"), 0);
     let mut slots = [Slot::default()];
     scan(text, &wanted, &mut slots).expect("the text is JSON");
@@ -35,8 +35,8 @@ fn the_last_of_equal_fields_counts_with_all_that_is_in_it() {
 }
 
 #[test]
-fn what_is_no_json_is_refused_where_it_goes_wrong() {
-    let wanted = Wanted::default();
+fn invalid_json_reports_its_position() {
+    let wanted = WantedPaths::default();
     for (text, at) in [
         ("", 0),
         ("{", 1),
@@ -67,11 +67,11 @@ fn escapes_are_resolved() {
 fn elements_come_one_by_one() {
     let array = r#"[1, "a", [2, 3], {"b": 4}]"#;
     let mut found = Vec::new();
-    let told: Result<(), ()> = for_each_element(array, |slot| {
+    let provided: Result<(), ()> = for_each_element(array, |slot| {
         found.push(slot.of(array));
         Ok(())
     });
-    assert_eq!(told, Ok(()));
+    assert_eq!(provided, Ok(()));
     assert_eq!(found, ["1", "a", "[2, 3]", r#"{"b": 4}"#]);
 }
 
@@ -121,7 +121,7 @@ proptest! {
     }
 
     #[test]
-    fn the_normal_form_says_the_same(value in value()) {
+    fn normalization_preserves_the_value(value in value()) {
         let text = serde_json::to_string(&value).expect("it is a value");
         let normal = normalised(&text, whole(&text).expect("it is JSON"));
         prop_assert_eq!(serde_json::from_str::<serde_json::Value>(&normal).expect("it is JSON"), value);

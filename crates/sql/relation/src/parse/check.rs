@@ -3,7 +3,7 @@
 use datafusion::arrow::datatypes::DataType;
 use daybook_text::SqlError;
 
-use crate::definition::{Column, Envelope, Format, Place, TableDefinition};
+use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition};
 use crate::path::JsonPath;
 use crate::payload::Payload;
 
@@ -32,9 +32,11 @@ pub(super) fn check(mut definition: TableDefinition) -> Result<TableDefinition, 
 
 fn check_place(column: &Column) -> Result<(), SqlError> {
     let fits = match column.place {
-        Place::Timestamp => matches!(column.data_type, DataType::Timestamp(..) | DataType::Date32 | DataType::Int64),
-        Place::Partition => matches!(column.data_type, DataType::Int32 | DataType::Int64),
-        Place::Offset => column.data_type == DataType::Int64,
+        ColumnOrigin::Timestamp => {
+            matches!(column.data_type, DataType::Timestamp(..) | DataType::Date32 | DataType::Int64)
+        }
+        ColumnOrigin::Partition => matches!(column.data_type, DataType::Int32 | DataType::Int64),
+        ColumnOrigin::Offset => column.data_type == DataType::Int64,
         _ => true,
     };
     let what = |place| {
@@ -50,8 +52,8 @@ fn check_place(column: &Column) -> Result<(), SqlError> {
     };
     match column.place {
         _ if fits => Ok(()),
-        Place::Timestamp => Err(SqlError::syntax(what("timestamp"))),
-        Place::Partition => Err(SqlError::syntax(what("partition"))),
+        ColumnOrigin::Timestamp => Err(SqlError::syntax(what("timestamp"))),
+        ColumnOrigin::Partition => Err(SqlError::syntax(what("partition"))),
         _ => Err(SqlError::syntax(what("offset"))),
     }
 }
@@ -61,13 +63,13 @@ fn check_whole(definition: &mut TableDefinition) -> Result<(), SqlError> {
     if definition.envelope == Envelope::Debezium {
         return Err(SqlError::syntax("ENVELOPE DEBEZIUM needs values with fields: FORMAT JSON, AVRO or PROTOBUF"));
     }
-    let is_value = |column: &&mut Column| matches!(column.place, Place::Value(_));
+    let is_value = |column: &&mut Column| matches!(column.place, ColumnOrigin::Value(_));
     let mut values: Vec<_> = definition.columns.iter_mut().filter(is_value).collect();
     let [value] = &mut values[..] else {
         let what = "FORMAT TEXT and BYTES read the value into one column; other columns need a clause such as FROM KEY";
         return Err(SqlError::syntax(what));
     };
-    value.place = Place::Value(JsonPath::default());
+    value.place = ColumnOrigin::Value(JsonPath::default());
     if definition.format == Format::Bytes && !matches!(value.data_type, DataType::Binary) {
         return Err(SqlError::syntax(format!("FORMAT BYTES: column \"{}\" must be a BYTEA", value.name)));
     }

@@ -79,7 +79,7 @@ fn every_type_is_written_as_json() {
 }
 
 #[test]
-fn what_is_not_of_the_schema_is_refused() {
+fn schema_mismatches_are_refused() {
     let protobuf = Protobuf::new(SCHEMA, "shop.v1.Order").unwrap();
     for bytes in [&[0x08][..], &[0x0a, 0x01, b'x'], &[0x12, 0x05, b'a'], &[0x12, 0x01, 0xff], &[0x0b], &[0x02, 0x00]] {
         assert!(protobuf.to_json(bytes).is_err(), "{bytes:?}");

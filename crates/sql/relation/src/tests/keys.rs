@@ -12,9 +12,9 @@ use crate::upsert::LastRows;
 
 /// Offset, key, row of each change.
 fn changes(decoded: &Decoded) -> Vec<(i64, String, Option<usize>)> {
-    let told =
+    let provided =
         |Change { key, row, offset, .. }: &Change| (offset.0, String::from_utf8_lossy(&key[4..]).into_owned(), *row);
-    decoded.changes.as_ref().unwrap().iter().map(told).collect()
+    decoded.changes.as_ref().unwrap().iter().map(provided).collect()
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn upserts_put_and_delete() {
 }
 
 #[test]
-fn what_an_update_does_not_tell_stays_as_it_was() {
+fn columns_omitted_from_an_update_are_unchanged() {
     let mut decoder = decoder(
         "CREATE TABLE t (id INT PRIMARY KEY, n INT, long TEXT, j JSONB, d DECIMAL(9,2), a TEXT[]) FROM TOPIC x ENVELOPE DEBEZIUM",
     );
@@ -125,7 +125,7 @@ fn debezium_changes_are_read_with_and_without_their_schema() {
 }
 
 #[test]
-fn connect_schemas_tell_what_json_can_not() {
+fn connect_schemas_provide_semantic_types() {
     let sql = "CREATE TABLE t (d NUMERIC(10,2), v NUMERIC, at TIMESTAMP, t TIME, n TIMESTAMP, day DATE)
                FROM TOPIC x ENVELOPE DEBEZIUM";
     let fields = r#"{"field": "after", "fields": [
@@ -190,7 +190,7 @@ proptest! {
 proptest! {
     /// Arbitrary bytes, and JSON that looks like a change but isn't: a row or a reason, never a panic.
     #[test]
-    fn whatever_a_record_holds_is_a_row_or_a_reason(
+    fn every_record_is_decoded_or_rejected(
         bytes in proptest::collection::vec(any::<u8>(), 0..60),
         nearly in r#"\{"(op|after|before|payload|schema|n)": ?("[cdrutmx]"|\{"n": ?[0-9."a]{0,5}\}|null|\[1\]|1e999)(, ?"(op|after|n)": ?("c"|\{"n":1\}|\{\}))?\}"#,
     ) {

@@ -2,7 +2,7 @@
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 
-use crate::{Envelope, Format, JsonPath, Place, TableDefinition, Watermark};
+use crate::{ColumnOrigin, Envelope, Format, JsonPath, TableDefinition, Watermark};
 
 fn refusal(sql: &str) -> (String, Option<usize>) {
     let error = TableDefinition::parse(sql).unwrap_err();
@@ -33,16 +33,16 @@ fn a_definition_says_where_columns_come_from() {
     assert_eq!(table.watermark, Some(Watermark { column: 11, delay_us: 65_000_000 }));
     let column = |index: usize| &table.columns[index];
     assert!(!column(0).nullable && !column(1).nullable && column(2).nullable);
-    assert_eq!(column(0).place, Place::Value(JsonPath::field("id")));
-    assert_eq!(column(1).place, Place::Value(JsonPath::parse("$.customer.name").unwrap()));
+    assert_eq!(column(0).place, ColumnOrigin::Value(JsonPath::field("id")));
+    assert_eq!(column(1).place, ColumnOrigin::Value(JsonPath::parse("$.customer.name").unwrap()));
     assert_eq!(column(2).data_type, DataType::Decimal128(18, 2));
-    assert_eq!(column(3).place, Place::Key(None));
-    assert_eq!(column(4).place, Place::Key(Some(JsonPath::field("id"))));
-    assert_eq!(column(5).place, Place::Header("trace-id".into()));
+    assert_eq!(column(3).place, ColumnOrigin::Key(None));
+    assert_eq!(column(4).place, ColumnOrigin::Key(Some(JsonPath::field("id"))));
+    assert_eq!(column(5).place, ColumnOrigin::Header("trace-id".into()));
     assert_eq!(column(6).data_type, DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())));
     assert_eq!(
         [&column(6).place, &column(7).place, &column(8).place],
-        [&Place::Timestamp, &Place::Partition, &Place::Offset]
+        [&ColumnOrigin::Timestamp, &ColumnOrigin::Partition, &ColumnOrigin::Offset]
     );
     assert!(matches!(column(9).data_type, DataType::List(_)));
     assert_eq!(table.schema().field(10).metadata()["pg_type"], "jsonb");

@@ -106,7 +106,7 @@ fn other_values_are_read_as_postgresql_does() {
 
 proptest! {
     #[test]
-    fn what_a_decimal_prints_is_read_as_it(value: i64, scale in 0..18_i8) {
+    fn decimal_text_round_trips(value: i64, scale in 0..18_i8) {
         let (sign, text) = (if value < 0 { "-" } else { "" }, format!("{:019}", value.unsigned_abs()));
         let (whole, fraction) = text.split_at(text.len() - scale as usize);
         prop_assert_eq!(decimal128(&format!("{sign}{whole}.{fraction}"), 38, scale), Some(value.into()));

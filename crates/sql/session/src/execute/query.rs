@@ -15,7 +15,7 @@ use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
 
 use crate::plan::{Planned, bind, plan};
-use crate::position::{Patience, Wanted, find, reach, token_lsn};
+use crate::position::{RequestedPosition, WaitLimit, find, reach, token_lsn};
 use crate::relations::{NOT_YET, PASSED};
 use crate::session::Session;
 use crate::statement::{CopyOut, Kind, QueryStatement};
@@ -23,7 +23,7 @@ use crate::statement_timeout::limit_planning;
 use crate::{Answer, RowsTag, TransactionState, key_lookup, output};
 
 /// The pause between attempts to find a position at which all views are readable.
-const LOOK_AGAIN: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// SQLSTATE for a position that is no longer available.
 const GONE: &str = "22023";
@@ -101,7 +101,7 @@ impl Session {
         context: &QueryContext,
         planned: &Planned,
         parameters: &[ScalarValue],
-        wanted: Wanted,
+        wanted: RequestedPosition,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         let bound = bind(planned, parameters)?;
         let timeout = self.settings.statement_timeout();
@@ -115,19 +115,23 @@ impl Session {
         context: &QueryContext,
         planned: &Planned,
         bound: &LogicalPlan,
-        wanted: Wanted,
+        wanted: RequestedPosition,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        let patience = Patience::new(self.settings.wait());
-        let snapshot =
-            self.transaction.snapshot.clone().filter(|_| !matches!(wanted, Wanted::Exactly(_) | Wanted::Time(_)));
-        let is_fixed = snapshot.is_some() || matches!(wanted, Wanted::Exactly(_) | Wanted::Time(_));
+        let wait_limit = WaitLimit::new(self.settings.wait());
+        let snapshot = self
+            .transaction
+            .snapshot
+            .clone()
+            .filter(|_| !matches!(wanted, RequestedPosition::Exactly(_) | RequestedPosition::Time(_)));
+        let is_fixed =
+            snapshot.is_some() || matches!(wanted, RequestedPosition::Exactly(_) | RequestedPosition::Time(_));
         for attempt in 0.. {
             let cut = match &snapshot {
                 Some(cut) => {
-                    reach(&self.shared.shard, &planned.uses, cut.lsn, patience).await?;
+                    reach(&self.shared.shard, &planned.uses, cut.lsn, wait_limit).await?;
                     cut.clone()
                 }
-                None => find(&self.shared.shard, &planned.uses, wanted, patience, attempt).await?,
+                None => find(&self.shared.shard, &planned.uses, wanted, wait_limit, attempt).await?,
             };
             self.at.set(cut.clone());
             let physical = match key_lookup::rows(bound, context.state()) {
@@ -140,10 +144,10 @@ impl Session {
             };
             match physical {
                 Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
-                    if is_fixed || patience.is_over() {
+                    if is_fixed || wait_limit.is_over() {
                         return Err(final_error(error));
                     }
-                    tokio::time::sleep(LOOK_AGAIN).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 physical => {
                     self.has_read(&cut);
@@ -166,17 +170,17 @@ impl Session {
         &mut self,
         as_of: Option<&AsOf>,
         parameters: &[ScalarValue],
-    ) -> Result<Wanted, SqlError> {
+    ) -> Result<RequestedPosition, SqlError> {
         match as_of {
             Some(AsOf::Lsn(text)) => match self.evaluate(text, DataType::Int64, parameters).await? {
-                ScalarValue::Int64(Some(lsn @ 0..)) => Ok(Wanted::Exactly(Lsn(lsn.unsigned_abs()))),
+                ScalarValue::Int64(Some(lsn @ 0..)) => Ok(RequestedPosition::Exactly(Lsn(lsn.unsigned_abs()))),
                 _ => Err(SqlError::invalid_parameter("AS OF LSN requires a non-negative integer")),
             },
             Some(AsOf::Timestamp(text)) => {
                 let kind = DataType::Timestamp(TimeUnit::Microsecond, Some(self.time_zone().into()));
                 match self.evaluate(text, kind, parameters).await? {
                     ScalarValue::TimestampMicrosecond(Some(micros), _) => {
-                        Ok(Wanted::Time(TimestampMs(micros.div_euclid(1000))))
+                        Ok(RequestedPosition::Time(TimestampMs(micros.div_euclid(1000))))
                     }
                     _ => Err(SqlError::invalid_parameter("AS OF TIMESTAMP requires a timestamp")),
                 }
@@ -187,9 +191,9 @@ impl Session {
                     .map(|token| token_lsn(&self.shared.shard, token))
                     .transpose()?;
                 match token {
-                    None if self.settings.stale_reads() => Ok(Wanted::AtHand),
-                    Some(token) if self.settings.stale_reads() => Ok(Wanted::AtLeast(token)),
-                    token => Ok(Wanted::AtLeast(token.unwrap_or(Lsn(0)).max(self.shared.shard.applied()))),
+                    None if self.settings.stale_reads() => Ok(RequestedPosition::Available),
+                    Some(token) if self.settings.stale_reads() => Ok(RequestedPosition::AtLeast(token)),
+                    token => Ok(RequestedPosition::AtLeast(token.unwrap_or(Lsn(0)).max(self.shared.shard.applied()))),
                 }
             }
         }

@@ -14,7 +14,7 @@ use crate::session::Session;
 use crate::statement::TableOfSource;
 
 /// The polling interval while a source connects.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Session {
     pub(super) async fn source(&mut self, statement: &SourceStatement) -> Result<Answer, SqlError> {
@@ -51,7 +51,7 @@ impl Session {
         let connected = async {
             loop {
                 match control.status(name).map(|status| status.state) {
-                    None | Some(SourceState::Connecting) => tokio::time::sleep(LOOK_AGAIN).await,
+                    None | Some(SourceState::Connecting) => tokio::time::sleep(POLL_INTERVAL).await,
                     Some(state) => {
                         return state.reason().map(|(reason, remedy)| {
                             let remedy = remedy.map_or(String::new(), |remedy| format!(". {remedy}"));

@@ -17,7 +17,7 @@ use daybook_query::{SqlError, to_sql_error};
 use daybook_types::Lsn;
 use daybook_view::{Subscription, SubscriptionError, SubscriptionEvent, TemporaryView, ViewHandle};
 
-use crate::position::Wanted;
+use crate::position::RequestedPosition;
 use crate::relations::{NOT_YET, PASSED, ViewScan, snapshot_error};
 use crate::session::Session;
 use crate::statement::{Kind, Subscribe, SubscribeOptions};
@@ -54,13 +54,13 @@ impl Session {
             }
         };
         let from = match self.wanted(subscribe.as_of.as_ref(), parameters).await? {
-            Wanted::Exactly(lsn) => Some(lsn),
-            Wanted::Time(time) => {
+            RequestedPosition::Exactly(lsn) => Some(lsn),
+            RequestedPosition::Time(time) => {
                 let cut = self.shared.shard.cut_at_time(time);
                 Some(cut.ok_or_else(|| SqlError::new("22023", "the history for that time is no longer available"))?.lsn)
             }
             wanted => {
-                let least = if let Wanted::AtLeast(lsn) = wanted { lsn } else { Lsn(0) };
+                let least = if let RequestedPosition::AtLeast(lsn) = wanted { lsn } else { Lsn(0) };
                 // A temporary view is built first, however long that takes: the client waits for changes anyway.
                 if temporary.is_none() {
                     view.wait(least, self.settings.wait()).await.map_err(|error| late(snapshot_error(&error)))?;

@@ -54,7 +54,7 @@ fn as_of_is_taken_out_of_a_query() {
 }
 
 #[test]
-fn mistakes_are_told_with_their_place() {
+fn syntax_errors_have_positions() {
     for (text, place) in [
         ("SELECT 1 FROM", 14),
         ("SELECT 1; SELECT a b c", 22),
@@ -71,7 +71,7 @@ fn mistakes_are_told_with_their_place() {
 }
 
 #[test]
-fn what_would_change_data_is_refused_with_what_to_do() {
+fn writes_are_refused_with_a_hint() {
     for text in
         ["INSERT INTO t VALUES (1)", "UPDATE t SET a = 1", "DELETE FROM t", "TRUNCATE t", "MERGE INTO t USING u"]
     {

@@ -3,7 +3,7 @@
 use crate::harness::Node;
 
 #[tokio::test]
-async fn topics_partitions_and_views_are_told() {
+async fn topics_partitions_and_views_are_listed() {
     let (node, topic, mut client) = Node::with_orders().await;
     client.sorted("SELECT * FROM spend").await;
     node.append(topic, "x", Some("no json")).await;
@@ -48,7 +48,7 @@ async fn information_schema_lists_relations_and_columns() {
 
 /// The queries that psql 16 sends for `\d`, `\dt`, `\l`, `\dn` and `\d orders`.
 #[tokio::test]
-async fn psql_finds_its_way_about() {
+async fn psql_describe_commands_work() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     let list = |kinds: &str| {
         format!(

@@ -3,7 +3,7 @@
 use crate::harness::{Node, ORDERS};
 
 #[tokio::test]
-async fn views_over_views_and_what_hinders_a_drop() {
+async fn dependent_views_prevent_a_drop() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     client.done("CREATE VIEW rich AS SELECT customer, total FROM spend WHERE total > 5").await;
     assert_eq!(client.rows("SELECT * FROM rich").await, ["ann|10.75"]);
@@ -22,7 +22,7 @@ async fn views_over_views_and_what_hinders_a_drop() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_maintained_is_refused_where_it_stands() {
+async fn unmaintainable_views_report_the_position() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     let error = client.error("CREATE MATERIALIZED VIEW v AS SELECT id, now() AS at FROM orders").await;
     assert_eq!((error.sqlstate, error.position), ("42P17", Some(42)), "{error:?}");

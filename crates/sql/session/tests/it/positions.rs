@@ -7,13 +7,13 @@ use daybook_session::TransactionState;
 use crate::harness::Node;
 
 #[tokio::test]
-async fn every_answer_tells_its_lsn_and_a_token_is_waited_for() {
+async fn results_report_their_lsn_and_wait_for_tokens() {
     let (node, topic, mut client) = Node::with_orders().await;
     let lsn = node.order(topic, 4, "cyd", "5").await;
     client.done(&format!("SET daybook.token = '0:{lsn}'")).await;
     assert_eq!(client.rows("SELECT n FROM spend WHERE customer = 'cyd'").await, ["1"]);
-    let told: u64 = client.rows("SHOW daybook.lsn").await[0].parse().unwrap();
-    assert!(told >= lsn.0);
+    let last_reported: u64 = client.rows("SHOW daybook.lsn").await[0].parse().unwrap();
+    assert!(last_reported >= lsn.0);
     let writing = async {
         tokio::time::sleep(Duration::from_millis(20)).await;
         // The token below refers to this entry or to a later internal entry of the log.
@@ -51,7 +51,7 @@ async fn the_past_is_read_as_of_an_lsn() {
 }
 
 #[tokio::test]
-async fn before_what_a_view_keeps_it_is_computed_from_the_log() {
+async fn expired_history_is_rebuilt_from_the_log() {
     let (node, topic, mut client) = Node::with_orders().await;
     let before = node.shard.applied();
     node.order(topic, 4, "ann", "1").await;

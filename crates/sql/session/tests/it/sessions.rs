@@ -3,15 +3,15 @@
 use crate::harness::Node;
 
 #[tokio::test]
-async fn settings_are_set_shown_told_and_reset() {
+async fn settings_are_set_shown_reported_and_reset() {
     let node = Node::start().await;
     let mut client = node.client();
     let first = client.session.parameter_status();
-    let told = |changes: &[(String, String)], name: &str| {
+    let last_reported = |changes: &[(String, String)], name: &str| {
         changes.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone())
     };
-    assert_eq!(told(&first, "server_version").as_deref(), Some("16.0"));
-    assert_eq!(told(&first, "TimeZone").as_deref(), Some("UTC"));
+    assert_eq!(last_reported(&first, "server_version").as_deref(), Some("16.0"));
+    assert_eq!(last_reported(&first, "TimeZone").as_deref(), Some("UTC"));
     assert!(client.session.parameter_status().is_empty());
     client.done("SET TIME ZONE 'europe/berlin'").await;
     assert_eq!(client.session.parameter_status(), [("TimeZone".to_owned(), "Europe/Berlin".to_owned())]);

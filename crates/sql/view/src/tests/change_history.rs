@@ -7,12 +7,12 @@ use datafusion::arrow::datatypes::Schema;
 use daybook_dataflow::ZBatch;
 use daybook_types::{Lsn, TimestampMs};
 
-use crate::change_history::{Gone, Window};
+use crate::change_history::{HistoryGap, Window};
 use crate::{Change, Retain};
 
-fn change(after: u64, lsn: u64, is_leap: bool) -> Arc<Change> {
+fn change(after: u64, lsn: u64, skips_lsns: bool) -> Arc<Change> {
     let batch = ZBatch::empty(Arc::new(Schema::empty()));
-    Arc::new(Change { lsn: Lsn(lsn), time: TimestampMs(lsn as i64 * 1000), after: Lsn(after), is_leap, batch })
+    Arc::new(Change { lsn: Lsn(lsn), time: TimestampMs(lsn as i64 * 1000), after: Lsn(after), skips_lsns, batch })
 }
 
 fn window(retain: Retain) -> Window {
@@ -23,25 +23,25 @@ fn window(retain: Retain) -> Window {
     window
 }
 
-fn after(window: &Window, lsn: u64) -> Result<Vec<u64>, Gone> {
+fn after(window: &Window, lsn: u64) -> Result<Vec<u64>, HistoryGap> {
     window.after(Lsn(lsn)).map(|changes| changes.map(|change| change.lsn.0).collect())
 }
 
 #[test]
-fn between_the_ends_of_a_leap_nothing_can_be_told() {
+fn skipped_lsns_are_unavailable() {
     let window = window(Retain::default());
-    assert_eq!(after(&window, 9), Err(Gone::Before { oldest: Lsn(10) }));
+    assert_eq!(after(&window, 9), Err(HistoryGap::Before { oldest: Lsn(10) }));
     assert_eq!(after(&window, 10), Ok(vec![12, 20, 21]));
     assert_eq!(after(&window, 11), Ok(vec![12, 20, 21]));
     assert_eq!(after(&window, 13), Ok(vec![20, 21]));
-    assert_eq!(after(&window, 14), Err(Gone::Leapt { before: Lsn(13), after: Lsn(20) }));
-    assert_eq!(after(&window, 19), Err(Gone::Leapt { before: Lsn(13), after: Lsn(20) }));
+    assert_eq!(after(&window, 14), Err(HistoryGap::Skipped { before: Lsn(13), after: Lsn(20) }));
+    assert_eq!(after(&window, 19), Err(HistoryGap::Skipped { before: Lsn(13), after: Lsn(20) }));
     assert_eq!(after(&window, 20), Ok(vec![21]));
     assert_eq!(after(&window, 99), Ok(vec![]));
 }
 
 #[test]
-fn what_is_out_of_a_bound_goes_oldest_first() {
+fn oldest_changes_expire_first() {
     let few = window(Retain { changes: 1, ..Retain::default() });
     assert_eq!((few.oldest(), after(&few, 20)), (Lsn(20), Ok(vec![21])));
     let none = window(Retain { bytes: 0, ..Retain::default() });

@@ -15,7 +15,7 @@ fn bounds_are_read_one_by_one_and_the_others_stay() {
 }
 
 #[test]
-fn what_is_no_bound_is_refused_with_what_would_be() {
+fn invalid_limits_are_refused_with_examples() {
     for text in ["", "ten minutes", "10", "10 parsecs", "18446744073709551615 GB", "-1 h"] {
         let error = Retain::default().parse(text).expect_err(text);
         assert!(error.contains("10 minutes"), "{error}");

@@ -84,7 +84,7 @@ async fn a_lookup_by_key_is_the_row_of_the_snapshot() {
     let first = node.append(orders, 0, &[("1", Some(&order("ada", 1))), ("2", Some(&order("bob", 2)))]).await;
     let second = node.append(orders, 0, &[("1", Some(&order("bob", 1)))]).await;
     let view = node.views.view("spend").unwrap();
-    view.wait(second, crate::harness::PATIENCE).await.unwrap();
+    view.wait(second, crate::harness::TEST_TIMEOUT).await.unwrap();
     let at = |lsn, customer: &str| {
         let found = view.lookup(lsn, &[datafusion::scalar::ScalarValue::from(customer)]).unwrap();
         crate::batch::texts(&found.expect("spend has a key"))

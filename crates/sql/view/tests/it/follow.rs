@@ -7,7 +7,7 @@ use daybook_view::{Subscription, SubscriptionError, SubscriptionEvent};
 use tokio::time::timeout;
 
 use crate::batch::{texts, texts_of};
-use crate::harness::{Node, ORDERS, PATIENCE, SPEND, options, order};
+use crate::harness::{Node, ORDERS, SPEND, TEST_TIMEOUT, options, order};
 
 /// A view reconstructed from its changes.
 #[derive(Default)]
@@ -26,7 +26,7 @@ impl Seen {
     /// Applies changes until progress reaches `lsn`.
     async fn follow(&mut self, subscription: &mut Subscription, lsn: Lsn) {
         loop {
-            match timeout(PATIENCE, subscription.next()).await.unwrap().unwrap() {
+            match timeout(TEST_TIMEOUT, subscription.next()).await.unwrap().unwrap() {
                 SubscriptionEvent::Change(change) => {
                     self.steps.push(change.lsn);
                     for (row, weight) in texts_of(&change.batch.rows).into_iter().zip(&change.batch.weights) {
@@ -59,7 +59,7 @@ async fn from_a_snapshot_and_from_an_lsn() {
     let orders = node.topic_id("orders");
     let first = node.append(orders, 0, &[("1", Some(&order("ada", 1)))]).await;
     let view = node.views.view("spend").unwrap();
-    view.wait(first, PATIENCE).await.unwrap();
+    view.wait(first, TEST_TIMEOUT).await.unwrap();
     let (snapshot, mut subscription) = view.snapshot_and_subscribe().unwrap();
     let rows: Vec<_> = snapshot.map(Result::unwrap).collect();
     let mut seen = Seen::of(texts(&rows));
@@ -80,7 +80,7 @@ async fn from_a_snapshot_and_from_an_lsn() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_goes_on_from_an_lsn_after_a_restart() {
+async fn a_subscription_resumes_after_a_restart() {
     let node = node().await;
     let orders = node.topic_id("orders");
     let mut steps = Vec::new();
@@ -99,20 +99,20 @@ async fn it_goes_on_from_an_lsn_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_too_slow_is_told_where_to_go_on() {
+async fn a_slow_subscriber_gets_an_lsn_to_resume_from() {
     let node = Node::start(options()).await;
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
     let view = node.view(&SPEND.replace(" AS SELECT", " WITH (retain = '2 changes') AS SELECT")).await;
     let first = node.append(orders, 0, &[("1", Some(&order("ada", 1)))]).await;
-    view.wait(first, PATIENCE).await.unwrap();
+    view.wait(first, TEST_TIMEOUT).await.unwrap();
     let mut slow = view.subscribe(first);
     let mut lsns = Vec::new();
     for amount in 2..=5 {
         lsns.push(node.append(orders, 0, &[("1", Some(&order("ada", amount)))]).await);
     }
-    view.wait(lsns[3], PATIENCE).await.unwrap();
-    let error = timeout(PATIENCE, slow.next()).await.unwrap().unwrap_err();
+    view.wait(lsns[3], TEST_TIMEOUT).await.unwrap();
+    let error = timeout(TEST_TIMEOUT, slow.next()).await.unwrap().unwrap_err();
     assert_eq!(error, SubscriptionError::FellBehind { view: "spend".into(), at: first, resume: lsns[1] });
     let mut seen = Seen::of(node.batch("spend", lsns[1]).await);
     seen.follow(&mut view.subscribe(lsns[1]), lsns[3]).await;
@@ -120,12 +120,12 @@ async fn who_is_too_slow_is_told_where_to_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_view_nobody_has_defined_is_followed_and_goes() {
+async fn a_temporary_view_is_followed_and_removed() {
     let node = node().await;
     let orders = node.topic_id("orders");
     let first = node.append(orders, 0, &[("1", Some(&order("ada", 1)))]).await;
     let view = node.views.temporary("SELECT customer, total * 2 AS twice FROM spend WHERE total > 1").unwrap();
-    view.wait(first, PATIENCE).await.unwrap();
+    view.wait(first, TEST_TIMEOUT).await.unwrap();
     let (snapshot, mut subscription) = view.snapshot_and_subscribe().unwrap();
     let rows: Vec<_> = snapshot.map(Result::unwrap).collect();
     assert_eq!(texts(&rows), [""; 0]);
@@ -134,5 +134,5 @@ async fn a_view_nobody_has_defined_is_followed_and_goes() {
     seen.follow(&mut subscription, second).await;
     assert_eq!(seen.rows(), ["ada|4"]);
     drop(view);
-    assert!(matches!(timeout(PATIENCE, subscription.next()).await.unwrap(), Err(SubscriptionError::View(_))));
+    assert!(matches!(timeout(TEST_TIMEOUT, subscription.next()).await.unwrap(), Err(SubscriptionError::View(_))));
 }

@@ -23,7 +23,7 @@ use tempfile::TempDir;
 use crate::batch::{batch, texts};
 
 /// An upper bound on waits in tests, not a performance requirement.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Key and value of a record.
 pub type Pair<'a> = (&'a str, Option<&'a str>);
@@ -174,7 +174,7 @@ impl Node {
         let lsn = self.define(kind, create.name.clone(), text, uses).await;
         let view = self.views.view(&create.name).unwrap();
         if wait {
-            view.wait(lsn, PATIENCE).await.unwrap();
+            view.wait(lsn, TEST_TIMEOUT).await.unwrap();
         }
         view
     }
@@ -196,7 +196,7 @@ impl Node {
     pub async fn rows(&self, view: &str) -> Vec<String> {
         let view = self.views.view(view).unwrap();
         let lsn = self.shard.applied();
-        view.wait(lsn, PATIENCE).await.unwrap();
+        view.wait(lsn, TEST_TIMEOUT).await.unwrap();
         texts(&view.snapshot_and_subscribe().unwrap().0.collect::<Result<Vec<_>, _>>().unwrap())
     }
 
@@ -211,7 +211,7 @@ impl Node {
     pub async fn assert_equal(&self, view: &str, from: Lsn) -> usize {
         let handle = self.views.view(view).unwrap();
         let now = self.shard.applied();
-        handle.wait(now, PATIENCE).await.unwrap();
+        handle.wait(now, TEST_TIMEOUT).await.unwrap();
         let (mut last, mut changes) = (None, 0);
         for lsn in from.0..=now.0 {
             let expected = self.batch(view, Lsn(lsn)).await;
@@ -234,7 +234,7 @@ impl Node {
                 seen.changed().await.unwrap();
             }
         };
-        tokio::time::timeout(PATIENCE, stalled).await.unwrap()
+        tokio::time::timeout(TEST_TIMEOUT, stalled).await.unwrap()
     }
 
     /// Every record of a topic's partition.

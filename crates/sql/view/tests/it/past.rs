@@ -4,10 +4,10 @@ use daybook_types::Lsn;
 use daybook_view::{SnapshotError, ViewOptions};
 
 use crate::batch::texts;
-use crate::harness::{Node, ORDERS, PATIENCE, SPEND, options, order};
+use crate::harness::{Node, ORDERS, SPEND, TEST_TIMEOUT, options, order};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_out_of_the_window_is_refused_with_what_can_be_had() {
+async fn an_expired_lsn_reports_the_available_range() {
     let node = Node::start(options()).await;
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
@@ -16,7 +16,7 @@ async fn what_is_out_of_the_window_is_refused_with_what_can_be_had() {
     for amount in 1..=4 {
         lsns.push(node.append(orders, 0, &[("1", Some(&order("ada", amount)))]).await);
     }
-    view.wait(lsns[3], PATIENCE).await.unwrap();
+    view.wait(lsns[3], TEST_TIMEOUT).await.unwrap();
     assert_eq!(texts(&view.snapshot(lsns[3]).unwrap()), ["ada|1|4"]);
     assert_eq!(texts(&view.snapshot(lsns[1]).unwrap()), ["ada|1|2"]);
     let refused = view.snapshot(lsns[0]).unwrap_err();
@@ -27,7 +27,7 @@ async fn what_is_out_of_the_window_is_refused_with_what_can_be_had() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_view_that_is_far_behind_leaps_and_says_so() {
+async fn a_lagging_view_skips_to_the_latest_position() {
     let node = Node::start(options()).await;
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
@@ -47,7 +47,7 @@ async fn a_view_that_is_far_behind_leaps_and_says_so() {
     assert_eq!(node.rows("spend").await, ["ada|1|9"]);
     let view = node.views.view("spend").unwrap();
     let refused = view.snapshot(inside).unwrap_err();
-    assert!(matches!(refused, SnapshotError::Leapt { wanted, .. } if wanted == inside), "{refused}");
+    assert!(matches!(refused, SnapshotError::Skipped { wanted, .. } if wanted == inside), "{refused}");
     // The window was kept over the restart.
     assert_eq!(texts(&view.snapshot(before).unwrap()), ["ada|1|1"]);
 }

@@ -8,7 +8,7 @@ use daybook_types::Offset;
 use daybook_view::{ViewOptions, ViewState};
 use daybook_world::Clock;
 
-use crate::harness::{Node, ORDERS, PATIENCE, SPEND, id, options, order};
+use crate::harness::{Node, ORDERS, SPEND, TEST_TIMEOUT, id, options, order};
 
 /// A clock that blocks on call number `at` from a view until it is released.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ impl Gate {
     }
 
     fn wait_reached(&self) {
-        let state = self.changed.wait_timeout_while(self.state.lock().unwrap(), PATIENCE, |(reached, _)| !*reached);
+        let state = self.changed.wait_timeout_while(self.state.lock().unwrap(), TEST_TIMEOUT, |(reached, _)| !*reached);
         assert!(state.unwrap().0.0, "nobody came to the gate");
     }
 
@@ -104,7 +104,7 @@ async fn in_the_middle_of_a_backfill() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_kill_it_goes_on_from_its_checkpoint() {
+async fn a_killed_view_resumes_from_its_checkpoint() {
     let node = Node::start(options()).await;
     let orders = node.topic("orders", 2).await;
     node.table(ORDERS).await;

@@ -7,7 +7,7 @@ use daybook_query::CreateView;
 use daybook_types::Offset;
 use daybook_view::{SnapshotError, ViewOptions, ViewState};
 
-use crate::harness::{CLICKS, Node, ORDERS, PATIENCE, SPEND, id, options, order};
+use crate::harness::{CLICKS, Node, ORDERS, SPEND, TEST_TIMEOUT, id, options, order};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_trimmed_below_what_the_view_has_read() {
@@ -39,7 +39,7 @@ async fn a_topic_trimmed_below_what_the_view_has_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_deleted_and_made_anew() {
+async fn a_topic_deleted_and_recreated() {
     let node = Node::start(options()).await;
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
@@ -70,7 +70,7 @@ async fn a_row_that_the_query_cannot_compute() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_mended_goes_on_by_itself() {
+async fn a_view_resumes_once_the_fault_is_fixed() {
     let node = Node::start(options()).await;
     let orders = node.topic("orders", 1).await;
     node.table(ORDERS).await;
@@ -94,7 +94,7 @@ async fn what_is_mended_goes_on_by_itself() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, is_live).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, is_live).await.unwrap();
     assert_eq!(node.rows("spend").await, ["ada|1|1"]);
 }
 
@@ -117,7 +117,7 @@ async fn records_that_do_not_fit_are_counted_and_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_kept_up_is_refused_with_its_name() {
+async fn invalid_views_are_refused_with_the_cause() {
     let node = Node::start(options()).await;
     node.topic("orders", 1).await;
     node.table(ORDERS).await;

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 /// How long a source may need to catch up on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub async fn upstream(postgres: &Postgres) -> Client {
     connect(&postgres.connection()).await.unwrap()
@@ -42,7 +42,7 @@ pub async fn rows(client: &Client, sql: &str) -> Vec<String> {
 }
 
 /// Reconstructs rows from a topic's records, in the format of [`rows`], sorted by the numeric first column.
-pub fn told(bootstrap: &str, topic: &str, columns: &[&str]) -> Vec<String> {
+pub fn rows_from_records(bootstrap: &str, topic: &str, columns: &[&str]) -> Vec<String> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap).set("group.id", "told").set("enable.partition.eof", "true");
     // The answer to a commit would end a poll as if there were no message.
@@ -53,7 +53,7 @@ pub fn told(bootstrap: &str, topic: &str, columns: &[&str]) -> Vec<String> {
     consumer.assign(&assigned).unwrap();
     let mut rows = BTreeMap::new();
     loop {
-        let message = match consumer.poll(PATIENCE).expect("the end comes") {
+        let message = match consumer.poll(TEST_TIMEOUT).expect("the end comes") {
             Ok(message) => message,
             Err(KafkaError::PartitionEOF(_)) => break,
             Err(error) => panic!("{topic}: {error}"),
@@ -90,7 +90,7 @@ pub fn create_source(postgres: &Postgres, options: &str) -> String {
 /// Waits until the source has captured everything committed upstream so far.
 pub async fn catch_up(upstream: &Client, daybook: &Client) {
     let target = rows(upstream, "SELECT pg_current_wal_lsn()").await.remove(0);
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     loop {
         let status = rows(daybook, "SELECT state, upstream_lsn, reason FROM daybook.sources").await.remove(0);
         let mut parts = status.split('|');

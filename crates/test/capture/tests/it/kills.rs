@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio_postgres::Client;
 
-use crate::harness::{catch_up, create_source, daybook, rows, told, upstream};
+use crate::harness::{catch_up, create_source, daybook, rows, rows_from_records, upstream};
 
 /// The default number of kills. Override with `DAYBOOK_CAPTURE_KILLS`.
 const KILLS: u32 = 6;
@@ -46,8 +46,9 @@ async fn compare(server: &Server, postgres: &Postgres, by_records: bool) {
         if by_records {
             let topic = format!("shop.public.{table}");
             let bootstrap = server.kafka().to_owned();
-            let told = tokio::task::spawn_blocking(move || told(&bootstrap, &topic, columns)).await.unwrap();
-            assert_same(&format!("records of {table}"), &told, &kept);
+            let rows_from_records =
+                tokio::task::spawn_blocking(move || rows_from_records(&bootstrap, &topic, columns)).await.unwrap();
+            assert_same(&format!("records of {table}"), &rows_from_records, &kept);
         }
     }
 }
@@ -58,7 +59,7 @@ fn assert_same(what: &str, found: &[String], kept: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn tables_are_the_same_whoever_is_killed() {
+async fn tables_match_after_either_side_is_killed() {
     let Some(postgres) = Postgres::start(&["max_connections=50"]) else { return };
     postgres.run("pgbench", &["--initialize", "--quiet", "--scale=1", "postgres"]);
     let data = tempfile::tempdir().unwrap();

@@ -8,7 +8,7 @@ use rdkafka::consumer::Consumer;
 use rdkafka::types::RDKafkaErrorCode;
 use tempfile::TempDir;
 
-use crate::broker::{PATIENCE, launch, shared, stand_in, topic_names, unique};
+use crate::broker::{TEST_TIMEOUT, external_broker, launch, shared, topic_names, unique};
 use crate::reading::{assign, consumer, contents, read_all};
 use crate::writing::{Content, producer, try_write, write};
 
@@ -27,9 +27,9 @@ fn a_consumer_makes_its_topic_only_if_it_may() {
     assign(&eager, &allowed, &[(0, Offset::Beginning)]);
     let modest = consumer(shared(), &[("allow.auto.create.topics", "false")]);
     modest.subscribe(&[&forbidden]).unwrap();
-    let error = modest.poll(PATIENCE).expect("an answer").map(drop).unwrap_err();
+    let error = modest.poll(TEST_TIMEOUT).expect("an answer").map(drop).unwrap_err();
     assert_eq!(error.rdkafka_error_code(), Some(RDKafkaErrorCode::UnknownTopicOrPartition), "{error}");
-    eventually("the allowed topic is there", PATIENCE, || {
+    eventually("the allowed topic is there", TEST_TIMEOUT, || {
         eager.poll(Duration::from_millis(50));
         if topic_names(shared()).contains(&allowed) { Ok(()) } else { Err("it isn't".to_owned()) }
     });
@@ -38,7 +38,7 @@ fn a_consumer_makes_its_topic_only_if_it_may() {
 
 #[test]
 fn a_server_that_makes_no_topics() {
-    if stand_in().is_some() {
+    if external_broker().is_some() {
         return;
     }
     let data = TempDir::new().unwrap();
@@ -54,7 +54,7 @@ fn a_server_that_makes_no_topics() {
 
 #[test]
 fn a_server_with_its_own_partition_count() {
-    if stand_in().is_some() {
+    if external_broker().is_some() {
         return;
     }
     let data = TempDir::new().unwrap();

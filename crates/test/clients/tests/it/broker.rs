@@ -14,20 +14,20 @@ use rdkafka::types::RDKafkaErrorCode;
 use tempfile::TempDir;
 
 /// The timeout for any operation, allowing for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A broker to be tested instead of ours.
-const STAND_IN: &str = "DAYBOOK_TEST_BOOTSTRAP";
+const EXTERNAL_BROKER: &str = "DAYBOOK_TEST_BOOTSTRAP";
 
-pub fn stand_in() -> Option<&'static str> {
+pub fn external_broker() -> Option<&'static str> {
     static STAND_IN_ADDRESS: OnceLock<Option<String>> = OnceLock::new();
-    STAND_IN_ADDRESS.get_or_init(|| std::env::var(STAND_IN).ok()).as_deref()
+    STAND_IN_ADDRESS.get_or_init(|| std::env::var(EXTERNAL_BROKER).ok()).as_deref()
 }
 
 /// Address of the broker that all tests share.
 pub fn shared() -> &'static str {
     static SHARED: OnceLock<(Server, TempDir)> = OnceLock::new();
-    stand_in().unwrap_or_else(|| {
+    external_broker().unwrap_or_else(|| {
         let (server, _) = SHARED.get_or_init(|| {
             let data = TempDir::new().unwrap();
             (launch(&data).remove_data().start().unwrap(), data)
@@ -60,13 +60,13 @@ pub fn admin(bootstrap: &str) -> AdminClient<DefaultClientContext> {
 }
 
 pub fn admin_options() -> AdminOptions {
-    AdminOptions::new().request_timeout(Some(PATIENCE)).operation_timeout(Some(PATIENCE))
+    AdminOptions::new().request_timeout(Some(TEST_TIMEOUT)).operation_timeout(Some(TEST_TIMEOUT))
 }
 
 /// Blocks on a future that a librdkafka thread completes.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(2 * PATIENCE, future).await.expect("finished in time") })
+    runtime.block_on(async { tokio::time::timeout(2 * TEST_TIMEOUT, future).await.expect("finished in time") })
 }
 
 /// Creates a topic that only this test has, and returns its name.
@@ -95,8 +95,8 @@ pub fn create_topic(
 /// Waits until every partition of a topic is known to have a leader.
 pub fn await_topic(bootstrap: &str, name: &str, partitions: i32) {
     let asker: BaseProducer = client(bootstrap).create().unwrap();
-    eventually(&format!("topic {name} is led"), PATIENCE, || {
-        let metadata = asker.client().fetch_metadata(Some(name), PATIENCE).map_err(|error| error.to_string())?;
+    eventually(&format!("topic {name} is led"), TEST_TIMEOUT, || {
+        let metadata = asker.client().fetch_metadata(Some(name), TEST_TIMEOUT).map_err(|error| error.to_string())?;
         let found = metadata.topics()[0].partitions();
         let led = found.iter().filter(|partition| partition.leader() >= 0).count();
         if led == partitions as usize { Ok(()) } else { Err(format!("{led} of {} partitions are led", found.len())) }
@@ -106,12 +106,12 @@ pub fn await_topic(bootstrap: &str, name: &str, partitions: i32) {
 /// Names of all topics.
 pub fn topic_names(bootstrap: &str) -> Vec<String> {
     let asker: BaseProducer = client(bootstrap).create().unwrap();
-    let metadata = asker.client().fetch_metadata(None, PATIENCE).unwrap();
+    let metadata = asker.client().fetch_metadata(None, TEST_TIMEOUT).unwrap();
     metadata.topics().iter().map(|topic| topic.name().to_owned()).collect()
 }
 
 /// First offset and the one after the last.
 pub fn watermarks(bootstrap: &str, topic: &str, partition: i32) -> (i64, i64) {
     let asker: BaseProducer = client(bootstrap).create().unwrap();
-    asker.client().fetch_watermarks(topic, partition, PATIENCE).unwrap()
+    asker.client().fetch_watermarks(topic, partition, TEST_TIMEOUT).unwrap()
 }

@@ -10,7 +10,7 @@ use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 use tempfile::TempDir;
 
-use crate::broker::{PATIENCE, admin, admin_options, block_on, launch, new_topic, shared, watermarks};
+use crate::broker::{TEST_TIMEOUT, admin, admin_options, block_on, launch, new_topic, shared, watermarks};
 use crate::reading::{Seen, assign, consumer, numbers, take};
 use crate::writing::{Content, producer, write, write_at};
 
@@ -25,7 +25,7 @@ fn keyed(key: usize, value: Option<&str>) -> Content {
 /// Everything from `from` to the end, which has to be reached.
 fn to_the_end(consumer: &BaseConsumer, topic: &str, from: i64) -> Vec<Seen> {
     assign(consumer, topic, &[(0, Offset::Offset(from))]);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     let mut seen = Vec::new();
     loop {
         assert!(Instant::now() < deadline, "the end was not reached after {} records", seen.len());
@@ -59,7 +59,7 @@ fn a_compacted_topic_keeps_the_latest_of_each_key() {
         write_at(&producer, &topic, 0, &[(begin + 90_000, keyed(1_000, Some("last")))]);
         let end = 3 * KEYS as i64 + 1;
         let consumer = consumer(bootstrap, &[("enable.partition.eof", "true")]);
-        eventually("only the latest are left", PATIENCE, || match to_the_end(&consumer, &topic, 0).len() {
+        eventually("only the latest are left", TEST_TIMEOUT, || match to_the_end(&consumer, &topic, 0).len() {
             count if count == KEYS + 1 => Ok(()),
             count => Err(format!("{count} records are there")),
         });
@@ -79,7 +79,7 @@ fn a_compacted_topic_keeps_the_latest_of_each_key() {
         }
         let mut at = TopicPartitionList::new();
         at.add_partition_offset(&topic, 0, Offset::Offset(begin + 5_000)).unwrap();
-        let found = consumer.offsets_for_times(at, PATIENCE).unwrap();
+        let found = consumer.offsets_for_times(at, TEST_TIMEOUT).unwrap();
         assert_eq!(found.elements()[0].offset(), Offset::Offset(2 * KEYS as i64));
     }
 }
@@ -99,7 +99,7 @@ fn deleted_records_are_gone_and_a_consumer_resets() {
         assign(&consumer, &topic, &[(0, Offset::Offset(10))]);
         if first == 100 {
             // After finding that its offset was deleted, the consumer waits for new records at the end.
-            eventually("the consumer reads what is new", PATIENCE, || {
+            eventually("the consumer reads what is new", TEST_TIMEOUT, || {
                 write(&producer, &topic, 0, &[Content::number(100)]);
                 match consumer.poll(Duration::from_millis(200)) {
                     Some(Ok(message)) => {

@@ -10,7 +10,7 @@ use rdkafka::statistics::Statistics;
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::broker::{PATIENCE, admin, admin_options, block_on, client, new_topic, shared, unique};
+use crate::broker::{TEST_TIMEOUT, admin, admin_options, block_on, client, new_topic, shared, unique};
 use crate::reading::{consumer, numbers, take};
 use crate::writing::{Content, producer, write};
 
@@ -33,7 +33,7 @@ fn list(topic: &str, offsets: &[(i32, i64, &str)]) -> TopicPartitionList {
 fn committed(group: &str, topic: &str, partitions: i32) -> Vec<(Offset, String)> {
     let mut asked = TopicPartitionList::new();
     asked.add_partition_range(topic, 0, partitions - 1);
-    let answer = member(group, &[]).committed_offsets(asked, PATIENCE).unwrap();
+    let answer = member(group, &[]).committed_offsets(asked, TEST_TIMEOUT).unwrap();
     let of = |partition| {
         let found = answer.find_partition(topic, partition).unwrap();
         found.error().unwrap();
@@ -77,7 +77,7 @@ fn metadata_that_is_too_long() {
 }
 
 #[test]
-fn a_successor_goes_on_where_the_group_stopped() {
+fn a_new_member_resumes_at_the_committed_offset() {
     let topic = new_topic(shared(), "successor", 1, &[]);
     let group = unique("successor");
     write(&producer(shared(), &[]), &topic, 0, &(0..100).map(Content::number).collect::<Vec<_>>());
@@ -92,7 +92,7 @@ fn a_successor_goes_on_where_the_group_stopped() {
 }
 
 #[test]
-fn who_is_no_member_may_not_commit_beside_members() {
+fn a_non_member_cannot_commit_to_an_active_group() {
     let topic = new_topic(shared(), "intruder", 1, &[]);
     let group = unique("intruder");
     write(&producer(shared(), &[]), &topic, 0, &[Content::number(0)]);
@@ -134,9 +134,9 @@ fn groups_are_listed_and_described() {
     let member = member(&group, &[("client.id", "the-client"), ("partition.assignment.strategy", "roundrobin")]);
     write(&producer(shared(), &[]), &topic, 0, &[Content::number(0)]);
     member.subscribe(&[&topic]).unwrap();
-    eventually("the group is stable", PATIENCE, || {
+    eventually("the group is stable", TEST_TIMEOUT, || {
         member.poll(Duration::from_millis(50));
-        let groups = member.fetch_group_list(Some(&group), PATIENCE).map_err(|error| error.to_string())?;
+        let groups = member.fetch_group_list(Some(&group), TEST_TIMEOUT).map_err(|error| error.to_string())?;
         match groups.groups() {
             [found] if found.state() == "Stable" && found.members().len() == 1 => {
                 let member = &found.members()[0];
@@ -152,7 +152,7 @@ fn groups_are_listed_and_described() {
             others => Err(format!("{others:?}")),
         }
     });
-    let all = member.fetch_group_list(None, PATIENCE).unwrap();
+    let all = member.fetch_group_list(None, TEST_TIMEOUT).unwrap();
     assert!(all.groups().iter().any(|found| found.name() == group), "it is in the list of all");
 }
 
@@ -190,7 +190,7 @@ fn a_consumers_lag() {
     for (more, commit) in [(100, 30), (50, 150), (7, 151)] {
         write(&writer, &topic, 0, &vec![Content::value("x"); more]);
         written += more as i64;
-        eventually("all is read", PATIENCE, || {
+        eventually("all is read", TEST_TIMEOUT, || {
             while let Some(message) = consumer.poll(Duration::from_millis(20)) {
                 message.unwrap();
                 read += 1;
@@ -198,7 +198,7 @@ fn a_consumers_lag() {
             if read == written { Ok(()) } else { Err(format!("{read} of {written}")) }
         });
         consumer.commit(&list(&topic, &[(0, commit, "")]), CommitMode::Sync).unwrap();
-        eventually("the lag is right", PATIENCE, || {
+        eventually("the lag is right", TEST_TIMEOUT, || {
             consumer.poll(Duration::from_millis(20));
             match *watcher.lag.lock().unwrap() {
                 Some(lag) if lag == written - commit => Ok(()),

@@ -6,7 +6,7 @@ use std::path::Path;
 use daybook_test_server::{Exit, StartError, http_get};
 use tempfile::TempDir;
 
-use crate::broker::{create_topic, launch, stand_in};
+use crate::broker::{create_topic, external_broker, launch};
 use crate::reading::{contents, read_all};
 use crate::writing::{Content, producer, write};
 
@@ -24,7 +24,7 @@ fn refused(data: &TempDir) -> Exit {
 
 #[test]
 fn a_second_server_on_a_directory_is_refused() {
-    if stand_in().is_some() {
+    if external_broker().is_some() {
         return;
     }
     let data = TempDir::new().unwrap();
@@ -51,7 +51,7 @@ fn a_second_server_on_a_directory_is_refused() {
 
 #[test]
 fn a_newer_format_is_refused_and_left_alone() {
-    if stand_in().is_some() {
+    if external_broker().is_some() {
         return;
     }
     let data = TempDir::new().unwrap();
@@ -74,7 +74,7 @@ fn a_newer_format_is_refused_and_left_alone() {
 
 #[test]
 fn a_directory_of_something_else_is_refused() {
-    if stand_in().is_some() {
+    if external_broker().is_some() {
         return;
     }
     let data = TempDir::new().unwrap();

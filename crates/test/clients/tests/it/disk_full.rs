@@ -7,7 +7,7 @@ use rdkafka::types::RDKafkaErrorCode;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use tempfile::TempDir;
 
-use crate::broker::{PATIENCE, create_topic, launch, stand_in, watermarks};
+use crate::broker::{TEST_TIMEOUT, create_topic, external_broker, launch, watermarks};
 use crate::reading::{contents, read_all};
 use crate::writing::{Content, outcome, producer, send, write};
 
@@ -49,7 +49,7 @@ fn write_until_refused(address: &str, from: usize) -> usize {
 
 #[test]
 fn acknowledged_records_survive_a_full_disk() {
-    if stand_in().is_some() {
+    if external_broker().is_some() {
         return;
     }
     let data = TempDir::new().unwrap();
@@ -62,7 +62,7 @@ fn acknowledged_records_survive_a_full_disk() {
 
     limit_files(&server, Some(64 * 1024));
     let acknowledged = write_until_refused(&address, 200);
-    let not_ready = eventually("it says that it isn't ready", PATIENCE, || {
+    let not_ready = eventually("it says that it isn't ready", TEST_TIMEOUT, || {
         match http_get(server.http(), "/readyz").map_err(|error| error.to_string())? {
             answer if answer.status == 503 => Ok(answer),
             answer => Err(format!("{answer:?}")),

@@ -18,7 +18,7 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Reb
 use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::broker::{PATIENCE, client, new_topic, shared, unique};
+use crate::broker::{TEST_TIMEOUT, client, new_topic, shared, unique};
 use crate::writing::{Content, producer, write};
 
 const PARTITIONS: i32 = 6;
@@ -27,7 +27,7 @@ const RECORDS_MIN: usize = 600;
 
 /// The recorded actions of all group members.
 #[derive(Default)]
-pub struct Ledger {
+pub struct GroupHistory {
     inner: Mutex<Inner>,
 }
 
@@ -45,7 +45,7 @@ struct Inner {
     history: Vec<String>,
 }
 
-impl Ledger {
+impl GroupHistory {
     fn claim(&self, member: &str, partitions: &[i32]) {
         let mut inner = self.inner.lock();
         inner.history.push(format!("{member} is given {partitions:?}"));
@@ -100,7 +100,7 @@ impl Ledger {
     /// Waits until each member owns the expected number of partitions.
     pub fn await_shares(&self, expected: &[(&Member, usize)]) {
         let expected: BTreeMap<_, _> = expected.iter().map(|(member, share)| (member.name.clone(), *share)).collect();
-        eventually("the partitions are shared", PATIENCE, || {
+        eventually("the partitions are shared", TEST_TIMEOUT, || {
             let mut shares = BTreeMap::<_, usize>::new();
             for owner in self.inner.lock().owners.values() {
                 *shares.entry(owner.clone()).or_default() += 1;
@@ -112,7 +112,7 @@ impl Ledger {
     /// Waits until every partition's owner has read from it. If librdkafka 2.12 loses a partition during its start
     /// offset lookup, the lookup continues, and it reads records twice when it gets the partition back.
     fn await_all_read_from(&self) {
-        eventually("every partition is read from by who has it", PATIENCE, || {
+        eventually("every partition is read from by who has it", TEST_TIMEOUT, || {
             let inner = self.inner.lock();
             let idle =
                 |(partition, owner): &(&i32, &String)| !inner.next.contains_key(&((*owner).clone(), **partition));
@@ -131,7 +131,7 @@ impl Ledger {
     }
 
     pub fn await_read(&self, count: usize) {
-        eventually("all is read", PATIENCE, || match self.inner.lock().read.len() {
+        eventually("all is read", TEST_TIMEOUT, || match self.inner.lock().read.len() {
             read if read == count => Ok(()),
             read => Err(format!("{read} of {count}")),
         });
@@ -147,7 +147,7 @@ impl Ledger {
 struct Context {
     name: String,
     topic: String,
-    ledger: Arc<Ledger>,
+    group_history: Arc<GroupHistory>,
 }
 
 impl ClientContext for Context {}
@@ -156,20 +156,20 @@ impl ConsumerContext for Context {
     fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         let partitions = |list: &TopicPartitionList| list.elements().iter().map(|e| e.partition()).collect::<Vec<_>>();
         match rebalance {
-            Rebalance::Assign(list) => self.ledger.claim(&self.name, &partitions(list)),
+            Rebalance::Assign(list) => self.group_history.claim(&self.name, &partitions(list)),
             Rebalance::Revoke(list) => {
                 let revoked = partitions(list);
-                let unsaved = self.ledger.unsaved(&self.name, &self.topic, &revoked);
+                let unsaved = self.group_history.unsaved(&self.name, &self.topic, &revoked);
                 let offsets = unsaved.elements().iter().map(|e| (e.partition(), e.offset())).collect::<Vec<_>>();
-                self.ledger.inner.lock().history.push(format!("{} commits {offsets:?}", self.name));
+                self.group_history.inner.lock().history.push(format!("{} commits {offsets:?}", self.name));
                 if unsaved.count() > 0
                     && let Err(error) = consumer.commit(&unsaved, CommitMode::Sync)
                 {
-                    self.ledger.fault(format!("{} can't commit {unsaved:?}: {error}", self.name));
+                    self.group_history.fault(format!("{} can't commit {unsaved:?}: {error}", self.name));
                 }
-                self.ledger.release(&self.name, &revoked);
+                self.group_history.release(&self.name, &revoked);
             }
-            Rebalance::Error(error) => self.ledger.fault(format!("{}: {error}", self.name)),
+            Rebalance::Error(error) => self.group_history.fault(format!("{}: {error}", self.name)),
         }
     }
 }
@@ -183,7 +183,13 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn join(name: &str, group: &str, topic: &str, ledger: &Arc<Ledger>, settings: &[(&str, &str)]) -> Self {
+    pub fn join(
+        name: &str,
+        group: &str,
+        topic: &str,
+        group_history: &Arc<GroupHistory>,
+        settings: &[(&str, &str)],
+    ) -> Self {
         let mut config = client(shared());
         config.set("group.id", group).set("client.id", name).set("auto.offset.reset", "earliest");
         config.set("enable.auto.commit", "false").set("fetch.wait.max.ms", "100");
@@ -192,19 +198,21 @@ impl Member {
         for (key, value) in settings {
             config.set(*key, *value);
         }
-        let context = Context { name: name.to_owned(), topic: topic.to_owned(), ledger: Arc::clone(ledger) };
+        let context =
+            Context { name: name.to_owned(), topic: topic.to_owned(), group_history: Arc::clone(group_history) };
         let consumer: BaseConsumer<Context> = config.create_with_context(context).unwrap();
         consumer.subscribe(&[topic]).unwrap();
         let is_leaving = Arc::new(AtomicBool::new(false));
         let (leaving, has_left) = channel();
         std::thread::spawn({
-            let (name, ledger, is_leaving) = (name.to_owned(), Arc::clone(ledger), Arc::clone(&is_leaving));
+            let (name, group_history, is_leaving) =
+                (name.to_owned(), Arc::clone(group_history), Arc::clone(&is_leaving));
             move || {
                 while !is_leaving.load(Ordering::Relaxed) {
                     match consumer.poll(Duration::from_millis(50)) {
                         None => {}
-                        Some(Ok(message)) => ledger.note_read(&name, message.partition(), message.offset()),
-                        Some(Err(error)) => ledger.fault(format!("{name}: {error}")),
+                        Some(Ok(message)) => group_history.note_read(&name, message.partition(), message.offset()),
+                        Some(Err(error)) => group_history.fault(format!("{name}: {error}")),
                     }
                 }
                 drop(consumer);
@@ -218,7 +226,7 @@ impl Member {
 impl Drop for Member {
     fn drop(&mut self) {
         self.is_leaving.store(true, Ordering::Relaxed);
-        let has_left = self.has_left.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Disconnected);
+        let has_left = self.has_left.recv_timeout(TEST_TIMEOUT) == Err(RecvTimeoutError::Disconnected);
         assert!(has_left || std::thread::panicking(), "{} doesn't get its consumer closed", self.name);
     }
 }
@@ -252,24 +260,25 @@ impl Flow {
     }
 }
 
-fn come_and_go(strategy: &str) -> Arc<Ledger> {
+fn come_and_go(strategy: &str) -> Arc<GroupHistory> {
     let topic = new_topic(shared(), strategy, PARTITIONS, &[]);
     let group = unique(strategy);
-    let ledger = Arc::new(Ledger::default());
-    let join = |name: &str| Member::join(name, &group, &topic, &ledger, &[("partition.assignment.strategy", strategy)]);
+    let group_history = Arc::new(GroupHistory::default());
+    let join =
+        |name: &str| Member::join(name, &group, &topic, &group_history, &[("partition.assignment.strategy", strategy)]);
     let flow = Flow::into(&topic);
 
     let shared_by = |expected: &[(&Member, usize)]| {
-        ledger.await_shares(expected);
-        ledger.await_all_read_from();
+        group_history.await_shares(expected);
+        group_history.await_all_read_from();
     };
     let shared_fairly_by = |members: &[&Member]| {
-        eventually("each member has one partition or two", PATIENCE, || {
-            let shares: Vec<_> = members.iter().map(|member| ledger.partitions_of(member).len()).collect();
+        eventually("each member has one partition or two", TEST_TIMEOUT, || {
+            let shares: Vec<_> = members.iter().map(|member| group_history.partitions_of(member).len()).collect();
             let is_fair = shares.iter().sum::<usize>() == 6 && shares.iter().all(|share| (1..=2).contains(share));
             if is_fair { Ok(()) } else { Err(format!("{shares:?}")) }
         });
-        ledger.await_all_read_from();
+        group_history.await_all_read_from();
     };
 
     let first = join("first");
@@ -295,16 +304,16 @@ fn come_and_go(strategy: &str) -> Arc<Ledger> {
     shared_by(&[(&sixth, 6)]);
 
     let written = flow.end();
-    ledger.await_read(written);
+    group_history.await_read(written);
     drop(sixth);
-    ledger.assert_no_faults();
-    let inner = ledger.inner.lock();
+    group_history.assert_no_faults();
+    let inner = group_history.inner.lock();
     let doubled: Vec<_> = inner.read.iter().filter(|(_, times)| **times != 1).map(|(place, _)| place).collect();
     let history = inner.history.join("\n");
     assert!(doubled.is_empty(), "{} records, from {:?} on, were read twice:\n{history}", doubled.len(), doubled[0]);
     assert!(inner.owners.is_empty(), "who closes gives everything up");
     drop(inner);
-    ledger
+    group_history
 }
 
 #[test]
@@ -319,8 +328,8 @@ fn roundrobin() {
 
 #[test]
 fn cooperative_sticky() {
-    let ledger = come_and_go("cooperative-sticky");
+    let group_history = come_and_go("cooperative-sticky");
     // The purpose of this protocol: the first member kept consuming when the second joined.
-    let revocations = ledger.inner.lock().revocations["first"].clone();
+    let revocations = group_history.inner.lock().revocations["first"].clone();
     assert!(revocations[0] < PARTITIONS as usize, "the first member gave up {revocations:?}");
 }

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use daybook_test_server::Server;
 use tempfile::TempDir;
 
-use crate::broker::{create_topic, launch, stand_in, unique};
+use crate::broker::{create_topic, external_broker, launch, unique};
 use crate::proxy::Proxy;
 use crate::reading::{numbers, read_all};
 use crate::writing::{Content, outcome, producer, send};
@@ -23,7 +23,7 @@ impl Proxied {
     /// Against another broker `DAYBOOK_TEST_PROXIED=HOST:PORT=HOST:PORT` names its own address and the one, free on this
     /// machine, that it advertises.
     fn start(seed: u64) -> Option<Self> {
-        if stand_in().is_some() {
+        if external_broker().is_some() {
             let named = std::env::var("DAYBOOK_TEST_PROXIED").ok()?;
             let (own, advertised) = named.split_once('=').expect("two addresses");
             let proxy = Proxy::listen_on(TcpListener::bind(advertised).unwrap(), seed);

@@ -8,7 +8,7 @@ use rdkafka::admin::{NewTopic, TopicReplication};
 use rdkafka::consumer::Consumer;
 use rdkafka::message::Message;
 
-use crate::broker::{PATIENCE, admin, admin_options, await_topic, block_on, shared, topic_names, unique};
+use crate::broker::{TEST_TIMEOUT, admin, admin_options, await_topic, block_on, shared, topic_names, unique};
 use crate::reading::consumer;
 use crate::writing::{Content, outcome, producer, send};
 
@@ -27,7 +27,7 @@ fn topics_by_the_hundred() {
         assert!(results.iter().all(Result::is_ok), "{results:?}");
     }
     let expected: HashSet<_> = names.iter().cloned().collect();
-    eventually("all are listed", PATIENCE, || {
+    eventually("all are listed", TEST_TIMEOUT, || {
         let listed: HashSet<_> = topic_names(shared()).into_iter().filter(|name| name.starts_with(&prefix)).collect();
         if listed == expected { Ok(()) } else { Err(format!("{} are, of {TOPICS}", listed.len())) }
     });
@@ -58,7 +58,7 @@ fn topics_by_the_hundred() {
     let total = 3 * TOPICS * PARTITIONS as usize;
     let mut read: HashMap<(String, i32), i64> = HashMap::new();
     for count in 0..total {
-        let message = consumer.poll(PATIENCE).unwrap_or_else(|| panic!("{count} of {total} came")).unwrap();
+        let message = consumer.poll(TEST_TIMEOUT).unwrap_or_else(|| panic!("{count} of {total} came")).unwrap();
         let (topic, partition) = (message.topic().to_owned(), message.partition());
         let expected = format!("{topic}/{partition}/{}", message.offset());
         assert_eq!(message.payload(), Some(expected.as_bytes()));
@@ -73,7 +73,7 @@ fn topics_by_the_hundred() {
         let results = block_on(admin.delete_topics(some, &admin_options())).unwrap();
         assert!(results.iter().all(Result::is_ok), "{results:?}");
     }
-    eventually("all are gone", PATIENCE, || {
+    eventually("all are gone", TEST_TIMEOUT, || {
         match topic_names(shared()).iter().filter(|name| name.starts_with(&prefix)).count() {
             0 => Ok(()),
             left => Err(format!("{left} are left")),

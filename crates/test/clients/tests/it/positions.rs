@@ -5,7 +5,7 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode;
 
-use crate::broker::{PATIENCE, new_topic, shared, watermarks};
+use crate::broker::{TEST_TIMEOUT, new_topic, shared, watermarks};
 use crate::reading::{assign, consumer, numbers, take};
 use crate::writing::{Content, producer, write};
 
@@ -36,7 +36,7 @@ fn seek_everywhere(codec: &str) {
     }
     // Seek in both directions within one assignment.
     for start in [700, 3, 350, 349] {
-        consumer.seek(&topic, 0, Offset::Offset(start), PATIENCE).unwrap();
+        consumer.seek(&topic, 0, Offset::Offset(start), TEST_TIMEOUT).unwrap();
         assert_eq!(numbers(&take(&consumer, 10)), (start as usize..).take(10).collect::<Vec<_>>(), "{codec}");
     }
 }
@@ -79,12 +79,12 @@ fn watermarks_of_every_partition() {
 }
 
 #[test]
-fn the_end_of_a_partition_is_told() {
+fn the_end_of_a_partition_is_reported() {
     let topic = thousand("eof", "none");
     let consumer = consumer(shared(), &[("enable.partition.eof", "true")]);
     assign(&consumer, &topic, &[(0, Offset::Offset(990))]);
     assert_eq!(take(&consumer, 10).len(), 10);
-    let end = consumer.poll(PATIENCE).map(|message| message.map(drop));
+    let end = consumer.poll(TEST_TIMEOUT).map(|message| message.map(drop));
     assert_eq!(end, Some(Err(KafkaError::PartitionEOF(0))));
 }
 
@@ -93,7 +93,7 @@ fn an_offset_out_of_range() {
     let topic = thousand("out-of-range", "none");
     let strict = consumer(shared(), &[("auto.offset.reset", "error")]);
     assign(&strict, &topic, &[(0, Offset::Offset(5_000))]);
-    let error = strict.poll(PATIENCE).expect("an answer").map(drop).unwrap_err();
+    let error = strict.poll(TEST_TIMEOUT).expect("an answer").map(drop).unwrap_err();
     assert_eq!(error.rdkafka_error_code(), Some(RDKafkaErrorCode::AutoOffsetReset), "{error}");
 
     let earliest = consumer(shared(), &[("auto.offset.reset", "earliest")]);
@@ -102,7 +102,7 @@ fn an_offset_out_of_range() {
 
     let latest = consumer(shared(), &[("auto.offset.reset", "latest"), ("enable.partition.eof", "true")]);
     assign(&latest, &topic, &[(0, Offset::Offset(5_000))]);
-    let end = latest.poll(PATIENCE).map(|message| message.map(drop));
+    let end = latest.poll(TEST_TIMEOUT).map(|message| message.map(drop));
     assert_eq!(end, Some(Err(KafkaError::PartitionEOF(0))));
     write(&producer(shared(), &[]), &topic, 0, &[Content::number(1_000)]);
     assert_eq!(numbers(&take(&latest, 1)), [1_000]);
@@ -112,7 +112,7 @@ fn an_offset_out_of_range() {
 fn a_partition_that_is_not_there() {
     let topic = new_topic(shared(), "one-partition", 1, &[]);
     let consumer = consumer(shared(), &[]);
-    let error = consumer.fetch_watermarks(&topic, 7, PATIENCE).unwrap_err();
+    let error = consumer.fetch_watermarks(&topic, 7, TEST_TIMEOUT).unwrap_err();
     assert_eq!(error.rdkafka_error_code(), Some(RDKafkaErrorCode::UnknownPartition), "{error}");
 }
 

@@ -4,11 +4,11 @@ use daybook_test_server::{Server, http_get};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::broker::{create_topic, launch, stand_in};
+use crate::broker::{create_topic, external_broker, launch};
 use crate::writing::{Content, producer, write};
 
 fn start() -> Option<(Server, TempDir)> {
-    if stand_in().is_some() {
+    if external_broker().is_some() {
         return None;
     }
     let data = TempDir::new().unwrap();
@@ -34,7 +34,7 @@ fn signals_end_it_in_order_and_it_has_printed_one_line() {
 }
 
 #[test]
-fn the_http_door_tells_health() {
+fn the_http_listener_reports_health() {
     let Some((server, _data)) = start() else { return };
     let get = |path: &str| http_get(server.http(), path).unwrap();
     assert_eq!(get("/healthz").status, 200);

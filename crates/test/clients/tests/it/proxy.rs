@@ -25,7 +25,7 @@ pub struct Proxy {
 struct Shared {
     broker: Mutex<Option<String>>,
     /// Chooses where each connection is dropped.
-    dice: Mutex<StdRng>,
+    rng: Mutex<StdRng>,
     is_cutting: AtomicBool,
     is_over: AtomicBool,
     cuts: AtomicUsize,
@@ -41,7 +41,7 @@ impl Proxy {
         let address = listener.local_addr().unwrap().to_string();
         let shared = Arc::new(Shared {
             broker: Mutex::new(None),
-            dice: Mutex::new(StdRng::seed_from_u64(seed)),
+            rng: Mutex::new(StdRng::seed_from_u64(seed)),
             is_cutting: AtomicBool::new(false),
             is_over: AtomicBool::new(false),
             cuts: AtomicUsize::new(0),
@@ -91,7 +91,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
         for (from, to, range) in [(&client, &broker, REQUEST_BYTES), (&broker, &client, ANSWER_BYTES)] {
             let (Ok(from), Ok(to)) = (from.try_clone(), to.try_clone()) else { continue };
             let bytes_max = match shared.is_cutting.load(Ordering::Relaxed) {
-                true => shared.dice.lock().random_range(range),
+                true => shared.rng.lock().random_range(range),
                 false => usize::MAX,
             };
             let shared = Arc::clone(shared);

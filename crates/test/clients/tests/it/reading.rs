@@ -8,7 +8,7 @@ use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{Offset, Timestamp, TopicPartitionList};
 
-use crate::broker::{PATIENCE, client, unique};
+use crate::broker::{TEST_TIMEOUT, client, unique};
 use crate::writing::Content;
 
 /// A record that was read.
@@ -61,10 +61,10 @@ pub fn assign(consumer: &BaseConsumer, topic: &str, partitions: &[(i32, Offset)]
 
 /// The next `count` records.
 pub fn take(consumer: &BaseConsumer, count: usize) -> Vec<Seen> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     let mut seen = Vec::with_capacity(count);
     while seen.len() < count {
-        assert!(Instant::now() < deadline, "only {} of {count} records came within {PATIENCE:?}", seen.len());
+        assert!(Instant::now() < deadline, "only {} of {count} records came within {TEST_TIMEOUT:?}", seen.len());
         match consumer.poll(Duration::from_millis(100)) {
             None => {}
             Some(Ok(message)) => seen.push(Seen::of(&message)),
@@ -88,7 +88,7 @@ pub fn read_all(bootstrap: &str, topic: &str, partition: i32) -> Vec<Seen> {
 
 pub fn read_all_with(bootstrap: &str, topic: &str, partition: i32, settings: &[(&str, &str)]) -> Vec<Seen> {
     let consumer = consumer(bootstrap, settings);
-    let (low, high) = consumer.fetch_watermarks(topic, partition, PATIENCE).unwrap();
+    let (low, high) = consumer.fetch_watermarks(topic, partition, TEST_TIMEOUT).unwrap();
     assert_eq!(low, 0);
     assign(&consumer, topic, &[(partition, Offset::Beginning)]);
     let seen = take(&consumer, high as usize);

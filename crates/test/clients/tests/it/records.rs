@@ -84,7 +84,7 @@ fn acknowledgement_levels() {
         let written: Vec<_> = (0..500).map(Content::number).collect();
         write(&producer, &topic, 0, &written);
         // With acks=0 there is no acknowledgement, so poll.
-        daybook_test_server::eventually("500 records are there", crate::broker::PATIENCE, || {
+        daybook_test_server::eventually("500 records are there", crate::broker::TEST_TIMEOUT, || {
             match watermarks(shared(), &topic, 0) {
                 (0, 500) => Ok(()),
                 other => Err(format!("{other:?}")),

@@ -13,7 +13,7 @@ use rdkafka::{Offset as Position, Timestamp, TopicPartitionList};
 use tempfile::TempDir;
 
 use crate::broker::{
-    PATIENCE, admin, admin_options, block_on, create_topic, launch, stand_in, topic_names, watermarks,
+    TEST_TIMEOUT, admin, admin_options, block_on, create_topic, external_broker, launch, topic_names, watermarks,
 };
 use crate::reading::{Seen, consumer, contents, numbers, read_all};
 use crate::writing::{Content, outcome, producer, send, write, write_at};
@@ -42,7 +42,7 @@ const BOTH_ENDS: [End; 2] = [End::Stopped, End::Killed];
 
 #[test]
 fn topics_records_and_offsets_are_kept() {
-    if stand_in().is_some() {
+    if external_broker().is_some() {
         return;
     }
     let data = TempDir::new().unwrap();
@@ -97,7 +97,7 @@ fn topics_records_and_offsets_are_kept() {
         assert_eq!(described.get("max.message.bytes").unwrap().value.as_deref(), Some("123456"));
         let mut asked = TopicPartitionList::new();
         asked.add_partition_range("kept", 0, 1);
-        let kept = consumer(&address, &[("group.id", "keeper")]).committed_offsets(asked, PATIENCE).unwrap();
+        let kept = consumer(&address, &[("group.id", "keeper")]).committed_offsets(asked, TEST_TIMEOUT).unwrap();
         let kept = kept.find_partition("kept", 1).unwrap();
         assert_eq!(kept.offset(), Position::Offset(round as i64 * 10 + 1), "after {end:?}");
         assert_eq!(kept.metadata(), format!("round {round}"));
@@ -105,8 +105,8 @@ fn topics_records_and_offsets_are_kept() {
 }
 
 #[test]
-fn clients_that_were_there_go_on() {
-    if stand_in().is_some() {
+fn existing_clients_continue() {
+    if external_broker().is_some() {
         return;
     }
     let data = TempDir::new().unwrap();
@@ -155,7 +155,7 @@ fn produce(address: &str, records: &Bytes) -> Result<Option<Offset>, String> {
 
 #[test]
 fn a_batch_sent_again_after_a_restart_is_known() {
-    if stand_in().is_some() {
+    if external_broker().is_some() {
         return;
     }
     let data = TempDir::new().unwrap();

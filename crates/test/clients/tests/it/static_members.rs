@@ -7,8 +7,8 @@ use daybook_test_server::eventually;
 use rdkafka::consumer::Consumer;
 use rdkafka::types::RDKafkaErrorCode;
 
-use crate::broker::{PATIENCE, new_topic, shared, unique};
-use crate::group_rebalance::{Ledger, Member};
+use crate::broker::{TEST_TIMEOUT, new_topic, shared, unique};
+use crate::group_rebalance::{GroupHistory, Member};
 use crate::reading::{consumer, take};
 use crate::writing::{Content, producer, write};
 
@@ -16,29 +16,29 @@ use crate::writing::{Content, producer, write};
 fn a_static_member_comes_back_without_a_rebalance() {
     let topic = new_topic(shared(), "static", 4, &[]);
     let group = unique("static");
-    let ledger = Arc::new(Ledger::default());
+    let group_history = Arc::new(GroupHistory::default());
     let join = |name: &str, instance: &str| {
         let settings = [("group.instance.id", instance), ("partition.assignment.strategy", "range")];
-        Member::join(name, &group, &topic, &ledger, &settings)
+        Member::join(name, &group, &topic, &group_history, &settings)
     };
     let stays = join("stays", "instance-a");
     let leaves = join("leaves", "instance-b");
-    ledger.await_shares(&[(&stays, 2), (&leaves, 2)]);
-    let its_partitions = ledger.partitions_of(&leaves);
-    let rebalances = ledger.rebalances_of(&stays);
+    group_history.await_shares(&[(&stays, 2), (&leaves, 2)]);
+    let its_partitions = group_history.partitions_of(&leaves);
+    let rebalances = group_history.rebalances_of(&stays);
     drop(leaves);
     let back = join("back", "instance-b");
-    ledger.await_shares(&[(&stays, 2), (&back, 2)]);
-    assert_eq!(ledger.partitions_of(&back), its_partitions);
-    assert_eq!(ledger.rebalances_of(&stays), rebalances, "the other one has noticed nothing");
+    group_history.await_shares(&[(&stays, 2), (&back, 2)]);
+    assert_eq!(group_history.partitions_of(&back), its_partitions);
+    assert_eq!(group_history.rebalances_of(&stays), rebalances, "the other one has noticed nothing");
 
     // It reads: the group is whole.
     for partition in 0..4 {
         write(&producer(shared(), &[]), &topic, partition, &[Content::value("x")]);
     }
-    ledger.await_read(4);
+    group_history.await_read(4);
     drop((stays, back));
-    ledger.assert_no_faults();
+    group_history.assert_no_faults();
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn the_second_with_an_instance_id_fences_the_first() {
     take(&first, 1);
     let second = consumer(shared(), &settings);
     second.subscribe(&[&topic]).unwrap();
-    eventually("the first is fenced", PATIENCE, || {
+    eventually("the first is fenced", TEST_TIMEOUT, || {
         // Both must be served, or neither rebalances.
         second.poll(Duration::from_millis(20));
         first.poll(Duration::from_millis(20));
@@ -68,7 +68,7 @@ fn the_second_with_an_instance_id_fences_the_first() {
         }
     });
     assert_eq!(second.client().fatal_error(), None);
-    eventually("the second has the partition", PATIENCE, || {
+    eventually("the second has the partition", TEST_TIMEOUT, || {
         second.poll(Duration::from_millis(20));
         match second.assignment().unwrap().count() {
             1 => Ok(()),

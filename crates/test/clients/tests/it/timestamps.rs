@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{Offset, Timestamp, TopicPartitionList};
 
-use crate::broker::{PATIENCE, new_topic, shared};
+use crate::broker::{TEST_TIMEOUT, new_topic, shared};
 use crate::reading::{consumer, read_all};
 use crate::writing::{Content, producer, write_at};
 
@@ -17,7 +17,7 @@ fn now_ms() -> i64 {
 fn offset_at(asker: &BaseConsumer, topic: &str, time_ms: i64) -> Option<i64> {
     let mut asked = TopicPartitionList::new();
     asked.add_partition_offset(topic, 0, Offset::Offset(time_ms)).unwrap();
-    let answer = asker.offsets_for_times(asked, PATIENCE).unwrap();
+    let answer = asker.offsets_for_times(asked, TEST_TIMEOUT).unwrap();
     match answer.find_partition(topic, 0).unwrap().offset() {
         Offset::Offset(offset) => Some(offset),
         Offset::End => None,

@@ -5,7 +5,8 @@ use rdkafka::producer::{BaseProducer, Producer};
 use rdkafka::types::RDKafkaErrorCode;
 
 use crate::broker::{
-    PATIENCE, admin, admin_options, block_on, client, create_topic, new_topic, shared, topic_names, unique, watermarks,
+    TEST_TIMEOUT, admin, admin_options, block_on, client, create_topic, new_topic, shared, topic_names, unique,
+    watermarks,
 };
 use crate::reading::{contents, read_all};
 use crate::writing::{Content, producer, try_write, write};
@@ -20,7 +21,7 @@ fn a_topic_is_made_once() {
     let topic = new_topic(shared(), "once", 3, &[]);
     assert_eq!(create_topic(shared(), &topic, 3, &[]), Err(RDKafkaErrorCode::TopicAlreadyExists));
     let asker: BaseProducer = client(shared()).create().unwrap();
-    let metadata = asker.client().fetch_metadata(Some(&topic), PATIENCE).unwrap();
+    let metadata = asker.client().fetch_metadata(Some(&topic), TEST_TIMEOUT).unwrap();
     let partitions: Vec<_> = metadata.topics()[0].partitions().iter().map(|partition| partition.id()).collect();
     assert_eq!(partitions, [0, 1, 2]);
     let broker = metadata.brokers()[0].id();
@@ -31,7 +32,7 @@ fn a_topic_is_made_once() {
 }
 
 #[test]
-fn what_is_no_topic_is_refused() {
+fn invalid_topics_are_refused() {
     let too_long = "n".repeat(250);
     for name in ["", ".", "..", "a b", "a/b", "größe", "a:b", too_long.as_str()] {
         let topic = NewTopic::new(name, 1, TopicReplication::Fixed(1));
@@ -101,7 +102,7 @@ fn a_deleted_topic_is_gone_and_its_name_is_free() {
     let topic = new_topic(shared(), "deleted", 2, &[]);
     write(&producer(shared(), &[]), &topic, 1, &[Content::value("old"), Content::value("older")]);
     delete(&topic).unwrap();
-    daybook_test_server::eventually("the topic is gone", PATIENCE, || {
+    daybook_test_server::eventually("the topic is gone", TEST_TIMEOUT, || {
         if topic_names(shared()).contains(&topic) { Err("still listed".to_owned()) } else { Ok(()) }
     });
     assert_eq!(delete(&topic), Err(RDKafkaErrorCode::UnknownTopicOrPartition));
@@ -115,13 +116,13 @@ fn a_deleted_topic_is_gone_and_its_name_is_free() {
 }
 
 #[test]
-fn a_producer_survives_that_its_topic_is_made_anew() {
+fn a_producer_survives_topic_recreation() {
     let topic = new_topic(shared(), "made-anew", 1, &[]);
     let producer =
         producer(shared(), &[("topic.metadata.refresh.fast.interval.ms", "50"), ("enable.idempotence", "true")]);
     write(&producer, &topic, 0, &[Content::value("before")]);
     delete(&topic).unwrap();
-    daybook_test_server::eventually("the topic is gone", PATIENCE, || {
+    daybook_test_server::eventually("the topic is gone", TEST_TIMEOUT, || {
         if topic_names(shared()).contains(&topic) { Err("still listed".to_owned()) } else { Ok(()) }
     });
     create_topic(shared(), &topic, 1, &[]).unwrap();

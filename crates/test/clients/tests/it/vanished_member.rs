@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::broker::{new_topic, shared, unique};
-use crate::group_rebalance::{Ledger, Member};
+use crate::group_rebalance::{GroupHistory, Member};
 use crate::raw::{bytes, call, connect, header, string};
 use crate::writing::{Content, producer, write};
 
@@ -58,16 +58,16 @@ fn join_and_vanish(group: &str, topic: &str) {
 fn the_others_take_over_what_a_vanished_member_had() {
     let topic = new_topic(shared(), "vanished", 4, &[]);
     let group = unique("vanished");
-    let ledger = Arc::new(Ledger::default());
-    let member = Member::join("stays", &group, &topic, &ledger, &[("partition.assignment.strategy", "range")]);
-    ledger.await_shares(&[(&member, 4)]);
+    let group_history = Arc::new(GroupHistory::default());
+    let member = Member::join("stays", &group, &topic, &group_history, &[("partition.assignment.strategy", "range")]);
+    group_history.await_shares(&[(&member, 4)]);
     join_and_vanish(&group, &topic);
-    ledger.await_shares(&[(&member, 2)]);
-    ledger.await_shares(&[(&member, 4)]);
+    group_history.await_shares(&[(&member, 2)]);
+    group_history.await_shares(&[(&member, 4)]);
     for partition in 0..4 {
         write(&producer(shared(), &[]), &topic, partition, &[Content::value("x")]);
     }
-    ledger.await_read(4);
+    group_history.await_read(4);
     drop(member);
-    ledger.assert_no_faults();
+    group_history.assert_no_faults();
 }

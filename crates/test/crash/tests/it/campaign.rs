@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
 use crate::commits::Committer;
-use crate::ledger::PartitionLedger;
+use crate::history::PartitionHistory;
 use crate::network::cluster;
 use crate::topics::TopicMaker;
 use crate::writing::Writer;
@@ -32,7 +32,7 @@ const DELAY_MICROS_MAX: u64 = 5_000;
 /// From the beginning of an orderly stop to the kill; a stop takes about half of it.
 const STOP_MICROS_MAX: u64 = 100_000;
 /// For so many records on the slowest machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// Kills between two readings of everything from the beginning; in between only what is new is read.
 const KILLS_BETWEEN_FULL_READINGS: u32 = 20;
 
@@ -55,7 +55,7 @@ pub struct Campaign {
 
 /// A partition under test.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct TestPartition {
     pub topic: String,
     pub partition: i32,
 }
@@ -64,9 +64,9 @@ pub struct Place {
 pub struct Shared {
     pub address: String,
     /// Sorted by topic.
-    pub places: Vec<Place>,
+    pub places: Vec<TestPartition>,
     /// One a place.
-    pub ledgers: Vec<Mutex<PartitionLedger>>,
+    pub histories: Vec<Mutex<PartitionHistory>>,
     /// Records, over the whole campaign.
     pub acknowledged: AtomicU64,
 }
@@ -123,7 +123,7 @@ impl Campaign {
         let launch = launch.at(&server);
         let shared = Arc::new(make_places(server.kafka()).await?);
         let mut clients = Clients::new(seed, shared.places.len() as u32);
-        let mut dice = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(seed);
         let mut start_time = Duration::from_millis(300);
         let (mut torn, mut kills_in_start, mut kills_in_stop, mut checkpoints) = (0, 0, 0, 0);
         let (mut loading, mut starting, mut verifying) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
@@ -131,13 +131,13 @@ impl Campaign {
         while kill < kills {
             let load_begin = Instant::now();
             let running = clients.start(&shared);
-            let target = shared.acknowledged.load(Ordering::Relaxed) + dice.random_range(RECORDS_BETWEEN_KILLS);
+            let target = shared.acknowledged.load(Ordering::Relaxed) + rng.random_range(RECORDS_BETWEEN_KILLS);
             let is_working = running.await_acknowledged(&shared, target).await?;
-            std::thread::sleep(Duration::from_micros(dice.random_range(0..DELAY_MICROS_MAX)));
+            std::thread::sleep(Duration::from_micros(rng.random_range(0..DELAY_MICROS_MAX)));
             // Some kills meet an orderly stop with its last checkpoint.
-            if dice.random_bool(0.2) {
+            if rng.random_bool(0.2) {
                 server.begin_to_stop();
-                std::thread::sleep(Duration::from_micros(dice.random_range(0..STOP_MICROS_MAX)));
+                std::thread::sleep(Duration::from_micros(rng.random_range(0..STOP_MICROS_MAX)));
             }
             loading += load_begin.elapsed();
             let log = server.kill().stderr;
@@ -153,15 +153,15 @@ impl Campaign {
             }
 
             // Killed again before it has recovered.
-            while kill < kills && dice.random_bool(0.3) {
+            while kill < kills && rng.random_bool(0.3) {
                 let process = launch.spawn().map_err(|error| error.to_string())?;
-                std::thread::sleep(start_time.mul_f64(dice.random_range(0.0..1.2)));
+                std::thread::sleep(start_time.mul_f64(rng.random_range(0.0..1.2)));
                 process.kill();
                 kill += 1;
                 kills_in_start += 1;
             }
             if self.tail == Tail::Torn {
-                torn += u32::from(tearing::tear(data.path(), &mut dice)?.is_some());
+                torn += u32::from(tearing::tear(data.path(), &mut rng)?.is_some());
             }
             let started = Instant::now();
             server = launch.start().map_err(|error| format!("after kill {kill}: {error}"))?;
@@ -205,11 +205,11 @@ async fn make_places(address: &str) -> Result<Shared, String> {
         let configs = vec![("max.message.bytes".to_owned(), "10000000".to_owned())];
         let topic = NewTopic { name: name.clone(), partitions: Some(PARTITIONS), replication: Some(1), configs };
         cluster.create_topic(&topic).await.map_err(|error| error.to_string())?;
-        places.extend((0..PARTITIONS).map(|partition| Place { topic: name.clone(), partition }));
+        places.extend((0..PARTITIONS).map(|partition| TestPartition { topic: name.clone(), partition }));
     }
     Ok(Shared {
         address: address.to_owned(),
-        ledgers: places.iter().map(|_| Mutex::default()).collect(),
+        histories: places.iter().map(|_| Mutex::default()).collect(),
         places,
         acknowledged: AtomicU64::new(0),
     })
@@ -241,7 +241,7 @@ impl Clients {
     }
 
     async fn verify(&mut self, shared: &Shared, is_full: bool) -> Result<(), String> {
-        let from = |place: usize| if is_full { 0 } else { shared.ledgers[place].lock().seen_end() };
+        let from = |place: usize| if is_full { 0 } else { shared.histories[place].lock().seen_end() };
         reading::verify(shared, from).await?;
         for committer in &mut self.committers {
             committer.verify(shared).await?;
@@ -253,7 +253,7 @@ impl Clients {
 impl Running {
     /// False if a client has stopped before: joining tells why.
     async fn await_acknowledged(&self, shared: &Shared, target: u64) -> Result<bool, String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while shared.acknowledged.load(Ordering::Relaxed) < target {
             let has_stopped = self.writers.iter().any(JoinHandle::is_finished)
                 || self.committers.iter().any(JoinHandle::is_finished)
@@ -263,7 +263,7 @@ impl Running {
                 return Ok(false);
             }
             if Instant::now() > deadline {
-                return Err(format!("{target} records were not acknowledged within {PATIENCE:?}"));
+                return Err(format!("{target} records were not acknowledged within {TEST_TIMEOUT:?}"));
             }
             tokio::time::sleep(Duration::from_micros(500)).await;
         }

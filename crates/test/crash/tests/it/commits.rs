@@ -6,8 +6,8 @@ use std::sync::Arc;
 use daybook_kafka_client::TopicPartition;
 use daybook_types::{Offset, PartitionIndex};
 
-use crate::campaign::{Place, Shared};
-use crate::network::{Stop, cluster, impatient_cluster};
+use crate::campaign::{Shared, TestPartition};
+use crate::network::{Stop, cluster, cluster_without_retries};
 
 /// A client that commits for one group, every partition at once, again and again, higher and higher.
 pub struct Committer {
@@ -30,7 +30,7 @@ impl Committer {
     }
 
     async fn commit(&mut self, shared: &Shared) -> Result<(), Stop> {
-        let mut cluster = impatient_cluster(&shared.address).await?;
+        let mut cluster = cluster_without_retries(&shared.address).await?;
         loop {
             self.attempted += 1;
             cluster.commit_offsets(&self.group, &offsets(shared, self.attempted)).await?;
@@ -66,6 +66,7 @@ impl Committer {
 
 /// The same offset in every partition.
 fn offsets(shared: &Shared, offset: i64) -> BTreeMap<TopicPartition, Offset> {
-    let at = |place: &Place| (TopicPartition::new(&place.topic, PartitionIndex(place.partition)), Offset(offset));
+    let at =
+        |place: &TestPartition| (TopicPartition::new(&place.topic, PartitionIndex(place.partition)), Offset(offset));
     shared.places.iter().map(at).collect()
 }

@@ -30,19 +30,19 @@ pub struct Content {
 impl RecordId {
     pub fn content(self) -> Content {
         let seed = (u64::from(self.writer) << 48) ^ (u64::from(self.place) << 40) ^ self.number;
-        let mut dice = SmallRng::seed_from_u64(seed);
-        let fill_bytes = match dice.random_range(0..100) {
-            0..50 => dice.random_range(0..200),
-            50..98 => dice.random_range(0..3_000),
-            _ => dice.random_range(0..60_000),
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let fill_bytes = match rng.random_range(0..100) {
+            0..50 => rng.random_range(0..200),
+            50..98 => rng.random_range(0..3_000),
+            _ => rng.random_range(0..60_000),
         };
         let mut value = Vec::with_capacity(ID_BYTES + fill_bytes);
         value.put_u32(self.writer);
         value.put_u32(self.place);
         value.put_u64(self.number);
         value.resize(ID_BYTES + fill_bytes, 0);
-        dice.fill_bytes(&mut value[ID_BYTES..]);
-        let key = dice.random_bool(0.5).then(|| Bytes::from(format!("key-{}", self.number % 100)));
+        rng.fill_bytes(&mut value[ID_BYTES..]);
+        let key = rng.random_bool(0.5).then(|| Bytes::from(format!("key-{}", self.number % 100)));
         let headers = match self.number % 7 {
             0 => vec![("a".into(), Some("1".into())), ("a".into(), None)],
             _ => Vec::new(),

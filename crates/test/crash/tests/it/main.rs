@@ -11,7 +11,7 @@
 mod campaign;
 mod commits;
 mod content;
-mod ledger;
+mod history;
 mod network;
 mod reading;
 mod tearing;

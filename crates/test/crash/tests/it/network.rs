@@ -37,7 +37,7 @@ pub async fn connect(address: &str) -> Result<Wire, Stop> {
 }
 
 /// For those who work until the server is gone: nothing is tried twice.
-pub async fn impatient_cluster(address: &str) -> Result<Cluster, Stop> {
+pub async fn cluster_without_retries(address: &str) -> Result<Cluster, Stop> {
     let options = ClusterOptions { retry_timeout_ms: 0, ..ClusterOptions::default() };
     Ok(Cluster::connect(address, options).await?)
 }

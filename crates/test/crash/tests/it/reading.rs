@@ -9,7 +9,7 @@ use daybook_record::BatchError;
 use daybook_types::{Offset, PartitionIndex};
 
 use crate::campaign::Shared;
-use crate::network::{Stop, cluster, impatient_cluster};
+use crate::network::{Stop, cluster, cluster_without_retries};
 
 /// Reads what is new until the server is gone: what a reader has seen must stay as well.
 pub async fn follow(shared: Arc<Shared>) -> Result<(), String> {
@@ -20,12 +20,12 @@ pub async fn follow(shared: Arc<Shared>) -> Result<(), String> {
 }
 
 async fn follow_until(shared: &Shared) -> Stop {
-    let mut cluster = match impatient_cluster(&shared.address).await {
+    let mut cluster = match cluster_without_retries(&shared.address).await {
         Ok(cluster) => cluster,
         Err(stop) => return stop,
     };
     loop {
-        let positions = positions(shared, |place| shared.ledgers[place].lock().seen_end());
+        let positions = positions(shared, |place| shared.histories[place].lock().seen_end());
         let limits = FetchLimits { wait_ms_max: 100, ..FetchLimits::default() };
         match cluster.fetch(limits, &positions).await {
             Ok(fetched) => {
@@ -64,9 +64,9 @@ pub async fn verify(shared: &Shared, from: impl Fn(usize) -> i64) -> Result<(), 
             positions.insert(at, Offset(next));
         }
     }
-    for (place, ledger) in shared.places.iter().zip(&shared.ledgers) {
+    for (place, history) in shared.places.iter().zip(&shared.histories) {
         let end = ends[&TopicPartition::new(&place.topic, PartitionIndex(place.partition))];
-        ledger.lock().assert_complete(end.0).map_err(|fault| format!("{place:?}: {fault}"))?;
+        history.lock().assert_complete(end.0).map_err(|fault| format!("{place:?}: {fault}"))?;
     }
     Ok(())
 }
@@ -82,7 +82,7 @@ async fn ends(
 }
 
 fn positions(shared: &Shared, from: impl Fn(usize) -> i64) -> BTreeMap<TopicPartition, Offset> {
-    let position = |(index, place): (usize, &crate::campaign::Place)| {
+    let position = |(index, place): (usize, &crate::campaign::TestPartition)| {
         (TopicPartition::new(&place.topic, PartitionIndex(place.partition)), Offset(from(index)))
     };
     shared.places.iter().enumerate().map(position).collect()
@@ -90,9 +90,10 @@ fn positions(shared: &Shared, from: impl Fn(usize) -> i64) -> BTreeMap<TopicPart
 
 /// Notes the records from `from` on; the offset after the last.
 fn read(shared: &Shared, at: &TopicPartition, from: i64, records: &Bytes) -> Result<i64, String> {
-    let is_place = |place: &crate::campaign::Place| place.topic == at.topic && place.partition == at.partition.0;
+    let is_place =
+        |place: &crate::campaign::TestPartition| place.topic == at.topic && place.partition == at.partition.0;
     let place = shared.places.iter().position(is_place).expect("only these are asked for");
-    let mut ledger = shared.ledgers[place].lock();
+    let mut history = shared.histories[place].lock();
     let fail = |fault: String| format!("{at:?}: {fault}");
     let mut next = from;
     for batch in daybook_record::batches(records.clone()) {
@@ -112,7 +113,7 @@ fn read(shared: &Shared, at: &TopicPartition, from: i64, records: &Bytes) -> Res
             if record.offset.0 != next {
                 return Err(fail(format!("offset {} comes where {next} should", record.offset)));
             }
-            ledger.read(place as u32, |writer| shared.is_idempotent(writer), &record).map_err(fail)?;
+            history.read(place as u32, |writer| shared.is_idempotent(writer), &record).map_err(fail)?;
             next += 1;
         }
     }

@@ -18,7 +18,7 @@ const ALIGN: u64 = 8;
 const GARBAGE_BYTES_MAX: u64 = 20_000;
 
 /// Writes behind the last whole record of the log in the data directory. `None` where there was no place for it.
-pub fn tear(data: &Path, dice: &mut StdRng) -> Result<Option<PathBuf>, String> {
+pub fn tear(data: &Path, rng: &mut StdRng) -> Result<Option<PathBuf>, String> {
     let wal = Path::new("shard-0/wal");
     let disk = RealDisk::open(data).map_err(|error| error.to_string())?;
     let mut scan = scan(&disk, wal);
@@ -49,9 +49,9 @@ pub fn tear(data: &Path, dice: &mut StdRng) -> Result<Option<PathBuf>, String> {
     if room == 0 {
         return Ok(None);
     }
-    let mut garbage = vec![0; dice.random_range(1..=room) as usize];
-    if dice.random_bool(0.5) {
-        dice.fill(&mut garbage[..]);
+    let mut garbage = vec![0; rng.random_range(1..=room) as usize];
+    if rng.random_bool(0.5) {
+        rng.fill(&mut garbage[..]);
     } else {
         // The last record once more, not whole; its number is not the next one either.
         let part = garbage.len().min((end - begin) as usize - 1);

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::campaign::Shared;
-use crate::network::{Stop, cluster, impatient_cluster};
+use crate::network::{Stop, cluster, cluster_without_retries};
 
 /// Topics that are there at once; beyond them deletions get ahead.
 const TOPICS_MAX: usize = 40;
@@ -25,14 +25,14 @@ enum State {
 pub struct TopicMaker {
     topics: BTreeMap<String, State>,
     next: u32,
-    dice: StdRng,
+    rng: StdRng,
 }
 
 const PREFIX: &str = "made-";
 
 impl TopicMaker {
     pub fn new(seed: u64) -> Self {
-        Self { topics: BTreeMap::new(), next: 0, dice: StdRng::seed_from_u64(seed ^ 0x7091c5) }
+        Self { topics: BTreeMap::new(), next: 0, rng: StdRng::seed_from_u64(seed ^ 0x7091c5) }
     }
 
     /// Makes and deletes until the server is gone.
@@ -44,12 +44,12 @@ impl TopicMaker {
     }
 
     async fn work(&mut self, shared: &Shared) -> Result<(), Stop> {
-        let mut cluster = impatient_cluster(&shared.address).await?;
+        let mut cluster = cluster_without_retries(&shared.address).await?;
         loop {
             let there: Vec<_> = self.topics.iter().filter(|(_, state)| **state == State::There).collect();
-            let deletes = self.dice.random_bool(there.len() as f64 / (2 * TOPICS_MAX) as f64);
+            let deletes = self.rng.random_bool(there.len() as f64 / (2 * TOPICS_MAX) as f64);
             if deletes {
-                let name = there[self.dice.random_range(0..there.len())].0.clone();
+                let name = there[self.rng.random_range(0..there.len())].0.clone();
                 self.topics.insert(name.clone(), State::Unknown);
                 cluster.delete_topic(&name).await?;
                 self.topics.insert(name, State::Gone);

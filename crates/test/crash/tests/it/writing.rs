@@ -13,7 +13,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::campaign::Shared;
 use crate::content::RecordId;
-use crate::network::{Stop, connect, impatient_cluster};
+use crate::network::{Stop, cluster_without_retries, connect};
 
 /// Requests of one writer that wait for their answers: Kafka's limit for idempotent producers.
 const REQUESTS_IN_FLIGHT_MAX: usize = 5;
@@ -30,7 +30,7 @@ pub struct Writer {
     next_number: Vec<u64>,
     /// What was sent and isn't answered, in order; each with one batch for some of the partitions.
     unanswered: VecDeque<Vec<Batch>>,
-    dice: StdRng,
+    rng: StdRng,
 }
 
 #[derive(Clone)]
@@ -45,8 +45,8 @@ struct Batch {
 impl Writer {
     pub fn new(number: u32, is_idempotent: bool, places: Vec<u32>, seed: u64) -> Self {
         let next_number = vec![0; places.len()];
-        let dice = StdRng::seed_from_u64(seed ^ u64::from(number));
-        Self { number, is_idempotent, identity: None, places, next_number, unanswered: VecDeque::new(), dice }
+        let rng = StdRng::seed_from_u64(seed ^ u64::from(number));
+        Self { number, is_idempotent, identity: None, places, next_number, unanswered: VecDeque::new(), rng }
     }
 
     /// Writes until the server is gone.
@@ -66,7 +66,7 @@ impl Writer {
     async fn write(&mut self, shared: &Shared) -> Result<(), Stop> {
         let mut wire = connect(&shared.address).await?;
         if self.is_idempotent && self.identity.is_none() {
-            self.identity = Some(impatient_cluster(&shared.address).await?.init_producer().await?);
+            self.identity = Some(cluster_without_retries(&shared.address).await?.init_producer().await?);
         }
         let mut sent = 0;
         loop {
@@ -87,8 +87,8 @@ impl Writer {
     }
 
     fn next_request(&mut self) -> Vec<Batch> {
-        let of_one = self.dice.random_range(0..self.places.len());
-        let chosen: Vec<usize> = match self.dice.random_bool(0.7) {
+        let of_one = self.rng.random_range(0..self.places.len());
+        let chosen: Vec<usize> = match self.rng.random_bool(0.7) {
             true => vec![of_one],
             false => (0..self.places.len()).collect(),
         };
@@ -97,8 +97,8 @@ impl Writer {
 
     fn next_batch(&mut self, at: usize) -> Batch {
         let (place, first_number) = (self.places[at], self.next_number[at]);
-        let count = self.dice.random_range(1..=30_u64);
-        let codec = Compression::ALL[self.dice.random_range(0..Compression::ALL.len())];
+        let count = self.rng.random_range(1..=30_u64);
+        let codec = Compression::ALL[self.rng.random_range(0..Compression::ALL.len())];
         let mut builder = BatchBuilder::new(codec);
         if let Some(identity) = self.identity {
             let sequence = i32::try_from(first_number).expect("a campaign is shorter");
@@ -133,7 +133,7 @@ async fn send(wire: &mut Wire, shared: &Shared, request: &[Batch]) -> Result<(),
 
 /// Notes what an answer promises. Where a batch is to be tried again, the whole request is, from a new connection.
 fn note(shared: &Shared, request: &[Batch], answer: &[ProducedPartition]) -> Result<(), Stop> {
-    let mut is_tried_again = false;
+    let mut is_retried = false;
     for row in answer {
         let is_row = |batch: &&Batch| {
             let place = &shared.places[batch.place as usize];
@@ -143,25 +143,27 @@ fn note(shared: &Shared, request: &[Batch], answer: &[ProducedPartition]) -> Res
             request.iter().find(is_row).ok_or_else(|| Stop::Fault(format!("an answer to no batch: {row:?}")))?;
         let id = |number| RecordId { writer: batch.writer, place: batch.place, number };
         let numbers = batch.first_number..batch.first_number + batch.count;
-        let mut ledger = shared.ledgers[batch.place as usize].lock();
+        let mut history = shared.histories[batch.place as usize].lock();
         match row.code {
             KafkaCode::NONE => {
                 for (offset, number) in (row.base_offset.0..).zip(numbers) {
-                    ledger.acknowledge(offset, id(number)).map_err(Stop::Fault)?;
+                    history.acknowledge(offset, id(number)).map_err(Stop::Fault)?;
                 }
             }
-            KafkaCode::DUPLICATE_SEQUENCE_NUMBER => numbers.for_each(|number| ledger.acknowledge_somewhere(id(number))),
+            KafkaCode::DUPLICATE_SEQUENCE_NUMBER => {
+                numbers.for_each(|number| history.acknowledge_somewhere(id(number)))
+            }
             code if code.is_retriable() => {
-                is_tried_again = true;
+                is_retried = true;
                 continue;
             }
             _ => return Err(Stop::Fault(format!("records {numbers:?} are answered with {row:?}"))),
         }
-        drop(ledger);
+        drop(history);
         shared.acknowledged.fetch_add(batch.count, Ordering::Relaxed);
     }
     if answer.len() != request.len() {
         return Err(Stop::Fault(format!("{} answers to {} batches", answer.len(), request.len())));
     }
-    if is_tried_again { Err(Stop::Gone) } else { Ok(()) }
+    if is_retried { Err(Stop::Gone) } else { Ok(()) }
 }

@@ -13,21 +13,21 @@ mod seeds;
 use std::fs;
 use std::path::PathBuf;
 
-use daybook_fuzz_corpus::{TARGETS, Verdict};
+use daybook_fuzz_corpus::{DecodeOutcome, TARGETS};
 
 use crate::mutation::Mutation;
 
 /// Enough to be a test and not a campaign: that is what the fuzzer is for. `DAYBOOK_MUTATIONS` asks for more.
-const MUTATIONS_A_FILE: u64 = 300;
+const MUTATIONS_PER_FILE: u64 = 300;
 
 fn corpus(target: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../fuzz/corpus").join(target)
 }
 
-fn expected(name: &str) -> Option<Verdict> {
+fn expected(name: &str) -> Option<DecodeOutcome> {
     match name.split_once('-') {
-        Some(("ok", _)) => Some(Verdict::Accepted),
-        Some(("bad", _)) => Some(Verdict::Refused),
+        Some(("ok", _)) => Some(DecodeOutcome::Accepted),
+        Some(("bad", _)) => Some(DecodeOutcome::Refused),
         _ => None,
     }
 }
@@ -36,8 +36,14 @@ fn expected(name: &str) -> Option<Verdict> {
 fn every_seed_is_taken_as_its_name_says() {
     for (target, run) in TARGETS {
         let seeds: Vec<_> = seeds::all().into_iter().filter(|seed| seed.target == target).collect();
-        assert!(seeds.iter().any(|seed| expected(&seed.name) == Some(Verdict::Accepted)), "{target} has a good seed");
-        assert!(seeds.iter().any(|seed| expected(&seed.name) == Some(Verdict::Refused)), "{target} has a bad seed");
+        assert!(
+            seeds.iter().any(|seed| expected(&seed.name) == Some(DecodeOutcome::Accepted)),
+            "{target} has a good seed"
+        );
+        assert!(
+            seeds.iter().any(|seed| expected(&seed.name) == Some(DecodeOutcome::Refused)),
+            "{target} has a bad seed"
+        );
         for seed in seeds {
             assert_eq!(Some(run(&seed.bytes)), expected(&seed.name), "{target}/{}", seed.name);
         }
@@ -80,7 +86,7 @@ fn no_file_of_the_corpus_breaks_anything_when_it_is_broken() {
         for entry in fs::read_dir(corpus(target)).unwrap() {
             let path = entry.unwrap().path();
             let bytes = fs::read(&path).unwrap();
-            for round in 0..asked.unwrap_or(MUTATIONS_A_FILE) {
+            for round in 0..asked.unwrap_or(MUTATIONS_PER_FILE) {
                 let broken = Mutation::new(round.wrapping_mul(0x9E37_79B9_7F4A_7C15)).of(&bytes);
                 if std::panic::catch_unwind(|| run(&broken)).is_err() {
                     panic!("{target} fails on mutation {round} of {}: {broken:02x?}", path.display());

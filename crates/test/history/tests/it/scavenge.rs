@@ -312,7 +312,7 @@ async fn read_streams(shop: &Shop) -> Vec<Result<Vec<Recorded>, String>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_streams_keep_no_more_goes_and_nothing_else_changes() {
+async fn scavenge_removes_only_unretained_events() {
     let shop = Shop::open(1, Some(16 * 1024)).await;
     let kept = fill(&shop, 60).await;
     let shop = shop.restart().await;
@@ -369,7 +369,7 @@ async fn what_streams_keep_no_more_goes_and_nothing_else_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_in_the_middle_it_is_begun_again() {
+async fn an_interrupted_scavenge_can_be_restarted() {
     let mut shop = Shop::open(1, Some(8 * 1024)).await;
     let kept = fill(&shop, 40).await;
     shop = shop.restart().await;

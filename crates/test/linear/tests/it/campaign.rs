@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use daybook_linear::{History, Request, StreamPart, judge};
+use daybook_linear::{History, Request, StreamPart, check_history};
 use daybook_test_server::{Launch, Server};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -17,7 +17,7 @@ use crate::writer::{CATEGORIES, Seen, ServerState, Shared, Writer};
 use crate::{kafka, reading, store};
 
 /// For so many answers on the slowest machine.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Between an answer and the kill, so that kills fall anywhere.
 const DELAY_MICROS_MAX: u64 = 5_000;
 /// From the beginning of an orderly stop to the kill.
@@ -28,7 +28,7 @@ const PRODUCERS: usize = 4;
 const REQUESTS_PER_TAG: u64 = 200;
 const REQUESTS_PER_HOT_STREAM: u64 = 750;
 /// The search for an order goes one call deeper with each operation on an object.
-const JUDGE_STACK_BYTES: usize = 1024 * 1024 * 1024;
+const CHECKER_STACK_BYTES: usize = 1024 * 1024 * 1024;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Campaign {
@@ -61,15 +61,16 @@ impl Campaign {
         println!("{self:?}");
         let data = TempDir::new().unwrap();
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        let judged = runtime.block_on(self.carry_out(&data)).and_then(|history| {
+        let checked = runtime.block_on(self.carry_out(&data)).and_then(|history| {
             let begin = Instant::now();
-            let judge = move || judge(&history).map_err(|violation| violation.to_string());
-            let judge = std::thread::Builder::new().stack_size(JUDGE_STACK_BYTES).spawn(judge).unwrap();
-            let summary = judge.join().unwrap()?;
+            let check_history = move || check_history(&history).map_err(|violation| violation.to_string());
+            let check_history =
+                std::thread::Builder::new().stack_size(CHECKER_STACK_BYTES).spawn(check_history).unwrap();
+            let summary = check_history.join().unwrap()?;
             println!("{summary:?}; judged in {:.1?}", begin.elapsed());
             Ok(summary)
         });
-        match judged {
+        match checked {
             // A run in which nothing went wrong has shown nothing.
             Ok(summary) => {
                 assert!(summary.refused > 0 && summary.produced > 0, "{summary:?}");
@@ -94,15 +95,15 @@ impl Campaign {
         make_topics(&shared).await?;
         let writer = |number| tokio::spawn(Writer::new(Arc::clone(&shared), number, self.seed).run());
         let writers: Vec<_> = (0..self.writers as usize).map(writer).collect();
-        let mut dice = StdRng::seed_from_u64(self.seed);
+        let mut rng = StdRng::seed_from_u64(self.seed);
         let begin = Instant::now();
         for kill in 0..self.kills {
             self.load(&shared).await?;
-            tokio::time::sleep(Duration::from_micros(dice.random_range(0..DELAY_MICROS_MAX))).await;
+            tokio::time::sleep(Duration::from_micros(rng.random_range(0..DELAY_MICROS_MAX))).await;
             // Some kills meet an orderly stop.
-            if dice.random_bool(0.3) {
+            if rng.random_bool(0.3) {
                 server.begin_to_stop();
-                tokio::time::sleep(Duration::from_micros(dice.random_range(0..STOP_MICROS_MAX))).await;
+                tokio::time::sleep(Duration::from_micros(rng.random_range(0..STOP_MICROS_MAX))).await;
             }
             state.send_replace(ServerState::Down);
             server.kill();
@@ -148,10 +149,10 @@ impl Campaign {
     /// Waits for answers.
     async fn load(self, shared: &Shared) -> Result<(), String> {
         let target = shared.recorder.answered() + self.requests;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while shared.recorder.answered() < target && !shared.is_over.load(Ordering::Relaxed) {
             if Instant::now() > deadline {
-                return Err(format!("{} requests were not answered within {PATIENCE:?}", self.requests));
+                return Err(format!("{} requests were not answered within {TEST_TIMEOUT:?}", self.requests));
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

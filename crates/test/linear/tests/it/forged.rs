@@ -1,18 +1,18 @@
 //! Histories of a store that lies, each in its own way: the judge must find every one out. And one that doesn't.
 
 use daybook_linear::{
-    Actual, Attempt, Condition, Event, Expected, History, Look, LookedAt, Outcome, Request, Span, StreamPart,
-    TopicRecord, Violation, event_data, event_id, judge, topic_of,
+    Actual, Attempt, Condition, Event, Expected, History, Observation, Observed, Outcome, Request, Span, StreamPart,
+    TopicRecord, Violation, check_history, event_data, event_id, topic_of,
 };
 
 /// A store that tells the truth, and what it was asked.
 #[derive(Default)]
-struct Truth {
+struct ModelStore {
     history: History,
     tick: u64,
 }
 
-impl Truth {
+impl ModelStore {
     fn tick(&mut self) -> u64 {
         self.tick += 1;
         self.tick
@@ -103,9 +103,9 @@ impl Truth {
         self.answer(begin, outcome);
     }
 
-    fn look(&mut self, at: LookedAt) {
+    fn look(&mut self, at: Observed) {
         let (begin, end) = (self.tick(), self.tick());
-        self.history.looks.push(Look { begin, end, at });
+        self.history.looks.push(Observation { begin, end, at });
     }
 }
 
@@ -125,127 +125,127 @@ fn several() -> Request {
 }
 
 /// Some of everything; its last request is `order-1` at version 5.
-fn honest() -> Truth {
-    let mut truth = Truth::default();
-    truth.append(one("order-1", Expected::NoStream));
-    truth.append(one("order-1", Expected::Exact(0)));
-    truth.refuse(one("order-1", Expected::Exact(0)), Outcome::Conflict(vec![(0, Actual::At(1))]));
-    truth.append(several());
-    truth.append(tagged(None));
-    truth.refuse(tagged(None), Outcome::ConditionFailed { position: 5 });
-    truth.append(tagged(Some(5)));
-    truth.look(LookedAt::Stream { stream: "order-1".into(), last_version: Some(3) });
-    truth.look(LookedAt::Tag { tag: "tag:1".into(), last_position: Some(6) });
+fn valid_history() -> ModelStore {
+    let mut model = ModelStore::default();
+    model.append(one("order-1", Expected::NoStream));
+    model.append(one("order-1", Expected::Exact(0)));
+    model.refuse(one("order-1", Expected::Exact(0)), Outcome::Conflict(vec![(0, Actual::At(1))]));
+    model.append(several());
+    model.append(tagged(None));
+    model.refuse(tagged(None), Outcome::ConditionFailed { position: 5 });
+    model.append(tagged(Some(5)));
+    model.look(Observed::Stream { stream: "order-1".into(), last_version: Some(3) });
+    model.look(Observed::Tag { tag: "tag:1".into(), last_position: Some(6) });
     // Done, though the answer got lost; the retry is told so.
-    let begin = truth.tick();
-    let done = truth.write(&one("order-1", Expected::Any));
-    truth.answer(begin, Outcome::Unknown);
+    let begin = model.tick();
+    let done = model.write(&one("order-1", Expected::Any));
+    model.answer(begin, Outcome::Unknown);
     let Outcome::Appended { spans, last_position, .. } = done else { unreachable!() };
-    let begin = truth.tick();
-    truth.answer(begin, Outcome::Appended { spans, last_position, repeated: true });
+    let begin = model.tick();
+    model.answer(begin, Outcome::Appended { spans, last_position, repeated: true });
     // Neither done nor answered.
-    truth.refuse(one("order-1", Expected::Exact(4)), Outcome::Unknown);
-    truth.append(Request { by_kafka: true, ..one("order-1", Expected::Exact(4)) });
-    truth
+    model.refuse(one("order-1", Expected::Exact(4)), Outcome::Unknown);
+    model.append(Request { by_kafka: true, ..one("order-1", Expected::Exact(4)) });
+    model
 }
 
 #[track_caller]
-fn found_out(truth: &Truth) -> Violation {
-    judge(&truth.history).expect_err("the judge has to find it out")
+fn violation_of(model: &ModelStore) -> Violation {
+    check_history(&model.history).expect_err("the judge has to find it out")
 }
 
 #[test]
-fn an_honest_history_passes() {
-    let summary = judge(&honest().history).unwrap();
+fn a_valid_history_passes() {
+    let summary = check_history(&valid_history().history).unwrap();
     assert_eq!((summary.events, summary.unknown, summary.unknown_found, summary.repeated), (9, 2, 1, 1));
 }
 
 #[test]
 fn a_lost_event() {
-    let mut truth = honest();
-    let found = &mut truth.history.found;
+    let mut model = valid_history();
+    let found = &mut model.history.found;
     let lost = found.all.pop().unwrap();
     found.records.retain(|record| record.id != lost.id);
     found.streams.get_mut("order-1").unwrap().pop();
-    assert!(matches!(found_out(&truth), Violation::Lost { .. }));
+    assert!(matches!(violation_of(&model), Violation::Lost { .. }));
 }
 
 #[test]
 fn a_doubled_event() {
-    let mut truth = honest();
-    let found = &mut truth.history.found;
+    let mut model = valid_history();
+    let found = &mut model.history.found;
     let event = found.all.last().unwrap().clone();
     let again = Event { position: event.position + 1, version: Some(6), offset: event.offset + 1, ..event };
     let record = found.records.last().unwrap().clone();
     found.records.push(TopicRecord { offset: record.offset + 1, ..record });
     found.streams.get_mut("order-1").unwrap().push(again.clone());
     found.all.push(again);
-    assert!(matches!(found_out(&truth), Violation::Doubled { .. }));
+    assert!(matches!(violation_of(&model), Violation::Doubled { .. }));
 }
 
 #[test]
 fn two_winners_of_one_version() {
-    let mut truth = honest();
-    let begin = truth.tick();
+    let mut model = valid_history();
+    let begin = model.tick();
     let loser = one("order-1", Expected::Exact(4));
-    let outcome = truth.write(&loser);
-    truth.answer(begin, outcome);
-    assert!(matches!(found_out(&truth), Violation::Stream { .. }));
+    let outcome = model.write(&loser);
+    model.answer(begin, outcome);
+    assert!(matches!(violation_of(&model), Violation::Stream { .. }));
 }
 
 #[test]
 fn two_winners_of_one_condition() {
-    let mut truth = honest();
-    truth.append(tagged(Some(5)));
-    assert!(matches!(found_out(&truth), Violation::Tag { .. }));
+    let mut model = valid_history();
+    model.append(tagged(Some(5)));
+    assert!(matches!(violation_of(&model), Violation::Tag { .. }));
 }
 
 #[test]
 fn a_conflict_that_was_none() {
-    let mut truth = honest();
-    truth.refuse(one("order-1", Expected::Exact(5)), Outcome::Conflict(vec![(0, Actual::At(4))]));
-    assert!(matches!(found_out(&truth), Violation::Stream { .. }));
+    let mut model = valid_history();
+    model.refuse(one("order-1", Expected::Exact(5)), Outcome::Conflict(vec![(0, Actual::At(4))]));
+    assert!(matches!(violation_of(&model), Violation::Stream { .. }));
 }
 
 #[test]
 fn a_condition_that_failed_without_reason() {
-    let mut truth = honest();
-    truth.refuse(tagged(Some(6)), Outcome::ConditionFailed { position: 7 });
-    assert!(matches!(found_out(&truth), Violation::Tag { .. }));
+    let mut model = valid_history();
+    model.refuse(tagged(Some(6)), Outcome::ConditionFailed { position: 7 });
+    assert!(matches!(violation_of(&model), Violation::Tag { .. }));
 }
 
 #[test]
 fn a_stream_that_was_not_as_expected_and_passed() {
-    let mut truth = honest();
+    let mut model = valid_history();
     let mut request = several();
     request.streams[2].expected = Expected::Exact(7);
-    truth.append(request);
-    assert!(matches!(found_out(&truth), Violation::Stream { stream, .. } if stream == "cart-2"));
+    model.append(request);
+    assert!(matches!(violation_of(&model), Violation::Stream { stream, .. } if stream == "cart-2"));
 }
 
 #[test]
 fn a_look_into_the_past() {
-    let mut truth = honest();
-    truth.look(LookedAt::Stream { stream: "order-1".into(), last_version: Some(4) });
-    assert!(matches!(found_out(&truth), Violation::Stream { .. }));
-    let mut truth = honest();
-    truth.look(LookedAt::Tag { tag: "tag:1".into(), last_position: Some(5) });
-    assert!(matches!(found_out(&truth), Violation::Tag { .. }));
+    let mut model = valid_history();
+    model.look(Observed::Stream { stream: "order-1".into(), last_version: Some(4) });
+    assert!(matches!(violation_of(&model), Violation::Stream { .. }));
+    let mut model = valid_history();
+    model.look(Observed::Tag { tag: "tag:1".into(), last_position: Some(5) });
+    assert!(matches!(violation_of(&model), Violation::Tag { .. }));
 }
 
 /// Somebody saw what was gone after a kill.
 #[test]
-fn a_look_at_what_is_not_there_in_the_end() {
-    let mut truth = honest();
-    truth.refuse(one("order-1", Expected::Exact(5)), Outcome::Unknown);
-    truth.look(LookedAt::Stream { stream: "order-1".into(), last_version: Some(6) });
-    assert!(matches!(found_out(&truth), Violation::Stream { .. }));
+fn an_observed_event_that_is_lost() {
+    let mut model = valid_history();
+    model.refuse(one("order-1", Expected::Exact(5)), Outcome::Unknown);
+    model.look(Observed::Stream { stream: "order-1".into(), last_version: Some(6) });
+    assert!(matches!(violation_of(&model), Violation::Stream { .. }));
 }
 
 #[test]
-fn a_retry_that_is_told_it_was_the_first() {
-    let mut truth = honest();
-    for attempt in &mut truth.history.attempts {
+fn a_retry_reported_as_the_first_attempt() {
+    let mut model = valid_history();
+    for attempt in &mut model.history.attempts {
         if let Outcome::Appended { repeated, .. } = &mut attempt.outcome
             && *repeated
         {
@@ -253,44 +253,44 @@ fn a_retry_that_is_told_it_was_the_first() {
         }
     }
     // The first try may have come to nothing, so this is no lie.
-    judge(&truth.history).unwrap();
-    let attempt = truth.history.attempts.iter_mut().find(|attempt| attempt.request == 0).unwrap();
+    check_history(&model.history).unwrap();
+    let attempt = model.history.attempts.iter_mut().find(|attempt| attempt.request == 0).unwrap();
     let Outcome::Appended { repeated, .. } = &mut attempt.outcome else { unreachable!() };
     *repeated = true;
     // There was no try before this one.
-    assert!(matches!(found_out(&truth), Violation::Stream { .. }));
+    assert!(matches!(violation_of(&model), Violation::Stream { .. }));
 }
 
 #[test]
 fn something_refused_that_is_there() {
-    let mut truth = honest();
-    truth.history.attempts.last_mut().unwrap().outcome = Outcome::Refused;
-    assert!(matches!(found_out(&truth), Violation::RefusedStands { .. }));
+    let mut model = valid_history();
+    model.history.attempts.last_mut().unwrap().outcome = Outcome::Refused;
+    assert!(matches!(violation_of(&model), Violation::RefusedButStored { .. }));
 }
 
 #[test]
 fn half_an_append() {
-    let mut truth = honest();
-    let found = &mut truth.history.found;
+    let mut model = valid_history();
+    let found = &mut model.history.found;
     let lost = found.all.pop().unwrap();
     found.streams.get_mut("order-1").unwrap().pop();
     found.records.retain(|record| record.id != lost.id);
     // The last one again, as the first of two.
-    truth.history.requests.pop();
-    truth.history.attempts.pop();
+    model.history.requests.pop();
+    model.history.attempts.pop();
     let mut request = several();
     request.streams[0].events = 1;
-    let begin = truth.tick();
-    truth.write(&request);
-    truth.history.requests.last_mut().unwrap().streams[1].events = 2;
-    truth.answer(begin, Outcome::Unknown);
-    assert!(matches!(found_out(&truth), Violation::Torn { .. }));
+    let begin = model.tick();
+    model.write(&request);
+    model.history.requests.last_mut().unwrap().streams[1].events = 2;
+    model.answer(begin, Outcome::Unknown);
+    assert!(matches!(violation_of(&model), Violation::Torn { .. }));
 }
 
 #[test]
 fn an_append_with_another_inside() {
-    let mut truth = honest();
-    let found = &mut truth.history.found;
+    let mut model = valid_history();
+    let found = &mut model.history.found;
     // The last event of the third append and the event after it change places.
     let (before, after) = (4, 5);
     found.all.swap(before, after);
@@ -299,80 +299,80 @@ fn an_append_with_another_inside() {
     let moved = found.all[after].clone();
     let stream = moved.stream.clone().unwrap();
     *found.streams.get_mut(&stream).unwrap().last_mut().unwrap() = moved;
-    assert!(matches!(found_out(&truth), Violation::Scattered { .. }));
+    assert!(matches!(violation_of(&model), Violation::Scattered { .. }));
 }
 
 #[test]
 fn an_order_that_is_not_that_of_real_time() {
-    let mut truth = Truth::default();
-    truth.append(one("order-1", Expected::Any));
-    truth.append(one("cart-1", Expected::Any));
-    judge(&truth.history).unwrap();
+    let mut model = ModelStore::default();
+    model.append(one("order-1", Expected::Any));
+    model.append(one("cart-1", Expected::Any));
+    check_history(&model.history).unwrap();
     // Each stream by itself is in order, but the later answer stands first.
-    let (first, second) = truth.history.attempts.split_at_mut(1);
+    let (first, second) = model.history.attempts.split_at_mut(1);
     std::mem::swap(&mut first[0].begin, &mut second[0].begin);
     std::mem::swap(&mut first[0].end, &mut second[0].end);
-    assert!(matches!(found_out(&truth), Violation::RealTime { .. }));
+    assert!(matches!(violation_of(&model), Violation::RealTime { .. }));
 }
 
 #[test]
 fn an_answer_that_names_another_version() {
-    let mut truth = honest();
-    let attempt = &mut truth.history.attempts[0];
+    let mut model = valid_history();
+    let attempt = &mut model.history.attempts[0];
     let Outcome::Appended { last_position, .. } = &mut attempt.outcome else { unreachable!() };
     *last_position += 1;
-    assert!(matches!(found_out(&truth), Violation::Elsewhere { .. }));
+    assert!(matches!(violation_of(&model), Violation::Elsewhere { .. }));
 }
 
 #[test]
 fn data_that_changed() {
-    let mut truth = honest();
-    let found = &mut truth.history.found;
+    let mut model = valid_history();
+    let found = &mut model.history.found;
     found.all[0].data.push(b' ');
     found.streams.get_mut("order-1").unwrap()[0].data.push(b' ');
     found.records[0].data.push(b' ');
-    assert!(matches!(found_out(&truth), Violation::Altered { .. }));
+    assert!(matches!(violation_of(&model), Violation::Altered { .. }));
 }
 
 #[test]
 fn a_consumer_that_sees_other_data_or_too_little_or_too_much() {
-    let mut truth = honest();
-    truth.history.found.records[0].data.push(b' ');
-    assert!(matches!(found_out(&truth), Violation::Record { .. }));
-    let mut truth = honest();
-    truth.history.found.records.pop();
-    assert!(matches!(found_out(&truth), Violation::Record { record: None, .. }));
-    let mut truth = honest();
-    let record = truth.history.found.records[0].clone();
-    truth.history.found.records.push(TopicRecord { partition: 1, offset: 0, ..record });
-    assert!(matches!(found_out(&truth), Violation::Records { .. }));
+    let mut model = valid_history();
+    model.history.found.records[0].data.push(b' ');
+    assert!(matches!(violation_of(&model), Violation::Record { .. }));
+    let mut model = valid_history();
+    model.history.found.records.pop();
+    assert!(matches!(violation_of(&model), Violation::Record { record: None, .. }));
+    let mut model = valid_history();
+    let record = model.history.found.records[0].clone();
+    model.history.found.records.push(TopicRecord { partition: 1, offset: 0, ..record });
+    assert!(matches!(violation_of(&model), Violation::Records { .. }));
 }
 
 #[test]
 fn gaps_in_positions_versions_and_offsets() {
-    let mut truth = honest();
-    truth.history.found.all.last_mut().unwrap().position += 1;
-    assert!(matches!(found_out(&truth), Violation::Position { .. }));
-    let mut truth = honest();
-    truth.history.found.all.last_mut().unwrap().version = Some(7);
-    assert!(matches!(found_out(&truth), Violation::Version { .. }));
-    let mut truth = honest();
-    truth.history.found.records.last_mut().unwrap().offset += 1;
-    assert!(matches!(found_out(&truth), Violation::Offset { .. }));
+    let mut model = valid_history();
+    model.history.found.all.last_mut().unwrap().position += 1;
+    assert!(matches!(violation_of(&model), Violation::Position { .. }));
+    let mut model = valid_history();
+    model.history.found.all.last_mut().unwrap().version = Some(7);
+    assert!(matches!(violation_of(&model), Violation::Version { .. }));
+    let mut model = valid_history();
+    model.history.found.records.last_mut().unwrap().offset += 1;
+    assert!(matches!(violation_of(&model), Violation::Offset { .. }));
 }
 
 #[test]
 fn a_stream_that_reads_other_than_all() {
-    let mut truth = honest();
-    truth.history.found.streams.get_mut("order-1").unwrap().pop();
-    assert!(matches!(found_out(&truth), Violation::StreamDiffers { .. }));
+    let mut model = valid_history();
+    model.history.found.streams.get_mut("order-1").unwrap().pop();
+    assert!(matches!(violation_of(&model), Violation::StreamDiffers { .. }));
 }
 
 #[test]
-fn an_event_that_nobody_sent() {
-    let mut truth = honest();
-    truth.append(one("order-1", Expected::Any));
-    truth.history.requests.pop();
-    truth.history.attempts.pop();
-    assert!(matches!(found_out(&truth), Violation::Stranger { .. }));
+fn an_event_that_was_never_sent() {
+    let mut model = valid_history();
+    model.append(one("order-1", Expected::Any));
+    model.history.requests.pop();
+    model.history.attempts.pop();
+    assert!(matches!(violation_of(&model), Violation::NeverSent { .. }));
 }

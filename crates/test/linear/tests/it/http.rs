@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// How long an answer may take on a machine that does much else.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Connection {
     stream: BufReader<TcpStream>,
@@ -42,7 +42,7 @@ impl Connection {
             body.len()
         );
         self.stream.write_all(request.as_bytes()).await?;
-        timeout(PATIENCE, self.answer()).await.map_err(|_| io::ErrorKind::TimedOut)?
+        timeout(TEST_TIMEOUT, self.answer()).await.map_err(|_| io::ErrorKind::TimedOut)?
     }
 
     async fn answer(&mut self) -> io::Result<Answer> {

@@ -10,7 +10,7 @@ use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Long enough for a restart, so that some sit it out.
 const MESSAGE_TIMEOUT_MS: &str = "5000";
 
@@ -48,7 +48,7 @@ pub async fn produce(producer: &FutureProducer, number: u32, request: &Request) 
     }
     let topic = daybook_linear::topic_of(Some(&part.stream));
     let record = FutureRecord::to(topic).key(&part.stream).payload(&data).headers(headers);
-    match producer.send(record, PATIENCE).await {
+    match producer.send(record, TEST_TIMEOUT).await {
         Ok(delivery) => Ok(Outcome::Produced { partition: delivery.partition, offset: delivery.offset }),
         Err((error, _)) => match error.rdkafka_error_code() {
             Some(RDKafkaErrorCode::InvalidRecord) => Ok(Outcome::Refused),
@@ -71,11 +71,11 @@ pub async fn produce(producer: &FutureProducer, number: u32, request: &Request) 
 pub fn read_all(bootstrap: &str) -> Vec<TopicRecord> {
     let consumer: BaseConsumer =
         client(bootstrap).set("group.id", "judge").set("enable.auto.commit", "false").create().unwrap();
-    let metadata = consumer.fetch_metadata(None, PATIENCE).unwrap();
+    let metadata = consumer.fetch_metadata(None, TEST_TIMEOUT).unwrap();
     let (mut assignment, mut expected) = (TopicPartitionList::new(), 0);
     for topic in metadata.topics() {
         for partition in topic.partitions() {
-            let (low, high) = consumer.fetch_watermarks(topic.name(), partition.id(), PATIENCE).unwrap();
+            let (low, high) = consumer.fetch_watermarks(topic.name(), partition.id(), TEST_TIMEOUT).unwrap();
             assert_eq!(low, 0, "{} partition {} begins later", topic.name(), partition.id());
             expected += high as usize;
             assignment.add_partition_offset(topic.name(), partition.id(), Offset::Beginning).unwrap();
@@ -83,12 +83,12 @@ pub fn read_all(bootstrap: &str) -> Vec<TopicRecord> {
     }
     consumer.assign(&assignment).unwrap();
     let mut records = Vec::with_capacity(expected);
-    let mut deadline = Instant::now() + PATIENCE;
+    let mut deadline = Instant::now() + TEST_TIMEOUT;
     while records.len() < expected {
         match consumer.poll(Duration::from_millis(100)) {
             Some(Ok(message)) => {
                 records.push(record(&message));
-                deadline = Instant::now() + PATIENCE;
+                deadline = Instant::now() + TEST_TIMEOUT;
             }
             Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::BrokerTransportFailure))) | None => {
                 assert!(Instant::now() < deadline, "{} of {expected} records came", records.len());

@@ -15,6 +15,6 @@ mod writer;
 
 /// Hundreds of writers on thousands of streams, at every door, while the server is killed.
 #[test]
-fn answers_are_those_of_a_store_that_does_one_thing_after_the_other() {
+fn the_event_store_is_linearizable() {
     campaign::Campaign::from_environment().run();
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use daybook_linear::{Attempt, History, Look, LookedAt, Outcome, Request};
+use daybook_linear::{Attempt, History, Observation, Observed, Outcome, Request};
 use parking_lot::Mutex;
 
 #[derive(Default)]
@@ -33,9 +33,9 @@ impl Recorder {
         self.history.lock().attempts.push(Attempt { request, begin, end, outcome });
     }
 
-    pub fn look(&self, begin: u64, at: LookedAt) {
+    pub fn look(&self, begin: u64, at: Observed) {
         let end = self.tick();
-        self.history.lock().looks.push(Look { begin, end, at });
+        self.history.lock().looks.push(Observation { begin, end, at });
     }
 
     pub fn answered(&self) -> u64 {

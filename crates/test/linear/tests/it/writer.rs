@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use daybook_linear::{Actual, Condition, Expected, LookedAt, Outcome, Request, StreamPart};
+use daybook_linear::{Actual, Condition, Expected, Observed, Outcome, Request, StreamPart};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rdkafka::producer::FutureProducer;
@@ -48,7 +48,7 @@ pub struct Seen {
 pub struct Writer {
     shared: Arc<Shared>,
     number: usize,
-    dice: StdRng,
+    rng: StdRng,
     connection: Option<Connection>,
 }
 
@@ -79,13 +79,13 @@ impl Shared {
 
 impl Writer {
     pub fn new(shared: Arc<Shared>, number: usize, seed: u64) -> Self {
-        Self { shared, number, dice: StdRng::seed_from_u64(seed ^ (number as u64) << 32), connection: None }
+        Self { shared, number, rng: StdRng::seed_from_u64(seed ^ (number as u64) << 32), connection: None }
     }
 
     /// Works until all is over.
     pub async fn run(mut self) {
         while !self.shared.is_over.load(Ordering::Relaxed) {
-            match self.dice.random_range(0..100) {
+            match self.rng.random_range(0..100) {
                 0..12 => self.look().await,
                 12..22 => self.produce().await,
                 _ => self.append().await,
@@ -101,7 +101,7 @@ impl Writer {
         for _ in 0..ATTEMPTS_MAX {
             let Some(outcome) = self.attempt(number, &request, &body).await else { return };
             // Some give up, and so never learn what came of it.
-            if outcome != Outcome::Unknown || self.dice.random_bool(0.2) {
+            if outcome != Outcome::Unknown || self.rng.random_bool(0.2) {
                 self.learn(&request, &outcome);
                 return;
             }
@@ -132,7 +132,7 @@ impl Writer {
     /// A conditional produce. It is not tried again: Kafka's producers have no ids that would make it the same.
     async fn produce(&mut self) {
         let part = self.next_part(1);
-        let tag = self.dice.random_bool(0.2).then(|| self.next_tag());
+        let tag = self.rng.random_bool(0.2).then(|| self.next_tag());
         let request = Request { streams: vec![part], tag, by_kafka: true, ..Request::default() };
         let number = self.shared.recorder.request(request.clone());
         let producer = &self.shared.producers[self.number % self.shared.producers.len()];
@@ -147,8 +147,8 @@ impl Writer {
     }
 
     async fn look(&mut self) {
-        let is_stream = self.dice.random_bool(0.6);
-        let at = if is_stream { self.next_stream() } else { self.dice.random_range(0..self.shared.tags.len()) };
+        let is_stream = self.rng.random_bool(0.6);
+        let at = if is_stream { self.next_stream() } else { self.rng.random_range(0..self.shared.tags.len()) };
         let shared = Arc::clone(&self.shared);
         let seen = if is_stream { &shared.streams[at] } else { &shared.tags[at] };
         let Some(mut connection) = self.connect().await else { return };
@@ -165,8 +165,8 @@ impl Writer {
                 shared.recorder.look(
                     begin,
                     match is_stream {
-                        true => LookedAt::Stream { stream: name, last_version: last },
-                        false => LookedAt::Tag { tag: name, last_position: last },
+                        true => Observed::Stream { stream: name, last_version: last },
+                        false => Observed::Tag { tag: name, last_position: last },
                     },
                 );
             }
@@ -243,25 +243,24 @@ impl Writer {
 /// What is asked for next.
 impl Writer {
     fn next_request(&mut self) -> Request {
-        match self.dice.random_range(0..100) {
+        match self.rng.random_range(0..100) {
             // One stream.
             0..60 => {
-                let events = if self.dice.random_bool(0.8) { 1 } else { self.dice.random_range(2..=5) };
-                let tag = self.dice.random_bool(0.15).then(|| self.next_tag());
+                let events = if self.rng.random_bool(0.8) { 1 } else { self.rng.random_range(2..=5) };
+                let tag = self.rng.random_bool(0.15).then(|| self.next_tag());
                 Request { streams: vec![self.next_part(events)], tag, ..Request::default() }
             }
             // Several, some of them only looked at.
             60..80 => {
                 let mut request = Request::default();
-                for place in 0..self.dice.random_range(2..=4) {
-                    let events =
-                        if place > 0 && self.dice.random_bool(0.25) { 0 } else { self.dice.random_range(1..=3) };
+                for place in 0..self.rng.random_range(2..=4) {
+                    let events = if place > 0 && self.rng.random_bool(0.25) { 0 } else { self.rng.random_range(1..=3) };
                     let part = self.next_part(events);
                     if request.streams.iter().all(|other| other.stream != part.stream) {
                         request.streams.push(part);
                     }
                 }
-                if self.dice.random_bool(0.1) {
+                if self.rng.random_bool(0.1) {
                     request.tag = Some(self.next_tag());
                 }
                 request
@@ -269,7 +268,7 @@ impl Writer {
             // Events of no stream, on a condition.
             80..94 => {
                 let (tag, condition) = self.next_condition();
-                let loose = self.dice.random_range(1..=2);
+                let loose = self.rng.random_range(1..=2);
                 Request { loose, tag: Some(tag), condition: Some(condition), ..Request::default() }
             }
             // A stream's events on a condition.
@@ -285,7 +284,7 @@ impl Writer {
         let at = self.next_stream();
         let seen = &self.shared.streams[at];
         let (stream, last) = (seen.name.clone(), seen.last());
-        let expected = match self.dice.random_range(0..100) {
+        let expected = match self.rng.random_range(0..100) {
             0..15 => Expected::Any,
             15..20 => Expected::NoStream,
             _ => last.map_or(Expected::NoStream, Expected::Exact),
@@ -295,17 +294,17 @@ impl Writer {
 
     fn next_stream(&mut self) -> usize {
         let count = self.shared.streams.len();
-        let among = if self.dice.random_bool(0.1) { self.shared.hot_streams.min(count) } else { count };
-        self.dice.random_range(0..among)
+        let among = if self.rng.random_bool(0.1) { self.shared.hot_streams.min(count) } else { count };
+        self.rng.random_range(0..among)
     }
 
     fn next_tag(&mut self) -> String {
-        let at = self.dice.random_range(0..self.shared.tags.len());
+        let at = self.rng.random_range(0..self.shared.tags.len());
         self.shared.tags[at].name.clone()
     }
 
     fn next_condition(&mut self) -> (String, Condition) {
-        let at = self.dice.random_range(0..self.shared.tags.len());
+        let at = self.rng.random_range(0..self.shared.tags.len());
         let seen = &self.shared.tags[at];
         let tag = seen.name.clone();
         let condition = Condition { tag: tag.clone(), after: seen.last() };

@@ -10,7 +10,7 @@ use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use rdkafka::util::Timeout;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Database {
     pub client: Client,
@@ -62,7 +62,7 @@ impl Database {
                 self.producer.send_result(record).map_err(|(error, _)| error).unwrap()
             })
             .collect();
-        self.producer.flush(Timeout::After(PATIENCE)).unwrap();
+        self.producer.flush(Timeout::After(TEST_TIMEOUT)).unwrap();
         for delivery in sent {
             delivery.await.unwrap().map_err(|(error, _)| error).unwrap();
         }

@@ -68,14 +68,14 @@ async fn a_view_is_its_query_whenever_the_server_is_killed() {
     }
     let stop = Arc::new(AtomicBool::new(false));
     let writer = tokio::spawn(write(server.kafka().to_owned(), Arc::clone(&stop)));
-    let mut dice = SmallRng::seed_from_u64(7);
+    let mut rng = SmallRng::seed_from_u64(7);
     for kill in 0..=kills {
         let database = Database::connect(&server).await;
         for _ in 0..LOOKS {
             look(&database, kill).await;
         }
         if kill < kills {
-            tokio::time::sleep(Duration::from_millis(dice.random_range(0..400))).await;
+            tokio::time::sleep(Duration::from_millis(rng.random_range(0..400))).await;
             let next = launch.clone().at(&server);
             server.kill();
             server = next.start().unwrap();
@@ -116,25 +116,25 @@ async fn write(kafka: String, stop: Arc<AtomicBool>) -> usize {
         .set("reconnect.backoff.max.ms", "100")
         .create()
         .unwrap();
-    let mut dice = SmallRng::seed_from_u64(1);
+    let mut rng = SmallRng::seed_from_u64(1);
     let mut acknowledged = 0;
     let mut id = 0;
     while !stop.load(Ordering::Relaxed) {
         let mut sent = Vec::new();
         for _ in 0..20 {
             id += 1;
-            let account = dice.random_range(0..ACCOUNTS);
-            let cents: i64 = dice.random_range(-100_000..100_000);
+            let account = rng.random_range(0..ACCOUNTS);
+            let cents: i64 = rng.random_range(-100_000..100_000);
             let sign = if cents < 0 { "-" } else { "" };
             let (whole, rest) = (cents.abs() / 100, cents.abs() % 100);
             let value = format!(r#"{{"id":{id},"account":{account},"amount":{sign}{whole}.{rest:02}}}"#);
             sent.push(producer.send_result(FutureRecord::<String, String>::to("bookings").payload(&value)).unwrap());
         }
-        let account = dice.random_range(0..ACCOUNTS);
+        let account = rng.random_range(0..ACCOUNTS);
         let key = account.to_string();
-        let value = format!(r#"{{"account":{account},"owner":"owner {}"}}"#, dice.random_range(0..5));
+        let value = format!(r#"{{"account":{account},"owner":"owner {}"}}"#, rng.random_range(0..5));
         let record = FutureRecord::to("accounts").key(&key);
-        let record = if dice.random_bool(0.3) { record } else { record.payload(&value) };
+        let record = if rng.random_bool(0.3) { record } else { record.payload(&value) };
         let changed = producer.send(record, Timeout::Never).await;
         for delivery in sent {
             acknowledged += usize::from(delivery.await.unwrap().is_ok());

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::database::{Database, Line};
 
 /// For a whole script; the longest takes a second or two.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Connection(Database);
 
@@ -122,11 +122,11 @@ async fn scripts_hold() {
         let server = Launch::on(data.path()).start().unwrap();
         let server = &server;
         let mut runner = Runner::new(|| async { Ok(Connection(Database::connect(server).await)) });
-        let ran = timeout(PATIENCE, runner.run_file_async(&script)).await;
+        let ran = timeout(TEST_TIMEOUT, runner.run_file_async(&script)).await;
         match ran {
             Ok(Ok(())) => {}
             Ok(Err(error)) => failures.push(format!("{}", error.display(false))),
-            Err(_) => failures.push(format!("{} did not end in {PATIENCE:?}", script.display())),
+            Err(_) => failures.push(format!("{} did not end in {TEST_TIMEOUT:?}", script.display())),
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use daybook_test_server::{Launch, Server};
-use daybook_transactions::{History, Isolation, Plan, judge};
+use daybook_transactions::{History, Isolation, Plan, check_history};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -26,9 +26,9 @@ use crate::writer::Writer;
 
 /// Writers write to the first one, transformers from there to the second.
 pub const TOPICS: [&str; 2] = ["noted", "transformed"];
-pub const PLACES_A_TOPIC: usize = 3;
+pub const PARTITIONS_PER_TOPIC: usize = 3;
 /// For whatever must come in the end, on the slowest machine.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the producer whose commit meets a kill waits for its answer.
 const INTERRUPTED: Duration = Duration::from_millis(200);
 /// From the wish to commit to the kill, so that kills fall before, in and after the commit.
@@ -56,16 +56,16 @@ impl Shared {
     }
 
     pub fn places(&self) -> usize {
-        TOPICS.len() * PLACES_A_TOPIC
+        TOPICS.len() * PARTITIONS_PER_TOPIC
     }
 
     pub fn topic_partition(&self, place: usize) -> (&'static str, i32) {
-        (TOPICS[place / PLACES_A_TOPIC], (place % PLACES_A_TOPIC) as i32)
+        (TOPICS[place / PARTITIONS_PER_TOPIC], (place % PARTITIONS_PER_TOPIC) as i32)
     }
 
     pub fn place(&self, topic: &str, partition: i32) -> usize {
         let topic = TOPICS.iter().position(|name| *name == topic).expect("only these are read");
-        topic * PLACES_A_TOPIC + partition as usize
+        topic * PARTITIONS_PER_TOPIC + partition as usize
     }
 
     /// The offset that the group has at a place. One that may still change isn't told.
@@ -73,8 +73,8 @@ impl Shared {
         let (topic, partition) = self.topic_partition(place);
         let mut asked = TopicPartitionList::new();
         asked.add_partition(topic, partition);
-        let told = consumer.committed_offsets(asked, timeout)?;
-        let element = told.find_partition(topic, partition).expect("what is asked for is answered");
+        let reported = consumer.committed_offsets(asked, timeout)?;
+        let element = reported.find_partition(topic, partition).expect("what is asked for is answered");
         element.error()?;
         Ok(match element.offset() {
             Offset::Offset(offset) => Some(offset),
@@ -104,13 +104,13 @@ impl Campaign {
     pub fn run(self) {
         println!("{self:?}");
         let data = TempDir::new().unwrap();
-        let judged = self.carry_out(data.path()).and_then(|history| {
+        let checked = self.carry_out(data.path()).and_then(|history| {
             let begin = Instant::now();
-            let summary = judge(&history).map_err(|violation| violation.to_string())?;
+            let summary = check_history(&history).map_err(|violation| violation.to_string())?;
             println!("{summary:?}; judged in {:.1?}", begin.elapsed());
             Ok(summary)
         });
-        match judged {
+        match checked {
             Ok(summary) => assert!(summary.kinds.are_all() && summary.transformed > 0, "{summary:?}"),
             Err(fault) => panic!("{self:?}: {fault}\nthe data directory is left in {}", data.keep().display()),
         }
@@ -132,11 +132,11 @@ impl Campaign {
         });
         let fault = Arc::new(Mutex::new(None));
         let workers = self.begin_work(&shared, &fault);
-        let mut dice = StdRng::seed_from_u64(self.seed);
+        let mut rng = StdRng::seed_from_u64(self.seed);
         let begin = Instant::now();
         for kill in 0..self.kills {
             self.load(&shared)?;
-            server = self.kill_in_commit(kill, server, &launch, &shared, &mut dice)?;
+            server = self.kill_in_commit(kill, server, &launch, &shared, &mut rng)?;
         }
         self.load(&shared)?;
         await_every_kind(&shared)?;
@@ -162,7 +162,7 @@ impl Campaign {
 
     /// One a writer, one a transformer, one for who commits while the server is killed.
     fn transactional_ids(self) -> u32 {
-        self.writers as u32 + PLACES_A_TOPIC as u32 + 1
+        self.writers as u32 + PARTITIONS_PER_TOPIC as u32 + 1
     }
 
     fn begin_work(self, shared: &Arc<Shared>, fault: &Arc<Mutex<Option<String>>>) -> Vec<Work> {
@@ -181,7 +181,7 @@ impl Campaign {
             let writer = Writer::new(shared, number, self.seed);
             spawn(Box::new(move || writer.run()));
         }
-        for place in 0..PLACES_A_TOPIC {
+        for place in 0..PARTITIONS_PER_TOPIC {
             let transformer = Transformer::new(shared, writers + place as u32, place, self.seed);
             spawn(Box::new(move || transformer.run()));
         }
@@ -197,10 +197,10 @@ impl Campaign {
     /// Waits for transactions to end.
     fn load(self, shared: &Shared) -> Result<(), String> {
         let target = shared.recorder.ended() + self.ended;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while shared.recorder.ended() < target && !shared.is_over() {
             if Instant::now() > deadline {
-                return Err(format!("{} transactions did not end within {PATIENCE:?}", self.ended));
+                return Err(format!("{} transactions did not end within {TEST_TIMEOUT:?}", self.ended));
             }
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -215,14 +215,14 @@ impl Campaign {
         server: Server,
         launch: &Launch,
         shared: &Arc<Shared>,
-        dice: &mut StdRng,
+        rng: &mut StdRng,
     ) -> Result<Server, String> {
         let instance = Instance::open(shared, self.transactional_ids() - 1, 60_000)?;
         let transaction = instance.begin(Plan::Interrupt)?;
-        if !instance.write(transaction, 0..PLACES_A_TOPIC) {
+        if !instance.write(transaction, 0..PARTITIONS_PER_TOPIC) {
             return Err("a transaction that nothing stands in the way of can't be written".to_owned());
         }
-        let delay = Duration::from_micros(dice.random_range(0..DELAY_MICROS_MAX));
+        let delay = Duration::from_micros(rng.random_range(0..DELAY_MICROS_MAX));
         let commit = |instance: &Instance| instance.commit_within(transaction, INTERRUPTED);
         if kill == 0 {
             server.kill();
@@ -237,9 +237,9 @@ impl Campaign {
         }
         drop(instance);
         // Killed again before it has recovered.
-        while dice.random_bool(0.3) {
+        while rng.random_bool(0.3) {
             let process = launch.spawn().map_err(|error| error.to_string())?;
-            std::thread::sleep(Duration::from_millis(dice.random_range(0..300)));
+            std::thread::sleep(Duration::from_millis(rng.random_range(0..300)));
             process.kill();
         }
         launch.start().map_err(|error| format!("after kill {}: {error}", kill + 1))
@@ -248,7 +248,7 @@ impl Campaign {
 
 /// A run is over when there was every kind of ending, and not before.
 fn await_every_kind(shared: &Shared) -> Result<(), String> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while !shared.recorder.kinds().are_all() && !shared.is_over() {
         if Instant::now() > deadline {
             return Err(format!("not every kind of ending came: {:?}", shared.recorder.kinds()));
@@ -261,7 +261,7 @@ fn await_every_kind(shared: &Shared) -> Result<(), String> {
 fn make_topics(bootstrap: &str) -> Result<(), String> {
     let admin: AdminClient<DefaultClientContext> =
         ClientConfig::new().set("bootstrap.servers", bootstrap).create().map_err(|error| error.to_string())?;
-    let topics = TOPICS.map(|name| NewTopic::new(name, PLACES_A_TOPIC as i32, TopicReplication::Fixed(1)));
+    let topics = TOPICS.map(|name| NewTopic::new(name, PARTITIONS_PER_TOPIC as i32, TopicReplication::Fixed(1)));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let made =
         runtime.block_on(admin.create_topics(&topics, &AdminOptions::new())).map_err(|error| error.to_string())?;

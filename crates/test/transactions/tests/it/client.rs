@@ -71,7 +71,7 @@ pub fn consumer(bootstrap: &str, isolation: Isolation) -> BaseConsumer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
     /// To ask again: it isn't known whether it was done.
-    Again,
+    Retry,
     /// To abort the transaction.
     Abort,
     /// To make another producer.
@@ -89,14 +89,14 @@ pub fn remedy(doing: &str, error: &KafkaError) -> Result<Remedy, String> {
             _ => fault(),
         },
         KafkaError::Transaction(error) if error.txn_requires_abort() => Ok(Remedy::Abort),
-        KafkaError::Transaction(error) if error.is_retriable() => Ok(Remedy::Again),
-        KafkaError::Flush(RDKafkaErrorCode::OperationTimedOut) => Ok(Remedy::Again),
+        KafkaError::Transaction(error) if error.is_retriable() => Ok(Remedy::Retry),
+        KafkaError::Flush(RDKafkaErrorCode::OperationTimedOut) => Ok(Remedy::Retry),
         _ => fault(),
     }
 }
 
 /// Whether a consumer may be told so while the server is killed.
-pub fn is_passing(error: &KafkaError) -> bool {
+pub fn is_transient(error: &KafkaError) -> bool {
     matches!(
         error.rdkafka_error_code(),
         Some(

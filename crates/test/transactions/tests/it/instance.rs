@@ -9,7 +9,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::campaign::{PATIENCE, Shared};
+use crate::campaign::{Shared, TEST_TIMEOUT};
 use crate::client::{self, Deliveries, Remedy, remedy};
 
 /// One call; where it gets no answer in this time, it is made again.
@@ -25,7 +25,7 @@ pub struct Instance {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum After {
-    GoesOn { committed: bool },
+    Continues { committed: bool },
     Gone,
 }
 
@@ -34,10 +34,10 @@ impl Instance {
     pub fn open(shared: &Arc<Shared>, transactional_id: u32, timeout_ms: u32) -> Result<Self, String> {
         let number = shared.recorder.instance(transactional_id);
         let producer = client::producer(&shared.bootstrap, transactional_id, timeout_ms, &shared.recorder);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while let Err(error) = producer.init_transactions(CALL) {
             let remedy = remedy("taking a transactional id", &error)?;
-            if remedy != Remedy::Again || Instant::now() > deadline {
+            if remedy != Remedy::Retry || Instant::now() > deadline {
                 return Err(format!("a transactional id can't be taken: {error}"));
             }
         }
@@ -64,7 +64,7 @@ impl Instance {
                 return false;
             }
         }
-        self.producer.flush(PATIENCE).is_ok() && self.shared.recorder.are_delivered(transaction)
+        self.producer.flush(TEST_TIMEOUT).is_ok() && self.shared.recorder.are_delivered(transaction)
     }
 
     /// Makes the group's offset part of the transaction. False if it may not be.
@@ -75,9 +75,9 @@ impl Instance {
         offsets.add_partition_offset(topic, partition, Offset::Offset(next)).unwrap();
         let group = consumer.group_metadata().expect("the consumer has a group");
         self.shared.recorder.consume(transaction, consumed);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while let Err(error) = self.producer.send_offsets_to_transaction(&offsets, &group, CALL) {
-            if remedy("sending offsets", &error)? != Remedy::Again || Instant::now() > deadline {
+            if remedy("sending offsets", &error)? != Remedy::Retry || Instant::now() > deadline {
                 return Ok(false);
             }
         }
@@ -86,7 +86,7 @@ impl Instance {
 
     /// Asks for the end until it is answered.
     pub fn commit(&self, transaction: usize) -> Result<After, String> {
-        self.commit_within(transaction, PATIENCE)
+        self.commit_within(transaction, TEST_TIMEOUT)
     }
 
     /// Asks for the end as long as `patience` lasts.
@@ -98,11 +98,11 @@ impl Instance {
         let after = loop {
             let Err(error) = self.producer.commit_transaction(CALL.min(patience)) else {
                 recorder.end(transaction, Ending::Committed { asked, answered: recorder.tick() });
-                break After::GoesOn { committed: true };
+                break After::Continues { committed: true };
             };
             match remedy("committing", &error)? {
-                Remedy::Again if Instant::now() < deadline => {}
-                Remedy::Again => break After::Gone,
+                Remedy::Retry if Instant::now() < deadline => {}
+                Remedy::Retry => break After::Gone,
                 Remedy::Abort => return self.abort(transaction),
                 Remedy::Fenced => {
                     recorder.end(transaction, Ending::Refused { asked, answered: recorder.tick() });
@@ -116,16 +116,16 @@ impl Instance {
 
     pub fn abort(&self, transaction: usize) -> Result<After, String> {
         let recorder = &self.shared.recorder;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         let after = loop {
             let Err(error) = self.producer.abort_transaction(CALL) else {
                 recorder.end(transaction, Ending::Aborted { answered: recorder.tick() });
-                break After::GoesOn { committed: false };
+                break After::Continues { committed: false };
             };
             // librdkafka asks for the end of what the server may never have heard of.
             let is_unheard = error.rdkafka_error_code() == Some(RDKafkaErrorCode::InvalidTransactionalState)
                 && !recorder.is_any_delivered(transaction);
-            if is_unheard || remedy("aborting", &error)? != Remedy::Again || Instant::now() > deadline {
+            if is_unheard || remedy("aborting", &error)? != Remedy::Retry || Instant::now() > deadline {
                 break After::Gone;
             }
         };

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_transactions::{Follower, Found, FoundRecord, Isolation, LookedAt, Polled};
+use daybook_transactions::{Follower, Found, FoundRecord, Isolation, Observed, Polled};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::campaign::{PATIENCE, PLACES_A_TOPIC, Shared, TOPICS};
-use crate::client::{self, is_passing};
+use crate::campaign::{PARTITIONS_PER_TOPIC, Shared, TEST_TIMEOUT, TOPICS};
+use crate::client::{self, is_transient};
 
 const POLL: Duration = Duration::from_millis(50);
 /// Looks that get no answer are given up soon: there will be others.
@@ -29,7 +29,7 @@ pub fn follow(shared: &Arc<Shared>, isolation: Isolation) -> Result<(), String> 
                 polled.push(Polled { place, record: found(&message), tick: shared.recorder.tick() });
             }
             Some(Err(KafkaError::PartitionEOF(_))) | None => {}
-            Some(Err(error)) if is_passing(&error) => {}
+            Some(Err(error)) if is_transient(&error) => {}
             Some(Err(error)) => return Err(format!("following: {error}")),
         }
     }
@@ -40,21 +40,22 @@ pub fn follow(shared: &Arc<Shared>, isolation: Isolation) -> Result<(), String> 
 /// Asks how far each place is stable and where the group is, until all is over.
 pub fn look(shared: &Arc<Shared>) -> Result<(), String> {
     let consumer = client::consumer(&shared.bootstrap, Isolation::Committed);
-    let judge = |error: KafkaError| if is_passing(&error) { Ok(()) } else { Err(format!("looking: {error}")) };
+    let check_history =
+        |error: KafkaError| if is_transient(&error) { Ok(()) } else { Err(format!("looking: {error}")) };
     while !shared.is_over() {
         for place in 0..shared.places() {
             let (topic, partition) = shared.topic_partition(place);
             let begin = shared.recorder.tick();
             match consumer.fetch_watermarks(topic, partition, LOOK) {
-                Ok((_, offset)) => shared.recorder.look(begin, LookedAt::Stable { place, offset }),
-                Err(error) => judge(error)?,
+                Ok((_, offset)) => shared.recorder.look(begin, Observed::Stable { place, offset }),
+                Err(error) => check_history(error)?,
             }
         }
-        for place in 0..PLACES_A_TOPIC {
+        for place in 0..PARTITIONS_PER_TOPIC {
             let begin = shared.recorder.tick();
             match shared.group_offset(&consumer, place, LOOK) {
-                Ok(offset) => shared.recorder.look(begin, LookedAt::Group { place, offset }),
-                Err(error) => judge(error)?,
+                Ok(offset) => shared.recorder.look(begin, Observed::Group { place, offset }),
+                Err(error) => check_history(error)?,
             }
         }
     }
@@ -64,11 +65,11 @@ pub fn look(shared: &Arc<Shared>) -> Result<(), String> {
 /// What there is, from the beginning to the end of each place.
 pub fn find(shared: &Shared) -> Result<Found, String> {
     let consumer = client::consumer(&shared.bootstrap, Isolation::Committed);
-    let group = |place| shared.group_offset(&consumer, place, PATIENCE).map_err(|error| error.to_string());
+    let group = |place| shared.group_offset(&consumer, place, TEST_TIMEOUT).map_err(|error| error.to_string());
     Ok(Found {
         committed: find_all(shared, Isolation::Committed)?,
         uncommitted: find_all(shared, Isolation::Uncommitted)?,
-        group: (0..PLACES_A_TOPIC).map(group).collect::<Result<_, _>>()?,
+        group: (0..PARTITIONS_PER_TOPIC).map(group).collect::<Result<_, _>>()?,
     })
 }
 
@@ -76,15 +77,15 @@ fn find_all(shared: &Shared, isolation: Isolation) -> Result<Vec<Vec<FoundRecord
     let mut all = vec![Vec::new(); shared.places()];
     for topic in 0..TOPICS.len() {
         let consumer = client::consumer(&shared.bootstrap, isolation);
-        assign(shared, &consumer, topic * PLACES_A_TOPIC..(topic + 1) * PLACES_A_TOPIC);
-        let mut is_at_end = [false; PLACES_A_TOPIC];
-        let deadline = Instant::now() + PATIENCE;
+        assign(shared, &consumer, topic * PARTITIONS_PER_TOPIC..(topic + 1) * PARTITIONS_PER_TOPIC);
+        let mut is_at_end = [false; PARTITIONS_PER_TOPIC];
+        let deadline = Instant::now() + TEST_TIMEOUT;
         // Ends are occupied by markers: a consumer has to get behind them.
         while is_at_end.contains(&false) {
             match consumer.poll(POLL) {
                 Some(Ok(message)) => all[shared.place(message.topic(), message.partition())].push(found(&message)),
                 Some(Err(KafkaError::PartitionEOF(partition))) => is_at_end[partition as usize] = true,
-                Some(Err(error)) if !is_passing(&error) => return Err(format!("reading: {error}")),
+                Some(Err(error)) if !is_transient(&error) => return Err(format!("reading: {error}")),
                 _ if Instant::now() > deadline => return Err(format!("{isolation:?} doesn't get to the end")),
                 _ => {}
             }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use daybook_transactions::{
-    Consumed, Ending, Follower, History, Instance, Kinds, Look, LookedAt, Plan, RecordId, Sent, Transaction,
+    Consumed, Ending, Follower, History, Instance, Kinds, Observation, Observed, Plan, RecordId, Sent, Transaction,
 };
 use parking_lot::Mutex;
 
@@ -76,9 +76,9 @@ impl Recorder {
         self.ended.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub fn look(&self, begin: u64, at: LookedAt) {
+    pub fn look(&self, begin: u64, at: Observed) {
         let end = self.tick();
-        self.history.lock().looks.push(Look { begin, end, at });
+        self.history.lock().looks.push(Observation { begin, end, at });
     }
 
     pub fn follow(&self, follower: Follower) {

@@ -12,14 +12,14 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::campaign::{PATIENCE, PLACES_A_TOPIC, Shared};
-use crate::client::{self, is_passing};
+use crate::campaign::{PARTITIONS_PER_TOPIC, Shared, TEST_TIMEOUT};
+use crate::client::{self, is_transient};
 use crate::instance::{After, Instance};
 
 const TIMEOUT_MS: u32 = 20_000;
 const CALL: Duration = Duration::from_secs(1);
 /// For the next record of a transaction.
-const LULL: Duration = Duration::from_millis(20);
+const NEXT_RECORD_TIMEOUT: Duration = Duration::from_millis(20);
 
 pub struct Transformer {
     shared: Arc<Shared>,
@@ -27,14 +27,14 @@ pub struct Transformer {
     /// What it consumes from.
     place: usize,
     consumer: BaseConsumer,
-    dice: StdRng,
+    rng: StdRng,
 }
 
 impl Transformer {
     pub fn new(shared: &Arc<Shared>, transactional_id: u32, place: usize, seed: u64) -> Self {
         let consumer = client::consumer(&shared.bootstrap, Isolation::Committed);
-        let dice = StdRng::seed_from_u64(seed ^ u64::from(transactional_id) << 32);
-        Self { shared: Arc::clone(shared), transactional_id, place, consumer, dice }
+        let rng = StdRng::seed_from_u64(seed ^ u64::from(transactional_id) << 32);
+        Self { shared: Arc::clone(shared), transactional_id, place, consumer, rng }
     }
 
     /// Works until all is over.
@@ -54,13 +54,13 @@ impl Transformer {
             let offsets = self.poll(next)?;
             let Some(last) = offsets.last() else { continue };
             next = last + 1;
-            let plan = if self.dice.random_bool(0.85) { Plan::Commit } else { Plan::Abort };
+            let plan = if self.rng.random_bool(0.85) { Plan::Commit } else { Plan::Abort };
             let transaction = instance.begin(plan)?;
             let outputs: Vec<_> =
-                offsets.iter().map(|_| PLACES_A_TOPIC + self.dice.random_range(0..PLACES_A_TOPIC)).collect();
+                offsets.iter().map(|_| PARTITIONS_PER_TOPIC + self.rng.random_range(0..PARTITIONS_PER_TOPIC)).collect();
             let consumed = Consumed { place: self.place, offsets };
             // Offsets before records or after them: both are allowed.
-            let is_whole = match self.dice.random_bool(0.5) {
+            let is_whole = match self.rng.random_bool(0.5) {
                 true => {
                     instance.consume(transaction, &self.consumer, consumed)? && instance.write(transaction, outputs)
                 }
@@ -72,20 +72,20 @@ impl Transformer {
                 Plan::Commit if is_whole => instance.commit(transaction)?,
                 _ => instance.abort(transaction)?,
             };
-            if after != (After::GoesOn { committed: true }) {
+            if after != (After::Continues { committed: true }) {
                 return Ok(after);
             }
         }
-        Ok(After::GoesOn { committed: true })
+        Ok(After::Continues { committed: true })
     }
 
     /// Where the group is, as the server says; the consumer goes there.
     fn resume(&self) -> Result<i64, String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         let offset = loop {
             match self.shared.group_offset(&self.consumer, self.place, CALL) {
                 Ok(offset) => break offset,
-                Err(error) if is_passing(&error) && Instant::now() < deadline => {}
+                Err(error) if is_transient(&error) && Instant::now() < deadline => {}
                 Err(error) => return Err(format!("asking for the group's offset: {error}")),
             }
         };
@@ -101,14 +101,14 @@ impl Transformer {
     /// Offsets of some records from `next` on; none if none come.
     fn poll(&mut self, next: i64) -> Result<Vec<i64>, String> {
         let mut offsets = Vec::new();
-        let wanted = self.dice.random_range(1..8);
+        let wanted = self.rng.random_range(1..8);
         while offsets.len() < wanted {
-            match self.consumer.poll(LULL) {
+            match self.consumer.poll(NEXT_RECORD_TIMEOUT) {
                 Some(Ok(message)) if message.offset() >= next => offsets.push(message.offset()),
                 // It was on its way before the consumer went elsewhere.
                 Some(Ok(_)) => {}
                 Some(Err(KafkaError::PartitionEOF(_))) | None => break,
-                Some(Err(error)) if is_passing(&error) => {}
+                Some(Err(error)) if is_transient(&error) => {}
                 Some(Err(error)) => return Err(format!("consuming: {error}")),
             }
         }

@@ -7,7 +7,7 @@ use daybook_transactions::Plan;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::campaign::{PLACES_A_TOPIC, Shared};
+use crate::campaign::{PARTITIONS_PER_TOPIC, Shared};
 use crate::instance::{After, Instance};
 
 /// librdkafka takes no shorter one.
@@ -21,13 +21,13 @@ pub struct Writer {
     shared: Arc<Shared>,
     transactional_id: u32,
     instance: Option<Instance>,
-    dice: StdRng,
+    rng: StdRng,
 }
 
 impl Writer {
     pub fn new(shared: &Arc<Shared>, number: u32, seed: u64) -> Self {
-        let dice = StdRng::seed_from_u64(seed ^ u64::from(number) << 32);
-        Self { shared: Arc::clone(shared), transactional_id: number, instance: None, dice }
+        let rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 32);
+        Self { shared: Arc::clone(shared), transactional_id: number, instance: None, rng }
     }
 
     /// Writes until all is over.
@@ -38,7 +38,7 @@ impl Writer {
             self.transact(plan)?;
         }
         while !self.shared.is_over() {
-            let plan = match self.dice.random_range(0..100) {
+            let plan = match self.rng.random_range(0..100) {
                 0..65 => Plan::Commit,
                 65..88 => Plan::Abort,
                 88..93 => Plan::Fence,
@@ -61,7 +61,7 @@ impl Writer {
         };
         let transaction = instance.begin(plan)?;
         let places: Vec<_> =
-            (0..self.dice.random_range(2..8)).map(|_| self.dice.random_range(0..PLACES_A_TOPIC)).collect();
+            (0..self.rng.random_range(2..8)).map(|_| self.rng.random_range(0..PARTITIONS_PER_TOPIC)).collect();
         if !instance.write(transaction, places) {
             let after = instance.abort(transaction)?;
             self.keep(instance, after);

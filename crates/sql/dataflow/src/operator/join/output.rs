@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::{ArrayRef, BooleanArray, new_null_array};
 use datafusion::arrow::datatypes::SchemaRef;
 
-use super::{Keep, PAIRS_MAX, Which};
+use super::{PAIRS_MAX, SideOutput, Which};
 use crate::arena::Arena;
 use crate::batch::take_rows;
 use crate::codec::{RowCodec, batch_of};
@@ -16,8 +16,8 @@ pub(super) struct Output<'a> {
     input: &'a ZBatch,
     their_codec: Arc<RowCodec>,
     schema: &'a SchemaRef,
-    keep: Keep,
-    their_keep: Keep,
+    keep: SideOutput,
+    their_keep: SideOutput,
     pairs: Pairs,
     /// Changed rows that are output on their own, with their weights and match flags.
     mine: (Vec<u32>, Vec<i64>, Vec<bool>),
@@ -39,8 +39,8 @@ impl<'a> Output<'a> {
         input: &'a ZBatch,
         their_codec: Arc<RowCodec>,
         schema: &'a SchemaRef,
-        keep: Keep,
-        their_keep: Keep,
+        keep: SideOutput,
+        their_keep: SideOutput,
     ) -> Self {
         let (pairs, mine, theirs) = Default::default();
         Self { which, input, their_codec, schema, keep, their_keep, pairs, mine, theirs, parts: Vec::new() }
@@ -84,10 +84,10 @@ impl<'a> Output<'a> {
     /// Adds a changed row with its match flag.
     pub fn mine(&mut self, index: usize, weight: i64, matched: bool) {
         let given = match self.keep {
-            Keep::Nothing => false,
-            Keep::Extended | Keep::Unmatched => !matched,
-            Keep::Matched => matched,
-            Keep::Marked => true,
+            SideOutput::Nothing => false,
+            SideOutput::Extended | SideOutput::Unmatched => !matched,
+            SideOutput::Matched => matched,
+            SideOutput::Marked => true,
         };
         if given {
             self.mine.0.push(index as u32);
@@ -105,10 +105,10 @@ impl<'a> Output<'a> {
         };
         let sign = if matched { 1 } else { -1 };
         match self.their_keep {
-            Keep::Nothing => {}
-            Keep::Extended | Keep::Unmatched => give(-sign * weight, false),
-            Keep::Matched => give(sign * weight, true),
-            Keep::Marked => {
+            SideOutput::Nothing => {}
+            SideOutput::Extended | SideOutput::Unmatched => give(-sign * weight, false),
+            SideOutput::Matched => give(sign * weight, true),
+            SideOutput::Marked => {
                 give(-weight, !matched);
                 give(weight, matched);
             }
@@ -139,12 +139,12 @@ impl<'a> Output<'a> {
         weights: Vec<i64>,
         matched: Vec<bool>,
         which: Which,
-        keep: Keep,
+        keep: SideOutput,
     ) -> Result<ZBatch, DataflowError> {
-        if keep == Keep::Marked {
+        if keep == SideOutput::Marked {
             columns.push(Arc::new(BooleanArray::from(matched)));
         }
-        if keep == Keep::Extended {
+        if keep == SideOutput::Extended {
             let width = columns.len();
             let types = self.schema.fields().iter().map(|field| new_null_array(field.data_type(), weights.len()));
             columns = if which == Which::Left {

@@ -8,7 +8,7 @@ use crate::content::RecordId;
 
 /// Promises of one partition.
 #[derive(Debug, Default)]
-pub struct PartitionLedger {
+pub struct PartitionHistory {
     /// By offset: records that somebody has read. Each stays where it is for ever.
     seen: Vec<RecordId>,
     /// Acknowledged and not yet read, by offset.
@@ -19,7 +19,7 @@ pub struct PartitionLedger {
     next_number: HashMap<u32, u64>,
 }
 
-impl PartitionLedger {
+impl PartitionHistory {
     /// The first offset that nobody has read.
     pub fn seen_end(&self) -> i64 {
         self.seen.len() as i64

@@ -22,14 +22,14 @@ fn answer_until_closed(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn strangers_lose_their_connection_and_nobody_else_does() {
+fn invalid_requests_close_only_their_connection() {
     let topic = new_topic(shared(), "strangers", 1, &[]);
     let producer = producer(shared(), &[]);
     write(&producer, &topic, 0, &[Content::value("before")]);
     // Records, handshake, version, length, client hello, and what follows it.
     let client_hello = [&[22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3][..], &[0x5a; 505]].concat();
     let produce = header(0, 9);
-    let strangers: Vec<(&str, Vec<u8>)> = vec![
+    let invalid_requests: Vec<(&str, Vec<u8>)> = vec![
         ("HTTP", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n".to_vec()),
         ("HTTP/2", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec()),
         ("TLS", client_hello),
@@ -47,19 +47,19 @@ fn strangers_lose_their_connection_and_nobody_else_does() {
         ("a body of noise", frame(&[&produce[..], &[0xff; 200]].concat())),
         ("an array longer than memory", frame(&[&header(3, 1)[..], &i32::MAX.to_be_bytes()].concat())),
     ];
-    for (what, bytes) in &strangers {
+    for (what, bytes) in &invalid_requests {
         let answer = answer_until_closed(bytes);
         assert!(answer.is_empty(), "{what} is answered with {answer:?}");
         // The same producer, over the same connection.
         write(&producer, &topic, 0, &[Content::value(*what)]);
     }
     let mut expected = vec![Content::value("before")];
-    expected.extend(strangers.iter().map(|(what, _)| Content::value(*what)));
+    expected.extend(invalid_requests.iter().map(|(what, _)| Content::value(*what)));
     assert_eq!(contents(read_all(shared(), &topic, 0)), expected);
 }
 
 #[test]
-fn who_goes_in_the_middle_of_a_frame_harms_nobody() {
+fn a_disconnect_within_a_frame_is_harmless() {
     let topic = new_topic(shared(), "half-frames", 1, &[]);
     let producer = producer(shared(), &[]);
     for cut in [1, 3, 4, 5, 10, 13] {

@@ -11,13 +11,13 @@ pub enum Violation {
     #[error("partition {place}: offset {offset} comes after {after}")]
     Offset { place: usize, offset: i64, after: i64 },
     #[error("partition {place}: no client sent this record to this partition: {record:?}")]
-    Stranger { place: usize, record: FoundRecord },
+    NeverSent { place: usize, record: FoundRecord },
     #[error("{id:?} appears at {first} and again at {second}")]
     Doubled { id: RecordId, first: i64, second: i64 },
     #[error("partition {place}: {after:?} comes after {before:?}")]
     Order { place: usize, before: RecordId, after: RecordId },
-    #[error("{id:?} was acknowledged at {answered}; read_uncommitted finds it at {stands:?}")]
-    Missing { id: RecordId, answered: i64, stands: Option<i64> },
+    #[error("{id:?} was acknowledged at {answered}; read_uncommitted finds it at {stored_at:?}")]
+    Missing { id: RecordId, answered: i64, stored_at: Option<i64> },
     #[error("partition {place}: read_committed returns a record that read_uncommitted does not: {record:?}")]
     OnlyCommitted { place: usize, record: FoundRecord },
     #[error("partition {place}: a {isolation:?} follower got {polled:?}, expected {expected:?}")]
@@ -44,7 +44,7 @@ pub enum Violation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evidence {
     /// Its commit was asked for then.
-    Wish,
+    CommitRequest,
     /// Its end was answered.
     Answer,
     /// Another instance had the transactional id.
@@ -86,7 +86,7 @@ pub struct Summary {
 }
 
 /// Whether a log in which every transaction ends at one moment could have looked like that.
-pub fn judge(history: &History) -> Result<Summary, Violation> {
+pub fn check_history(history: &History) -> Result<Summary, Violation> {
     let placed = placed::locate(history)?;
     let is_visible = fate::decide(history, &placed)?;
     consumed::check(history, &is_visible)?;

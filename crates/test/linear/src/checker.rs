@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thiserror::Error;
 
-use crate::history::{Actual, Attempt, Event, History, LookedAt, Outcome, Request, TopicRecord};
+use crate::history::{Actual, Attempt, Event, History, Observed, Outcome, Request, TopicRecord};
 use crate::lanes::{Operation, is_linearizable};
 use crate::places;
-use crate::promises::{Standing, check, locate};
+use crate::promises::{StoredEvents, check, locate};
 use crate::stream_model::{StreamModel, StreamOp, StreamRet};
 use crate::tag_model::{After, TagModel, TagOp, TagRet};
 
@@ -33,7 +33,7 @@ pub enum Violation {
     #[error("the event differs from the one sent: {event:?}")]
     Altered { event: Event },
     #[error("no client sent this event: {event:?}")]
-    Stranger { event: Event },
+    NeverSent { event: Event },
     #[error("request {request} is partially stored: {missing} is missing")]
     Torn { request: u32, missing: String },
     #[error("request {request} is not stored contiguously")]
@@ -43,7 +43,7 @@ pub enum Violation {
     #[error("request {request} was answered {answer:?} but is stored at another position")]
     Elsewhere { request: u32, answer: Outcome },
     #[error("request {request} was refused but is stored")]
-    RefusedStands { request: u32 },
+    RefusedButStored { request: u32 },
     #[error("request {later} was sent after {earlier} was answered, but is stored at {before}, before {at}")]
     RealTime { earlier: u32, at: u64, later: u32, before: u64 },
     #[error("the history of stream {stream} is not linearizable: {operations}")]
@@ -77,18 +77,18 @@ type StreamOperation = Operation<StreamOp, StreamRet>;
 type TagOperation = Operation<TagOp, TagRet>;
 
 /// Whether a store that does one thing after the other, and forgets nothing, could have given these answers.
-pub fn judge(history: &History) -> Result<Summary, Violation> {
+pub fn check_history(history: &History) -> Result<Summary, Violation> {
     places::check(&history.found)?;
-    let standing = locate(history)?;
-    check(history, &standing)?;
-    let mut summary = count(history, &standing);
+    let stored_events = locate(history)?;
+    check(history, &stored_events)?;
+    let mut summary = count(history, &stored_events);
     let mut objects = Objects::default();
     for attempt in &history.attempts {
         let request = &history.requests[attempt.request as usize];
-        objects.add(attempt, request, &standing[attempt.request as usize]);
+        objects.add(attempt, request, &stored_events[attempt.request as usize]);
     }
     objects.add_looks(history);
-    objects.add_ends(history, &standing);
+    objects.add_ends(history, &stored_events);
     summary.streams = objects.streams.len();
     summary.tags = objects.tags.len();
     summary.busiest_stream = objects.streams.values().map(Vec::len).max().unwrap_or(0);
@@ -182,15 +182,15 @@ impl<'a> Objects<'a> {
     fn add_looks(&mut self, history: &'a History) {
         for look in &history.looks {
             match &look.at {
-                LookedAt::Stream { stream, last_version } => {
+                Observed::Stream { stream, last_version } => {
                     let next = last_version.map_or(0, |version| version + 1);
                     let ret = Some((look.end, StreamRet::Looked { next }));
-                    let operation = Operation { begin: look.begin, op: StreamOp::Look, ret };
+                    let operation = Operation { begin: look.begin, op: StreamOp::Observation, ret };
                     self.streams.entry(stream).or_default().push(operation);
                 }
-                LookedAt::Tag { tag, last_position } => {
+                Observed::Tag { tag, last_position } => {
                     let ret = Some((look.end, TagRet::Looked { last: *last_position }));
-                    let operation = Operation { begin: look.begin, op: TagOp::Look, ret };
+                    let operation = Operation { begin: look.begin, op: TagOp::Observation, ret };
                     self.tags.entry(tag).or_default().push(operation);
                 }
             }
@@ -198,11 +198,11 @@ impl<'a> Objects<'a> {
     }
 
     /// After everything else, what is found is read.
-    fn add_ends(&mut self, history: &History, standing: &Standing<'_>) {
+    fn add_ends(&mut self, history: &History, stored_events: &StoredEvents<'_>) {
         const BEGIN: u64 = u64::MAX - 1;
         let mut streams: BTreeMap<&str, Vec<(u64, u32)>> = BTreeMap::new();
         let mut tags: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-        for ((request, number), events) in history.requests.iter().zip(0_u32..).zip(standing) {
+        for ((request, number), events) in history.requests.iter().zip(0_u32..).zip(stored_events) {
             for event in events {
                 if let (Some(stream), Some(version)) = (&event.stream, event.version) {
                     streams.entry(stream).or_default().push((version, number));
@@ -248,7 +248,7 @@ fn listed<Op: std::fmt::Debug, Ret: std::fmt::Debug>(operations: &[Operation<Op,
     lines.into_iter().map(|(_, line)| line).collect()
 }
 
-fn count(history: &History, standing: &Standing<'_>) -> Summary {
+fn count(history: &History, stored_events: &StoredEvents<'_>) -> Summary {
     let mut summary = Summary { events: history.found.all.len(), looks: history.looks.len(), ..Summary::default() };
     let mut unknown = BTreeSet::new();
     for attempt in &history.attempts {
@@ -264,6 +264,6 @@ fn count(history: &History, standing: &Standing<'_>) -> Summary {
             _ => summary.refused += 1,
         }
     }
-    summary.unknown_found = unknown.iter().filter(|request| !standing[**request as usize].is_empty()).count();
+    summary.unknown_found = unknown.iter().filter(|request| !stored_events[**request as usize].is_empty()).count();
     summary
 }
