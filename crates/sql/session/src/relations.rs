@@ -181,7 +181,7 @@ pub(crate) fn snapshot_error(error: &SnapshotError) -> SqlError {
         SnapshotError::NotYet { .. } => SqlError::new(NOT_YET, message),
         SnapshotError::TooOld { .. } => SqlError::new(PASSED, message)
             .with_hint("SET daybook.rebuild = on computes it from the log; WITH (retain = '…') keeps more"),
-        SnapshotError::Leapt { .. } => SqlError::new(PASSED, message)
+        SnapshotError::Skipped { .. } => SqlError::new(PASSED, message)
             .with_hint("read it as of one of these LSNs, or SET daybook.rebuild = on to compute it from the log"),
         SnapshotError::Stalled { .. } => SqlError::new("58000", message)
             .with_hint("daybook.views shows its state; DROP and CREATE it again to rebuild it from the log"),

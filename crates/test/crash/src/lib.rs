@@ -1,1 +1,1 @@
-//! The server killed again and again while clients note what it promised: everything is in `tests/it`.
+//! Kills the server repeatedly while clients record its acknowledgements. The tests are in `tests/it`.

@@ -5,7 +5,7 @@ use daybook_command::Entry;
 
 use crate::DecodeOutcome;
 
-/// What was decoded is decoded again from what it is encoded to.
+/// A decoded entry must round-trip through the encoder.
 pub fn entry(bytes: &[u8]) -> DecodeOutcome {
     let decoded = Entry::decode(Bytes::copy_from_slice(bytes));
     if let Ok(entry) = &decoded {

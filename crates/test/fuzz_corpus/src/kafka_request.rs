@@ -4,7 +4,7 @@ use daybook_kafka_api::{decode_request, frame};
 
 use crate::DecodeOutcome;
 
-/// What a server lets in at most, by default.
+/// The server's default request size limit.
 const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;
 
 /// The bytes after the length are read as a request whatever the length says.

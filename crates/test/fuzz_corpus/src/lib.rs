@@ -1,7 +1,7 @@
-//! What the fuzz targets in `fuzz/` do with their bytes, so that `cargo test` does the same with the seed corpus.
+//! The bodies of the fuzz targets in `fuzz/`, so that `cargo test` can run them on the seed corpus.
 //!
-//! One function a target: it hands arbitrary bytes to a decoder, and where the decoder accepts them it asserts what must hold then. Bytes
-//! behind a checksum are tried twice, as they are and with the checksum made right: a fuzzer would hardly find one by itself.
+//! One function per target passes arbitrary bytes to a decoder and checks invariants if they are accepted. Checksummed
+//! input is tried twice, unchanged and with corrected checksums, because a fuzzer rarely finds a valid checksum.
 
 mod entry;
 mod kafka_request;
@@ -15,7 +15,7 @@ pub use record_batch::record_batch;
 pub use stored::{StoredKind, stored};
 pub use wal_segment::wal_segment;
 
-/// What the decoder said of the bytes as they are.
+/// The decoder's result for the unchanged input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeOutcome {
     Accepted,

@@ -14,7 +14,8 @@ const DECOMPRESSED_BYTES_MAX: usize = 1024 * 1024;
 const CRC_AT: usize = 17;
 const CRC_FROM: usize = 21;
 
-/// The same batches, read by the stream and read in memory, are the same records; a batch that is whole stays so when it is given a time.
+/// Streaming and in-memory reads must give the same records, and an intact batch must stay intact when its timestamp is
+/// set.
 pub fn record_batch(bytes: &[u8]) -> DecodeOutcome {
     let verdict = look(&Bytes::copy_from_slice(bytes));
     look(&sealed(bytes));

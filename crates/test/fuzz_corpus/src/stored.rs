@@ -22,7 +22,7 @@ pub enum StoredKind {
     FileEnds = 4,
 }
 
-/// What was decoded is decoded again from what it is encoded to.
+/// A decoded entry must round-trip through the encoder.
 pub fn stored(bytes: &[u8]) -> DecodeOutcome {
     let Some((&kind, value)) = bytes.split_first() else { return DecodeOutcome::Refused };
     let value = Bytes::copy_from_slice(value);

@@ -10,7 +10,7 @@ const SEGMENT_HEADER_BYTES: usize = 64;
 const RECORD_HEADER_BYTES: usize = 48;
 const ALIGN: usize = 8;
 
-/// Recovery says of any bytes what is in them; what it counts is there.
+/// Recovery must handle any bytes, and its counts must be consistent with the file.
 pub fn wal_segment(bytes: &[u8]) -> DecodeOutcome {
     let verdict = look(bytes);
     if let Some(sealed) = sealed(bytes) {

@@ -17,7 +17,7 @@ pub struct Journal {
 
 type Entries = BTreeMap<Lsn, (Term, Option<Entry>)>;
 
-/// A shard's state that writes what it applies into a journal, and can be looked at from outside.
+/// A shard state that records applied entries in a journal and can be inspected.
 #[derive(Clone, Debug)]
 pub struct Journaled {
     journal: Journal,

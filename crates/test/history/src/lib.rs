@@ -1,10 +1,10 @@
 //! Whole-shard histories: a random workload, power cuts and restarts in between, and what must hold afterwards.
 //!
-//! What must hold, whatever happened:
-//! - replaying every entry into an empty state gives the state that is there, wherever checkpoints and restarts cut;
+//! The invariants:
+//! - replaying all entries into an empty state gives the current state, regardless of checkpoints and restarts;
 //! - an entry once applied is the same entry after every restart;
-//! - every answered append is where the answer said, byte for byte, once;
-//! - what was committed is not told to readers as aborted, and what was aborted is.
+//! - every acknowledged append is stored once, unchanged, at the acknowledged offset;
+//! - aborted records are reported to readers as aborted, and committed records are not.
 
 mod journal;
 mod run;

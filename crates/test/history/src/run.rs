@@ -24,12 +24,12 @@ use crate::workload::Acknowledged;
 /// The files of one shard, and the shard when it runs.
 pub struct Machine {
     pub disk: FaultDisk,
-    /// The index store keeps its own files on the real disk: what it committed is durable, what it didn't is not there.
+    /// The index store uses the real disk. Its committed data is durable, and uncommitted data is absent.
     index: TempDir,
     pub journal: Journal,
 }
 
-/// A shard at work.
+/// A running shard.
 pub struct Running {
     pub log: Shard,
     pub shard: ShardHandle,
@@ -73,10 +73,10 @@ impl Machine {
         Running { log, shard, derived, services }
     }
 
-    /// Cuts the power under a running shard and leaves what the next start finds.
+    /// Simulates a power failure under a running shard, leaving the disk for the next start.
     pub async fn cut_power(&mut self, running: Running, seed: u64) {
         self.disk = self.disk.power_cut(seed);
-        // The dead program's threads end before the next one opens the index store, which is not of this disk.
+        // The old threads must end before the index store is reopened, because it is not on the simulated disk.
         running.stop().await;
     }
 }
@@ -96,7 +96,7 @@ impl Running {
         drop((shard, derived));
     }
 
-    /// Checks everything that must hold at a quiet moment.
+    /// Checks all invariants while the shard is idle.
     pub fn check(&self, journal: &Journal, acknowledged: &Acknowledged) {
         let live = self.derived.state.lock().digest();
         assert_eq!(live, journal.replay(), "replaying the log gives another state:\n{live}");
@@ -106,7 +106,7 @@ impl Running {
             if acknowledged.maybe_deleted.contains(&partition.topic) {
                 continue;
             }
-            // What was trimmed need not be there.
+            // Trimmed records may be missing.
             if self.shard.partition(*partition).is_some_and(|ends| *offset < ends.start_offset) {
                 continue;
             }
@@ -128,8 +128,8 @@ impl Running {
         log.fate(header.producer_id, header.base_offset) == TransactionOutcome::Aborted
     }
 
-    /// Checks the index of streams against the records: every record of a topic whose index is ready stands in it once, but for markers
-    /// and what was aborted; versions are gapless, and each stream ends where its records do.
+    /// Checks the stream index against the records. Every record of an indexed topic appears once, except markers and
+    /// aborted records. Versions are gapless, and each stream ends at its last record.
     fn check_streams(&self, stored: &BTreeMap<(PartitionId, Offset), Bytes>) {
         let index = self.shard.streams();
         let is_whole = |topic: TopicId| {
@@ -137,7 +137,7 @@ impl Running {
             let partitions = catalog.topic_by_id(topic).into_iter().flat_map(|topic| topic.partition_ids());
             partitions.filter_map(|id| self.shard.partition(id)).all(|ends| ends.start_offset == Offset(0))
         };
-        // The index knows what was trimmed, the files don't.
+        // The index still contains trimmed records, but the files do not.
         let ready = |topic| index.topic(topic).is_some_and(|topic| topic.is_ready()) && is_whole(topic);
         let mut indexed: BTreeMap<(PartitionId, Offset), Option<StreamVersion>> = BTreeMap::new();
         let mut at = Position(0);
@@ -157,7 +157,7 @@ impl Running {
         for ((partition, base), content) in stored.iter().filter(|((partition, _), _)| ready(partition.topic)) {
             let batch = whole(*base, content);
             let header = BatchHeader::read(&batch).expect("the batch is readable");
-            // What stands there from a time when its topic took transactions: markers and aborted records are no events.
+            // Markers and aborted records from when the topic accepted transactions are not events.
             if header.is_control() || header.is_transactional() && self.is_aborted(*partition, &header) {
                 continue;
             }

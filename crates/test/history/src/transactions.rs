@@ -1,4 +1,4 @@
-//! The transactional part of a workload: who has which transactional id, what it may do next, and what its ends decide.
+//! The transactional part of a workload: the owners of transactional ids, their next steps and their outcomes.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,20 @@ use rand::rngs::StdRng;
 
 const IDS: u8 = 3;
 
-/// What the shard said who has which id.
+/// The owner of each transactional id, as reported by the shard.
 #[derive(Clone, Debug, Default)]
 pub struct Transactions {
     producers: BTreeMap<TransactionalId, ProducerIdAllocated>,
 }
 
-/// What a command of a transaction may be about.
+/// The objects that a transactional command may refer to.
 pub struct Subject {
     pub partition: PartitionId,
     pub group: GroupId,
     pub offsets: CommitOffsets,
 }
 
-/// What became of appends of transactions, as far as it was answered.
+/// The known outcomes of transactional appends.
 #[derive(Clone, Debug, Default)]
 pub struct Decided {
     /// Appends of the transaction that each id has open.
@@ -65,7 +65,7 @@ impl Transactions {
         self.producers.get(transactional_id).copied()
     }
 
-    /// Most steps are taken, some are refused, because answers come late or on purpose.
+    /// Most steps are accepted. Some are refused, deliberately or because of late responses.
     pub fn step(&self, random: &mut StdRng, subject: Subject) -> Step {
         let transactional_id = id(random.random_range(0..IDS));
         let Some(told) = self.producer(&transactional_id) else { return Step::Command(init(transactional_id, None)) };
@@ -91,7 +91,7 @@ impl Transactions {
                 let unused_ms = random.random_range(0..2);
                 Command::SweepTransaction(SweepTransaction::Unused { transactional_id, unused_ms })
             }
-            // When it began is nothing that a client is told, so this is refused.
+            // Clients do not know the start time, so this is refused.
             98 => Command::SweepTransaction(SweepTransaction::TimedOut { producer, started: TimestampMs(0) }),
             _ => {
                 let Subject { partition, .. } = subject;
@@ -111,7 +111,7 @@ impl Transactions {
             (Command::EndTransaction(end), Outcome::EndTransaction(Ok(told))) => {
                 self.producers.insert(end.producer.transactional_id.clone(), *told);
             }
-            // Whoever was fenced begins anew.
+            // A fenced producer initializes again.
             (Command::EndTransaction(end), Outcome::EndTransaction(Err(TransactionRefusal::Fenced { epoch, .. }))) => {
                 let is_of_this = |told: &ProducerIdAllocated| told.epoch == *epoch;
                 let id = &end.producer.transactional_id;
@@ -142,13 +142,13 @@ impl Decided {
                 self.end(&end.producer.transactional_id, end.commits);
             }
             (Command::InitProducer(init), Outcome::InitProducer(Ok(_))) => self.end(&init.transactional_id, false),
-            // It isn't told whose transaction it was.
+            // The outcome does not identify the transaction.
             (Command::SweepTransaction(SweepTransaction::Hanging { .. }), _) => self.lose_track(),
             _ => {}
         }
     }
 
-    /// Something was not answered.
+    /// Forgets open transactions after a command with an unknown outcome.
     pub fn lose_track(&mut self) {
         self.open.clear();
     }

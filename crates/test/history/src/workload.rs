@@ -1,4 +1,4 @@
-//! Random commands, and what was answered to them.
+//! Random commands and their outcomes.
 
 use std::collections::BTreeMap;
 
@@ -27,17 +27,17 @@ const TOPICS: u8 = 4;
 const PARTITIONS: i32 = 3;
 const GROUPS: u8 = 3;
 const PRODUCERS: i64 = 5;
-/// Far from those that the shard gives.
+/// Far above the producer ids that the shard allocates.
 const FIRST_PRODUCER: i64 = 1_000_000;
 const STREAMS: u8 = 8;
 
-/// What the shard said it holds. Contents are the batch without the bytes that the log sets.
+/// The data that the shard acknowledged. Batch contents exclude the bytes that the log sets.
 #[derive(Clone, Debug, Default)]
 pub struct Acknowledged {
     pub appends: BTreeMap<(PartitionId, Offset), Bytes>,
     /// Topics whose deletion was acknowledged or at least asked for: nothing is known of their records.
     pub maybe_deleted: Vec<TopicId>,
-    /// Event appends that were taken.
+    /// The number of accepted event appends.
     pub event_appends: usize,
     /// Appends of transactions.
     pub decided: Decided,
@@ -50,7 +50,7 @@ pub struct Workload {
     sequences: BTreeMap<(PartitionId, ProducerId, ProducerEpoch), i32>,
     transactions: Transactions,
     topics: Vec<TopicId>,
-    /// The last topic that was made without streams: it takes transactions.
+    /// The last topic created without streams, which accepts transactions.
     plain_topic: Option<TopicId>,
     next_topic: u64,
     /// The next step of the source.
@@ -149,7 +149,7 @@ impl Workload {
         }
     }
 
-    /// What SQL defines. Names are few, so that each of them is refused now and then.
+    /// A SQL definition command. There are few names, so each kind is sometimes refused.
     fn define(&mut self) -> Command {
         let name = |random: &mut StdRng| format!("view{}", random.random_range(0..4));
         let kind = DefinitionKind::ALL[self.random.random_range(0..2)];
@@ -163,7 +163,7 @@ impl Workload {
         }
     }
 
-    /// A step of the only source, which is made if it is not there, and dropped now and then.
+    /// A step of the only source, which is created if missing and sometimes dropped.
     fn advance(&mut self) -> Command {
         const SOURCE: &str = "shop";
         let kind = DefinitionKind::Source;
@@ -201,7 +201,7 @@ impl Workload {
         CommitOffsets { group, protocol_type: "consumer".to_owned(), offsets }
     }
 
-    /// What a share group's engine writes. Most are refused: states are checked in apply, so both ways are exercised.
+    /// A share group state command. Apply validates these and refuses most, so both paths are tested.
     fn share(&mut self) -> Command {
         let (group, partition) = (self.group(), self.partition());
         match self.random.random_range(0..8) {
@@ -234,7 +234,7 @@ impl Workload {
         }
     }
 
-    /// A producer that was refused for a gap goes on where the log stands.
+    /// After a sequence gap is refused, the producer continues at the log's sequence.
     fn catch_up(&mut self, command: &Command, outcome: &Outcome) {
         let ((partition, batch), refusal) = match (command, outcome) {
             (Command::AppendBatch(append), Outcome::AppendBatch(Err(refusal))) => {
@@ -295,7 +295,7 @@ impl Workload {
         }
     }
 
-    /// The next of a producer with a transactional id; now and then one is left out.
+    /// The next batch of a transactional producer. Sometimes one is skipped.
     fn transactional_batch(&mut self, partition: PartitionId, producer: ProducerIdAllocated) -> Bytes {
         let ProducerIdAllocated { id, epoch } = producer;
         let count = self.random.random_range(1..5);
@@ -337,8 +337,8 @@ impl Workload {
         note(command, outcome.clone(), acknowledged);
     }
 
-    /// Events for one or two streams of a topic, under a random expectation and now and then a condition. Event ids come from few, so
-    /// that some appends repeat others.
+    /// Events for one or two streams of a topic, with a random expected version and sometimes a condition. Event ids
+    /// come from a small set, so some appends are duplicates.
     fn append_events(&mut self) -> Command {
         let partition = self.partition();
         let mut streams: Vec<StreamCheck> = Vec::new();
@@ -441,7 +441,7 @@ impl Workload {
         Command::TrimPartition(TrimPartition { partition: self.partition(), to })
     }
 
-    /// What is decided only: nobody rewrites the files here.
+    /// Only the compaction decision; files are not rewritten here.
     fn compact(&mut self) -> Command {
         let to = Offset(self.random.random_range(0..200));
         Command::CompactedTo(CompactedTo { partition: self.partition(), to, done_to: Offset(0) })

@@ -1,4 +1,4 @@
-//! The judgement: all rules, one after the other.
+//! Runs all checks in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +52,7 @@ pub enum Violation {
     Tag { tag: String, operations: String },
 }
 
-/// What a history that is in order consists of.
+/// Statistics of a valid history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     pub events: usize,
@@ -61,9 +61,9 @@ pub struct Summary {
     pub repeated: usize,
     pub refused: usize,
     pub unknown: usize,
-    /// Of those, by Kafka's clients, who don't ask again.
+    /// Unanswered requests from Kafka clients, which do not retry.
     pub unknown_produced: usize,
-    /// Of those, requests that are there.
+    /// Unanswered requests that were stored.
     pub unknown_found: usize,
     pub looks: usize,
     pub streams: usize,
@@ -76,7 +76,7 @@ pub struct Summary {
 type StreamOperation = Operation<StreamOp, StreamRet>;
 type TagOperation = Operation<TagOp, TagRet>;
 
-/// Whether a store that does one thing after the other, and forgets nothing, could have given these answers.
+/// Checks whether a sequential, durable store could have given these responses.
 pub fn check_history(history: &History) -> Result<Summary, Violation> {
     places::check(&history.found)?;
     let stored_events = locate(history)?;
@@ -116,7 +116,7 @@ struct Objects<'a> {
 
 impl<'a> Objects<'a> {
     fn add(&mut self, attempt: &Attempt, request: &'a Request, events: &[&Event]) {
-        // What got no answer and isn't there didn't happen: whoever was answered as if it had is found out.
+        // An unanswered request that is not stored had no effect. Any response that depends on it is a violation.
         if attempt.outcome == Outcome::Unknown && events.is_empty() {
             return;
         }
@@ -134,7 +134,7 @@ impl<'a> Objects<'a> {
             };
             let op = if part.events > 0 { append } else { StreamOp::Check(part.expected) };
             let (op, ret) = match &attempt.outcome {
-                // A repeat says nothing of what was only checked.
+                // A duplicate gives no information about streams that were only checked.
                 Outcome::Appended { repeated: true, .. } | Outcome::Unknown if part.events == 0 => continue,
                 Outcome::Unknown => (op, None),
                 Outcome::Appended { .. } if part.events == 0 => (op, Some(StreamRet::Fits)),
@@ -146,7 +146,7 @@ impl<'a> Objects<'a> {
                 Outcome::Refused => (op, Some(StreamRet::Conflict { next: None })),
                 Outcome::Conflict(conflicts) => match conflicts.iter().find(|(stream, _)| *stream == place) {
                     Some((_, actual)) => (op, Some(StreamRet::Conflict { next: Some(events_of(*actual)) })),
-                    // It was looked at in the same moment and found as expected.
+                    // This stream was checked at the same moment and matched.
                     None => (StreamOp::Check(part.expected), Some(StreamRet::Fits)),
                 },
                 // It was refused for another reason.
@@ -197,7 +197,7 @@ impl<'a> Objects<'a> {
         }
     }
 
-    /// After everything else, what is found is read.
+    /// Adds the final contents as reads after all other operations.
     fn add_ends(&mut self, history: &History, stored_events: &StoredEvents<'_>) {
         const BEGIN: u64 = u64::MAX - 1;
         let mut streams: BTreeMap<&str, Vec<(u64, u32)>> = BTreeMap::new();
@@ -235,7 +235,7 @@ fn events_of(actual: Actual) -> u64 {
     }
 }
 
-/// Operations in the order in which they began, for whoever has to find out.
+/// Lists operations in start order, for diagnosis.
 fn listed<Op: std::fmt::Debug, Ret: std::fmt::Debug>(operations: &[Operation<Op, Ret>]) -> String {
     let mut lines: Vec<_> = operations
         .iter()

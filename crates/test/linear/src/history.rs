@@ -1,18 +1,18 @@
-//! What was done and what was found. Times are ticks of one counter, so that of two of them one is the earlier.
+//! The recorded operations and the final contents. Times are ticks of one counter, so they are totally ordered.
 
 use std::collections::BTreeMap;
 
-/// What a client wants appended. Sent again, it is the same request.
+/// An append request. A retry counts as the same request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
     /// Each stream may appear at most once.
     pub streams: Vec<StreamPart>,
     /// Events of no stream, after those of streams.
     pub loose: u32,
-    /// Every event of the request has it.
+    /// The tag of all events in the request.
     pub tag: Option<String>,
     pub condition: Option<Condition>,
-    /// Produced by a Kafka client, for whom a retry is not known by its id.
+    /// Whether a Kafka client produced it. Its retries are not deduplicated by event id.
     pub by_kafka: bool,
 }
 
@@ -32,17 +32,17 @@ pub enum Expected {
     Exact(u64),
 }
 
-/// No event with the tag stands after `after`.
+/// Requires that no event with the tag exists after `after`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
     pub tag: String,
     pub after: Option<u64>,
 }
 
-/// One sending of a request.
+/// One attempt to send a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
-    /// Its place among the requests.
+    /// The index of the request.
     pub request: u32,
     pub begin: u64,
     pub end: u64,
@@ -52,24 +52,24 @@ pub struct Attempt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Appended {
-        /// One a stream that had events, in the request's order.
+        /// One per stream with events, in request order.
         spans: Vec<Span>,
         last_position: u64,
         repeated: bool,
     },
-    /// What Kafka's producers are told.
+    /// The response to a Kafka producer.
     Produced {
         partition: i32,
         offset: i64,
     },
-    /// The streams that are not as expected, by their place in the request.
+    /// The streams with a version conflict, by index in the request.
     Conflict(Vec<(usize, Actual)>),
     ConditionFailed {
         position: u64,
     },
-    /// Refused by what its one stream is, without being told what it is.
+    /// Refused because of the state of its only stream, which was not reported.
     Refused,
-    /// The server was killed, or said that it doesn't know.
+    /// The server was killed or reported an unknown outcome.
     Unknown,
 }
 
@@ -87,7 +87,7 @@ pub enum Actual {
     At(u64),
 }
 
-/// A look at the end of a stream or of a tag.
+/// An observation of the end of a stream or tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
     pub begin: u64,
@@ -132,7 +132,7 @@ pub struct TopicRecord {
     pub data: Vec<u8>,
 }
 
-/// What is there when all is over.
+/// The store's contents at the end of the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
     pub all: Vec<Event>,
@@ -150,7 +150,7 @@ pub struct History {
 }
 
 impl Expected {
-    /// As HTTP and Kafka have it.
+    /// The text form used by HTTP and Kafka.
     pub fn text(self) -> String {
         match self {
             Self::Any => "any".to_owned(),

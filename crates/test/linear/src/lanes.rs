@@ -1,7 +1,7 @@
 //! Hands the operations on one object to stateright's tester.
 //!
-//! The tester wants threads that do one thing after the other, and its cost grows with their number. Whose operation it was doesn't
-//! matter to linearisability, only what overlapped with what; so operations are laid into as few lanes as possible.
+//! The tester requires sequential threads, and its cost grows with their number. Linearizability depends only on which
+//! operations overlap, not on which client ran them, so operations are packed into as few lanes as possible.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub struct Operation<Op, Ret> {
     pub ret: Option<(u64, Ret)>,
 }
 
-/// Whether one thing after the other could have given these answers. No two ticks are the same.
+/// Whether a sequential execution could have given these responses. Ticks must be distinct.
 pub fn is_linearizable<S>(object: S, operations: &[Operation<S::Op, S::Ret>]) -> bool
 where
     S: SequentialSpec + Clone,

@@ -1,13 +1,13 @@
-//! A judge of histories of the event store: what clients asked for, when, what they were answered, and what is found in the end.
+//! A checker for event store histories: requests, their timing and responses, and the final contents.
 //!
 //! [`History`] is written down by the tests, which let many clients loose on a server that is killed; [`check_history`] says whether a store
 //! that does one thing after the other could have given these answers. It knows no server and no network:
 //! - per stream and per tag, the answers must be linearisable; stateright's tester decides that, over models of a stream and of a tag;
 //! - positions and versions are gapless, and positions follow the order of real time;
-//! - every acknowledged event stands once in its stream, in `$all` and in its topic; nothing refused stands anywhere; what got no
-//!   answer stands whole, once, or not at all.
+//! - every acknowledged event appears once in its stream, in `$all` and in its topic; refused events appear nowhere; an
+//!   unanswered request is stored completely and once, or not at all.
 
-// A violation tells all that whoever reads it needs, and there is at most one a run.
+// A violation carries all diagnostic data, and there is at most one per run.
 #![allow(clippy::result_large_err)]
 
 mod checker;

@@ -1,4 +1,4 @@
-//! Everything found has its place: positions, versions and offsets are gapless, and the three ways of reading show the same events.
+//! Checks that positions, versions and offsets are gapless, and that all three ways of reading return the same events.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -42,7 +42,7 @@ pub fn check(found: &Found) -> Result<(), Violation> {
     check_topics(found)
 }
 
-/// A Kafka consumer sees the same events, each once, at the places that they are said to have.
+/// Checks that a Kafka consumer sees each event once, at its reported partition and offset.
 fn check_topics(found: &Found) -> Result<(), Violation> {
     let mut records: BTreeMap<(&str, i32), Vec<&TopicRecord>> = BTreeMap::new();
     for record in &found.records {
@@ -67,7 +67,7 @@ fn check_topics(found: &Found) -> Result<(), Violation> {
             return Err(Violation::Record { event: event.clone(), record: record.cloned() });
         }
     }
-    // Each event has a record of its own, as ids are unique; so any more are of no event.
+    // Ids are unique, so each event has its own record and any extra record has no event.
     match found.records.len().cmp(&found.all.len()) {
         std::cmp::Ordering::Equal => Ok(()),
         _ => Err(Violation::Records { events: found.all.len(), records: found.records.len() }),

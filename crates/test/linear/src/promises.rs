@@ -1,14 +1,14 @@
-//! What was answered holds for what is found, request by request; and positions follow the order of real time.
+//! Checks each response against the final contents, and that positions follow real-time order.
 
 use std::collections::HashMap;
 
 use crate::checker::Violation;
 use crate::history::{Attempt, Event, History, Outcome, Request, event_data, event_id};
 
-/// Where each request's events stand, by their numbers. Empty: it didn't happen.
+/// The stored events of each request, by event number. Empty if the request had no effect.
 pub type StoredEvents<'a> = Vec<Vec<&'a Event>>;
 
-/// Finds each request's events: all of them side by side with the data they were given, or none.
+/// Finds each request's events. Either all are stored, contiguous and unchanged, or none.
 pub fn locate(history: &History) -> Result<StoredEvents<'_>, Violation> {
     let by_id: HashMap<&str, &Event> = history.found.all.iter().map(|event| (event.id.as_str(), event)).collect();
     let mut known = 0;
@@ -43,7 +43,7 @@ pub fn locate(history: &History) -> Result<StoredEvents<'_>, Violation> {
     Ok(stored_events)
 }
 
-/// One append stands in one piece, and its events of one stream in their order.
+/// Checks that an append is contiguous and that each stream's events are in order.
 fn check_side_by_side(number: u32, request: &Request, events: &[&Event]) -> Result<(), Violation> {
     let positions = || events.iter().map(|event| event.position);
     let (Some(first), Some(last)) = (positions().min(), positions().max()) else { return Ok(()) };
@@ -62,7 +62,7 @@ fn check_side_by_side(number: u32, request: &Request, events: &[&Event]) -> Resu
 }
 
 pub fn check(history: &History, stored_events: &StoredEvents<'_>) -> Result<(), Violation> {
-    // Whether any attempt may have done it.
+    // Whether any attempt may have stored the request.
     let mut may_be_stored = vec![false; history.requests.len()];
     for attempt in &history.attempts {
         let number = attempt.request as usize;
@@ -76,7 +76,7 @@ pub fn check(history: &History, stored_events: &StoredEvents<'_>) -> Result<(), 
     check_real_time(history, stored_events)
 }
 
-/// Whether the attempt may have done it.
+/// Returns whether the attempt may have stored the request.
 fn check_attempt(attempt: &Attempt, request: &Request, events: &[&Event]) -> Result<bool, Violation> {
     let lost = || Violation::Lost { request: attempt.request, answer: attempt.outcome.clone() };
     match &attempt.outcome {
@@ -117,7 +117,7 @@ fn check_attempt(attempt: &Attempt, request: &Request, events: &[&Event]) -> Res
     Ok(true)
 }
 
-/// What had been answered before another was asked for stands before it, whatever stream it is of.
+/// A request answered before another was sent must have an earlier position, even across streams.
 fn check_real_time(history: &History, stored_events: &StoredEvents<'_>) -> Result<(), Violation> {
     // It happened between its first attempt and its first acknowledgement.
     let mut spans: HashMap<u32, (u64, Option<u64>)> = HashMap::new();

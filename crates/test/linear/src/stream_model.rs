@@ -1,17 +1,17 @@
-//! A stream as one thing after the other would make it: whose events stand in it, in their order.
+//! The sequential model of a stream: the requests whose events it contains, in order.
 
 use stateright::semantics::SequentialSpec;
 
 use crate::history::Expected;
 
-/// Events at the end among which a repeat is looked for where the expectation names no version; see `docs/event-store.md`.
+/// The number of trailing events searched for a duplicate when no exact version is expected; see `docs/event-store.md`.
 const IDEMPOTENCE_WINDOW: usize = 512;
 
 #[derive(Clone, Debug, Default)]
 pub struct StreamModel {
     /// The request of each event.
     log: Vec<u32>,
-    /// An operation without an answer was placed where it can't have been: no step is valid any more.
+    /// An unanswered operation was ordered at an impossible point, so no further step is valid.
     is_dead_end: bool,
 }
 
@@ -21,9 +21,9 @@ pub enum StreamOp {
         request: u32,
         expected: Expected,
         events: u32,
-        /// A repeat is known by its ids.
+        /// Whether duplicates are detected by event id.
         knows_repeats: bool,
-        /// Version of its first event in the log as it is in the end.
+        /// The version of its first event in the final log.
         found: Option<u64>,
     },
     /// The expectation alone.
@@ -34,14 +34,14 @@ pub enum StreamOp {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamRet {
-    /// What isn't told is `None`.
+    /// Unreported values are `None`.
     Appended {
         first: Option<u64>,
         repeated: Option<bool>,
     },
     /// It is as expected.
     Fits,
-    /// It is not; number of its events, if that was told.
+    /// The expectation failed. Includes the stream's event count if it was reported.
     Conflict {
         next: Option<u64>,
     },
@@ -64,7 +64,7 @@ impl StreamModel {
         }
     }
 
-    /// Where the request's events stand already, if the expectation allows them there.
+    /// The version at which the request's events already exist, if the expectation allows it.
     fn repeat(&self, request: u32, expected: Expected) -> Option<u64> {
         let is_at = |version: u64| self.log.get(version as usize) == Some(&request);
         match expected {
@@ -82,12 +82,12 @@ impl SequentialSpec for StreamModel {
     type Op = StreamOp;
     type Ret = StreamRet;
 
-    /// Without `is_valid_step` asking, it is an operation that got no answer.
+    /// A call that does not come from `is_valid_step` is for an unanswered operation.
     fn invoke(&mut self, op: &StreamOp) -> StreamRet {
         let next = self.next();
         let ret = self.step(op);
         if let (StreamOp::Append { found, .. }, ret) = (op, &ret) {
-            // It did happen at that version, so elsewhere it can't have. Leaving it out is tried as well.
+            // The append is stored at that version, so no other is possible. The tester also tries omitting it.
             let is_there = match ret {
                 StreamRet::Appended { repeated: Some(false), .. } => *found == Some(next),
                 StreamRet::Appended { .. } => true,

@@ -1,4 +1,4 @@
-//! A tag as one thing after the other would make it: the positions of the events that have it.
+//! The sequential model of a tag: the positions of its events.
 
 use stateright::semantics::SequentialSpec;
 
@@ -12,7 +12,7 @@ pub struct TagModel {
 
 #[derive(Clone, Debug)]
 pub enum TagOp {
-    /// `positions`: where its events stand in the log as it is in the end; none where it was refused.
+    /// `positions` holds the events' positions in the final log, and is empty if the append was refused.
     Append {
         request: u32,
         after: After,
@@ -22,7 +22,7 @@ pub enum TagOp {
     ReadAll,
 }
 
-/// What an append demands of its tag.
+/// An append's condition on its tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum After {
     Unconditional,
@@ -75,14 +75,14 @@ impl SequentialSpec for TagModel {
     type Op = TagOp;
     type Ret = TagRet;
 
-    /// Without `is_valid_step` asking, it is an operation that got no answer.
+    /// A call that does not come from `is_valid_step` is for an unanswered operation.
     fn invoke(&mut self, op: &TagOp) -> TagRet {
         if let TagOp::Append { request, after, positions } = op
             && !self.has(*request)
         {
             self.is_dead_end |= !self.fits(*after) || !self.append(*request, positions);
         }
-        // Nobody saw it.
+        // No client observed this result.
         TagRet::Appended { repeated: false }
     }
 

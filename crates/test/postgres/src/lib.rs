@@ -1,8 +1,8 @@
 //! A real PostgreSQL with a data directory and a port of its own, for tests.
 //!
-//! The system's packages must have installed it. Where they haven't, [`Postgres::start`] says so on standard error and gives nothing, unless
-//! `DAYBOOK_REQUIRE_POSTGRES` is set, as it is in CI: then it panics. `DAYBOOK_POSTGRES` names the directory of another version's programs;
-//! `tests/postgres/run` fetches some and runs the tests of change capture with each.
+//! PostgreSQL must be installed from system packages. Otherwise [`Postgres::start`] prints a notice to standard error
+//! and returns `None`, or panics if `DAYBOOK_REQUIRE_POSTGRES` is set, as in CI. `DAYBOOK_POSTGRES` selects another
+//! version's program directory. `tests/postgres/run` fetches several versions and runs the capture tests with each.
 
 use std::ffi::OsStr;
 use std::net::TcpListener;
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 const USER: &str = "postgres";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A cluster at work. It ends with this value, or with the process.
+/// A running cluster. It stops when this value is dropped or the process ends.
 #[derive(Debug)]
 pub struct Postgres {
     programs: PathBuf,
@@ -57,30 +57,30 @@ impl Postgres {
         self.port
     }
 
-    /// As libpq has it.
+    /// The libpq connection string.
     pub fn connection(&self) -> String {
         format!("host=127.0.0.1 port={} user=postgres dbname=postgres", self.port)
     }
 
-    /// One of PostgreSQL's own programs, told where the cluster is.
+    /// A command for a PostgreSQL client program, configured for this cluster.
     pub fn program(&self, name: &str) -> Command {
         let mut command = self.command(name);
         command.env("PGHOST", "127.0.0.1").env("PGPORT", self.port.to_string()).env("PGUSER", "postgres");
         command
     }
 
-    /// Runs one of them and returns what it printed.
+    /// Runs a client program and returns its output.
     pub fn run(&self, name: &str, arguments: &[&str]) -> String {
         run(self.program(name).args(arguments))
     }
 
-    /// Ends all its processes without a word, as a power cut would, and starts it again.
+    /// Stops all PostgreSQL processes abruptly, as in a crash, and restarts the cluster.
     pub fn crash(&self) {
         run(self.command("pg_ctl").args(["stop", "--mode=immediate", "--silent", "--pgdata"]).arg(self.data()));
         self.launch();
     }
 
-    /// With the setting `ssl=on`: what the server shows, signed by itself for 127.0.0.1.
+    /// The server's self-signed certificate for 127.0.0.1, used with `ssl=on`.
     pub fn certificate(&self) -> PathBuf {
         self.data().join("server.crt")
     }
@@ -122,7 +122,7 @@ impl Postgres {
         }
     }
 
-    /// As a user that PostgreSQL accepts, and ended with this process.
+    /// A command that runs as a user that PostgreSQL accepts and ends with this process.
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL"]);
@@ -138,7 +138,7 @@ impl Drop for Postgres {
     fn drop(&mut self) {
         let mut stop = self.command("pg_ctl");
         stop.args(["stop", "--mode=immediate", "--silent", "--pgdata"]).arg(self.data());
-        // Nobody is left to tell.
+        // Errors cannot be reported from a destructor.
         let _ = stop.output();
     }
 }

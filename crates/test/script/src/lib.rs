@@ -1,17 +1,17 @@
-//! Scripts as tests: a line is an event, the indented lines after it are everything that came of it. Empty lines and those that begin
-//! with `#` are for the reader.
+//! Script tests. Each line is an event, and the indented lines after it are its expected output. Empty lines and lines
+//! starting with `#` are ignored.
 //!
-//! With `UPDATE_SCRIPTS=1` the indented lines are written anew; read them before you keep them.
+//! `UPDATE_SCRIPTS=1` regenerates the indented lines. Review them before committing.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-/// Holds every script of the folder to what happens. A script's events are all given to one `perform`, which `stage` makes; it says
-/// what came of each, a line each.
+/// Runs every script in the folder and compares the output. `stage` creates one `perform` function per script, which
+/// returns the output lines of each event.
 ///
 /// # Panics
-/// If a script tells otherwise, with the first line of each that does; if there is no script.
+/// If there are no scripts, or if any output differs. The message shows the first difference in each script.
 pub fn check<Perform: FnMut(&str) -> Vec<String>>(folder: &Path, stage: impl FnMut() -> Perform) {
     check_or_update(folder, std::env::var_os("UPDATE_SCRIPTS").is_some(), stage);
 }
@@ -41,7 +41,7 @@ fn check_or_update<Perform: FnMut(&str) -> Vec<String>>(
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
-/// The script with its indented lines replaced by what happens.
+/// The script with its indented lines replaced by the actual output.
 fn perform_all(script: &str, mut perform: impl FnMut(&str) -> Vec<String>) -> String {
     let mut out = String::new();
     for line in script.lines() {

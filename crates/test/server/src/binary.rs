@@ -9,15 +9,15 @@ use std::sync::OnceLock;
 use std::time::SystemTime;
 
 /// The layers whose crates the server is made of.
-const LAYERS: [&str; 6] = ["base", "log", "state", "serve", "edge", "app"];
+const LAYERS: [&str; 8] = ["base", "log", "state", "serve", "sql", "service", "protocol", "app"];
 
-/// Names in these that no part of the server has: sources of tests don't make it stale.
+/// Paths excluded from the staleness check, because tests are not part of the server.
 const TESTS: [&str; 3] = ["tests", "tests.rs", "benches"];
 
 /// Names a binary to test instead of the one beside the test.
 const OVERRIDE: &str = "DAYBOOK_TEST_BINARY";
 
-/// The server's binary, built if it is missing or older than what it is made of.
+/// The server binary, built if it is missing or older than its sources.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os(OVERRIDE) {
@@ -38,14 +38,14 @@ fn beside_this_test() -> PathBuf {
     binary
 }
 
-/// Whether the binary is as new as every source of the crates it may be made of. What Cargo notes beside a binary isn't there
-/// yet while `cargo test` runs.
+/// Whether the binary is at least as new as all its possible sources. Cargo's dependency file does not exist yet while
+/// `cargo test` runs.
 fn is_fresh(binary: &Path) -> bool {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     modified(binary).is_some_and(|built| LAYERS.iter().all(|layer| is_older(&crates.join(layer), built)))
 }
 
-/// Whether nothing below `dir` was changed after `time`. What can't be read is no reason to build.
+/// Whether nothing under `dir` changed after `time`. Unreadable entries are ignored.
 fn is_older(dir: &Path, time: SystemTime) -> bool {
     let Ok(entries) = dir.read_dir() else { return true };
     let mut made_of = entries.flatten().filter(|entry| !TESTS.iter().any(|name| entry.file_name() == *name));

@@ -1,7 +1,7 @@
 //! Ends a child when the test process ends.
 //!
-//! A killed or panicking test process runs no destructors, and one that returns from `main` drops no statics. But its
-//! files are closed: a shell that reads from a pipe of ours learns of our end, and then ends the child.
+//! A killed or panicking test process runs no destructors, and returning from `main` drops no statics. Its files are
+//! always closed, however, so a shell reading from a pipe detects the exit and kills the child.
 
 use std::io;
 use std::path::Path;
@@ -27,7 +27,7 @@ impl Guard {
     }
 }
 
-/// Before the child is waited for, so that its number can't have become another process's.
+/// Must run before the child is reaped, so that its process id cannot have been reused.
 impl Drop for Guard {
     fn drop(&mut self) {
         // Both fail only if the shell is gone, which is what is wanted.

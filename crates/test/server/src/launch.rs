@@ -39,7 +39,7 @@ impl Launch {
         self
     }
 
-    /// Takes the addresses that an earlier server had, so that clients find this one.
+    /// Reuses an earlier server's addresses, so that clients can reconnect.
     #[must_use]
     pub fn at(mut self, earlier: &Server) -> Self {
         self.kafka = earlier.kafka().to_owned();
@@ -64,7 +64,7 @@ impl Launch {
         self.spawn_with(|_| ())
     }
 
-    /// [`Self::spawn`], with a last word about the command, a shell's limits before it for example.
+    /// Like [`Self::spawn`], but lets `adjust` modify the command first.
     pub fn spawn_with(&self, adjust: impl FnOnce(&mut Command)) -> io::Result<Process> {
         let mut command = Command::new(binary());
         command.arg("serve").arg("--data").arg(&self.data);
@@ -74,7 +74,7 @@ impl Launch {
         Process::spawn(&mut command, self.remove_data.then_some(self.data.as_path()))
     }
 
-    /// The same through `sh`, which first does what `prelude` says: `ulimit -f 4096`, for example.
+    /// Spawns through `sh`, which first runs `prelude`, for example `ulimit -f 4096`.
     pub fn spawn_after(&self, prelude: &str) -> io::Result<Process> {
         let mut command = Command::new("sh");
         command.arg("-c").arg(format!("{prelude}; exec \"$@\"")).arg("sh");
@@ -89,7 +89,7 @@ impl Launch {
         self.spawn().map_err(|source| StartError::Spawn { source })?.wait_ready()
     }
 
-    /// What the person running the tests has set for their own server must not change ours.
+    /// The developer's own server settings must not affect the test server.
     fn prepare(&self, command: &mut Command) {
         for (variable, _) in std::env::vars_os() {
             if variable.as_encoded_bytes().starts_with(b"DAYBOOK_") {

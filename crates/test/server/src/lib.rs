@@ -1,8 +1,8 @@
 //! The built server as a child process, for tests that look at it from outside.
 //!
-//! [`Launch`] says how it is started, [`Process`] is a child of which nothing is known yet, [`Server`] one that has said
-//! that it is ready. A child never outlives the test process, however that ends: each has a [`guard`] that waits for it.
-//! When a test fails, the last of the child's log goes to standard error.
+//! [`Launch`] configures the start, [`Process`] is a started child, and [`Server`] is a child that has reported that it
+//! is ready. A [`guard`] ensures that no child outlives the test process. When a test fails, the end of the child's log
+//! is printed to standard error.
 
 mod binary;
 mod guard;

@@ -1,11 +1,11 @@
-//! What a child writes, gathered by a thread until the child closes its end.
+//! Collects a child's output on a thread until the pipe closes.
 
 use std::io::Read;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Of a longer output the beginning is dropped: the end says why a child failed.
+/// Longer output loses its beginning, because the end explains a failure.
 const KEPT_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl Output {
         let thread = std::thread::spawn(move || {
             let mut piece = vec![0; 64 * 1024];
             loop {
-                // A failed read is an end: nothing more will come.
+                // Treat a failed read as the end of the output.
                 let read = from.read(&mut piece).unwrap_or(0);
                 let mut gathered = theirs.lock();
                 gathered.bytes.extend_from_slice(&piece[..read]);

@@ -1,4 +1,4 @@
-//! A child from its start to its end.
+//! The lifecycle of a child process.
 
 use std::io;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::output::Output;
 use crate::ready::Ready;
 use crate::wait::wait_until;
 
-/// How long a start may take on a machine that does much else. No figure of the server's: a start that hangs is to fail.
+/// The startup timeout, allowing for a busy machine. It detects hangs and is not a performance requirement.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same for an orderly stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ pub struct Process {
     is_over: bool,
 }
 
-/// How a child ended and all that it said.
+/// A child's exit status and output.
 #[derive(Debug)]
 pub struct Exit {
     pub status: ExitStatus,
@@ -72,7 +72,7 @@ impl Process {
         self.child.id()
     }
 
-    /// What the child has said on standard error so far.
+    /// The child's standard error so far.
     pub fn log(&self) -> String {
         self.stderr.text()
     }
@@ -138,12 +138,12 @@ impl Drop for Process {
 }
 
 impl Server {
-    /// Address of the Kafka door.
+    /// The address of the Kafka listener.
     pub fn kafka(&self) -> &str {
         &self.ready.kafka
     }
 
-    /// Address of the HTTP door.
+    /// The address of the HTTP listener.
     pub fn http(&self) -> &str {
         &self.ready.http
     }
@@ -160,7 +160,7 @@ impl Server {
         self.process.pid()
     }
 
-    /// What the server has said on standard error so far.
+    /// The server's standard error so far.
     pub fn log(&self) -> String {
         self.process.log()
     }
@@ -170,17 +170,17 @@ impl Server {
         self.process.kill()
     }
 
-    /// SIGTERM, and nothing is waited for.
+    /// Sends SIGTERM without waiting.
     pub fn begin_to_stop(&self) {
         self.process.signal(Signal::TERM);
     }
 
-    /// SIGTERM and its orderly end.
+    /// Sends SIGTERM and waits for the server to exit.
     pub fn terminate(self) -> Exit {
         self.stop_by(Signal::TERM)
     }
 
-    /// An orderly end by `signal`.
+    /// Sends `signal` and waits for the server to exit.
     pub fn stop_by(self, signal: Signal) -> Exit {
         self.process.signal(signal);
         let log = self.log();

@@ -1,6 +1,6 @@
 //! The line that says that a server is ready.
 
-/// Fields of `daybook ready kafka=… http=… sql=… data=…`; later doors add fields, which are passed over.
+/// The fields of `daybook ready kafka=… http=… sql=… data=…`. Fields of future listeners are ignored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ready {
     pub kafka: String,

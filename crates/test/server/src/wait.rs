@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-/// Between two looks: short against what is waited for, long against the look.
+/// The polling interval: short compared to the wait, long compared to one check.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Looks until there is something to see; `None` when the time is up first.
+/// Polls until `look` returns a value. Returns `None` on timeout.
 pub fn wait_until<T>(timeout: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let deadline = Instant::now() + timeout;
     loop {
@@ -19,7 +19,7 @@ pub fn wait_until<T>(timeout: Duration, mut look: impl FnMut() -> Option<T>) -> 
     }
 }
 
-/// Looks until `look` succeeds; fails the test with the last reason when the time is up first.
+/// Polls until `look` succeeds. On timeout, fails the test with the last error.
 pub fn eventually<T>(what: &str, timeout: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
     let mut last = String::new();
     let seen = wait_until(timeout, || look().map_err(|reason| last = reason).ok());

@@ -56,7 +56,7 @@ pub enum FaultPoint {
 #[derive(Debug)]
 struct Machine {
     state: Mutex<State>,
-    /// Something about paused syncs has changed.
+    /// Signaled when the state of paused syncs changes.
     paused: Condvar,
 }
 
@@ -136,7 +136,7 @@ impl FaultDisk {
         next
     }
 
-    /// After `successes` more that work, the next operation of this sort fails once with `kind`.
+    /// After `successes` more successful operations at `point`, the next one fails once with `kind`.
     pub fn fail_after(&self, point: FaultPoint, successes: u64, kind: io::ErrorKind) {
         self.machine.state.lock().planned.push(Planned { point, left: successes, kind });
     }
@@ -146,13 +146,13 @@ impl FaultDisk {
         self.machine.state.lock().capacity_bytes = bytes;
     }
 
-    /// Flips one stored bit, under the program's feet. False if the file has no such byte.
+    /// Silently flips one stored bit. Returns false if the byte does not exist.
     pub fn flip_bit(&self, path: &Path, byte: u64, bit: u8) -> bool {
         let state = self.machine.state.lock();
         state.names.get(path).is_some_and(|cell| cell.lock().flip_bit(byte, bit))
     }
 
-    /// Puts a file there, durable at once with its name and directories.
+    /// Creates a file that is immediately durable, including its name and directories.
     pub fn plant(&self, path: &Path, bytes: Vec<u8>) {
         self.machine.state.lock().names.plant(path, Arc::new(Mutex::new(Content::durable(bytes))));
     }
@@ -162,7 +162,7 @@ impl FaultDisk {
         Some(self.machine.state.lock().names.get(path)?.lock().current().to_vec())
     }
 
-    /// The bytes of a file that no power cut can take.
+    /// The bytes of a file that survive any power failure.
     pub fn durable_contents(&self, path: &Path) -> Option<Vec<u8>> {
         Some(self.machine.state.lock().names.get(path)?.lock().durable_bytes().to_vec())
     }

@@ -1,4 +1,4 @@
-//! Worlds for tests: stand-ins for the machine that misbehave on purpose. Nothing here is for production use.
+//! Simulated environments that inject faults. For tests only.
 
 pub mod fault_disk;
 

@@ -1,4 +1,4 @@
-//! The fault disk keeps what it promises: without this, tests on it prove nothing.
+//! Verifies the fault disk's guarantees, which other tests depend on.
 
 #![allow(clippy::unwrap_used)]
 

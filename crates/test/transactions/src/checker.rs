@@ -1,4 +1,4 @@
-//! The judgement: all rules, one after the other.
+//! Runs all checks in order.
 
 use thiserror::Error;
 
@@ -40,10 +40,10 @@ pub enum Violation {
     GroupEnd { place: usize, found: Option<i64>, expected: Option<i64> },
 }
 
-/// What tells that a transaction was open, or that it had ended.
+/// Evidence that a transaction was open or had ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evidence {
-    /// Its commit was asked for then.
+    /// Its commit was requested at that time.
     CommitRequest,
     /// Its end was answered.
     Answer,
@@ -71,21 +71,21 @@ pub struct Kinds {
     pub unknown: usize,
 }
 
-/// What a history that is in order consists of.
+/// Statistics of a valid history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     pub kinds: Kinds,
-    /// Without an answer, and there.
+    /// Transactions that are visible although their commit was unanswered.
     pub unknown_shown: usize,
     pub records: usize,
     pub records_shown: usize,
-    /// Transactions that are there and consumed.
+    /// Committed transactions that consumed records.
     pub transformed: usize,
     pub polled: usize,
     pub looks: usize,
 }
 
-/// Whether a log in which every transaction ends at one moment could have looked like that.
+/// Checks whether a log with atomic transactions could have produced this history.
 pub fn check_history(history: &History) -> Result<Summary, Violation> {
     let placed = placed::locate(history)?;
     let is_visible = fate::decide(history, &placed)?;

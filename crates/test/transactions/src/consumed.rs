@@ -3,7 +3,7 @@
 use crate::checker::Violation;
 use crate::history::{Consumed, History};
 
-/// Transactions that are there and consumed from a place.
+/// The committed transactions that consumed from a partition.
 pub fn visible<'a>(
     history: &'a History,
     is_visible: &'a [bool],
@@ -37,7 +37,7 @@ pub fn check(history: &History, is_visible: &[bool]) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Even what came to nothing was made of what was committed.
+/// Even aborted transactions may only consume committed records.
 fn check_inputs(history: &History) -> Result<(), Violation> {
     for (number, transaction) in history.transactions.iter().enumerate() {
         let Some(Consumed { place, offsets }) = &transaction.consumed else { continue };

@@ -1,10 +1,10 @@
-//! What became of each transaction: what its producer was told decides what may be seen of it.
+//! The outcome of each transaction. The response to its producer determines which records may be visible.
 
 use crate::checker::Violation;
 use crate::history::{Ending, History};
 use crate::placed::Placed;
 
-/// What may have become of a transaction.
+/// The possible outcomes of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Committed,
@@ -12,7 +12,7 @@ enum Fate {
     Either,
 }
 
-/// Whether each transaction is there for those who read what is committed.
+/// Determines whether each transaction is visible under `read_committed`.
 pub fn decide(history: &History, placed: &Placed) -> Result<Vec<bool>, Violation> {
     let decide = |transaction| decide_one(history, placed, transaction);
     (0..history.transactions.len()).map(decide).collect()
@@ -34,13 +34,14 @@ fn fate(history: &History, transaction: usize) -> Fate {
         Ending::Left | Ending::Aborted { .. } => Fate::Aborted,
         Ending::Committed { .. } => Fate::Committed,
         Ending::Unknown { .. } => Fate::Either,
-        // Refused, a client may have asked twice: committed the first time, and the answer got lost; then fenced.
+        // A refused commit may be a retry: the first attempt committed, its response was lost, and the producer was
+        // then fenced.
         Ending::Refused { asked, answered } if is_contended(history, transaction, asked, answered) => Fate::Either,
         Ending::Refused { .. } => Fate::Aborted,
     }
 }
 
-/// Whether somebody took the transactional id between asking and answer.
+/// Whether another producer took the transactional id between request and response.
 fn is_contended(history: &History, transaction: usize, asked: u64, answered: u64) -> bool {
     let instance = history.transactions[transaction].instance;
     let transactional_id = history.instances[instance].transactional_id;

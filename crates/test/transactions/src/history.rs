@@ -1,4 +1,4 @@
-//! What was done in transactions and what was found. Times are ticks of one counter, so that of two of them one is the earlier.
+//! The recorded transactions and the final contents. Times are ticks of one counter, so they are totally ordered.
 //!
 //! A place is a partition, by its number in the run's list.
 
@@ -13,18 +13,18 @@ pub struct History {
     pub found: Found,
 }
 
-/// A producer with a transactional id, of which several have the same.
+/// A producer instance. Several instances can share a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instance {
     pub transactional_id: u32,
     pub init_begin: u64,
-    /// When it had its answer, if it ever did: who had the id before is fenced since.
+    /// When initialization was answered, if ever. Earlier owners of the id are fenced from then on.
     pub init_end: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// Its place among the instances.
+    /// The index of the producer instance.
     pub instance: usize,
     pub plan: Plan,
     pub records: Vec<Sent>,
@@ -32,16 +32,16 @@ pub struct Transaction {
     pub ending: Ending,
 }
 
-/// What a producer means to do. Things may turn out otherwise.
+/// The producer's intended action. The actual outcome may differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Plan {
     Commit,
     Abort,
-    /// To commit when its time is over.
+    /// Commit after the transaction has timed out.
     TimeOut,
     /// To commit when another instance has the transactional id.
     Fence,
-    /// To go without a word.
+    /// Exit without ending the transaction.
     Leave,
     /// To commit while the server is killed, and not to ask again.
     Interrupt,
@@ -50,11 +50,11 @@ pub enum Plan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent {
     pub place: usize,
-    /// Where it is, if that was answered.
+    /// The record's offset, if acknowledged.
     pub offset: Option<i64>,
 }
 
-/// Records of one place that a transaction was made from; with it the group's offset becomes the one after the last.
+/// The records that a transaction consumed from one partition. It commits the offset after the last one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consumed {
     pub place: usize,
@@ -63,7 +63,7 @@ pub struct Consumed {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// No end was asked for.
+    /// Neither commit nor abort was requested.
     Left,
     Aborted {
         answered: u64,
@@ -89,7 +89,7 @@ pub enum Isolation {
     Uncommitted,
 }
 
-/// A consumer that read all places from their beginnings while things happened.
+/// A consumer that read all partitions from the beginning during the run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Follower {
     pub isolation: Isolation,
@@ -109,7 +109,7 @@ pub struct FoundRecord {
     pub value: Vec<u8>,
 }
 
-/// A look at what can be seen of transactions' ends without reading.
+/// An observation of offsets that reveals which transactions have ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
     pub begin: u64,
@@ -119,13 +119,13 @@ pub struct Observation {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Observed {
-    /// The last stable offset of a place.
+    /// The last stable offset of a partition.
     Stable { place: usize, offset: i64 },
-    /// The group's offset at a place that is consumed from.
+    /// The group's offset in an input partition.
     Group { place: usize, offset: Option<i64> },
 }
 
-/// What is there when all is over and no transaction is open; by place.
+/// The final contents of each partition, once no transaction is open.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
     pub committed: Vec<Vec<FoundRecord>>,
@@ -149,7 +149,7 @@ impl RecordId {
         format!("{transaction}.{number} {padding}").into_bytes()
     }
 
-    /// Whose value it is, if it is exactly as it was sent.
+    /// Identifies a record by its value, if the value is unchanged.
     pub fn of(value: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(value).ok()?;
         let (transaction, number) = text.split_once(' ')?.0.split_once('.')?;
@@ -159,7 +159,7 @@ impl RecordId {
 }
 
 impl Consumed {
-    /// What the group's offset becomes.
+    /// The group's offset after the transaction commits.
     pub fn next(&self) -> Option<i64> {
         self.offsets.last().map(|last| last + 1)
     }

@@ -1,13 +1,14 @@
-//! A judge of transactional histories: what producers did in transactions, what they were answered, and what consumers found.
+//! A checker for transactional histories: producer actions, responses and consumer results.
 //!
 //! [`History`] is written down by the tests, which let producers and consumers loose on a server that is killed; [`check_history`] says whether
 //! a log in which every transaction ends at one moment could have looked like that. It knows no server and no network:
-//! - what was acknowledged stands where the answer said, once, in the order of its producer, whatever became of its transaction;
-//! - `read_committed` shows the transactions whose commit was answered, whole; of one whose commit got no answer all or nothing; of any
-//!   other nothing;
-//! - every look from outside (a partition's last stable offset, a record that was polled, a group's offset) is before or after the moment
-//!   at which the transaction ended, the same moment in all its partitions and for its offsets;
-//! - what was consumed in transactions that are there is what stands in the input, each record once, up to the group's offset.
+//! - every acknowledged record is stored once, at its acknowledged offset and in producer order, regardless of the
+//!   transaction's outcome;
+//! - `read_committed` returns all of a transaction whose commit was acknowledged, all or none of one whose commit was
+//!   unanswered, and none of any other;
+//! - all observations (last stable offsets, polled records, group offsets) agree on one moment at which each
+//!   transaction ended, across its partitions and offsets;
+//! - committed transactions consumed each input record exactly once, up to the group's offset.
 
 mod checker;
 mod consumed;

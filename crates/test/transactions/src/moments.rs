@@ -1,14 +1,14 @@
-//! Every transaction ends at one moment, and nobody sees it otherwise: not a partition, not another one, not the group.
+//! Checks that each transaction ends at a single moment in all its partitions and in the group's offsets.
 //!
-//! Whatever was seen, asked or answered says that a transaction had not ended yet when something began, or had ended when
-//! something was over. The latest of the one must not be after the earliest of the other.
+//! Each observation, request or response shows that a transaction was still open at some time, or had ended by some
+//! time. The latest time it was open must not be after the earliest time it had ended.
 
 use crate::checker::{Evidence, Violation};
 use crate::consumed::visible;
 use crate::history::{Ending, History, Isolation, Observed, RecordId};
 use crate::placed::Placed;
 
-/// What is known of the moment at which a transaction ended.
+/// Bounds on the time at which a transaction ended.
 #[derive(Clone, Copy, Debug, Default)]
 struct Moment {
     open_at: Option<(u64, Evidence)>,
@@ -67,7 +67,7 @@ fn add_answers(history: &History, is_visible: &[bool], moments: &mut [Moment]) {
     }
 }
 
-/// Whoever gets a transactional id ends what was open.
+/// Taking a transactional id ends its open transaction.
 fn add_fencing(history: &History, moments: &mut [Moment]) {
     for (transaction, moment) in history.transactions.iter().zip(moments) {
         let instance = transaction.instance;
@@ -83,7 +83,7 @@ fn add_fencing(history: &History, moments: &mut [Moment]) {
 fn add_polls(history: &History, moments: &mut [Moment]) {
     let followers = history.followers.iter().filter(|follower| follower.isolation == Isolation::Committed);
     for polled in followers.flat_map(|follower| &follower.polled) {
-        // Strangers are refused before.
+        // Unknown records were rejected by an earlier check.
         if let Some(moment) = RecordId::of(&polled.record.value).and_then(|id| moments.get_mut(id.transaction)) {
             moment.ended_by(polled.tick, Evidence::Poll { place: polled.place });
         }
@@ -112,7 +112,7 @@ fn add_stable_offsets(history: &History, placed: &Placed, moments: &mut [Moment]
     }
 }
 
-/// A group's offset is that of the last transaction that ended; the next one's is to come.
+/// A group's offset comes from the last transaction that ended, so the next one has not ended yet.
 fn add_group_offsets(history: &History, is_visible: &[bool], moments: &mut [Moment]) -> Result<(), Violation> {
     for place in 0..history.found.group.len() {
         let mut nexts: Vec<(i64, usize)> = visible(history, is_visible, place)
@@ -137,7 +137,7 @@ fn add_group_offsets(history: &History, is_visible: &[bool], moments: &mut [Mome
     Ok(())
 }
 
-/// How much of a line of transactions somebody saw to have ended.
+/// An observation of how many transactions in a sequence had ended.
 struct Sight {
     begin: u64,
     end: u64,
@@ -146,7 +146,7 @@ struct Sight {
 }
 
 fn add_sights(line: &[(i64, usize)], sights: impl Iterator<Item = Sight>, evidence: Evidence, moments: &mut [Moment]) {
-    // By the last one that had ended: the earliest look that was over then.
+    // For each transaction: the earliest end of an observation in which it was the last one ended.
     let mut over: Vec<Option<u64>> = vec![None; line.len()];
     for sight in sights {
         if let Some(last) = sight.ended.checked_sub(1) {
@@ -156,7 +156,7 @@ fn add_sights(line: &[(i64, usize)], sights: impl Iterator<Item = Sight>, eviden
             moments[*next].open_at(sight.begin, evidence);
         }
     }
-    // Whoever comes earlier in the line had ended too.
+    // Earlier transactions in the sequence had also ended.
     let mut earliest = None;
     for ((_, transaction), over) in line.iter().zip(over).rev() {
         earliest = [earliest, over].into_iter().flatten().min();

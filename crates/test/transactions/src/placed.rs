@@ -1,4 +1,5 @@
-//! Where records stand: each once, as it was sent, where its answer said, in its producer's order; and every reader saw the same.
+//! Checks that each record is stored once, unchanged, at its acknowledged offset and in producer order, and that all
+//! readers agree.
 
 use std::collections::HashMap;
 
@@ -14,7 +15,7 @@ pub struct Placed {
 }
 
 impl Placed {
-    /// Offset of the transaction's first record at each place where it has any.
+    /// The offset of the transaction's first record in each partition that it wrote to.
     pub fn firsts(&self, history: &History, transaction: usize) -> Vec<(usize, i64)> {
         let mut firsts: Vec<(usize, i64)> = Vec::new();
         for (sent, offset) in history.transactions[transaction].records.iter().zip(&self.offsets[transaction]) {
@@ -57,7 +58,7 @@ fn identify(history: &History, place: usize, record: &FoundRecord) -> Result<Rec
 
 fn locate_at(history: &History, place: usize, records: &[FoundRecord], placed: &mut Placed) -> Result<(), Violation> {
     let mut end = -1;
-    // Of each transactional id: instances, their transactions and the records of these in the order in which they were made.
+    // For each transactional id, instances, transactions and records must appear in creation order.
     let mut last: HashMap<u32, (usize, RecordId)> = HashMap::new();
     for record in records {
         if record.offset <= end {
@@ -78,7 +79,7 @@ fn locate_at(history: &History, place: usize, records: &[FoundRecord], placed: &
     Ok(())
 }
 
-/// Aborted or not, what was acknowledged is in the log.
+/// Acknowledged records must be in the log, even if aborted.
 fn check_answers(history: &History, placed: &Placed) -> Result<(), Violation> {
     for (number, (transaction, stored_at)) in history.transactions.iter().zip(&placed.offsets).enumerate() {
         for (record, (sent, stored_at)) in transaction.records.iter().zip(stored_at).enumerate() {
@@ -91,7 +92,7 @@ fn check_answers(history: &History, placed: &Placed) -> Result<(), Violation> {
     Ok(())
 }
 
-/// What one reader found is, record by record, among what the other found.
+/// Checks that every record in `fewer` is also in `more`.
 fn check_same(place: usize, fewer: &[FoundRecord], more: &[FoundRecord]) -> Result<(), Violation> {
     let mut more = more.iter();
     match fewer.iter().find(|record| !more.any(|other| other == *record)) {
@@ -100,7 +101,7 @@ fn check_same(place: usize, fewer: &[FoundRecord], more: &[FoundRecord]) -> Resu
     }
 }
 
-/// A follower has seen the beginning of what is there in the end, and left nothing out.
+/// A follower must have read a gapless prefix of the final contents.
 fn check_follower(history: &History, isolation: Isolation, polled: &[Polled]) -> Result<(), Violation> {
     let found = match isolation {
         Isolation::Committed => &history.found.committed,

@@ -1,4 +1,4 @@
-//! A log that tells the truth, and histories of logs that lie, each in its own way: the judge must find every one out.
+//! A correct model log, and invalid histories that the checker must reject.
 
 use crate::checker::{Evidence, Kinds, Violation, check_history};
 use crate::history::*;
@@ -6,12 +6,12 @@ use crate::history::*;
 const INPUT: usize = 0;
 const OUTPUT: usize = 1;
 
-/// A log that tells the truth, and what was done with it.
+/// A correct model log and its history.
 #[derive(Default)]
 struct ModelLog {
     history: History,
     tick: u64,
-    /// The end of each place; markers take an offset too.
+    /// The end offset of each partition. Markers also use an offset.
     ends: [i64; 2],
 }
 
@@ -28,14 +28,14 @@ impl ModelLog {
         self.tick
     }
 
-    /// Another producer with the transactional id; its place among the instances.
+    /// Adds a producer with the transactional id and returns its instance index.
     fn instance(&mut self, transactional_id: u32) -> usize {
         let (init_begin, init_end) = (self.tick(), Some(self.tick()));
         self.history.instances.push(Instance { transactional_id, init_begin, init_end });
         self.history.instances.len() - 1
     }
 
-    /// Begins a transaction and sends a record to each of the places; the transaction's number.
+    /// Begins a transaction, sends one record per partition and returns the transaction's number.
     fn begin(&mut self, instance: usize, plan: Plan, places: &[usize]) -> usize {
         let number = self.history.transactions.len();
         let mut records = Vec::new();
@@ -56,7 +56,7 @@ impl ModelLog {
         self.history.transactions[transaction].consumed = Some(consumed);
     }
 
-    /// Markers, and all of it into sight if it commits.
+    /// Writes the markers, and makes the records visible on commit.
     fn end(&mut self, transaction: usize, commits: bool) {
         let Transaction { records, consumed, .. } = self.history.transactions[transaction].clone();
         for place in 0..self.ends.len() {
@@ -103,7 +103,7 @@ impl ModelLog {
     }
 }
 
-/// One transaction over both places that was committed.
+/// One committed transaction over both partitions.
 fn one_committed() -> ModelLog {
     let mut model = ModelLog::new();
     let instance = model.instance(0);
@@ -281,7 +281,7 @@ fn a_follower_that_saw_something_else() {
         let follower = |polled| vec![Follower { isolation, polled }];
         model.history.followers = follower(input.iter().cloned().map(polled).collect());
         assert_eq!(check_history(&model.history).unwrap().polled, 2);
-        // It left one out; it saw one that isn't there any more.
+        // A follower that skipped a record, and one that read a record that was later lost.
         model.history.followers = follower(vec![polled(input[1].clone())]);
         assert!(matches!(model.violation(), Violation::Followed { .. }));
         let gone = FoundRecord { offset: 4, value: b"gone".to_vec() };
@@ -360,7 +360,7 @@ fn offsets_that_move_without_their_transaction() {
     let mut model = two_consumed();
     model.history.found.group = vec![Some(1)];
     assert!(matches!(model.violation(), Violation::GroupEnd { found: Some(1), expected: Some(2), .. }));
-    // Aborted, and the offset stayed all the same.
+    // The transaction aborted, but its offset was committed anyway.
     let mut model = ModelLog::new();
     let instance = model.instance(0);
     let input = model.begin(instance, Plan::Commit, &[INPUT]);

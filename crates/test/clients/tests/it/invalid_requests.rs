@@ -1,4 +1,4 @@
-//! Bytes on the Kafka port that are no requests: they close their own connection and nobody else's.
+//! Invalid input on the Kafka port closes only the connection that sent it.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -8,7 +8,7 @@ use crate::raw::{call, connect, frame, header};
 use crate::reading::{contents, read_all};
 use crate::writing::{Content, producer, write};
 
-/// What came back until the server closed the connection.
+/// The bytes received until the server closed the connection.
 fn answer_until_closed(bytes: &[u8]) -> Vec<u8> {
     let mut stream = connect(shared());
     // The server may close before it has read everything.
@@ -79,7 +79,7 @@ fn a_connection_survives_asking_in_a_version_that_is_not_supported() {
     let mut ask = |version: i16| {
         let request = match version {
             0 => header(18, 0),
-            // With what newer versions would have; nobody can know.
+            // A plausible body for a future version.
             _ => [&header(18, version)[..], &[0, 2, b'x', 2, b'1', 0]].concat(),
         };
         call(&mut stream, &request).i16()

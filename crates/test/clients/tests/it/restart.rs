@@ -178,7 +178,7 @@ fn a_batch_sent_again_after_a_restart_is_known() {
             next += 10;
         }
         server = again(server, &launch, end);
-        // The last five are answered as when they were written; the one before is no longer known, so it is refused.
+        // The last five batches get their original response. The one before is no longer tracked and is refused.
         for sequence in (next - 50..next).step_by(10) {
             let sent_again = produce(&address, &batch(first, sequence));
             assert_eq!(sent_again, Ok(Some(Offset(sequence.into()))), "sequence {sequence} after {end:?}");

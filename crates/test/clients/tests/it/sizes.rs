@@ -1,4 +1,4 @@
-//! Records from nothing to the largest, and what lies above.
+//! Record sizes from empty to above the maximum.
 
 use rdkafka::types::RDKafkaErrorCode;
 
@@ -8,11 +8,11 @@ use crate::writing::{Content, producer, try_write, write};
 
 /// Kafka's default of `max.message.bytes`: a whole batch, so the largest value is less.
 const MESSAGE_BYTES_MAX: usize = 1_048_588;
-/// Batch header, and of a record without key and headers with a value near a mebibyte: its length, attributes, timestamp
-/// delta, offset delta, key's length, value's length, count of headers.
+/// The batch header plus the overhead of a record with a value of about 1 MiB and no key or headers: length,
+/// attributes, timestamp delta, offset delta, key length, value length and header count.
 const AROUND_VALUE_BYTES: usize = 61 + 3 + 1 + 1 + 1 + 1 + 3 + 1;
 
-/// Its own limits out of the way, so that the broker's decide.
+/// Raises the client's limits, so that the broker's limits apply.
 const NO_LIMIT: &[(&str, &str)] = &[("message.max.bytes", "100000000"), ("linger.ms", "0")];
 
 fn filled(bytes: usize) -> Content {
@@ -37,7 +37,7 @@ fn the_largest_and_one_byte_more() {
     let larger = filled(MESSAGE_BYTES_MAX - AROUND_VALUE_BYTES + 1);
     assert_eq!(try_write(&producer, &topic, 0, &largest), Ok(0));
     assert_eq!(try_write(&producer, &topic, 0, &larger), Err(RDKafkaErrorCode::MessageSizeTooLarge));
-    // A refusal leaves nothing behind, and the producer goes on.
+    // A refused record is not stored, and the producer can continue.
     assert_eq!(try_write(&producer, &topic, 0, &filled(1)), Ok(1));
     assert!(contents(read_all(shared(), &topic, 0)) == [largest, filled(1)]);
 }
@@ -53,7 +53,7 @@ fn a_topics_own_limit() {
     let huge = filled(15_000_000);
     assert_eq!(try_write(&producer, &topic, 0, &huge), Ok(0));
     assert_eq!(try_write(&producer, &topic, 0, &filled(1)), Ok(1));
-    // The consumer asks for less than the first record is long, and gets it all the same.
+    // The first record is returned even if it exceeds the fetch limit.
     let modest = [("fetch.max.bytes", "50000"), ("message.max.bytes", "50000"), ("max.partition.fetch.bytes", "1000")];
     assert!(contents(read_all_with(shared(), &topic, 0, &modest)) == [huge, filled(1)]);
 }

@@ -1,4 +1,4 @@
-//! Static members: back within the session, they are who they were.
+//! Static members keep their identity if they return within the session timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ fn a_static_member_comes_back_without_a_rebalance() {
     assert_eq!(group_history.partitions_of(&back), its_partitions);
     assert_eq!(group_history.rebalances_of(&stays), rebalances, "the other one has noticed nothing");
 
-    // It reads: the group is whole.
+    // A successful read shows that the group is stable.
     for partition in 0..4 {
         write(&producer(shared(), &[]), &topic, partition, &[Content::value("x")]);
     }
@@ -59,7 +59,7 @@ fn the_second_with_an_instance_id_fences_the_first() {
     let second = consumer(shared(), &settings);
     second.subscribe(&[&topic]).unwrap();
     eventually("the first is fenced", TEST_TIMEOUT, || {
-        // Both must be served, or neither rebalances.
+        // Both consumers must be polled for the rebalance to proceed.
         second.poll(Duration::from_millis(20));
         first.poll(Duration::from_millis(20));
         match first.client().fatal_error() {

@@ -47,7 +47,7 @@ fn the_brokers_time_replaces_it() {
         let producer = producer(shared(), &[("compression.type", codec), ("linger.ms", "20")]);
         let deliveries = write_at(&producer, &topic, 0, &records);
         let after = now_ms();
-        // One clock, but another reading of it.
+        // The same clock is read separately, so allow 1 ms of difference.
         let is_between = |time: i64| (before - 1..=after + 1).contains(&time);
         let seen = read_all(shared(), &topic, 0);
         for delivery in deliveries {

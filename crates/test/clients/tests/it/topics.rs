@@ -1,4 +1,4 @@
-//! Topics made, described, refused, deleted.
+//! Creating, describing and deleting topics, and invalid topics.
 
 use rdkafka::admin::{ConfigSource, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::producer::{BaseProducer, Producer};

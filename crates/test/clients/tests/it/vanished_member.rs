@@ -1,4 +1,4 @@
-//! A member that is gone without a word: the session timeout gives its partitions to the others.
+//! A member disappears without leaving. After the session timeout, its partitions are reassigned.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ fn sync(group: &str, generation: i32, member: &str) -> Vec<u8> {
     [&header(14, 3)[..], &string(group), &generation.to_be_bytes(), &string(member), &NULL, &NONE].concat()
 }
 
-/// Joins as a consumer does, and is gone.
+/// Joins like a consumer, then disconnects without leaving.
 fn join_and_vanish(group: &str, topic: &str) {
     let mut stream = connect(shared());
     let mut answer = call(&mut stream, &join(group, "", topic));

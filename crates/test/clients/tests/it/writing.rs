@@ -1,4 +1,4 @@
-//! Records on their way in.
+//! Functions for producing records.
 
 use rdkafka::error::KafkaError;
 use rdkafka::message::{Header, OwnedHeaders};
@@ -8,7 +8,7 @@ use rdkafka::types::RDKafkaErrorCode;
 
 use crate::broker::{block_on, client};
 
-/// What a record carries, but for its timestamp.
+/// A record's contents, excluding its timestamp.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
     pub key: Option<Vec<u8>>,
@@ -21,7 +21,7 @@ impl Content {
         Self { value: Some(value.into()), ..Self::default() }
     }
 
-    /// A record that says its number.
+    /// A record that contains its number.
     pub fn number(number: usize) -> Self {
         Self::value(number.to_string())
     }
@@ -55,7 +55,7 @@ pub fn send(
     producer.send_result(record).map_err(|(error, _)| error)
 }
 
-/// What became of a record.
+/// Waits for a record's delivery result.
 pub fn outcome(delivery: DeliveryFuture) -> Result<Delivery, KafkaError> {
     block_on(delivery).expect("the producer lives").map_err(|(error, _)| error)
 }
@@ -74,7 +74,7 @@ pub fn write_at(producer: &FutureProducer, topic: &str, partition: i32, records:
     sent.into_iter().map(|delivery| outcome(delivery).unwrap()).collect()
 }
 
-/// Writes one record and tells what the broker, or librdkafka before it, said.
+/// Writes one record and returns the result from the broker or librdkafka.
 pub fn try_write(
     producer: &FutureProducer,
     topic: &str,

@@ -27,16 +27,16 @@ const GROUPS: [&str; 2] = ["first-group", "second-group"];
 
 /// Records acknowledged between a restart and the next kill.
 const RECORDS_BETWEEN_KILLS: std::ops::Range<u64> = 1..20_000;
-/// From then to the kill, so that kills fall anywhere between two answers.
+/// The maximum further delay before the kill, so that kills occur at any point between responses.
 const DELAY_MICROS_MAX: u64 = 5_000;
 /// From the beginning of an orderly stop to the kill; a stop takes about half of it.
 const STOP_MICROS_MAX: u64 = 100_000;
-/// For so many records on the slowest machine.
+/// The timeout for that many records on the slowest machine.
 const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// Kills between two readings of everything from the beginning; in between only what is new is read.
 const KILLS_BETWEEN_FULL_READINGS: u32 = 20;
 
-/// What becomes of the log's end between a kill and the next start.
+/// How the end of the log is modified between a kill and the next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tail {
     AsLeft,
@@ -60,12 +60,12 @@ pub struct TestPartition {
     pub partition: i32,
 }
 
-/// What all clients share.
+/// State shared by all clients.
 pub struct Shared {
     pub address: String,
     /// Sorted by topic.
     pub places: Vec<TestPartition>,
-    /// One a place.
+    /// One per partition.
     pub histories: Vec<Mutex<PartitionHistory>>,
     /// Records, over the whole campaign.
     pub acknowledged: AtomicU64,
@@ -112,7 +112,7 @@ impl Campaign {
     }
 
     async fn carry_out(self, data: &TempDir, kills: u32, seed: u64) -> Result<(), String> {
-        // The shortest that are allowed, so that files change and checkpoints run all the time.
+        // Use the smallest allowed sizes, so that files roll and checkpoints run constantly.
         let launch = Launch::on(data.path())
             .set("wal.sync", self.sync)
             .set("wal.segment_bytes", "1048576")
@@ -134,7 +134,7 @@ impl Campaign {
             let target = shared.acknowledged.load(Ordering::Relaxed) + rng.random_range(RECORDS_BETWEEN_KILLS);
             let is_working = running.await_acknowledged(&shared, target).await?;
             std::thread::sleep(Duration::from_micros(rng.random_range(0..DELAY_MICROS_MAX)));
-            // Some kills meet an orderly stop with its last checkpoint.
+            // Some kills interrupt a graceful shutdown and its final checkpoint.
             if rng.random_bool(0.2) {
                 server.begin_to_stop();
                 std::thread::sleep(Duration::from_micros(rng.random_range(0..STOP_MICROS_MAX)));
@@ -251,7 +251,7 @@ impl Clients {
 }
 
 impl Running {
-    /// False if a client has stopped before: joining tells why.
+    /// Returns false if a client stopped early. Joining it gives the reason.
     async fn await_acknowledged(&self, shared: &Shared, target: u64) -> Result<bool, String> {
         let deadline = Instant::now() + TEST_TIMEOUT;
         while shared.acknowledged.load(Ordering::Relaxed) < target {

@@ -1,4 +1,4 @@
-//! A group's committed offsets: the last acknowledged commit, or one that was under way.
+//! A group's offsets must match the last acknowledged commit or one that was in flight.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use daybook_types::{Offset, PartitionIndex};
 use crate::campaign::{Shared, TestPartition};
 use crate::network::{Stop, cluster, cluster_without_retries};
 
-/// A client that commits for one group, every partition at once, again and again, higher and higher.
+/// A client that repeatedly commits increasing offsets for all partitions of one group.
 pub struct Committer {
     group: String,
     attempted: i64,
@@ -46,7 +46,7 @@ impl Committer {
         let is_kept = match (self.acknowledged, found.values().next()) {
             (None, None) => true,
             (Some(_), None) => false,
-            // A commit of several partitions is one entry, there whole or not at all.
+            // A commit for several partitions is one atomic entry.
             (acknowledged, Some(offset)) => {
                 let least = acknowledged.unwrap_or(0);
                 (least..=self.attempted).contains(&offset.0) && found == offsets(shared, offset.0)
@@ -58,7 +58,7 @@ impl Committer {
                 "group {group} has acknowledged {acknowledged:?} and attempted {attempted}, but found {found:?}"
             ));
         }
-        // What was under way has turned out to be there, and stays.
+        // An in-flight commit that was found must now persist.
         self.acknowledged = found.values().next().map(|offset| offset.0);
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! What records contain: all of it follows from who wrote the record, where, and its number. So what is read can be checked
-//! byte by byte without anyone having kept it.
+//! Record contents are derived from writer, partition and record number, so reads can be verified without storing the
+//! data.
 
 use bytes::{Buf, BufMut, Bytes};
 use daybook_record::{Record, RecordHeader};
@@ -13,7 +13,7 @@ pub struct RecordId {
     pub writer: u32,
     /// Index of the partition in the campaign's list.
     pub place: u32,
-    /// Of its writer in this partition, from 0.
+    /// The record's number for its writer and partition, starting at 0.
     pub number: u64,
 }
 
@@ -50,7 +50,7 @@ impl RecordId {
         Content { timestamp: TimestampMs(1_700_000_000_000 + self.number as i64), key, value: value.into(), headers }
     }
 
-    /// Whose record this is, if it is exactly as it was written.
+    /// Identifies the record and verifies its contents.
     pub fn of(record: &Record) -> Result<Self, String> {
         let Some(mut value) = record.value.as_deref().filter(|value| value.len() >= ID_BYTES) else {
             return Err(format!("a record that nobody wrote: {record:?}"));

@@ -1,4 +1,4 @@
-//! What the server has promised so far.
+//! The records that the server has acknowledged or served so far.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -6,21 +6,21 @@ use daybook_record::Record;
 
 use crate::content::RecordId;
 
-/// Promises of one partition.
+/// The acknowledged and served records of one partition.
 #[derive(Debug, Default)]
 pub struct PartitionHistory {
-    /// By offset: records that somebody has read. Each stays where it is for ever.
+    /// Records that were read, by offset. Their offsets must never change.
     seen: Vec<RecordId>,
     /// Acknowledged and not yet read, by offset.
     awaited: BTreeMap<i64, RecordId>,
-    /// Acknowledged as written before, without an offset, and not yet read.
+    /// Records acknowledged as duplicates, without an offset, and not yet read.
     awaited_somewhere: BTreeSet<RecordId>,
-    /// Of each writer, the number after its last record read. Numbers ascend, so no record is there twice.
+    /// For each writer, the number after its last record read. Numbers must increase, which excludes duplicates.
     next_number: HashMap<u32, u64>,
 }
 
 impl PartitionHistory {
-    /// The first offset that nobody has read.
+    /// The first unread offset.
     pub fn seen_end(&self) -> i64 {
         self.seen.len() as i64
     }

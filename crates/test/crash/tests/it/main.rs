@@ -1,12 +1,11 @@
-//! A server that is killed at any moment, and what clients may hold it to afterwards.
+//! Durability guarantees of a server that is killed at any moment.
 //!
-//! Clients write while the server is killed with SIGKILL at random moments, in the middle of its work, its checkpoints and
-//! its own recovery. They note every promise: an acknowledged record's offset and content, a record somebody has read, a
-//! committed offset, a topic made or deleted. After each restart every promise must hold, and nothing may be there that
-//! nobody sent, or twice.
+//! Clients write while the server is killed with SIGKILL at random moments, including during checkpoints and recovery.
+//! They record acknowledged records and offsets, records read, committed offsets, and created or deleted topics. After
+//! each restart all of these must persist, with no duplicates and no records that were never sent.
 //!
-//! `DAYBOOK_CRASH_KILLS` is the number of kills a test, `DAYBOOK_CRASH_SEED` repeats a run's dice, as far as the machine's
-//! timing lets it. A run that fails leaves its data directory and says where.
+//! `DAYBOOK_CRASH_KILLS` sets the number of kills per test. `DAYBOOK_CRASH_SEED` repeats a run's random choices, as far
+//! as timing allows. A failed run keeps its data directory and prints the path.
 
 mod campaign;
 mod commits;
@@ -25,7 +24,7 @@ fn acknowledged_is_there_after_every_kill() {
     Campaign { name: "always", sync: "always", tail: Tail::AsLeft, kills: 25 }.run();
 }
 
-/// A kill is not a power cut: what the operating system has, it has.
+/// Unlike a power failure, a kill does not lose data in the page cache.
 #[test]
 fn the_same_when_the_system_syncs() {
     Campaign { name: "os", sync: "os", tail: Tail::AsLeft, kills: 15 }.run();

@@ -8,7 +8,7 @@ use daybook_types::FaultKind;
 pub enum Stop {
     /// The server is gone, or about to go.
     Gone,
-    /// What must not be.
+    /// A violation of the server's guarantees.
     Fault(String),
 }
 
@@ -25,7 +25,7 @@ impl From<ClientError> for Stop {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::Wire(error) | ClientError::NoBroker { last: error, .. } => error.into(),
-            // What a server that is stopping may say.
+            // Errors that a stopping server may return.
             error if error.code().is_some_and(KafkaCode::is_retriable) => Self::Gone,
             error => Self::Fault(error.to_string()),
         }
@@ -36,13 +36,13 @@ pub async fn connect(address: &str) -> Result<Wire, Stop> {
     Ok(Wire::connect(address, WireOptions::default()).await?)
 }
 
-/// For those who work until the server is gone: nothing is tried twice.
+/// A client without retries, for workloads that run until the server is killed.
 pub async fn cluster_without_retries(address: &str) -> Result<Cluster, Stop> {
     let options = ClusterOptions { retry_timeout_ms: 0, ..ClusterOptions::default() };
     Ok(Cluster::connect(address, options).await?)
 }
 
-/// For what is asked between kills, when nothing may fail.
+/// A client for checks between kills, when no request may fail.
 pub async fn cluster(address: &str) -> Result<Cluster, String> {
     Cluster::connect(address, ClusterOptions::default()).await.map_err(|error| error.to_string())
 }

@@ -11,7 +11,7 @@ use daybook_types::{Offset, PartitionIndex};
 use crate::campaign::Shared;
 use crate::network::{Stop, cluster, cluster_without_retries};
 
-/// Reads what is new until the server is gone: what a reader has seen must stay as well.
+/// Reads new records until the server is killed. Records that were read must also persist.
 pub async fn follow(shared: Arc<Shared>) -> Result<(), String> {
     match follow_until(&shared).await {
         Stop::Gone => Ok(()),
@@ -88,7 +88,7 @@ fn positions(shared: &Shared, from: impl Fn(usize) -> i64) -> BTreeMap<TopicPart
     shared.places.iter().enumerate().map(position).collect()
 }
 
-/// Notes the records from `from` on; the offset after the last.
+/// Records the data starting at `from`. Returns the offset after the last record.
 fn read(shared: &Shared, at: &TopicPartition, from: i64, records: &Bytes) -> Result<i64, String> {
     let is_place =
         |place: &crate::campaign::TestPartition| place.topic == at.topic && place.partition == at.partition.0;
@@ -99,7 +99,7 @@ fn read(shared: &Shared, at: &TopicPartition, from: i64, records: &Bytes) -> Res
     for batch in daybook_record::batches(records.clone()) {
         let (_, batch) = match batch {
             Ok(batch) => batch,
-            // The end of what fitted into the answer.
+            // The response ends with a partial batch.
             Err(BatchError::Truncated { .. }) => break,
             Err(error) => return Err(fail(format!("after offset {next}: {error}"))),
         };

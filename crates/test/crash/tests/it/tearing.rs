@@ -1,7 +1,7 @@
-//! The end of the log as a write that was cut short would leave it.
+//! Simulates a torn write at the end of the log.
 //!
-//! A kill leaves the page cache: all that was acknowledged is in the file, in whole records. So bytes behind the last whole
-//! record were never acknowledged, and there anything may stand: noise, or the beginning of a record.
+//! A kill preserves the page cache, so all acknowledged data is in the file as complete records. Bytes after the last
+//! complete record were never acknowledged and may be anything: noise or a partial record.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -12,12 +12,12 @@ use daybook_world::RealDisk;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-/// Length of a record's head, and what records begin at multiples of: see docs/formats/wal.md.
+/// The record header size and record alignment; see docs/formats/wal.md.
 const RECORD_HEADER_BYTES: u64 = 48;
 const ALIGN: u64 = 8;
 const GARBAGE_BYTES_MAX: u64 = 20_000;
 
-/// Writes behind the last whole record of the log in the data directory. `None` where there was no place for it.
+/// Writes garbage after the log's last complete record. Returns `None` if there is no suitable location.
 pub fn tear(data: &Path, rng: &mut StdRng) -> Result<Option<PathBuf>, String> {
     let wal = Path::new("shard-0/wal");
     let disk = RealDisk::open(data).map_err(|error| error.to_string())?;
@@ -33,10 +33,10 @@ pub fn tear(data: &Path, rng: &mut StdRng) -> Result<Option<PathBuf>, String> {
         last = Some((scanned.file, scanned.byte, end));
     }
     let Some((file, begin, end)) = last else { return Ok(None) };
-    // If the kill has torn it already, its own remnants lie there: more of the same.
+    // The kill may already have left a torn write here, which is equivalent.
     let path = data.join(&file);
     if newest(&data.join(wal))? != path {
-        // The newest file has no record yet; what lies behind an older one's last record is never looked at.
+        // The newest file has no records yet, and bytes after an older file's last record are never read.
         return Ok(None);
     }
     let opened: File = OpenOptions::new()
@@ -53,7 +53,7 @@ pub fn tear(data: &Path, rng: &mut StdRng) -> Result<Option<PathBuf>, String> {
     if rng.random_bool(0.5) {
         rng.fill(&mut garbage[..]);
     } else {
-        // The last record once more, not whole; its number is not the next one either.
+        // A partial copy of the last record, whose number is also out of sequence.
         let part = garbage.len().min((end - begin) as usize - 1);
         garbage.truncate(part);
         opened.read_exact_at(&mut garbage, begin).map_err(|error| error.to_string())?;

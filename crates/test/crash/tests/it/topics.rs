@@ -10,14 +10,14 @@ use rand::{Rng, SeedableRng};
 use crate::campaign::Shared;
 use crate::network::{Stop, cluster, cluster_without_retries};
 
-/// Topics that are there at once; beyond them deletions get ahead.
+/// Above this number of topics, deletions take priority.
 const TOPICS_MAX: usize = 40;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     There,
     Gone,
-    /// Being made or deleted when the server went.
+    /// Creation or deletion was in flight when the server was killed.
     Unknown,
 }
 

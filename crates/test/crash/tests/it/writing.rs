@@ -1,4 +1,4 @@
-//! Writers: some idempotent, which send again what wasn't answered, some plain, which give it up.
+//! Writers. Idempotent ones retry unanswered requests; the others drop them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ pub struct Writer {
     identity: Option<ProducerIdentity>,
     /// Indices of its partitions.
     places: Vec<u32>,
-    /// Of each partition, the number of its next record; the sequence too, as none is given up.
+    /// The next record number per partition. It is also the sequence number, since no record is dropped.
     next_number: Vec<u64>,
-    /// What was sent and isn't answered, in order; each with one batch for some of the partitions.
+    /// Unanswered requests in order, each with one batch for some of the partitions.
     unanswered: VecDeque<Vec<Batch>>,
     rng: StdRng,
 }
@@ -55,7 +55,7 @@ impl Writer {
             Err(Stop::Fault(fault)) => Err(format!("writer {}: {fault}", self.number)),
             Err(Stop::Gone) | Ok(()) => {
                 if !self.is_idempotent {
-                    // Perhaps written, perhaps not; sent again they might be there twice.
+                    // These may already be written, so a retry could duplicate them.
                     self.unanswered.clear();
                 }
                 Ok(self)
@@ -115,7 +115,7 @@ impl Writer {
 }
 
 async fn send(wire: &mut Wire, shared: &Shared, request: &[Batch]) -> Result<(), Stop> {
-    // Those of one topic side by side: places are sorted by topic.
+    // Partitions are sorted by topic, so the batches of a topic are adjacent.
     let batches: Vec<_> = request
         .iter()
         .map(|batch| {
@@ -131,7 +131,8 @@ async fn send(wire: &mut Wire, shared: &Shared, request: &[Batch]) -> Result<(),
     Ok(wire.send_produce(Acks::All, PRODUCE_TIMEOUT_MS, &batches).await?)
 }
 
-/// Notes what an answer promises. Where a batch is to be tried again, the whole request is, from a new connection.
+/// Records the acknowledgements in a response. If any batch needs a retry, the whole request is retried on a new
+/// connection.
 fn note(shared: &Shared, request: &[Batch], answer: &[ProducedPartition]) -> Result<(), Stop> {
     let mut is_retried = false;
     for row in answer {

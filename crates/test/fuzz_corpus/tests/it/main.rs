@@ -1,7 +1,7 @@
 //! The seed corpus under `fuzz/corpus`, run through the fuzz targets' own functions.
 //!
-//! A file whose name begins with `ok-` is accepted for ever: formats on disk and requests of clients stay readable. One that begins
-//! with `bad-` is refused. Any other name belongs to an input that once failed; it must only not fail again.
+//! A file named `ok-*` must always be accepted, so that disk formats and client requests stay readable. A file named
+//! `bad-*` must be refused. Any other file is a regression input that must not fail again.
 //!
 //! `DAYBOOK_WRITE_CORPUS=1 cargo test -p daybook-fuzz-corpus` writes the seeds that are missing, made by the real encoders.
 
@@ -17,7 +17,7 @@ use daybook_fuzz_corpus::{DecodeOutcome, TARGETS};
 
 use crate::mutation::Mutation;
 
-/// Enough to be a test and not a campaign: that is what the fuzzer is for. `DAYBOOK_MUTATIONS` asks for more.
+/// Enough for a quick test; the fuzzer does long runs. Override with `DAYBOOK_MUTATIONS`.
 const MUTATIONS_PER_FILE: u64 = 300;
 
 fn corpus(target: &str) -> PathBuf {

@@ -1,11 +1,11 @@
-//! Breaks bytes in the ways that fuzzers do, always in the same order.
+//! Deterministic mutations like those of a fuzzer.
 
-/// Numbers that decide how (xorshift64*).
+/// The random number generator for mutations (xorshift64*).
 pub struct Mutation {
     state: u64,
 }
 
-/// Values that lengths and counts go wrong by.
+/// Boundary values for lengths and counts.
 const EDGES: [u8; 6] = [0, 1, 0x7f, 0x80, 0xfe, 0xff];
 
 impl Mutation {
@@ -13,7 +13,7 @@ impl Mutation {
         Self { state: seed | 1 }
     }
 
-    /// A copy of `bytes` with one to four things wrong.
+    /// A copy of `bytes` with one to four mutations.
     pub fn of(&mut self, bytes: &[u8]) -> Vec<u8> {
         let mut bytes = bytes.to_vec();
         for _ in 0..=self.draw(3) {
@@ -36,7 +36,7 @@ impl Mutation {
         bytes
     }
 
-    /// Below `below`; 0 where there is nothing below.
+    /// A random number less than `below`, or 0 if `below` is 0.
     fn draw(&mut self, below: usize) -> usize {
         self.state ^= self.state >> 12;
         self.state ^= self.state << 25;

@@ -1,4 +1,4 @@
-//! Of each key the latest record stays, at its offset, whatever happens while the others go.
+//! Compaction keeps the latest record of each key at its offset, even if interrupted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -23,7 +23,7 @@ const CODECS: [Compression; 3] = [Compression::None, Compression::Lz4, Compressi
 pub struct Log {
     machine: Machine,
     pub running: Running,
-    /// All that was ever taken.
+    /// All accepted records.
     pub written: BTreeMap<Offset, Record>,
     random: StdRng,
     sequence: i32,
@@ -113,7 +113,7 @@ impl Log {
         Worker::new(self.running.shard.clone(), Arc::new(RealClock), options)
     }
 
-    /// Compacts as often as it is worth it.
+    /// Compacts until no further run is needed.
     pub async fn compact(&self, key_map_bytes_max: u64) -> Vec<Compacted> {
         let mut worker = self.worker(key_map_bytes_max);
         tokio::task::spawn_blocking(move || {
@@ -128,7 +128,7 @@ impl Log {
         .unwrap()
     }
 
-    /// What a consumer finds that begins at `from` and reads to the end.
+    /// The records that a consumer reads from `from` to the end.
     pub fn read(&self, from: Offset) -> BTreeMap<Offset, Record> {
         let shard = &self.running.shard;
         let end = shard.partition(partition()).unwrap().end_offset;
@@ -163,7 +163,7 @@ impl Log {
         records.iter().filter_map(|(offset, record)| Some((record.key.clone()?, *offset))).collect()
     }
 
-    /// What must hold at any moment. With `keeps_tombstones` no time of grace is over.
+    /// Checks the invariants. `keeps_tombstones` means that no tombstone has expired.
     fn check(&self, keeps_tombstones: bool) {
         let start = self.running.shard.partition(partition()).unwrap().start_offset;
         let found = self.read(start);
@@ -181,7 +181,7 @@ impl Log {
                 None => assert!(is_tombstone && !keeps_tombstones, "the latest record of {key:?} is gone"),
             }
         }
-        // From wherever a reader comes it finds the same.
+        // Reads give the same records from any start offset.
         let end = self.running.shard.partition(partition()).unwrap().end_offset;
         for from in start.0..=end.0 {
             let rest: BTreeMap<_, _> = found.range(Offset(from)..).map(|(at, record)| (*at, record.clone())).collect();
@@ -196,7 +196,7 @@ impl Log {
         assert_eq!(live, self.machine.journal.replay(), "replaying the log gives another state");
     }
 
-    /// Below where the files are compacted, each key stands once.
+    /// Checks that each key appears once in the compacted range.
     fn check_compacted(&self) {
         let to = self.running.shard.files().get(partition()).unwrap().compacted_to();
         let mut keys = BTreeSet::new();
@@ -235,7 +235,7 @@ async fn random_histories_keep_the_latest_of_each_key() {
                 log.write(20).await;
             }
             log = log.restart().await;
-            // Sometimes too little for all keys: then it takes several.
+            // Sometimes the key map is too small for all keys, which requires several runs.
             let bytes = if log.random.random_bool(0.3) { 14 * daybook_upkeep::ENTRY_BYTES_MAX } else { PLENTY };
             let compacted = log.compact(bytes).await;
             assert!(!compacted.is_empty());
@@ -267,7 +267,7 @@ async fn power_cuts_in_the_middle_leave_nothing_wrong() {
             let stop = worker.stop();
             let working = tokio::task::spawn_blocking(move || while let Ok(Some(_)) = worker.compact() {});
             tokio::time::sleep(Duration::from_millis(log.random.random_range(0..40))).await;
-            // The disk is as the power cut left it; what the dead program still does, it does to nothing.
+            // After the power failure, the old process can no longer affect the disk.
             log.machine.disk = log.machine.disk.power_cut(seed * 100 + cut);
             stop.request_stop();
             working.await.unwrap();

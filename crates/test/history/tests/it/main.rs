@@ -14,7 +14,7 @@ use daybook_history::{Acknowledged, Machine, Workload};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// Power cuts a history; more with `DAYBOOK_HISTORY_CUTS`.
+/// Power failures per history. Override with `DAYBOOK_HISTORY_CUTS`.
 fn cuts() -> usize {
     std::env::var("DAYBOOK_HISTORY_CUTS").ok().and_then(|cuts| cuts.parse().ok()).unwrap_or(12)
 }
@@ -55,7 +55,7 @@ async fn history(seed: u64, checkpoint_wal_bytes: u64) -> Acknowledged {
             running.stop().await;
             continue;
         }
-        // The power goes while commands are on their way: some answers come, some don't.
+        // The power fails with commands in flight, so only some are answered.
         let mut in_flight = acknowledged.clone();
         let cutting = async {
             for _ in 0..random.random_range(0..200) {

@@ -1,4 +1,4 @@
-//! A partition's start moves forward, survives, and takes its files with it.
+//! A partition's start offset advances, survives restarts and removes old files.
 
 use bytes::Bytes;
 use daybook_command::{Command, Outcome, TrimPartition, TrimRefusal};
@@ -65,7 +65,7 @@ async fn a_new_start_survives_and_its_files_go() {
     assert_eq!(log.running.shard.offset_for_timestamp(partition(), TimestampMs(0)).unwrap(), None);
     log = log.restart().await;
     assert_eq!((start(&log), files_start(&log)), (Offset(40), None));
-    // What comes next stands where it would have stood.
+    // New records get the same offsets as without the trim.
     fill(&mut log, 3).await;
     log = log.restart().await;
     assert_eq!((start(&log), files_start(&log)), (Offset(40), Some(Offset(40))));
@@ -97,7 +97,7 @@ async fn the_latest_timestamp_is_of_what_is_left() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn age_and_size_move_the_start() {
-    // Records are of 1970.
+    // The records have timestamps in 1970.
     let mut log = Log::open(1, &[DELETE, ("retention.ms", "1000")]).await;
     fill(&mut log, 20).await;
     log = log.restart().await;

@@ -1,4 +1,4 @@
-//! Space comes back: what streams keep no more goes from the files, everything else stays where it was, whatever happens meanwhile.
+//! A scavenge removes events that streams no longer retain and leaves all others in place, even if interrupted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -60,7 +60,7 @@ impl Shop {
     async fn cut_power(self, seed: u64) -> Self {
         let Self { mut machine, running, store } = self;
         machine.cut_power(running, seed).await;
-        // What it was at fails; its thread ends before another process could begin.
+        // The running scavenge fails. Wait for its thread before restarting.
         store.scavenged().await;
         drop(store);
         let (running, store) = start(&machine).await;
@@ -270,7 +270,7 @@ async fn fill(shop: &Shop, rounds: usize) -> BTreeMap<String, usize> {
     kept.into_iter().map(|(name, count)| (name.to_owned(), count)).collect()
 }
 
-/// What must be there whatever a scavenge removed: the last events of each stream, and all that is of no stream.
+/// The records that must survive any scavenge: the last events of each stream, and all records without a stream.
 fn must_stay(before: &Contents, kept: &BTreeMap<String, usize>) -> BTreeSet<(PartitionId, Offset)> {
     let mut stays: BTreeSet<_> =
         before.iter().filter(|(_, record)| record.key.is_none()).map(|(place, _)| *place).collect();
@@ -281,7 +281,7 @@ fn must_stay(before: &Contents, kept: &BTreeMap<String, usize>) -> BTreeSet<(Par
     stays
 }
 
-/// What is left is what was there, and nothing that must stay is missing. Returns how much went.
+/// Checks that remaining records are unchanged and that no required record is missing. Returns the number removed.
 fn check_left(before: &Contents, after: &Contents, stays: &BTreeSet<(PartitionId, Offset)>) -> usize {
     for (place, record) in after {
         assert_eq!(before.get(place), Some(record), "a record that was not there, or another one, at {place:?}");
@@ -329,7 +329,7 @@ async fn scavenge_removes_only_unretained_events() {
     assert_eq!(report.events_removed, removed as u64);
     assert_eq!((report.partitions, report.partitions_done), (1, 1));
     assert!(report.segments >= report.segments_rewritten && report.segments_rewritten > 5, "{report:?}");
-    // Nearly all garbage went: less than a twentieth of a segment may stay.
+    // Nearly all garbage was removed. Less than 5% of a segment may remain.
     let garbage = before.len() - stays.len();
     assert!(removed * 10 > garbage * 9, "{removed} of {garbage}");
     assert_eq!(files.bytes(), bytes - report.bytes_freed);
@@ -337,7 +337,7 @@ async fn scavenge_removes_only_unretained_events() {
     assert!(report.bytes_freed * 2 > bytes, "{report:?} of {bytes}");
     files.verify(|_| {}).unwrap();
 
-    // Nobody who reads streams sees a difference; who reads everything finds what is left, where it was.
+    // Stream reads are unchanged. A read of all events finds the remaining ones at their original positions.
     assert_eq!(read_streams(&shop).await, streams);
     let left: Vec<Recorded> =
         all.into_iter().filter(|event| after.contains_key(&(event.partition, event.offset))).collect();
@@ -348,7 +348,7 @@ async fn scavenge_removes_only_unretained_events() {
     assert_eq!(shop.followed().await, left);
     assert_eq!(shop.store.end(), end);
 
-    // So it is after a restart and after a power cut.
+    // The same holds after a restart and after a power failure.
     let shop = shop.restart().await;
     assert_eq!(shop.contents(), after);
     let shop = shop.cut_power(3).await;
@@ -359,7 +359,7 @@ async fn scavenge_removes_only_unretained_events() {
     let again = shop.scavenge().await;
     assert_eq!((again.segments_rewritten, again.bytes_freed), (0, 0), "{again:?}");
 
-    // Versions and expectations go on.
+    // Versions continue, and expected versions still work.
     let next = shop.store.stream_info(&name("order-counted")).await.unwrap().next_version;
     shop.append("order-counted", Expected::Exact(StreamVersion(next.0 - 1)), 1).await;
     shop.append("order-deleted", Expected::SoftDeleted, 1).await;
@@ -504,7 +504,7 @@ async fn the_latest_record_is_another_one_after_it_went() {
     let late = 4_000_000_000_000;
     for round in 0..10 {
         shop.write("order-kept", 1).await;
-        // Compressed to next to nothing, so others have to go with it.
+        // This compresses to almost nothing, so add other records to remove.
         shop.produce(partition(), Some("order-late"), late + round).await;
         shop.write("order-late", 2).await;
     }
@@ -523,7 +523,7 @@ async fn the_latest_record_is_another_one_after_it_went() {
     let after = latest(&shop);
     assert!(after.1 < TimestampMs(late));
     assert_eq!(shop.running.shard.max_timestamp(partition()).unwrap(), Some(after));
-    // With something in memory, too, before files have it.
+    // Also test with a record that is only in memory.
     shop.produce(partition(), None, late - 1).await;
     assert_eq!(shop.running.shard.max_timestamp(partition()).unwrap(), Some(latest(&shop)));
     shop.running.stop().await;
@@ -550,12 +550,12 @@ async fn what_was_trimmed_from_an_event_topic_is_gone_for_readers_of_streams_too
         let info = shop.store.stream_info(&name(stream)).await.unwrap();
         let first = of_stream.first().and_then(|event| event.version);
         assert_eq!(info.first_version, first.unwrap_or(info.next_version), "{stream}");
-        // The first page begins with what is there, however much is gone.
+        // The first page starts at the first remaining event, however many were removed.
         let page = shop.store.read_stream(&name(stream), StreamFrom::Start, Direction::Forwards, 1).await.unwrap();
         assert_eq!(page.events.first(), of_stream.first(), "{stream}");
         assert_eq!(shop.stream(stream).await.unwrap(), of_stream, "{stream}");
     }
-    // Versions and expectations go on.
+    // Versions continue, and expected versions still work.
     shop.append("order-1", Expected::Exact(StreamVersion(19)), 1).await;
     shop.append("order-3", Expected::Exact(StreamVersion(0)), 1).await;
     // All of it gone.

@@ -1,4 +1,5 @@
-//! Transactions in a compacted partition: what was aborted goes and displaces nothing, what is open waits, markers go last.
+//! Compaction with transactions: aborted records are removed and supersede nothing, open transactions are left alone,
+//! and markers are removed last.
 
 use bytes::Bytes;
 use daybook_command::{
@@ -88,13 +89,13 @@ async fn aborted_records_go_and_their_markers_after_them() {
     assert_eq!(markers_and_records(&log), (vec![2, 5], vec![0, 1]));
     assert_eq!(aborted(&log), 1, "readers are told as long as the marker stands");
 
-    // Their grace is over with the second one.
+    // The markers expire in the second compaction.
     fill(&mut log).await;
     log = log.restart().await;
     assert!(!log.compact(PLENTY).await.is_empty());
     assert_eq!(markers_and_records(&log), (vec![], vec![0, 1]));
     assert_eq!(aborted(&log), 0);
-    // And so it is after a restart; the producer goes on.
+    // The same holds after a restart, and the producer continues.
     log = log.restart().await;
     assert_eq!(aborted(&log), 0);
     write(&log, producer, 4, "a", "again").await;
@@ -116,7 +117,7 @@ async fn nothing_from_the_last_stable_offset_on_is_touched() {
     let files = log.running.shard.files().get(partition()).unwrap();
     assert!(files.compacted_to() <= open);
     assert_eq!(log.read(open), before);
-    // Once it is decided it goes its way.
+    // Once the transaction ends, it is compacted normally.
     end(&log, producer, false).await;
     fill(&mut log).await;
     log = log.restart().await;

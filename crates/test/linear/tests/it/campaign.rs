@@ -1,4 +1,4 @@
-//! One run: a server, its writers, the kills, and the judgement.
+//! One run: a server, its writers, the kills and the history check.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,15 +16,15 @@ use crate::recorder::Recorder;
 use crate::writer::{CATEGORIES, Seen, ServerState, Shared, Writer};
 use crate::{kafka, reading, store};
 
-/// For so many answers on the slowest machine.
+/// The timeout for that many responses on the slowest machine.
 const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Between an answer and the kill, so that kills fall anywhere.
 const DELAY_MICROS_MAX: u64 = 5_000;
 /// From the beginning of an orderly stop to the kill.
 const STOP_MICROS_MAX: u64 = 50_000;
 const PRODUCERS: usize = 4;
-/// A tag, and a stream that many writers meet at, for so many requests of a run: with fewer of them the search for an order gets long,
-/// with more it gets dull.
+/// Requests per tag and per contended stream. Fewer tags and streams make the search for an order slow; more give too
+/// few conflicts.
 const REQUESTS_PER_TAG: u64 = 200;
 const REQUESTS_PER_HOT_STREAM: u64 = 750;
 /// The search for an order goes one call deeper with each operation on an object.
@@ -41,7 +41,7 @@ pub struct Campaign {
 }
 
 impl Campaign {
-    /// As the environment says; for a development build on two cores where it says nothing.
+    /// Reads the environment. The defaults suit a development build on two cores.
     pub fn from_environment() -> Self {
         let number = |name: &str, default: u64| {
             let variable = format!("DAYBOOK_LINEAR_{name}");
@@ -71,10 +71,11 @@ impl Campaign {
             Ok(summary)
         });
         match checked {
-            // A run in which nothing went wrong has shown nothing.
+            // A run without refusals or failures proves nothing.
             Ok(summary) => {
                 assert!(summary.refused > 0 && summary.produced > 0, "{summary:?}");
-                // That what was asked again had happened the first time is chance; the rules' own tests make it certain.
+                // Whether a retried request had already succeeded depends on timing. The unit tests of the rules cover
+                // that case.
                 let met = summary.unknown > summary.unknown_produced;
                 assert!(met || self.kills == 0, "no kill met a request: {summary:?}");
             }
@@ -100,7 +101,7 @@ impl Campaign {
         for kill in 0..self.kills {
             self.load(&shared).await?;
             tokio::time::sleep(Duration::from_micros(rng.random_range(0..DELAY_MICROS_MAX))).await;
-            // Some kills meet an orderly stop.
+            // Some kills interrupt a graceful shutdown.
             if rng.random_bool(0.3) {
                 server.begin_to_stop();
                 tokio::time::sleep(Duration::from_micros(rng.random_range(0..STOP_MICROS_MAX))).await;

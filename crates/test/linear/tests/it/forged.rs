@@ -1,11 +1,11 @@
-//! Histories of a store that lies, each in its own way: the judge must find every one out. And one that doesn't.
+//! Invalid histories that the checker must reject, and one valid history.
 
 use daybook_linear::{
     Actual, Attempt, Condition, Event, Expected, History, Observation, Observed, Outcome, Request, Span, StreamPart,
     TopicRecord, Violation, check_history, event_data, event_id, topic_of,
 };
 
-/// A store that tells the truth, and what it was asked.
+/// A correct model store and its history.
 #[derive(Default)]
 struct ModelStore {
     history: History,
@@ -22,7 +22,7 @@ impl ModelStore {
         self.history.found.streams.get(stream).map_or(0, |events| events.len() as u64)
     }
 
-    /// Writes a request's events down, and answers.
+    /// Stores a request's events and returns the outcome.
     fn write(&mut self, request: &Request) -> Outcome {
         let number = self.history.requests.len() as u32;
         self.history.requests.push(request.clone());
@@ -86,7 +86,7 @@ impl ModelStore {
         self.answer(begin, outcome)
     }
 
-    /// Writes down what the last request was answered.
+    /// Records the response to the last request.
     fn answer(&mut self, begin: u64, outcome: Outcome) -> u32 {
         let request = self.history.requests.len() as u32 - 1;
         let end = self.tick();
@@ -124,7 +124,7 @@ fn several() -> Request {
     Request { streams: vec![part("order-1", 2), part("cart-1", 1), part("cart-2", 0)], ..Request::default() }
 }
 
-/// Some of everything; its last request is `order-1` at version 5.
+/// A valid history with all kinds of operations. Its last request is `order-1` at version 5.
 fn valid_history() -> ModelStore {
     let mut model = ModelStore::default();
     model.append(one("order-1", Expected::NoStream));
@@ -136,7 +136,7 @@ fn valid_history() -> ModelStore {
     model.append(tagged(Some(5)));
     model.look(Observed::Stream { stream: "order-1".into(), last_version: Some(3) });
     model.look(Observed::Tag { tag: "tag:1".into(), last_position: Some(6) });
-    // Done, though the answer got lost; the retry is told so.
+    // The append succeeded but its response was lost. The retry is reported as a duplicate.
     let begin = model.tick();
     let done = model.write(&one("order-1", Expected::Any));
     model.answer(begin, Outcome::Unknown);
@@ -233,7 +233,7 @@ fn a_look_into_the_past() {
     assert!(matches!(violation_of(&model), Violation::Tag { .. }));
 }
 
-/// Somebody saw what was gone after a kill.
+/// A client observed an event that was lost after a kill.
 #[test]
 fn an_observed_event_that_is_lost() {
     let mut model = valid_history();
@@ -252,7 +252,7 @@ fn a_retry_reported_as_the_first_attempt() {
             *repeated = false;
         }
     }
-    // The first try may have come to nothing, so this is no lie.
+    // The first attempt may have had no effect, so this is valid.
     check_history(&model.history).unwrap();
     let attempt = model.history.attempts.iter_mut().find(|attempt| attempt.request == 0).unwrap();
     let Outcome::Appended { repeated, .. } = &mut attempt.outcome else { unreachable!() };
@@ -308,7 +308,7 @@ fn an_order_that_is_not_that_of_real_time() {
     model.append(one("order-1", Expected::Any));
     model.append(one("cart-1", Expected::Any));
     check_history(&model.history).unwrap();
-    // Each stream by itself is in order, but the later answer stands first.
+    // Each stream is valid on its own, but the later request has the earlier position.
     let (first, second) = model.history.attempts.split_at_mut(1);
     std::mem::swap(&mut first[0].begin, &mut second[0].begin);
     std::mem::swap(&mut first[0].end, &mut second[0].end);

@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long an answer may take on a machine that does much else.
+/// The response timeout, allowing for a busy machine.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Connection {

@@ -11,7 +11,7 @@ use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Long enough for a restart, so that some sit it out.
+/// Long enough that some requests survive a restart.
 const MESSAGE_TIMEOUT_MS: &str = "5000";
 
 fn client(bootstrap: &str) -> ClientConfig {
@@ -21,7 +21,7 @@ fn client(bootstrap: &str) -> ClientConfig {
     config
 }
 
-/// One that sends each record as a batch of its own, as each may be refused, and never by itself a second time.
+/// A producer without retries that sends one record per batch, because each record may be refused.
 pub fn producer(bootstrap: &str) -> FutureProducer {
     client(bootstrap)
         .set("acks", "all")
@@ -52,7 +52,7 @@ pub async fn produce(producer: &FutureProducer, number: u32, request: &Request) 
         Ok(delivery) => Ok(Outcome::Produced { partition: delivery.partition, offset: delivery.offset }),
         Err((error, _)) => match error.rdkafka_error_code() {
             Some(RDKafkaErrorCode::InvalidRecord) => Ok(Outcome::Refused),
-            // It was on its way, or wasn't: the library doesn't say.
+            // The library does not report whether the record was sent.
             Some(
                 RDKafkaErrorCode::MessageTimedOut
                 | RDKafkaErrorCode::BrokerTransportFailure

@@ -1,7 +1,8 @@
-//! The event store under many writers and kills, judged by its history; and forged histories, to see the judge find fault.
+//! Checks event store histories with many writers and kills, and tests the checker with forged histories.
 //!
-//! `DAYBOOK_LINEAR_WRITERS`, `…_STREAMS`, `…_REQUESTS` (between two kills) and `…_KILLS` make a run longer; `DAYBOOK_LINEAR_SEED` repeats a
-//! run's dice, as far as the machine's timing lets it. A run that fails leaves its data directory and says where.
+//! `DAYBOOK_LINEAR_WRITERS`, `…_STREAMS`, `…_REQUESTS` (between two kills) and `…_KILLS` make a run longer.
+//! `DAYBOOK_LINEAR_SEED` repeats a run's random choices, as far as timing allows. A failed run keeps its data directory
+//! and prints the path.
 #![allow(clippy::unwrap_used)]
 
 mod campaign;
@@ -13,7 +14,7 @@ mod recorder;
 mod store;
 mod writer;
 
-/// Hundreds of writers on thousands of streams, at every door, while the server is killed.
+/// Hundreds of writers on thousands of streams, over HTTP and Kafka, while the server is killed.
 #[test]
 fn the_event_store_is_linearizable() {
     campaign::Campaign::from_environment().run();

@@ -1,4 +1,4 @@
-//! What is found in the end: `$all`, every stream by itself, every topic.
+//! Reads the final contents: `$all`, each stream and each topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

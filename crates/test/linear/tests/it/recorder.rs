@@ -1,4 +1,4 @@
-//! Writes the history down while it happens. A tick is taken before a request is sent and after its answer has come.
+//! Records the history. A tick is taken before each request and after its response.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -42,7 +42,7 @@ impl Recorder {
         self.answered.load(Ordering::Relaxed)
     }
 
-    /// What was written down until now.
+    /// Takes the history recorded so far.
     pub fn take(&self) -> History {
         std::mem::take(&mut self.history.lock())
     }

@@ -1,4 +1,4 @@
-//! The event store by HTTP: a request of the history as JSON, its answer as an outcome, and looks.
+//! HTTP access to the event store: encodes requests, decodes outcomes and reads the ends of streams and tags.
 
 use std::io;
 
@@ -36,7 +36,7 @@ pub fn body(number: u32, request: &Request) -> String {
     json!({ "streams": streams, "events": events(first..first + request.loose), "condition": condition }).to_string()
 }
 
-/// What an answer says. An answer that no history should have is an error.
+/// Decodes a response. A response that is never valid is an error.
 pub fn outcome(request: &Request, answer: &Answer) -> Result<Outcome, String> {
     let body = &answer.body;
     let unexpected = || format!("{request:?} is answered {} {body}", answer.status);
@@ -107,7 +107,7 @@ pub async fn last_position(connection: &mut Connection, tag: &str) -> io::Result
     }
 }
 
-/// A server that is stopping takes no more reads either, which is no answer; anything else that wasn't asked for is a fault.
+/// A refusal from a stopping server counts as no response. Any other unexpected response is a failure.
 pub fn unexpected(answer: &Answer) -> io::Error {
     let kind = if answer.status == 503 { io::ErrorKind::ConnectionAborted } else { io::ErrorKind::InvalidData };
     io::Error::new(kind, format!("{} {}", answer.status, answer.body))

@@ -1,4 +1,4 @@
-//! Writers: each asks for one thing after the other, by what it or another last saw, and asks again for what got no answer.
+//! Writers send sequential requests based on the last observed state, and retry unanswered ones.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,19 +14,19 @@ use crate::recorder::Recorder;
 use crate::{kafka, store};
 
 pub const CATEGORIES: [&str; 3] = ["order", "account", "cart"];
-/// Times that one request is sent.
+/// Maximum attempts per request.
 const ATTEMPTS_MAX: u32 = 10;
 
-/// What all writers share.
+/// State shared by all writers.
 pub struct Shared {
     pub http: String,
     pub recorder: Recorder,
     pub streams: Vec<Seen>,
-    /// So many of them, the first, are those that many writers meet at.
+    /// The number of streams, counted from the first, that many writers contend for.
     pub hot_streams: usize,
     pub tags: Vec<Seen>,
     pub producers: Vec<FutureProducer>,
-    /// Whether there is a server, which of them, and whether to go on.
+    /// Which server instance is running, if any, and whether to continue.
     pub server: watch::Receiver<ServerState>,
     pub fault: parking_lot::Mutex<Option<String>>,
     pub is_over: AtomicBool,
@@ -38,7 +38,7 @@ pub enum ServerState {
     Down,
 }
 
-/// The end of a stream or of a tag as somebody last saw it; others may have written since.
+/// The last observed end of a stream or tag, which may be stale.
 pub struct Seen {
     pub name: String,
     /// One more than the version or position; 0: nothing.
@@ -82,7 +82,7 @@ impl Writer {
         Self { shared, number, rng: StdRng::seed_from_u64(seed ^ (number as u64) << 32), connection: None }
     }
 
-    /// Works until all is over.
+    /// Runs until the campaign ends.
     pub async fn run(mut self) {
         while !self.shared.is_over.load(Ordering::Relaxed) {
             match self.rng.random_range(0..100) {
@@ -100,7 +100,7 @@ impl Writer {
         let body = body_of(number);
         for _ in 0..ATTEMPTS_MAX {
             let Some(outcome) = self.attempt(number, &request, &body).await else { return };
-            // Some give up, and so never learn what came of it.
+            // Some writers stop retrying and never learn the outcome.
             if outcome != Outcome::Unknown || self.rng.random_bool(0.2) {
                 self.learn(&request, &outcome);
                 return;
@@ -108,7 +108,8 @@ impl Writer {
         }
     }
 
-    /// One sending over HTTP, written down unless it can't have reached the server. `None`: all is over.
+    /// Makes one HTTP attempt and records it if it may have reached the server. Returns `None` once the campaign has
+    /// ended.
     async fn attempt(&mut self, number: u32, request: &Request, body: &str) -> Option<Outcome> {
         let mut connection = self.connect().await?;
         let begin = self.shared.recorder.tick();
@@ -129,7 +130,7 @@ impl Writer {
         Some(outcome)
     }
 
-    /// A conditional produce. It is not tried again: Kafka's producers have no ids that would make it the same.
+    /// A conditional produce. It is not retried, because Kafka producers have no ids for deduplication.
     async fn produce(&mut self) {
         let part = self.next_part(1);
         let tag = self.rng.random_bool(0.2).then(|| self.next_tag());
@@ -176,7 +177,7 @@ impl Writer {
         }
     }
 
-    /// The connection, or a new one as soon as there is a server. `None`: all is over.
+    /// Returns the connection, reconnecting once a server runs. Returns `None` once the campaign has ended.
     async fn connect(&mut self) -> Option<Connection> {
         if let Some(connection) = self.connection.take() {
             return Some(connection);
@@ -195,7 +196,7 @@ impl Writer {
         }
     }
 
-    /// Shares what an answer tells of ends. Answers come in any order, so what is shared may be old.
+    /// Shares the stream and tag ends from a response. Responses arrive in any order, so these may be stale.
     fn learn(&self, request: &Request, outcome: &Outcome) {
         match outcome {
             Outcome::Appended { spans, last_position, .. } => {
@@ -240,7 +241,7 @@ impl Writer {
     }
 }
 
-/// What is asked for next.
+/// Request generation.
 impl Writer {
     fn next_request(&mut self) -> Request {
         match self.rng.random_range(0..100) {
@@ -250,7 +251,7 @@ impl Writer {
                 let tag = self.rng.random_bool(0.15).then(|| self.next_tag());
                 Request { streams: vec![self.next_part(events)], tag, ..Request::default() }
             }
-            // Several, some of them only looked at.
+            // Several streams, some of which are only checked.
             60..80 => {
                 let mut request = Request::default();
                 for place in 0..self.rng.random_range(2..=4) {

@@ -1,7 +1,7 @@
-//! The bytes of one file: what a power cut can't take, and the changes it may.
+//! The contents of one file: durable bytes, and changes that a power failure may lose.
 //!
-//! `current` is what the running program reads (the page cache); `durable` is what the platter has; `pending` is the
-//! way from one to the other.
+//! `current` is the page cache that the program reads, `durable` is the data on disk, and `pending` holds the changes
+//! between them.
 
 use std::collections::HashMap;
 
@@ -65,7 +65,7 @@ impl Content {
         self.pending.clear();
     }
 
-    /// What a power cut leaves.
+    /// The contents after a power failure.
     pub(super) fn survivors(&self, random: &mut StdRng) -> Vec<u8> {
         match random.random_range(0..4) {
             0 => self.current_of(&self.pending),
@@ -85,7 +85,7 @@ impl Content {
     /// Each write kept, dropped or torn. A sector that a kept write touched also has what earlier writes put in it,
     /// since the page cache hands over whole pages.
     fn torn(&self, random: &mut StdRng) -> Vec<u8> {
-        // What follows a resize builds on it, so with one among them only the changes up to a random one count.
+        // Later changes depend on a resize, so if there is one, only a random prefix of the changes can survive.
         let resized = self.pending.iter().any(|change| matches!(change, Change::Resize { .. }));
         let reach = if resized { random.random_range(0..=self.pending.len()) } else { self.pending.len() };
         let changes = &self.pending[..reach];

@@ -1,4 +1,4 @@
-//! Which name leads to which file: what a power cut can't take, and the changes it may.
+//! The mapping from names to files: durable names, and changes that a power failure may lose.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -90,7 +90,7 @@ impl Names {
         true
     }
 
-    /// False if there is no such directory. Its names go for good with a sync of its parent.
+    /// Returns false if the directory does not exist. The removal becomes durable when its parent is synced.
     pub(super) fn remove_directory(&mut self, path: &Path) -> bool {
         if !self.directories.contains(path) {
             return false;
@@ -119,8 +119,8 @@ impl Names {
         }
     }
 
-    /// What a power cut leaves: of the changes not settled either a beginning (a journaling file system) or any subset.
-    /// A change whose file isn't where it must have been can't have happened.
+    /// The names after a power failure. Of the unsynced changes, a prefix survives (as in a journaling file system) or
+    /// any subset. A change is dropped if its file is not at the required path.
     pub(super) fn survivors(&self, random: &mut StdRng) -> BTreeMap<PathBuf, FileCell> {
         let mut left = self.durable.clone();
         let in_order = random.random_bool(0.5);

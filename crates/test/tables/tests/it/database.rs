@@ -1,4 +1,4 @@
-//! A server, a connection to its SQL door, and a producer beside it.
+//! A server with a SQL connection and a Kafka producer.
 
 use std::time::Duration;
 

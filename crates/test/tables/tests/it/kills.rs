@@ -1,4 +1,4 @@
-//! Views while records come and the server is killed: at every look the view is the query, over the same records.
+//! Views must equal their queries at every check, while records arrive and the server is killed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use crate::database::Database;
 
 /// Kills of a run; `DAYBOOK_TABLES_KILLS` makes it longer.
 const KILLS: usize = 4;
-/// Looks between two kills.
+/// Checks between two kills.
 const LOOKS: usize = 4;
 const ACCOUNTS: i64 = 20;
 
@@ -91,9 +91,9 @@ async fn a_view_is_its_query_whenever_the_server_is_killed() {
     assert!(acknowledged > 0);
 }
 
-/// In one transaction, which is one place in the log, each view and its query give the same rows.
+/// Checks that each view equals its query, within one transaction and so at one LSN.
 async fn look(database: &Database, kill: usize) {
-    // The writer knows no limit: on a slow machine views are far behind it.
+    // The writer is not throttled, so views can lag far behind on a slow machine.
     database.client.batch_execute("SET daybook.wait_ms = '60s'").await.unwrap();
     for (name, query) in VIEWS {
         database.client.batch_execute("BEGIN").await.unwrap();
@@ -107,7 +107,7 @@ async fn look(database: &Database, kill: usize) {
     }
 }
 
-/// Writes until it is told to stop; returns how many bookings were acknowledged.
+/// Writes until stopped. Returns the number of acknowledged bookings.
 async fn write(kafka: String, stop: Arc<AtomicBool>) -> usize {
     let producer: FutureProducer = ClientConfig::new()
         .set("bootstrap.servers", &kafka)

@@ -1,4 +1,4 @@
-//! Tables over topics through the SQL door of the built server: scripts, and views across kills.
+//! Tests tables over topics through the built server's SQL listener: scripts, and views across kills.
 #![allow(clippy::unwrap_used)]
 
 mod database;

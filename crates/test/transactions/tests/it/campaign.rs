@@ -1,4 +1,4 @@
-//! One run: a server, those who work with it, the kills, and the judgement.
+//! One run: a server, its clients, the kills and the history check.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,11 +27,11 @@ use crate::writer::Writer;
 /// Writers write to the first one, transformers from there to the second.
 pub const TOPICS: [&str; 2] = ["noted", "transformed"];
 pub const PARTITIONS_PER_TOPIC: usize = 3;
-/// For whatever must come in the end, on the slowest machine.
+/// The timeout for operations that must eventually succeed, on the slowest machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long the producer whose commit meets a kill waits for its answer.
+/// How long a producer waits for the response to a commit that a kill interrupts.
 const INTERRUPTED: Duration = Duration::from_millis(200);
-/// From the wish to commit to the kill, so that kills fall before, in and after the commit.
+/// The maximum delay from commit request to kill, so that kills occur before, during and after the commit.
 const DELAY_MICROS_MAX: u64 = 3_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +43,7 @@ pub struct Campaign {
     pub seed: u64,
 }
 
-/// What all clients share.
+/// State shared by all clients.
 pub struct Shared {
     pub bootstrap: String,
     pub recorder: Arc<Recorder>,
@@ -68,7 +68,7 @@ impl Shared {
         topic * PARTITIONS_PER_TOPIC + partition as usize
     }
 
-    /// The offset that the group has at a place. One that may still change isn't told.
+    /// The group's offset in a partition. An offset that may still change is not reported.
     pub fn group_offset(&self, consumer: &BaseConsumer, place: usize, timeout: Duration) -> KafkaResult<Option<i64>> {
         let (topic, partition) = self.topic_partition(place);
         let mut asked = TopicPartitionList::new();
@@ -86,7 +86,7 @@ impl Shared {
 type Work = JoinHandle<()>;
 
 impl Campaign {
-    /// As the environment says; for a development build on two cores where it says nothing.
+    /// Reads the environment. The defaults suit a development build on two cores.
     pub fn from_environment() -> Self {
         let number = |name: &str, default: u64| {
             let variable = format!("DAYBOOK_TRANSACTIONS_{name}");
@@ -117,7 +117,7 @@ impl Campaign {
     }
 
     fn carry_out(self, data: &Path) -> Result<History, String> {
-        // The shortest that are allowed, so that files change and checkpoints run all the time.
+        // Use the smallest allowed sizes, so that files roll and checkpoints run constantly.
         let launch = Launch::on(data)
             .set("wal.segment_bytes", "1048576")
             .set("checkpoint.wal_bytes", "1048576")
@@ -148,7 +148,7 @@ impl Campaign {
             return Err(format!("{fault}; server log:\n{}", server.log()));
         }
         println!("{} transactions in {:.1?}", shared.recorder.ended(), begin.elapsed());
-        // Whoever takes a transactional id ends what was left open.
+        // Taking a transactional id ends its open transaction.
         for transactional_id in 0..self.transactional_ids() {
             Instance::open(&shared, transactional_id, 1_000)?;
         }
@@ -160,7 +160,7 @@ impl Campaign {
         Ok(History { found, ..shared.recorder.take() })
     }
 
-    /// One a writer, one a transformer, one for who commits while the server is killed.
+    /// One per writer, one per transformer, and one for the producer that commits during kills.
     fn transactional_ids(self) -> u32 {
         self.writers as u32 + PARTITIONS_PER_TOPIC as u32 + 1
     }
@@ -207,8 +207,8 @@ impl Campaign {
         Ok(())
     }
 
-    /// Kills the server while somebody commits; it starts again when they have given up. With the first kill the server is dead before
-    /// the commit is asked for, so one commit at least gets no answer.
+    /// Kills the server during a commit and restarts it after the producer gives up. The first kill precedes the commit
+    /// request, so at least one commit is unanswered.
     fn kill_in_commit(
         self,
         kill: u64,
@@ -246,7 +246,7 @@ impl Campaign {
     }
 }
 
-/// A run is over when there was every kind of ending, and not before.
+/// The run continues until every kind of transaction outcome has occurred.
 fn await_every_kind(shared: &Shared) -> Result<(), String> {
     let deadline = Instant::now() + TEST_TIMEOUT;
     while !shared.recorder.kinds().are_all() && !shared.is_over() {

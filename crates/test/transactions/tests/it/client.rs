@@ -1,4 +1,4 @@
-//! librdkafka's producers and consumers as this run wants them, and which of their errors a kill explains.
+//! librdkafka client configuration, and the errors that are expected during kills.
 
 use std::sync::Arc;
 
@@ -67,10 +67,10 @@ pub fn consumer(bootstrap: &str, isolation: Isolation) -> BaseConsumer {
         .unwrap()
 }
 
-/// What an error leaves to do.
+/// How to recover from an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// To ask again: it isn't known whether it was done.
+    /// Retry, because the outcome is unknown.
     Retry,
     /// To abort the transaction.
     Abort,
@@ -95,7 +95,7 @@ pub fn remedy(doing: &str, error: &KafkaError) -> Result<Remedy, String> {
     }
 }
 
-/// Whether a consumer may be told so while the server is killed.
+/// Whether this consumer error is expected while the server is killed.
 pub fn is_transient(error: &KafkaError) -> bool {
     matches!(
         error.rdkafka_error_code(),

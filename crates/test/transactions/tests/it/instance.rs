@@ -1,4 +1,4 @@
-//! A producer that has a transactional id, and what it is told when it ends transactions.
+//! A transactional producer and the responses to its commits and aborts.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use crate::campaign::{Shared, TEST_TIMEOUT};
 use crate::client::{self, Deliveries, Remedy, remedy};
 
-/// One call; where it gets no answer in this time, it is made again.
+/// The timeout of one call, after which it is retried.
 const CALL: Duration = Duration::from_secs(1);
 
 pub struct Instance {
@@ -21,7 +21,7 @@ pub struct Instance {
     producer: BaseProducer<Deliveries>,
 }
 
-/// Whether the producer can go on after a transaction.
+/// Whether the producer can continue after a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum After {
@@ -30,7 +30,7 @@ pub enum After {
 }
 
 impl Instance {
-    /// Takes a transactional id. Comes back when it has it, over any kills.
+    /// Acquires a transactional id, retrying across kills.
     pub fn open(shared: &Arc<Shared>, transactional_id: u32, timeout_ms: u32) -> Result<Self, String> {
         let number = shared.recorder.instance(transactional_id);
         let producer = client::producer(&shared.bootstrap, transactional_id, timeout_ms, &shared.recorder);
@@ -51,7 +51,7 @@ impl Instance {
         Ok(self.shared.recorder.begin(self.number, plan))
     }
 
-    /// Sends a record to each of the places, and waits until they are there. False if they may not be.
+    /// Sends one record per partition and waits for delivery. Returns false if delivery is uncertain.
     pub fn write(&self, transaction: usize, places: impl IntoIterator<Item = usize>) -> bool {
         for place in places {
             let id = self.shared.recorder.send(transaction, place);
@@ -84,12 +84,12 @@ impl Instance {
         Ok(true)
     }
 
-    /// Asks for the end until it is answered.
+    /// Retries the commit until it is answered.
     pub fn commit(&self, transaction: usize) -> Result<After, String> {
         self.commit_within(transaction, TEST_TIMEOUT)
     }
 
-    /// Asks for the end as long as `patience` lasts.
+    /// Retries the commit for at most `patience`.
     pub fn commit_within(&self, transaction: usize, patience: Duration) -> Result<After, String> {
         let recorder = &self.shared.recorder;
         let asked = recorder.tick();
@@ -122,7 +122,7 @@ impl Instance {
                 recorder.end(transaction, Ending::Aborted { answered: recorder.tick() });
                 break After::Continues { committed: false };
             };
-            // librdkafka asks for the end of what the server may never have heard of.
+            // librdkafka may try to end a transaction that never reached the server.
             let is_unheard = error.rdkafka_error_code() == Some(RDKafkaErrorCode::InvalidTransactionalState)
                 && !recorder.is_any_delivered(transaction);
             if is_unheard || remedy("aborting", &error)? != Remedy::Retry || Instant::now() > deadline {
@@ -133,7 +133,7 @@ impl Instance {
         Ok(after)
     }
 
-    /// Goes without a word.
+    /// Exits without ending the transaction.
     pub fn leave(self) {
         self.shared.recorder.over();
     }

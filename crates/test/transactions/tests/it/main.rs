@@ -1,7 +1,8 @@
-//! Transactions at a server that is killed again and again, judged by their history.
+//! Checks transaction histories while the server is killed repeatedly.
 //!
-//! `DAYBOOK_TRANSACTIONS_WRITERS`, `…_ENDED` (transactions between two kills) and `…_KILLS` make a run longer; `DAYBOOK_TRANSACTIONS_SEED`
-//! repeats a run's dice, as far as the machine's timing lets it. A run that fails leaves its data directory and says where.
+//! `DAYBOOK_TRANSACTIONS_WRITERS`, `…_ENDED` (transactions between two kills) and `…_KILLS` make a run longer.
+//! `DAYBOOK_TRANSACTIONS_SEED` repeats a run's random choices, as far as timing allows. A failed run keeps its data
+//! directory and prints the path.
 #![allow(clippy::unwrap_used)]
 
 mod campaign;

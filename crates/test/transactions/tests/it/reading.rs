@@ -1,5 +1,4 @@
-//! Those who only look: consumers that follow, somebody who asks for ends and offsets all the time, and the reading of everything
-//! when all is over.
+//! Read-only clients: following consumers, an observer that polls offsets, and the final full read.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,10 +13,10 @@ use crate::campaign::{PARTITIONS_PER_TOPIC, Shared, TEST_TIMEOUT, TOPICS};
 use crate::client::{self, is_transient};
 
 const POLL: Duration = Duration::from_millis(50);
-/// Looks that get no answer are given up soon: there will be others.
+/// A short timeout for observations, since they are repeated.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Reads everything as it comes, until all is over.
+/// Reads records as they arrive until the run ends.
 pub fn follow(shared: &Arc<Shared>, isolation: Isolation) -> Result<(), String> {
     let consumer = client::consumer(&shared.bootstrap, isolation);
     assign(shared, &consumer, 0..shared.places());
@@ -37,7 +36,7 @@ pub fn follow(shared: &Arc<Shared>, isolation: Isolation) -> Result<(), String> 
     Ok(())
 }
 
-/// Asks how far each place is stable and where the group is, until all is over.
+/// Polls last stable offsets and group offsets until the run ends.
 pub fn look(shared: &Arc<Shared>) -> Result<(), String> {
     let consumer = client::consumer(&shared.bootstrap, Isolation::Committed);
     let check_history =
@@ -62,7 +61,7 @@ pub fn look(shared: &Arc<Shared>) -> Result<(), String> {
     Ok(())
 }
 
-/// What there is, from the beginning to the end of each place.
+/// Reads every partition from beginning to end.
 pub fn find(shared: &Shared) -> Result<Found, String> {
     let consumer = client::consumer(&shared.bootstrap, Isolation::Committed);
     let group = |place| shared.group_offset(&consumer, place, TEST_TIMEOUT).map_err(|error| error.to_string());
@@ -80,7 +79,7 @@ fn find_all(shared: &Shared, isolation: Isolation) -> Result<Vec<Vec<FoundRecord
         assign(shared, &consumer, topic * PARTITIONS_PER_TOPIC..(topic + 1) * PARTITIONS_PER_TOPIC);
         let mut is_at_end = [false; PARTITIONS_PER_TOPIC];
         let deadline = Instant::now() + TEST_TIMEOUT;
-        // Ends are occupied by markers: a consumer has to get behind them.
+        // Partitions end with markers, which the consumer must read past.
         while is_at_end.contains(&false) {
             match consumer.poll(POLL) {
                 Some(Ok(message)) => all[shared.place(message.topic(), message.partition())].push(found(&message)),

@@ -1,4 +1,4 @@
-//! Writes the history down while it happens. A tick is taken before something is asked and after its answer has come.
+//! Records the history. A tick is taken before each request and after its response.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -20,7 +20,7 @@ impl Recorder {
         self.ticks.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// A producer that is about to ask for its transactional id; its number.
+    /// Registers a producer before it requests its transactional id. Returns its number.
     pub fn instance(&self, transactional_id: u32) -> usize {
         let mut history = self.history.lock();
         history.instances.push(Instance { transactional_id, init_begin: self.tick(), init_end: None });
@@ -32,7 +32,7 @@ impl Recorder {
         self.history.lock().instances[instance].init_end = Some(tick);
     }
 
-    /// A transaction that is begun; its number.
+    /// Registers a new transaction and returns its number.
     pub fn begin(&self, instance: usize, plan: Plan) -> usize {
         let transactions = &mut self.history.lock().transactions;
         transactions.push(Transaction { instance, plan, records: Vec::new(), consumed: None, ending: Ending::Left });
@@ -46,7 +46,7 @@ impl Recorder {
         RecordId { transaction, number: records.len() - 1 }
     }
 
-    /// The record was not sent after all; nothing was after it.
+    /// Removes the transaction's last record, which was not sent.
     pub fn take_back(&self, id: RecordId) {
         self.history.lock().transactions[id.transaction].records.truncate(id.number);
     }
@@ -71,7 +71,7 @@ impl Recorder {
         self.history.lock().transactions[transaction].ending = ending;
     }
 
-    /// Nothing more will be asked about a transaction.
+    /// Counts a transaction as finished.
     pub fn over(&self) {
         self.ended.fetch_add(1, Ordering::Relaxed);
     }
@@ -93,7 +93,7 @@ impl Recorder {
         Kinds::of(&self.history.lock())
     }
 
-    /// What was written down until now.
+    /// Takes the history recorded so far.
     pub fn take(&self) -> History {
         std::mem::take(&mut self.history.lock())
     }

@@ -1,5 +1,5 @@
-//! Consume, transform, produce: reads what is committed at one place, writes a record for each elsewhere, and commits the group's offset
-//! in the same transaction.
+//! Consume, transform, produce: reads committed records from one partition, writes one output record for each, and
+//! commits the group's offset in the same transaction.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,13 +18,13 @@ use crate::instance::{After, Instance};
 
 const TIMEOUT_MS: u32 = 20_000;
 const CALL: Duration = Duration::from_secs(1);
-/// For the next record of a transaction.
+/// How long to wait for the next record of a transaction.
 const NEXT_RECORD_TIMEOUT: Duration = Duration::from_millis(20);
 
 pub struct Transformer {
     shared: Arc<Shared>,
     transactional_id: u32,
-    /// What it consumes from.
+    /// The input partition.
     place: usize,
     consumer: BaseConsumer,
     rng: StdRng,
@@ -37,17 +37,17 @@ impl Transformer {
         Self { shared: Arc::clone(shared), transactional_id, place, consumer, rng }
     }
 
-    /// Works until all is over.
+    /// Runs until the campaign ends.
     pub fn run(mut self) -> Result<(), String> {
         while !self.shared.is_over() {
-            // Whatever the one before left open has ended when this one is there.
+            // Opening this instance ends any transaction that the previous one left open.
             let instance = Instance::open(&self.shared, self.transactional_id, TIMEOUT_MS)?;
             while !self.shared.is_over() && self.work(&instance)? != After::Gone {}
         }
         Ok(())
     }
 
-    /// Goes on where the group is, until a transaction doesn't commit.
+    /// Resumes at the group's offset and runs until a transaction fails to commit.
     fn work(&mut self, instance: &Instance) -> Result<After, String> {
         let mut next = self.resume()?;
         while !self.shared.is_over() {
@@ -79,7 +79,7 @@ impl Transformer {
         Ok(After::Continues { committed: true })
     }
 
-    /// Where the group is, as the server says; the consumer goes there.
+    /// Fetches the group's offset and moves the consumer there.
     fn resume(&self) -> Result<i64, String> {
         let deadline = Instant::now() + TEST_TIMEOUT;
         let offset = loop {
@@ -105,7 +105,7 @@ impl Transformer {
         while offsets.len() < wanted {
             match self.consumer.poll(NEXT_RECORD_TIMEOUT) {
                 Some(Ok(message)) if message.offset() >= next => offsets.push(message.offset()),
-                // It was on its way before the consumer went elsewhere.
+                // This record was fetched before the consumer moved.
                 Some(Ok(_)) => {}
                 Some(Err(KafkaError::PartitionEOF(_))) | None => break,
                 Some(Err(error)) if is_transient(&error) => {}

@@ -10,9 +10,9 @@ use rand::{Rng, SeedableRng};
 use crate::campaign::{PARTITIONS_PER_TOPIC, Shared};
 use crate::instance::{After, Instance};
 
-/// librdkafka takes no shorter one.
+/// The shortest timeout that librdkafka accepts.
 const TIMEOUT_MS: u32 = 1_000;
-/// The server looks four times a second.
+/// The server checks for timeouts four times per second.
 const TIMED_OUT: Duration = Duration::from_millis(TIMEOUT_MS as u64 + 500);
 /// Each writer begins with these, beginning at its own number.
 const FIRST: [Plan; 5] = [Plan::Fence, Plan::Commit, Plan::TimeOut, Plan::Leave, Plan::Abort];
@@ -30,7 +30,7 @@ impl Writer {
         Self { shared: Arc::clone(shared), transactional_id: number, instance: None, rng }
     }
 
-    /// Writes until all is over.
+    /// Writes until the run ends.
     pub fn run(mut self) -> Result<(), String> {
         let mut first = FIRST;
         first.rotate_left(self.transactional_id as usize % FIRST.len());

@@ -1,4 +1,4 @@
-//! What the log and the index store hold.
+//! Seeds for the log and the index store.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Requests of every API that is answered, in the first and the last version, empty and with something in them.
+//! Empty and non-empty requests for every supported API, in its first and last version.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use daybook_kafka_api::find_api;
