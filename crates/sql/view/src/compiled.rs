@@ -15,6 +15,9 @@ use crate::names::{DefinedNames, Input};
 
 /// The version of all stored view state. State from another version is not used.
 const STATE_VERSION: u32 = 1;
+/// How often the text that JSON functions return has changed. A retraction would not match a row that was stored with the
+/// earlier text, so views that use such a function are rebuilt.
+const JSON_REVISIONS: u32 = 1;
 
 /// A planned query.
 pub(crate) struct Compiled {
@@ -64,13 +67,9 @@ impl Compiled {
     /// Identifies the state layout. State stored under another fingerprint is unusable.
     pub fn fingerprint(&self) -> String {
         let inputs: Vec<_> = self.inputs.iter().map(|input| format!("{input:?}")).collect();
-        let plan = self.plan.display_indent_schema();
-        format!(
-            "{STATE_VERSION}\n{}\n{}\n{plan}\n{}",
-            daybook_query::VERSION,
-            env!("CARGO_PKG_VERSION"),
-            inputs.join("\n")
-        )
+        let plan = self.plan.display_indent_schema().to_string();
+        let version = if plan.contains("json") { STATE_VERSION + JSON_REVISIONS } else { STATE_VERSION };
+        format!("{version}\n{}\n{}\n{plan}\n{}", daybook_query::VERSION, env!("CARGO_PKG_VERSION"), inputs.join("\n"))
     }
 }
 
