@@ -138,7 +138,7 @@ impl Daybook {
     ///
     /// let seen = Expected::Exact(opened.streams[0].last_version);
     /// daybook.append(append(seen, event("withdrawn"))).await?;
-    /// // Whoever decided by the same version comes too late.
+    /// // A second append that expects the same version fails.
     /// match daybook.append(append(seen, event("withdrawn"))).await {
     ///     Err(AppendError::Conflict(conflicts)) => assert_eq!(conflicts[0].actual, StreamState::At(StreamVersion(1))),
     ///     other => panic!("{other:?}"),

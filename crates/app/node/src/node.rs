@@ -108,8 +108,8 @@ impl Node {
     /// Closes the listeners, completes accepted requests and writes a final checkpoint.
     pub async fn stop(self) {
         self.stop.send_replace(true);
-        for door in self.listener_tasks {
-            if let Err(error) = door.await {
+        for task in self.listener_tasks {
+            if let Err(error) = task.await {
                 tracing::error!(%error, "a listener task failed");
             }
         }

@@ -167,7 +167,7 @@ impl PartitionFiles {
         Ok(Entry::from_bytes(&entry).map_or(ends.data_bytes, |entry| entry.at.into()))
     }
 
-    /// Largest timestamp of the first batch of the segment that begins at `base`; `None` if there is no such segment.
+    /// Largest timestamp in the first batch of the segment at `base`; `None` if the segment does not exist.
     pub fn first_timestamp(&self, base: Offset) -> Result<Option<TimestampMs>, ReadError> {
         let at =
             |segments: &[Segment]| segments.iter().position(|s| s.ends.base_offset == base).unwrap_or(segments.len());

@@ -1,10 +1,10 @@
 //! Frees the disk space of events that their streams no longer keep. Runs on request, one run at a time, on its own
 //! thread.
 //!
-//! Segment after segment is written anew without them ([`daybook_segment::PartitionFiles::rewrite`]); what is done stays done, whatever
-//! happens then, and a run that is started again finds little to do there. Offsets, versions and positions never change. What stays is
-//! decided in [`filter`] by the index of streams as it is applied here, so a run needs neither the log nor a command; it is
-//! this member's own affair (docs/decisions/0011-scavenge.md).
+//! Segments are rewritten without them, one at a time ([`daybook_segment::PartitionFiles::rewrite`]). Completed
+//! rewrites survive an interruption. Offsets, versions and positions never change. [`filter`] selects the records to
+//! keep from the local stream index, so a run is local to this member and needs neither the log nor a command
+//! (docs/decisions/0011-scavenge.md).
 
 mod filter;
 

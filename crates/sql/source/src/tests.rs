@@ -58,14 +58,14 @@ fn tables_are_added_and_dropped() {
     };
     let more = alter(&shop, "ADD TABLE invoices (id) WHERE (paid)").expect("it can be added");
     assert_eq!(more.tables.last().expect("it is there").to_string(), "public.invoices (id) WHERE (paid)");
-    let again = alter(&more, "ADD TABLE invoices").expect("it can be said anew");
+    let again = alter(&more, "ADD TABLE invoices").expect("the table can be added again");
     assert_eq!(again.tables.len(), more.tables.len());
     let less = alter(&again, "DROP TABLE invoices;").expect("it can be dropped");
     assert_eq!(less.tables, shop.tables);
     let error = alter(&less, "DROP TABLE invoices").expect_err("it is gone");
     assert!(error.to_string().contains("does not list the table public.invoices"), "{error}");
     let paused = alter(&less, "PAUSE").expect("it can be paused");
-    assert!(paused.paused && !alter(&paused, "RESUME").expect("it can go on").paused);
+    assert!(paused.paused && !alter(&paused, "RESUME").expect("the source can resume").paused);
     assert!(alter(&less, "SET (slot = 'x')").is_err());
     let copied =
         alter(&alter(&less, "COPY TABLE orders").expect("it is taken"), "COPY TABLE orders").expect("and again");

@@ -85,7 +85,7 @@ impl Running {
     /// Waits until no index is being built, so that nothing changes by itself any more.
     pub async fn settle(&self) {
         let mut building = self.shard.streams().building();
-        building.wait_for(|building| !building).await.expect("the index outlives whoever waits for it");
+        building.wait_for(|building| !building).await.expect("the index outlives its waiters");
     }
 
     /// An orderly stop.
@@ -163,7 +163,7 @@ impl Running {
             }
             for record in daybook_record::records(&batch).expect("the batch is readable") {
                 let record = record.expect("the record is readable");
-                let version = indexed.remove(&(*partition, record.offset)).expect("every record stands in the index");
+                let version = indexed.remove(&(*partition, record.offset)).expect("every record is in the index");
                 if let Some(key) = record.key {
                     let version = version.expect("a record with a key has a version");
                     streams.entry((partition.topic, key)).or_default().push(version);

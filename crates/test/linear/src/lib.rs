@@ -1,7 +1,7 @@
 //! A checker for event store histories: requests, their timing and responses, and the final contents.
 //!
-//! [`History`] is written down by the tests, which let many clients loose on a server that is killed; [`check_history`] says whether a store
-//! that does one thing after the other could have given these answers. It knows no server and no network:
+//! The tests record a [`History`] of many clients while the server is killed. [`check_history`] decides, without I/O,
+//! whether a sequential store could have given these responses:
 //! - per stream and per tag, the answers must be linearisable; stateright's tester decides that, over models of a stream and of a tag;
 //! - positions and versions are gapless, and positions follow the order of real time;
 //! - every acknowledged event appears once in its stream, in `$all` and in its topic; refused events appear nowhere; an

@@ -35,7 +35,7 @@ impl Running {
 
     pub fn line(&mut self) -> String {
         let mut line = String::new();
-        let out = self.out.as_mut().expect("only closed by whoever takes us");
+        let out = self.out.as_mut().expect("only a method that consumes self closes the output");
         out.read_line(&mut line).expect("standard output can be read");
         line.trim_end().to_owned()
     }

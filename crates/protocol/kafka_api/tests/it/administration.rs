@@ -59,7 +59,7 @@ async fn alter(
     client.call(1, &request).await.responses[0].error_code
 }
 
-/// Value, source, and the sources of all synonyms; none if there is no such config.
+/// Value, source, and the sources of all synonyms; none if the config does not exist.
 async fn config(
     client: &mut Client,
     (kind, name): (i8, &'static str),
@@ -189,7 +189,7 @@ async fn set_quota(client: &mut Client, kind: &'static str, key: &'static str, v
 
 async fn quotas(client: &mut Client) -> Vec<(String, Option<String>, Vec<(String, f64)>)> {
     let answer = client.call(1, &DescribeClientQuotasRequest::default()).await;
-    let entries = answer.entries.expect("quotas are told").into_iter().map(|entry| {
+    let entries = answer.entries.expect("the response has quotas").into_iter().map(|entry| {
         let values = entry.values.iter().map(|value| (value.key.to_string(), value.value)).collect();
         let part = &entry.entity[0];
         (part.entity_type.to_string(), part.entity_name.as_ref().map(ToString::to_string), values)

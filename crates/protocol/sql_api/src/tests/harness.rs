@@ -73,16 +73,16 @@ impl TestServer {
 
 impl Client {
     pub async fn send(&mut self, bytes: &[u8]) {
-        timeout(TEST_TIMEOUT, self.pipe.write_all(bytes)).await.expect("the door reads").expect("the door is open");
+        timeout(TEST_TIMEOUT, self.pipe.write_all(bytes)).await.expect("the server reads").expect("still connected");
     }
 
     /// Sends as much as the server accepts; it may have closed the connection.
     pub async fn send_all(&mut self, bytes: &[u8]) {
-        let _ = timeout(TEST_TIMEOUT, self.pipe.write_all(bytes)).await.expect("the door reads or closes");
+        let _ = timeout(TEST_TIMEOUT, self.pipe.write_all(bytes)).await.expect("the server reads or closes");
     }
 
     pub async fn byte(&mut self) -> u8 {
-        timeout(TEST_TIMEOUT, self.pipe.read_u8()).await.expect("an answer").expect("the door is open")
+        timeout(TEST_TIMEOUT, self.pipe.read_u8()).await.expect("an answer").expect("still connected")
     }
 
     /// `None` at the end.

@@ -294,7 +294,7 @@ async fn links_are_followed_where_that_is_wanted() {
     let event = taken[0].item.event.as_ref().unwrap();
     assert_eq!((event.event_type.as_str(), event.stream.as_ref().unwrap().as_str()), ("a", "order-1"));
     assert_eq!(taken[0].item.original().unwrap().stream.as_ref().unwrap().as_str(), "links-1");
-    assert!(taken[1].item.event.is_none(), "there is no such event");
+    assert!(taken[1].item.event.is_none(), "the event does not exist");
     assert!(taken[2].item.event.is_none());
     let plain = Definition { source: stream("links-1"), group: "plain".into(), settings: eager() };
     node.subscriptions.create(plain.clone()).await.unwrap();

@@ -117,7 +117,7 @@ fn a_deleted_topic_is_gone_and_its_name_is_free() {
 
 #[test]
 fn a_producer_survives_topic_recreation() {
-    let topic = new_topic(shared(), "made-anew", 1, &[]);
+    let topic = new_topic(shared(), "made-again", 1, &[]);
     let producer =
         producer(shared(), &[("topic.metadata.refresh.fast.interval.ms", "50"), ("enable.idempotence", "true")]);
     write(&producer, &topic, 0, &[Content::value("before")]);

@@ -136,7 +136,7 @@ impl Log {
         let mut next = from;
         while next < end {
             let fetched = shard.read(partition(), next, 2_000, true).unwrap();
-            assert!(fetched.next_offset > next, "a consumer stands still at {next}");
+            assert!(fetched.next_offset > next, "a consumer is stalled at {next}");
             let mut whole = BytesMut::new();
             for piece in &fetched.pieces {
                 match piece {
@@ -201,7 +201,7 @@ impl Log {
         let to = self.running.shard.files().get(partition()).unwrap().compacted_to();
         let mut keys = BTreeSet::new();
         for (offset, record) in self.read(Offset(0)).range(..to) {
-            assert!(keys.insert(record.key.clone()), "{:?} stands twice, at {offset} too", record.key);
+            assert!(keys.insert(record.key.clone()), "{:?} occurs twice, at {offset} too", record.key);
         }
     }
 
@@ -322,7 +322,7 @@ async fn tombstones_go_with_the_second_compaction_when_their_grace_is_over() {
     };
     assert_eq!(offsets(&log), [0, 2]);
     log.compact(PLENTY).await;
-    assert_eq!(offsets(&log), [2], "whoever read the value learns that it is gone");
+    assert_eq!(offsets(&log), [2], "consumers still see the tombstone");
     for _ in 0..3 {
         log.append(&[filler(), filler()], Compression::None, false).await;
     }

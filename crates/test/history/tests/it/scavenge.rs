@@ -76,7 +76,7 @@ impl Shop {
                 let mut next = ends.start_offset;
                 while next < ends.end_offset {
                     let fetched = self.running.shard.read(partition, next, 20_000, true).unwrap();
-                    assert!(fetched.next_offset > next, "a consumer stands still at {next}");
+                    assert!(fetched.next_offset > next, "a consumer is stalled at {next}");
                     for batch in batches(fetched.to_bytes().unwrap()) {
                         let (header, bytes) = batch.unwrap();
                         verify(&bytes).unwrap();

@@ -122,7 +122,7 @@ impl Content {
         left
     }
 
-    /// Damages what is stored, as a failing medium does. False if there is no such byte.
+    /// Corrupts a stored byte, as a failing medium does. Returns false if the byte does not exist.
     pub(super) fn flip_bit(&mut self, byte: u64, bit: u8) -> bool {
         let mut flipped = false;
         for bytes in [&mut self.durable, &mut self.current] {

@@ -83,7 +83,7 @@ impl Names {
         true
     }
 
-    /// False if there is no such file.
+    /// Returns false if the file does not exist.
     pub(super) fn unlink(&mut self, path: &Path) -> bool {
         let Some(file) = self.current.get(path).cloned() else { return false };
         self.change(Change::Unlink { path: path.to_owned(), file }, [parent(path)]);

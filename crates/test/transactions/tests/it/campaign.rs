@@ -220,7 +220,7 @@ impl Campaign {
         let instance = Instance::open(shared, self.transactional_ids() - 1, 60_000)?;
         let transaction = instance.begin(Plan::Interrupt)?;
         if !instance.write(transaction, 0..PARTITIONS_PER_TOPIC) {
-            return Err("a transaction that nothing stands in the way of can't be written".to_owned());
+            return Err("could not write a transaction although no fault was injected".to_owned());
         }
         let delay = Duration::from_micros(rng.random_range(0..DELAY_MICROS_MAX));
         let commit = |instance: &Instance| instance.commit_within(transaction, INTERRUPTED);
