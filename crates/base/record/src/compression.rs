@@ -1,6 +1,6 @@
 //! The five codecs, as Kafka's clients use them.
 //!
-//! gzip: one or more members. snappy: raw, or in the framing of the Java library, see [`crate::xerial`]. lz4: the frame
+//! gzip: one or more members. snappy: raw, or in the framing of the Java library, see [`crate::snappy`]. lz4: the frame
 //! format. zstd: frames. Decoding is streamed, so scanning a batch needs memory for one window, not for the
 //! decompressed batch.
 

@@ -179,7 +179,7 @@ impl Wal {
         read_entries::read(&self.index, from, to, bytes_max)
     }
 
-    /// Drops the entry at `lsn` and all after it; durable on return. What is purged stays purged.
+    /// Drops the entry at `lsn` and all after it; durable on return. Purged entries are not restored.
     pub fn truncate_from(&self, lsn: Lsn) -> Result<(), Failure> {
         let mut writer = self.writer.lock();
         self.syncer.check()?;

@@ -2,7 +2,7 @@
 //!
 //! Where the protocol counts a commit and a prepare position, both are the store's position. A category and a type can be read as
 //! the streams `$ce-<category>` and `$et-<type>`, which exist in reads only: see [`category_and_type_streams`].
-//! Persistent subscriptions stand in a service of their own.
+//! Persistent subscriptions are a separate gRPC service.
 
 mod append;
 mod batch_append;

@@ -1,9 +1,10 @@
 //! The Kafka API: accepts connections, implements the wire protocol of Apache Kafka 4.x, and turns requests into
 //! commands and reads.
 //!
-//! The way of a request: [`listener`] accepts a connection, [`session`] reads its frames and answers them in order, [`frame`] says
-//! what a frame is, [`TABLE`] whether it is answered, [`layout`] whether its lengths are true, [`handlers`] what the answer is,
-//! [`write_response`] writes it. Wire codes are made in [`error_code`]; only [`wire`] names the library of message structs.
+//! The path of a request: [`listener`] accepts a connection and [`session`] answers its frames in order. [`frame`]
+//! parses a frame, [`TABLE`] lists the supported APIs, [`layout`] validates lengths, [`handlers`] builds the response,
+//! and [`write_response`] sends it. [`error_code`] maps errors to wire codes. Only [`wire`] imports the library of
+//! message structs.
 //!
 //! This crate assigns no offsets, decodes records only if the settings of a topic require it, and reads and writes only
 //! through the shard handle. Group membership belongs to the coordinator.

@@ -1,8 +1,8 @@
 //! The SQL API: the PostgreSQL wire protocol.
 //!
-//! A connection is one task: it reads a message, has the engine's session do what it says, and writes the answer. Nobody waits for
-//! an answer that lies in a buffer: before the task waits for anything, what it has to say is sent. What a statement waits for
-//! (the engine, the socket) it waits for under a [`interrupt`], which ends the wait when the client cancels, leaves, or the node stops.
+//! Each connection is one task that reads a message, executes it in a SQL session, and writes the response. The task
+//! flushes its output before it waits. A statement waits for the engine or the socket under an [`interrupt`], which
+//! ends the wait when the client cancels or disconnects, or the node stops.
 //!
 //! pgwire has the messages; [`message_validation`] looks at every frame before pgwire's decoder sees it, because that trusts the lengths in it.
 //! Rows are encoded here ([`data_row`]), straight from Arrow into the buffer that goes to the socket.

@@ -53,7 +53,7 @@ fn cuts_come_one_for_every_change_of_the_topics_asked_for() {
 }
 
 #[test]
-fn what_was_trimmed_is_passed_over_from_the_beginning_only() {
+fn trimmed_records_are_skipped_only_when_reading_from_the_start() {
     let mut log = Log::new();
     log.apply(Action::Plain);
     let early = log.shard.cut();
@@ -85,7 +85,7 @@ proptest! {
     /// For any two cuts, the records visible at the later one are those visible at the earlier one plus those in
     /// between.
     #[test]
-    fn between_two_cuts_comes_what_one_has_and_the_other_has_not(
+    fn reading_between_two_cuts_returns_their_difference(
         actions in proptest::collection::vec(action(), 1..40), first: prop::sample::Index, second: prop::sample::Index
     ) {
         let mut log = Log::new();

@@ -15,8 +15,8 @@
 //!                                                     └── it no longer names them as its own: on to the target
 //! ```
 //!
-//! A member that speaks the classic protocol can be among the others: its joins stand for the heartbeats that lead it on
-//! (`classic_member.rs`), and whole groups change their kind while members are in (`migration.rs`).
+//! A group can include members that use the classic protocol; their joins act as heartbeats (`classic_member.rs`). A
+//! group can also change its protocol while it has members (`migration.rs`).
 //!
 //! Invariants, at the end of every event:
 //! - A partition has at most one holder: a member that was assigned it and has neither released it nor timed out.

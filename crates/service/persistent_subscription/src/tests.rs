@@ -154,5 +154,5 @@ fn an_expression_may_look_ahead() {
     assert!(!looking.accepts(None, "Result"));
     let (filter, looking) = FilterText { type_regex: Some("^a".into()), ..text }.compile().unwrap();
     assert!(filter.type_regex.is_some());
-    assert!(looking.accepts(None, "b"), "what the store judges isn't judged twice");
+    assert!(looking.accepts(None, "b"), "the store's filter is not applied twice");
 }

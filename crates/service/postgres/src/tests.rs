@@ -56,7 +56,7 @@ fn arrays_that_json_cannot_show_stay_texts() {
 
 proptest! {
     #[test]
-    fn any_text_in_an_array_comes_back(texts in proptest::collection::vec(".*", 0..5)) {
+    fn any_text_in_an_array_round_trips(texts in proptest::collection::vec(".*", 0..5)) {
         let quoted = |text: &String| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
         let array = format!("{{{}}}", texts.iter().map(quoted).collect::<Vec<_>>().join(","));
         let shape = Shape::Array { element: Box::new(Shape::Text), delimiter: b',' };

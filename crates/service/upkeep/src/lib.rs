@@ -7,8 +7,8 @@
 //! the contents of the files; apply decides. Disk space is freed afterwards: whole files by the checkpoint that
 //! includes the new start, and superseded records by rewriting their segments.
 //!
-//! The rules are Apache Kafka's (`UnifiedLog` and `LogCleaner` there). Pure: [`retention`], [`plan`], [`KeyMap`]. The driver: [`Cleaner`], a thread of
-//! its own, one partition at a time.
+//! The rules are those of Apache Kafka's `UnifiedLog` and `LogCleaner`. [`retention`], [`plan`] and [`KeyMap`] do no
+//! I/O. [`Cleaner`] drives them on its own thread, one partition at a time.
 
 mod cleaner;
 mod compact;

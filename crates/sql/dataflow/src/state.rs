@@ -142,7 +142,7 @@ impl<E: Entry> Cache<E> {
     /// Loads all entries into memory and returns them.
     pub fn all(&mut self) -> Result<impl Iterator<Item = (&[u8], &E)>, StateError> {
         if !self.complete {
-            let table = self.table.clone().expect("what isn't complete has a table");
+            let table = self.table.clone().expect("incomplete state has a table");
             let mut last = Vec::new();
             for pair in table.scan(&[]) {
                 let (place, value) = pair?;

@@ -31,7 +31,7 @@ fn the_last_commit_counts_and_its_metadata_is_kept() {
 }
 
 #[test]
-fn what_was_committed_for_a_deleted_topic_goes_and_so_does_an_empty_group() {
+fn deleting_a_topic_removes_its_offsets_and_empty_groups() {
     let mut groups = Groups::default();
     groups.commit(&commit("a", partition(1, 0), 5), TimestampMs(1), |_| true);
     groups.commit(&commit("a", partition(2, 0), 6), TimestampMs(1), |_| true);

@@ -27,7 +27,7 @@ fn chain() -> Definitions {
 }
 
 #[test]
-fn a_name_is_taken_once_and_what_is_used_must_exist() {
+fn names_are_unique_and_dependencies_must_exist() {
     let mut definitions = chain();
     let exists = DefinitionRefusal::Exists { kind: DefinitionKind::View, name: "a".into() };
     assert_eq!(create(&mut definitions, "a", &[]), Err(exists));

@@ -131,7 +131,7 @@ fn log_append_time_is_the_entrys() {
 }
 
 #[test]
-fn what_files_hold_leaves_memory() {
+fn data_written_to_files_is_released_from_memory() {
     let mut partition = Partition::create(PartitionId::default());
     for _ in 0..4 {
         append(&mut partition, &batch(-1, 0, 0, 2)).unwrap();

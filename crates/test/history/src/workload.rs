@@ -315,7 +315,7 @@ impl Workload {
         let id = transactions::id(0);
         self.carry_out(shard, transactions::init(id.clone(), None), acknowledged).await;
         for commits in [true, false] {
-            let producer = self.transactions.producer(&id).expect("it was told");
+            let producer = self.transactions.producer(&id).expect("the producer is initialized");
             let sequence = self.sequences.entry((partition, producer.id, producer.epoch)).or_default();
             let builder = BatchBuilder::new(Compression::None).transactional(true).producer(
                 producer.id,

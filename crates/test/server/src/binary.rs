@@ -1,6 +1,6 @@
 //! Where the server's binary is.
 //!
-//! Cargo tells a package's tests the paths of its own binaries only. But all that one run builds lies in one directory:
+//! Cargo gives a package's tests the paths of its own binaries only. However, all output of a build shares a directory:
 //! the test in `<target>/<profile>/deps`, the server in `<target>/<profile>`.
 
 use std::path::{Path, PathBuf};

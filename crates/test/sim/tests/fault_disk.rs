@@ -43,7 +43,7 @@ fn unsynced_writes_survive_whole_or_torn_by_sector_or_not_at_all() {
         write(&*file, 500, &[2; 1024]);
         let left = disk.power_cut(seed).contents(Path::new("d/f")).unwrap();
         assert_eq!(left.len(), 2048);
-        assert!(left[..500].iter().chain(&left[1524..]).all(|byte| *byte == 1), "bytes nobody wrote have changed");
+        assert!(left[..500].iter().chain(&left[1524..]).all(|byte| *byte == 1), "bytes outside the write changed");
         let sectors = [500..512, 512..1024, 1024..1524].map(|range| {
             let sector = &left[range];
             assert!(sector.iter().all(|byte| *byte == sector[0]), "a sector is mixed");

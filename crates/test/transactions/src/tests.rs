@@ -343,7 +343,7 @@ fn a_stable_offset_that_stays_behind_a_dead_producer() {
 }
 
 #[test]
-fn a_transaction_that_waits_for_another_is_no_fault() {
+fn waiting_for_another_transaction_is_not_a_violation() {
     let mut model = ModelLog::new();
     let (slow, quick) = (model.instance(0), model.instance(1));
     let slow = model.begin(slow, Plan::Commit, &[INPUT]);
@@ -408,7 +408,7 @@ fn inputs_consumed_twice_left_out_or_never_committed() {
 }
 
 #[test]
-fn a_refusal_counts_only_where_nobody_took_the_id_meanwhile() {
+fn a_refusal_counts_only_if_the_id_kept_its_owner() {
     let mut model = one_committed();
     model.history.transactions[0].ending = Ending::Refused { asked: 3, answered: 9 };
     assert!(matches!(model.violation(), Violation::AbortedShown { .. }));

@@ -19,7 +19,7 @@ fn lines_come_back_with_keys_headers_and_places() {
     );
     let json = server.run(&["consume", "t", "--json", "--count", "2"]);
     let lines: Vec<serde_json::Value> =
-        json.lines().map(|line| serde_json::from_str(line).expect("a document a line")).collect();
+        json.lines().map(|line| serde_json::from_str(line).expect("one document per line")).collect();
     assert_eq!(lines.len(), 2);
     assert_eq!((&lines[0]["key"], &lines[1]["key"]), (&"k".into(), &serde_json::Value::Null));
     assert_eq!(lines[1]["headers"], serde_json::json!([{"name": "a", "value": "1"}, {"name": "a", "value": "2"}]));

@@ -19,7 +19,7 @@ fn the_ready_line_lists_every_listener_and_is_the_only_output() {
 }
 
 #[test]
-fn what_was_written_is_there_after_a_restart() {
+fn written_data_survives_a_restart() {
     let data = dir();
     for (round, signal) in [(1, Signal::TERM), (2, Signal::INT), (3, Signal::TERM)] {
         let server = Server::start(data.path());
@@ -94,7 +94,7 @@ fn wrong_usage_is_exit_code_2_and_no_server_is_1() {
 }
 
 #[test]
-fn a_reader_that_closes_its_end_is_no_error() {
+fn a_closed_output_pipe_is_not_an_error() {
     let data = dir();
     let server = Server::start(data.path());
     let input: String = (0..200_000).map(|n| format!("line {n}\n")).collect();

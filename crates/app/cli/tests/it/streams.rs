@@ -31,7 +31,7 @@ impl Server {
 }
 
 fn json_lines(text: &str) -> Vec<Value> {
-    text.lines().map(|line| serde_json::from_str(line).expect("a document a line")).collect()
+    text.lines().map(|line| serde_json::from_str(line).expect("one document per line")).collect()
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn streams_are_listed_and_deleted() {
 }
 
 #[test]
-fn a_subscriber_sees_history_and_what_comes_and_can_be_interrupted() {
+fn a_subscriber_sees_old_and_live_events_and_can_be_interrupted() {
     let data = dir();
     let server = Server::start(data.path());
     server.stream_ok(&["append", "s-1", "--type", "old", "--data", "1"], b"");
@@ -204,7 +204,7 @@ fn an_unreachable_server_is_reported_with_a_hint() {
 }
 
 #[test]
-fn the_space_of_a_deleted_stream_comes_back() {
+fn the_space_of_a_deleted_stream_is_reclaimed() {
     let data = dir();
     let server = Server::start(data.path());
     assert_eq!(server.stream_ok(&["scavenge", "--show"], b""), "no scavenge since the server started\n");

@@ -41,7 +41,7 @@ async fn open_when_free(directory: &std::path::Path) -> Daybook {
 }
 
 #[tokio::test]
-async fn what_was_appended_is_there_after_closing_and_opening() {
+async fn events_survive_closing_and_reopening() {
     let directory = tempfile::tempdir().unwrap();
     let daybook = Daybook::open(directory.path()).await.unwrap();
     append(&daybook, "note-1", "first").await;
@@ -58,7 +58,7 @@ async fn what_was_appended_is_there_after_closing_and_opening() {
 }
 
 #[tokio::test]
-async fn what_was_appended_is_there_after_dropping_and_opening() {
+async fn events_survive_dropping_and_reopening() {
     let directory = tempfile::tempdir().unwrap();
     let daybook = Daybook::open(directory.path()).await.unwrap();
     append(&daybook, "note-1", "first").await;
@@ -86,7 +86,7 @@ async fn a_handle_outlives_the_engine_and_takes_nothing_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscription_passes_from_history_to_what_comes() {
+async fn a_subscription_passes_from_history_to_live_events() {
     let directory = tempfile::tempdir().unwrap();
     let daybook = Daybook::open(directory.path()).await.unwrap();
     append(&daybook, "note-1", "before").await;

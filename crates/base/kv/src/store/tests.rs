@@ -30,7 +30,7 @@ fn all(store: &Store, space: Space, prefix: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn what_was_committed_is_there_when_opened_again() {
+fn committed_data_survives_reopening() {
     let dir = TempDir::new().unwrap();
     let store = open(dir.path());
     store.commit(vec![put(Space::Meta, "lsn", "7"), put(Space::Topics, "lsn", "other")]).unwrap();

@@ -69,7 +69,7 @@ proptest! {
 }
 
 #[test]
-fn what_was_set_is_in_the_header() {
+fn the_header_contains_the_configured_fields() {
     let mut builder = BatchBuilder::new(Compression::Zstd)
         .base_offset(Offset(7))
         .producer(ProducerId(5), ProducerEpoch(2), i32::MAX)

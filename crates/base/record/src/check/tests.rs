@@ -25,7 +25,7 @@ fn changed(at: usize, to: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn what_a_client_may_not_write_is_refused() {
+fn invalid_client_batches_are_refused() {
     check(&changed(0, &[])).unwrap();
     let count = |count, last_offset_delta| Err(BatchError::RecordCount { count, last_offset_delta });
     assert_eq!(check(&changed(57, &0_i32.to_be_bytes())), count(0, 1));
@@ -46,7 +46,7 @@ fn a_largest_timestamp_below_the_first_is_accepted() {
 }
 
 #[test]
-fn what_brokers_and_compaction_make_is_verified() {
+fn batches_from_brokers_and_compaction_pass_verification() {
     verify(&changed(22, &[0b10_0000])).unwrap();
     verify(&changed(57, &1_i32.to_be_bytes())).unwrap();
 }

@@ -65,7 +65,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_was_compressed_comes_back(
+    fn compression_round_trips(
         random in prop::collection::vec(any::<u8>(), 0..2_000),
         repeats in 1..60_usize,
         compression in prop::sample::select(Compression::ALL.to_vec()),

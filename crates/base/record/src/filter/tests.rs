@@ -17,7 +17,7 @@ fn codec() -> impl Strategy<Value = Compression> {
 proptest! {
     /// Kept records are unchanged, and the batch keeps its offset range.
     #[test]
-    fn what_stays_is_unchanged(
+    fn retained_records_are_unchanged(
         codec in codec(),
         rows in vec((any::<bool>(), vec(any::<u8>(), 0..80), 0..1000_i64), 1..30),
         is_log_time in any::<bool>(),

@@ -34,7 +34,7 @@ fn uncompressed_records_are_slices_of_their_batch() {
 }
 
 #[test]
-fn half_a_batch_is_no_records() {
+fn a_truncated_batch_yields_no_records() {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push(TimestampMs(0), None, Some(b"a value"), &[]);
     let batch = builder.build().unwrap();

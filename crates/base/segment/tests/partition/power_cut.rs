@@ -45,7 +45,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn what_was_committed_survives(
+    fn committed_data_survives(
         rounds in vec((vec(checkpoint(), 0..6), checkpoint(), 0..4_usize, any::<u64>()), 1..4),
     ) {
         let mut disk = FaultDisk::new();

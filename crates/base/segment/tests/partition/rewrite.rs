@@ -271,7 +271,7 @@ fn batches(range: std::ops::Range<i64>) -> Vec<Bytes> {
 }
 
 #[test]
-fn space_comes_back_and_a_reader_keeps_its_slice() {
+fn space_is_reclaimed_and_a_reader_keeps_its_slice() {
     let fixture = Fixture::new();
     let files = fixture.files();
     add(&files, &batches(0..60));
@@ -329,7 +329,7 @@ fn empty_segments_are_removed_but_the_last_batch_is_kept() {
 }
 
 #[test]
-fn what_is_appended_during_a_rewrite_begins_another_segment() {
+fn an_append_during_a_rewrite_starts_a_new_segment() {
     let fixture = Fixture::new();
     let files = fixture.files();
     add(&files, &batches(0..5));

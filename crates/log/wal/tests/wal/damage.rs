@@ -105,7 +105,7 @@ fn a_missing_segment_is_noticed() {
         disk.remove(&file).unwrap();
     }
     let damage = damage_on_open(&disk);
-    assert_eq!(damage.reason, DamageReason::SegmentsGone, "the hard state tells of a log");
+    assert_eq!(damage.reason, DamageReason::SegmentsGone, "the hard state implies a log");
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn damage_under_a_running_log_is_found_by_reading_and_spares_the_rest() {
 }
 
 #[test]
-fn what_lies_in_a_payload_is_never_taken_for_the_log() {
+fn payload_bytes_are_never_parsed_as_log_records() {
     // A payload that holds the whole log of another node, twice as far along.
     let other = FaultDisk::new();
     let (wal, _) = open(&other);
@@ -208,7 +208,7 @@ fn what_lies_in_a_payload_is_never_taken_for_the_log() {
 /// Truncation erases the tail: if the torn record is written again identically, the intact record after it does not
 /// reappear.
 #[test]
-fn what_was_cut_stays_gone() {
+fn truncated_data_does_not_reappear() {
     let disk = FaultDisk::new();
     let (wal, _) = open(&disk);
     let records = [record(1, 0, 80), record(1, 1, 80), record(1, 2, 80)];

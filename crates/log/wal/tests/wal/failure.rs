@@ -132,11 +132,11 @@ fn a_truncation_waits_for_its_own_sync() {
     fill(&wal, 1, 0, 10, 10);
     disk.fail_after(FaultPoint::Sync, 0, ErrorKind::Other);
     assert!(wal.truncate_from(Lsn(5)).is_err());
-    assert_eq!(wal.durable(), Some(Lsn(4)), "what may be gone isn't called durable");
+    assert_eq!(wal.durable(), Some(Lsn(4)), "unsynced entries are not durable");
 }
 
 #[test]
-fn a_sync_that_began_before_a_truncation_says_nothing_about_what_it_took() {
+fn a_sync_started_before_a_truncation_does_not_cover_the_truncated_range() {
     let disk = FaultDisk::new();
     let wal = open_without_spares(&disk);
     fill(&wal, 1, 0, 10, 10);

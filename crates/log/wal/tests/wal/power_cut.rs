@@ -237,18 +237,18 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_was_durable_survives_power_cuts(lives in lives()) {
+    fn durable_entries_survive_power_cuts(lives in lives()) {
         survives(lives, SyncPolicy::Always);
     }
 
     #[test]
-    fn what_the_system_had_is_there_in_order_or_not_at_all(lives in lives()) {
+    fn unsynced_entries_survive_in_order_or_not_at_all(lives in lives()) {
         survives(lives, SyncPolicy::Os);
     }
 }
 
 #[test]
-fn what_a_failed_sync_left_in_memory_is_not_taken_for_durable() {
+fn data_cached_after_a_failed_sync_is_not_considered_durable() {
     for seed in 0..50 {
         let disk = FaultDisk::new().power_cut(seed);
         let wal = open_without_spares(&disk);

@@ -35,7 +35,7 @@ fn purged_segments_are_used_again_with_their_remnants() {
     // Without preparing ahead, every new segment file but the first few is an old one.
     for life in 1..6 {
         let (wal, recovered) = open(&disk);
-        assert_eq!(recovered.cut, None, "remnants are no torn tail");
+        assert_eq!(recovered.cut, None, "remnants are not a torn tail");
         assert_eq!(all(&wal), model);
         for _ in 0..5 {
             model.extend(fill(&wal, life, next, next + 40, 80));
@@ -68,7 +68,7 @@ fn purging_is_immediate_and_permanent() {
     };
     check(&wal);
     wal.truncate_from(Lsn(0)).unwrap();
-    assert_eq!(wal.last(), Some((Term(3), Lsn(4))), "what is purged stays so");
+    assert_eq!(wal.last(), Some((Term(3), Lsn(4))), "a purge is permanent");
     append_durably(&wal, &records[5..]);
     wal.close().unwrap();
     let (wal, _) = open(&disk);

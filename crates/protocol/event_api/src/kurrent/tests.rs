@@ -136,7 +136,7 @@ fn a_virtual_stream_is_links_that_a_reader_can_resume_after() {
 }
 
 #[test]
-fn a_link_says_where_it_leads() {
+fn a_link_identifies_its_target() {
     assert_eq!(links::target(b"3@order-1"), Some((stream("order-1"), StreamVersion(3))));
     assert_eq!(links::target(b"0@a@b"), Some((stream("a@b"), StreamVersion(0))));
     for data in [&b"order-1"[..], b"x@order-1", b"-1@order-1", b"3@", b"\xff@a"] {

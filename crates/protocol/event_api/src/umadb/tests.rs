@@ -103,7 +103,7 @@ fn events_of_others_show_what_they_carry() {
 }
 
 #[test]
-fn what_clients_could_not_read_is_refused() {
+fn data_that_clients_cannot_read_is_refused() {
     for event in [given("seven", &[]), given(UUID, &[("who", "ann"), ("who", "bob")])] {
         let status = new_event(event, None).unwrap_err();
         assert_eq!((status.code(), error_type(&status)), (Code::InvalidArgument, ErrorType::InvalidArgument));

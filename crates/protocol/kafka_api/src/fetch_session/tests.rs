@@ -50,13 +50,13 @@ impl Script {
     }
 
     fn order(&self, session_id: i32, epoch: i32, partitions: &[i32]) -> Vec<i32> {
-        let fetching = self.sessions.begin(ask(session_id, epoch, partitions), self.now_ms).expect("it goes on");
+        let fetching = self.sessions.begin(ask(session_id, epoch, partitions), self.now_ms).expect("valid session");
         fetching.partitions.iter().map(|(at, _)| at.partition).collect()
     }
 
     /// Sends an incremental request without changes and returns the partitions in the response.
     fn reported(&mut self, session_id: i32, epoch: i32, found: &[Found]) -> Vec<i32> {
-        let fetching = self.sessions.begin(ask(session_id, epoch, &[]), self.now_ms).expect("it goes on");
+        let fetching = self.sessions.begin(ask(session_id, epoch, &[]), self.now_ms).expect("valid session");
         let reply = self.finish(&fetching, found).expect("it is answered");
         assert_eq!(reply.session_id, session_id);
         let reported = fetching.partitions.iter().zip(reply.reported).filter(|(_, reported)| *reported);
@@ -102,7 +102,7 @@ fn partitions_are_added_changed_and_forgotten() {
     let mut change = ask(id, 1, &[2]);
     change.wanted.push((at(1), wanted(50)));
     change.forgotten.push(at(0));
-    let fetching = script.sessions.begin(change, 0).expect("it goes on");
+    let fetching = script.sessions.begin(change, 0).expect("valid session");
     let mut left: Vec<(i32, i64)> =
         fetching.partitions.iter().map(|(at, wanted)| (at.partition, wanted.fetch_offset)).collect();
     left.sort_unstable();
@@ -147,8 +147,8 @@ fn names_and_ids_are_not_mixed() {
 fn of_two_requests_at_once_the_older_is_refused_its_answer() {
     let mut script = Script::new(10);
     let id = script.open(&[0]);
-    let first = script.sessions.begin(ask(id, 1, &[]), 0).expect("it goes on");
-    let second = script.sessions.begin(ask(id, 2, &[]), 0).expect("it goes on");
+    let first = script.sessions.begin(ask(id, 1, &[]), 0).expect("valid session");
+    let second = script.sessions.begin(ask(id, 2, &[]), 0).expect("valid session");
     assert_eq!(script.finish(&first, &[RECORDS]), Err(ErrorCode::InvalidFetchSessionEpoch));
     assert_eq!(script.finish(&second, &[RECORDS]).expect("answered").reported, [true]);
 }
@@ -183,7 +183,7 @@ fn with_little_room_every_partition_has_its_turn() {
     assert_eq!(script.reported(id, 1, &[RECORDS, EMPTY, EMPTY]), [0]);
     assert_eq!(script.order(id, 2, &[]), [1, 2, 0]);
     // Another answer with records of the last one in this order.
-    let fetching = script.sessions.begin(ask(id, 3, &[]), 0).expect("it goes on");
+    let fetching = script.sessions.begin(ask(id, 3, &[]), 0).expect("valid session");
     let _ = script.finish(&fetching, &[EMPTY, EMPTY, RECORDS]).expect("answered");
     assert_eq!(script.order(id, 4, &[]), [1, 2, 0]);
 }

@@ -43,7 +43,7 @@ fn a_client_is_asked_for_what_all_matching_subscriptions_name() {
 }
 
 #[test]
-fn a_client_comes_once_an_interval_or_when_something_changed() {
+fn a_client_may_call_once_per_interval_or_after_a_change() {
     let mut catalog = Catalog::default();
     set(&mut catalog, "one", &[("metrics", "a."), ("interval.ms", "1000")]);
     let telemetry = Telemetry::default();

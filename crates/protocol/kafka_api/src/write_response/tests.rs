@@ -112,6 +112,6 @@ async fn a_file_that_is_too_short_is_an_error() {
 async fn a_peer_that_takes_nothing_is_given_up() {
     let (ours, _theirs) = connected().await;
     let piece = AnswerPiece::Memory(Bytes::from(vec![0; LARGE]));
-    let failed = transmit(&ours, &[piece], Duration::from_millis(20)).await.expect_err("nobody reads");
+    let failed = transmit(&ours, &[piece], Duration::from_millis(20)).await.expect_err("the peer is idle");
     assert_eq!(failed.kind(), std::io::ErrorKind::TimedOut);
 }

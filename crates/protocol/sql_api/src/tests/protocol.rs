@@ -51,7 +51,7 @@ async fn a_simple_query_may_have_several_statements_and_ends_at_the_first_error(
     let answers = client.until_ready().await;
     assert_eq!(answers[0].0, b'E');
     assert!(text(&answers[0].1).contains("\0C42601\0"), "{}", text(&answers[0].1));
-    assert!(text(&answers[0].1).contains("\0P"), "the place is told");
+    assert!(text(&answers[0].1).contains("\0P"), "the error has a position");
     for empty in ["", " ; -- nothing"] {
         client.send(&query(empty)).await;
         assert_eq!(client.kinds_until_ready().await, "IZ");
@@ -152,7 +152,7 @@ async fn a_cancel_request_with_the_right_key_ends_a_statement() {
     for key in [wrong, key] {
         let mut canceller = server.connect().await;
         canceller.send(&[&[0, 0, 0, 16][..], &80_877_102u32.to_be_bytes(), &key].concat()).await;
-        assert!(canceller.until_end().await.is_empty(), "who cancels is told nothing");
+        assert!(canceller.until_end().await.is_empty(), "a cancel request gets no response");
     }
     let answers = client.until_ready().await;
     let error = answers.iter().find(|(kind, _)| *kind == b'E').expect("an error");

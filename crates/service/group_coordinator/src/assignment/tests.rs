@@ -142,7 +142,7 @@ proptest! {
                 let wants = topics(index).iter().any(|(t, count)| {
                     topic(*t) == partition.topic && (0..*count).contains(&partition.index.0)
                 });
-                prop_assert!(wants, "a partition nobody asked for");
+                prop_assert!(wants, "assigned without a subscription");
             }
         }
         for index in 0..members.len() {

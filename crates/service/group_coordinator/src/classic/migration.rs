@@ -51,7 +51,7 @@ impl Group {
         }
     }
 
-    /// A classic group of these members, who are asked to join again.
+    /// A classic group of these members, which must rejoin.
     pub(crate) fn take_over(given: HandOver, settings: Arc<Settings>, now: MonotonicMs) -> Self {
         let mut group = Self::new(given.group.clone(), settings, now);
         group.timers.clear();

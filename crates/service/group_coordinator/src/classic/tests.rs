@@ -187,7 +187,7 @@ impl World {
     fn receive(&mut self, effects: Vec<Effect>) {
         for effect in effects {
             let (Effect::AnswerJoin { waiter, .. } | Effect::AnswerSync { waiter, .. }) = &effect;
-            let place = *self.waiting.iter().find(|(id, _)| id == waiter).expect("one answer a request");
+            let place = *self.waiting.iter().find(|(id, _)| id == waiter).expect("one answer per request");
             self.waiting.remove(&place);
             if let Effect::AnswerJoin { answer, .. } = effect {
                 match answer {
@@ -244,7 +244,7 @@ fn check(group: &Group) {
     assert!(group.member_list.pending().all(|id| set(Timer::Session(id.clone()))));
     assert!(group.effects.is_empty());
     let all_joined = group.member_list.have_all_joined() && group.gathering.is_none();
-    assert!(state != GroupState::PreparingRebalance || !all_joined, "a rebalance that waits for nobody");
+    assert!(state != GroupState::PreparingRebalance || !all_joined, "still waiting after all joined");
 }
 
 fn check_roster(member_list: &MemberList) {

@@ -289,7 +289,7 @@ impl Stage {
     fn shown_effect(&mut self, effect: Effect) -> String {
         match effect {
             Effect::AnswerJoin { waiter, answer } => {
-                let name = self.waiters.remove(&waiter).expect("one answer a request");
+                let name = self.waiters.remove(&waiter).expect("one answer per request");
                 let client = self.clients.get_mut(&name).unwrap();
                 match answer {
                     Ok(joined) => {
@@ -325,7 +325,7 @@ impl Stage {
                 }
             }
             Effect::AnswerSync { waiter, answer } => {
-                let name = self.waiters.remove(&waiter).expect("one answer a request");
+                let name = self.waiters.remove(&waiter).expect("one answer per request");
                 match answer {
                     Ok(synced) => format!("{name} synced {:?}", text(&synced.assignment)),
                     Err(error) => format!("{name} sync refused: {error:?}"),

@@ -249,7 +249,7 @@ impl Model {
         for effect in effects {
             match effect {
                 Effect::Deliver { consumer, item, retry } => {
-                    assert!(self.slots.contains_key(&consumer), "only who is here gets items");
+                    assert!(self.slots.contains_key(&consumer), "only connected consumers get items");
                     assert!(self.held.insert(item, consumer).is_none(), "{item} is with two consumers");
                     let deliveries = self.deliveries.entry(item).or_default();
                     assert_eq!(*deliveries, retry);
@@ -308,7 +308,7 @@ impl Model {
                 assert_eq!(holders.entry(affinity).or_insert(*holder), holder, "one affinity is with two consumers");
             }
         } else if free > 0 && self.held.len() < self.policy.in_flight_max {
-            assert_eq!(figures.fresh + figures.retrying, 0, "something waits though somebody has room");
+            assert_eq!(figures.fresh + figures.retrying, 0, "items wait although a consumer has capacity");
         }
     }
 

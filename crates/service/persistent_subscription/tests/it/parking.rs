@@ -31,7 +31,7 @@ async fn parked_events_are_links_with_a_reason() {
 }
 
 #[tokio::test]
-async fn what_is_replayed_is_parked_until_it_is_settled() {
+async fn replayed_events_stay_parked_until_settled() {
     let node = Node::start().await;
     node.append("order-1", &["a", "b", "c"]).await;
     let name = node.create(stream("order-1"), eager()).await;
@@ -49,7 +49,7 @@ async fn what_is_replayed_is_parked_until_it_is_settled() {
     let link = replayed[0].item.link.as_ref().unwrap();
     assert_eq!(link.stream.as_ref(), Some(&parked));
     assert_eq!(retries(&replayed), [0]);
-    assert_eq!(node.info(&name).await.parked, 1, "what is replayed is not counted as parked");
+    assert_eq!(node.info(&name).await.parked, 1, "replayed events are not counted as parked");
     assert_eq!(node.read(&parked).await.len(), 3, "but it is still there");
     ack(&consumer, &replayed).await;
     let again = take(&consumer, 1).await;

@@ -120,7 +120,7 @@ async fn an_event_may_be_retried_skipped_and_timed_out() {
 }
 
 #[tokio::test]
-async fn what_is_withdrawn_is_not_seen() {
+async fn withdrawn_items_are_not_visible() {
     let node = Node::start().await;
     node.append("order-1", &["a"]).await;
     let settings = Settings { message_timeout_ms: 30, max_retry_count: 0, ..eager() };
@@ -303,7 +303,7 @@ async fn links_are_followed_where_that_is_wanted() {
 }
 
 #[tokio::test]
-async fn a_change_drops_consumers_and_keeps_what_was_reached() {
+async fn a_change_drops_consumers_and_keeps_progress() {
     let node = Node::start().await;
     node.append("order-1", &["a", "b"]).await;
     let settings = Settings { start_from: StartFrom::Start, max_subscriber_count: 1, ..Settings::default() };

@@ -42,7 +42,7 @@ async fn a_value_that_was_not_sent_is_absent_and_never_null() {
         [("u".to_owned(), Value::Null, json!({ "id": 1, "n": 1 }))]
     );
     let (_, before, after) = changes(&consumer, "shop.public.whole", from).remove(0);
-    assert_eq!(before["t"], after["t"], "with its old row told, the new one is whole");
+    assert_eq!(before["t"], after["t"], "the old row completes the new row");
     assert_eq!(consumer.rows("shop.public.long").len(), 1);
 }
 

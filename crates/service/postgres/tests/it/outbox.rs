@@ -50,6 +50,6 @@ async fn rows_of_an_outbox_are_events_though_they_are_deleted_at_once() {
     assert_eq!(&consumer.events[0].metadata[..], br#"{"trace": "t"}"#);
     assert_ne!(consumer.events[2].id, consumer.events[3].id, "each message has an id of its own");
     let others: Vec<_> = consumer.records.iter().map(|record| record.value.clone().unwrap()).collect();
-    assert_eq!((others.len(), &others[0][..]), (2, &b"nonsense"[..]), "what is no event is kept as what it is");
+    assert_eq!((others.len(), &others[0][..]), (2, &b"nonsense"[..]), "invalid events are kept unchanged");
     assert!(others[1].starts_with(b"{\"before\":null"), "a row that no stream takes too");
 }

@@ -90,7 +90,7 @@ async fn a_partition_brings_its_rows() {
     }
     consumer.catch_up(&client).await;
     assert_same(&consumer, &client, "parted").await;
-    assert_eq!(reads(&consumer, "shop.public.parted"), 100, "the others are not told again");
+    assert_eq!(reads(&consumer, "shop.public.parted"), 100, "the others are not copied again");
 }
 
 #[tokio::test(flavor = "multi_thread")]

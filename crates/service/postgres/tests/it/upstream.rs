@@ -64,7 +64,7 @@ async fn connections_are_as_safe_as_they_are_asked_to_be() {
     for mode in ["sslmode=disable", "sslmode=prefer", "sslmode=require", &format!("sslmode=verify-full {root}")] {
         look(&postgres, mode).unwrap_or_else(|error| panic!("{mode}: {error:?}"));
     }
-    let unknown = look(&postgres, "sslmode=verify-full").expect_err("nobody vouches for it");
+    let unknown = look(&postgres, "sslmode=verify-full").expect_err("the certificate is untrusted");
     assert!(unknown.what.contains("certificate"), "{unknown:?}");
     look(&bare, "sslmode=prefer").expect("it goes without");
     let refused = look(&bare, "sslmode=require").expect_err("it has none");

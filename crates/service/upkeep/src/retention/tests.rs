@@ -61,7 +61,7 @@ fn nothing_is_removed_from_the_last_stable_offset_on() {
 }
 
 #[test]
-fn what_is_below_the_start_is_not_counted() {
+fn offsets_below_the_start_are_not_counted() {
     let all = segments(&[1; 4]);
     let limits = Limits { age_ms: None, bytes: Some(2_000) };
     assert_eq!(start_kept(&all, Offset(20), END, limits, NOW), None);

@@ -54,11 +54,11 @@ impl<'a> Writer<'a> {
                 self.integer(number, *meaning)?;
             }
             Type::Float => {
-                let bytes = self.take(4)?.try_into().expect("it is as long as asked for");
+                let bytes = self.take(4)?.try_into().expect("the length was checked");
                 self.float(f64::from(f32::from_le_bytes(bytes)), || f32::from_le_bytes(bytes).to_string());
             }
             Type::Double => {
-                let bytes = self.take(8)?.try_into().expect("it is as long as asked for");
+                let bytes = self.take(8)?.try_into().expect("the length was checked");
                 self.float(f64::from_le_bytes(bytes), || f64::from_le_bytes(bytes).to_string());
             }
             Type::Bytes(meaning) => {

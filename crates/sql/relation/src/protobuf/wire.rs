@@ -55,7 +55,7 @@ impl<'a> Wire<'a> {
     }
 
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], String> {
-        Ok(self.take(N)?.try_into().expect("it is as long as asked for"))
+        Ok(self.take(N)?.try_into().expect("the length was checked"))
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], String> {

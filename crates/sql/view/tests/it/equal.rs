@@ -22,7 +22,7 @@ async fn node() -> Node {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn through_upserts_deletions_and_what_comes_back() {
+async fn through_upserts_deletions_and_reinsertions() {
     let node = node().await;
     let (orders, clicks) = (node.topic_id("orders"), node.topic_id("clicks"));
     let from = node.shard.applied();

@@ -26,7 +26,7 @@ impl Gate {
 
     fn wait_reached(&self) {
         let state = self.changed.wait_timeout_while(self.state.lock().unwrap(), TEST_TIMEOUT, |(reached, _)| !*reached);
-        assert!(state.unwrap().0.0, "nobody came to the gate");
+        assert!(state.unwrap().0.0, "no thread reached the gate");
     }
 
     fn open(&self) {

@@ -138,7 +138,7 @@ fn a_stream_that_is_only_checked_is_as_expected_or_not() {
 }
 
 #[test]
-fn what_a_stream_keeps_moves_its_first_version() {
+fn stream_retention_advances_the_first_version() {
     let mut stream = stream(&[1; 10]);
     assert_eq!(stream.first(), StreamVersion(0));
     stream.settings.truncate_before = Some(StreamVersion(4));

@@ -184,7 +184,7 @@ fn an_open_transaction_and_the_aborted_survive_a_checkpoint() {
 }
 
 #[test]
-fn what_ended_before_the_start_is_forgotten() {
+fn transactions_that_ended_before_the_start_are_forgotten() {
     let mut partition = Partition::create(PartitionId::default());
     for sequence in 0..3 {
         write(&mut partition, &transactional(1, 0, sequence, 1)).unwrap();

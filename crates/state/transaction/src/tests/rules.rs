@@ -109,7 +109,7 @@ fn the_last_producer_to_initialize_owns_the_id() {
     assert_eq!(fixture.end(by(0, 0), true, false), Err(fenced(0, 1)));
     assert_eq!(fixture.write(by(0, 1), true), Ok(()));
     assert!(matches!(fixture.write(by(9, 1), true), Err(TransactionRefusal::OtherProducer { .. })));
-    // A higher epoch than the current one was never given to anybody.
+    // A higher epoch than the current one was never assigned.
     assert_eq!(fixture.write(by(0, 2), true), Err(fenced(2, 1)));
 }
 
@@ -250,7 +250,7 @@ fn a_begun_and_empty_transaction_times_out_too() {
 }
 
 #[test]
-fn a_sweep_that_comes_late_meets_another_transaction_and_leaves_it() {
+fn a_late_sweep_does_not_abort_a_newer_transaction() {
     let mut fixture = Fixture::new();
     fixture.write(by(0, 0), true).unwrap();
     let _ = fixture.end(by(0, 0), true, false).unwrap();

@@ -43,7 +43,7 @@ async fn a_source_lives_from_create_to_drop() {
     assert_eq!(
         rows(&here, "SELECT * FROM sums").await,
         rows(&there, sums).await,
-        "an update keeps what it doesn't tell"
+        "an update keeps the values that it omits"
     );
     let events = "SELECT stream, version, type, data->>'by' FROM events('order')";
     assert_eq!(rows(&here, events).await, ["order-7|0|OrderPaid|card"]);

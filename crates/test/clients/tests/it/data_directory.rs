@@ -35,7 +35,7 @@ fn a_second_server_on_a_directory_is_refused() {
     let exit = refused(&data);
     assert!(exit.stderr.contains(&data.path().display().to_string()), "it names the directory: {}", exit.stderr);
     assert!(exit.stderr.contains("in use"), "{}", exit.stderr);
-    assert!(exit.stderr.contains(&server.pid().to_string()), "it names who has it: {}", exit.stderr);
+    assert!(exit.stderr.contains(&server.pid().to_string()), "the owner's pid is missing: {}", exit.stderr);
 
     // The first server is unaffected.
     assert_eq!(http_get(server.http(), "/readyz").unwrap().status, 200);

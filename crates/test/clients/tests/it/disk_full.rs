@@ -71,7 +71,7 @@ fn acknowledged_records_survive_a_full_disk() {
     assert!(not_ready.body.contains("does not accept writes"), "{not_ready:?}");
     assert_eq!(http_get(server.http(), "/healthz").unwrap().status, 200);
     let there = read_all(&address, "t", 0);
-    assert!(there.len() >= acknowledged, "reads go on");
+    assert!(there.len() >= acknowledged, "reads continue");
     assert!(contents(there).starts_with(&numbered(0, acknowledged)));
 
     // Free space alone does not resume writes, because the failed write left the disk in an unknown state.

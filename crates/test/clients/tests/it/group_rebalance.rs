@@ -112,7 +112,7 @@ impl GroupHistory {
     /// Waits until every partition's owner has read from it. If librdkafka 2.12 loses a partition during its start
     /// offset lookup, the lookup continues, and it reads records twice when it gets the partition back.
     fn await_all_read_from(&self) {
-        eventually("every partition is read from by who has it", TEST_TIMEOUT, || {
+        eventually("every partition is read by its owner", TEST_TIMEOUT, || {
             let inner = self.inner.lock();
             let idle =
                 |(partition, owner): &(&i32, &String)| !inner.next.contains_key(&((*owner).clone(), **partition));
@@ -311,7 +311,7 @@ fn come_and_go(strategy: &str) -> Arc<GroupHistory> {
     let doubled: Vec<_> = inner.read.iter().filter(|(_, times)| **times != 1).map(|(place, _)| place).collect();
     let history = inner.history.join("\n");
     assert!(doubled.is_empty(), "{} records, from {:?} on, were read twice:\n{history}", doubled.len(), doubled[0]);
-    assert!(inner.owners.is_empty(), "who closes gives everything up");
+    assert!(inner.owners.is_empty(), "closing releases all partitions");
     drop(inner);
     group_history
 }

@@ -46,7 +46,7 @@ fn join_and_vanish(group: &str, topic: &str) {
     assert_eq!(code, 0);
     let (generation, protocol, leader) = (answer.i32(), answer.string(), answer.string());
     assert_eq!(protocol, "range");
-    assert_ne!(leader, member, "the one who was there first leads");
+    assert_ne!(leader, member, "the first member is the leader");
 
     let mut answer = call(&mut stream, &sync(group, generation, &member));
     let (_throttle_ms, code, assignment_bytes) = (answer.i32(), answer.i16(), answer.i32());

@@ -53,7 +53,7 @@ impl RecordId {
     /// Identifies the record and verifies its contents.
     pub fn of(record: &Record) -> Result<Self, String> {
         let Some(mut value) = record.value.as_deref().filter(|value| value.len() >= ID_BYTES) else {
-            return Err(format!("a record that nobody wrote: {record:?}"));
+            return Err(format!("a record that no client wrote: {record:?}"));
         };
         let id = Self { writer: value.get_u32(), place: value.get_u32(), number: value.get_u64() };
         let expected = id.content();

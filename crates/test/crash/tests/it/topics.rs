@@ -80,7 +80,7 @@ impl TopicMaker {
         }
         match found.iter().find(|name| !self.topics.contains_key(**name)) {
             None => Ok(()),
-            Some(name) => Err(format!("nobody has made {name}")),
+            Some(name) => Err(format!("no client created {name}")),
         }
     }
 }

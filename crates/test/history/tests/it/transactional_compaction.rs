@@ -87,7 +87,7 @@ async fn aborted_records_go_and_their_markers_after_them() {
 
     assert!(!log.compact(PLENTY).await.is_empty());
     assert_eq!(markers_and_records(&log), (vec![2, 5], vec![0, 1]));
-    assert_eq!(aborted(&log), 1, "readers are told as long as the marker stands");
+    assert_eq!(aborted(&log), 1, "the abort is reported while its marker exists");
 
     // The markers expire in the second compaction.
     fill(&mut log).await;

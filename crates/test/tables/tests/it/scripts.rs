@@ -1,7 +1,8 @@
 //! The sqllogictest scripts in `slt/`, each against a server of its own.
 //!
 //! Two statements in them are not SQL, since rows come from topics: `TOPIC name partitions` makes a topic, and `PRODUCE topic`
-//! writes the records that follow, a line each: key, a tab or two spaces, value. `-` is no key, `null` is no value.
+//! writes the records that follow, one per line: key, a tab or two spaces, value. `-` is a null key and `null` is a
+//! null value.
 
 use std::path::Path;
 use std::time::Duration;

@@ -22,7 +22,7 @@ fn messages_are_split_and_comments_skipped() {
     let mut next = || next_message(&mut stream).expect("text can be read");
     assert_eq!(next(), Some(Message { name: String::new(), id: Some(3), data: "{\"a\":\n1}".into() }));
     assert_eq!(next(), Some(Message { name: "caught-up".into(), id: None, data: "{}".into() }));
-    assert_eq!(next(), None, "what is not whole is no message");
+    assert_eq!(next(), None, "an incomplete message is not returned");
 }
 
 fn event(data: &str) -> Event {

@@ -109,7 +109,7 @@ async fn several_streams_are_written_together_or_not_at_all() {
     };
     let body = node.post("/append", transfer("none".into())).await.json(StatusCode::CREATED);
     let streams = body["streams"].as_array().expect("a list");
-    assert_eq!(streams.len(), 2, "what was only checked is not answered");
+    assert_eq!(streams.len(), 2, "streams that were only checked are omitted");
     assert_eq!((&streams[0]["stream"], &streams[0]["last_version"]), (&"account-1".into(), &0.into()));
     assert_eq!((&streams[1]["stream"], &streams[1]["last_version"]), (&"account-2".into(), &1.into()));
     assert_eq!((&streams[1]["last_position"], &body["last_position"]), (&2.into(), &2.into()));

@@ -49,7 +49,7 @@ async fn every_expectation_is_kept() {
         Some(wrong::ExpectedRevisionOption2060::ExpectedRevision2060(u64::MAX))
     );
     let all = events(read(&mut streams, read_options(from_start("s-1"))).await.unwrap());
-    assert_eq!(numbers(&all), [0, 1, 2, 3], "what was refused is not there");
+    assert_eq!(numbers(&all), [0, 1, 2, 3], "refused events are not stored");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,7 +97,7 @@ async fn required_event_fields_are_checked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_too_large_is_refused_with_the_limit() {
+async fn oversized_input_is_refused_with_the_limit() {
     let node = Node::start().await;
     let options = daybook_event_api::kurrent::Options {
         append_bytes_max: 4096,

@@ -18,7 +18,7 @@ fn items_are_added_once_and_taken_away() {
 }
 
 #[test]
-fn replacing_returns_what_is_not_named_to_its_default() {
+fn replacing_resets_omitted_configs_to_their_defaults() {
     let current = [("a".to_owned(), "1".to_owned()), ("b".to_owned(), "2".to_owned())].into();
     let asked = asked(vec![RequestedChange::set(text("b"), Some(text("3")))]);
     let (changes, after) = change(&asked, Mode::Replace, &current, |_| None).unwrap();

@@ -269,7 +269,7 @@ fn a_batch_is_acquired_whole_unless_the_limit_is_exact() {
 }
 
 #[test]
-fn the_window_bounds_what_is_new_and_not_what_is_released() {
+fn the_window_limits_new_records_but_not_released_ones() {
     let mut window = window();
     assert_eq!(acquire(&mut window, 1, &[(0, 30), (30, 60)], 100), [(0, 59, 1)]);
     assert_eq!(window.spans(5, &RULES), []);

@@ -28,7 +28,7 @@ fn keys_edit_where_the_cursor_is() {
 }
 
 #[test]
-fn older_lines_come_back_and_so_does_what_was_typed() {
+fn history_restores_older_lines_and_the_current_input() {
     let history = ["one", "two"];
     assert_eq!(typed(&[chars("x"), vec![Key::ArrowUp]].concat(), &history).text(), "two");
     assert_eq!(typed(&[chars("x"), vec![Key::ArrowUp; 5]].concat(), &history).text(), "one");

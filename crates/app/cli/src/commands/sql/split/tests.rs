@@ -31,7 +31,7 @@ fn a_semicolon_in_quotes_or_a_comment_does_not() {
 }
 
 #[test]
-fn what_is_not_finished_is_waited_for() {
+fn incomplete_input_waits_for_more() {
     for text in ["select '", "select 1 /* ;", "select $$;", "select \";"] {
         assert_eq!(split(text), (vec![], text.to_owned()));
     }
