@@ -27,7 +27,7 @@ fn disk_with_file() -> (FaultDisk, std::sync::Arc<dyn DiskFile>) {
 }
 
 #[test]
-fn what_was_synced_survives_every_cut() {
+fn synced_data_survives_every_power_cut() {
     for seed in 0..SEEDS {
         let (disk, _file) = disk_with_file();
         let after = disk.power_cut(seed);

@@ -145,7 +145,7 @@ fn a_link_identifies_its_target() {
 }
 
 #[test]
-fn a_filter_goes_to_the_store_as_far_as_the_store_can_apply_it() {
+fn supported_filters_are_pushed_down_to_the_store() {
     let prefixes = EventFilter::new(Subject::Stream, "", vec!["order-".into()]).expect("legal");
     assert_eq!(prefixes.filter.stream_prefixes, ["order-"]);
     let regex = EventFilter::new(Subject::EventType, r"^[^\$].*", Vec::new()).expect("legal");

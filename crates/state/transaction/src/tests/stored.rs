@@ -24,7 +24,7 @@ fn phases() -> impl Strategy<Value = Phase> {
 
 proptest! {
     #[test]
-    fn what_is_encoded_comes_back(ids in any::<[i64; 3]>(), epochs in any::<[i16; 2]>(), timeout_ms in any::<i32>(), phase in phases()) {
+    fn encoded_state_round_trips(ids in any::<[i64; 3]>(), epochs in any::<[i16; 2]>(), timeout_ms in any::<i32>(), phase in phases()) {
         let kept = Transactional {
             producer: ProducerId(ids[0]),
             epoch: ProducerEpoch(epochs[0]),

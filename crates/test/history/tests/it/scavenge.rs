@@ -530,7 +530,7 @@ async fn the_latest_record_is_another_one_after_it_went() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_trimmed_from_an_event_topic_is_gone_for_readers_of_streams_too() {
+async fn trimming_an_event_topic_removes_events_from_streams() {
     let shop = Shop::open(1, Some(4 * 1024)).await;
     for _ in 0..10 {
         shop.write("order-1", 2).await;
