@@ -15,10 +15,10 @@ use openraft::type_config::alias::CommittedLeaderIdOf;
 use openraft::{Config, Raft, RaftMetrics, ServerState, SnapshotPolicy};
 use thiserror::Error;
 
-use crate::apply_committed::{ApplyTarget, Machine};
 use crate::config::{Answering, Commands, LogId, Types, Vote, lsn_of, term_of};
 use crate::log_store::LogStore;
 use crate::network::NoPeers;
+use crate::openraft_state_machine::{ApplyTarget, Machine};
 
 /// Entries that openraft hands to the WAL in one append at most.
 const APPEND_ENTRIES_MAX: u64 = 256;

@@ -6,17 +6,17 @@
 //!
 //! `Consensus` is the engine, `ApplyTarget` what the shard brings.
 
-mod apply_committed;
 mod config;
 mod engine;
 mod log_store;
 mod membership;
 mod network;
+mod openraft_state_machine;
 #[cfg(test)]
 mod tests;
 
-pub use apply_committed::{ApplyTarget, Checkpoint, CheckpointError, RaftMeta};
 pub use engine::{Consensus, Done, ProposalFailure, StartError, Status, Stopped};
+pub use openraft_state_machine::{ApplyTarget, Checkpoint, CheckpointError, RaftMeta};
 
 /// How a WAL record's kind byte is read. Disk format.
 pub mod record_kind {

@@ -11,9 +11,9 @@ use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
-use crate::apply_committed::{ApplyTarget, Checkpoint, Machine};
 use crate::config::Types;
 use crate::log_store::LogStore;
+use crate::openraft_state_machine::{ApplyTarget, Checkpoint, Machine};
 
 /// An empty state machine: the suite tests only log ids and membership.
 struct Nothing;

@@ -9,6 +9,7 @@
 
 mod apply;
 mod checkpoint;
+mod checkpoint_trigger;
 mod flight;
 mod proposer;
 mod shard;

@@ -1,7 +1,6 @@
 //! The proposer: combines waiting commands into one entry, passes it to consensus, and answers when it is applied.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use daybook_command::{Applied, Command, Entry, Inbox, Leadership, Proposal, ProposeError, ShardStatus, Stage, Waiter};
 use daybook_consensus::{Consensus, Stopped};
@@ -14,15 +13,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::apply::Applier;
+use crate::checkpoint_trigger::{CheckpointClock, checkpointed};
 use crate::flight::InFlightEntries;
 use crate::shard::ShardOptions;
-
-/// How often WAL growth is checked when no entry completes.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// Checkpoint delay after a rewrite. Until the checkpoint, the replaced files still use disk space.
-const REWRITTEN_INTERVAL: Duration = Duration::from_secs(1);
-/// During a checkpoint, the WAL may grow to this multiple of the checkpoint threshold; then writers wait.
-const WAL_GROWTH_MAX: u64 = 3;
 
 pub(crate) struct Proposer<M: StateMachine> {
     pub consensus: Consensus<Applier<M>>,
@@ -54,13 +47,6 @@ struct NextEntry {
     commands: Vec<Command>,
     waiters: Vec<Waiter>,
     bytes: usize,
-}
-
-/// When the next checkpoint is due.
-struct CheckpointClock {
-    /// The LSN the running checkpoint must reach.
-    running_to: Option<Lsn>,
-    last: Instant,
 }
 
 impl<M: StateMachine> Proposer<M> {
@@ -202,49 +188,6 @@ impl<M: StateMachine> Proposer<M> {
         self.consensus.propose(term, entry, Box::new(done)).await
     }
 
-    /// Requests a checkpoint if one is due. Returns whether writers must wait for the running one.
-    async fn checkpoint_if_due(
-        &self,
-        checkpoint: &mut CheckpointClock,
-        look_at: &mut Instant,
-    ) -> Result<bool, Stopped> {
-        let now = Instant::now();
-        let status = self.consensus.status();
-        if checkpoint.running_to.is_some_and(|lsn| status.checkpoint >= lsn) {
-            checkpoint.running_to = None;
-            checkpoint.last = now;
-            self.status.send_modify(|shown| shown.checkpoint = status.checkpoint);
-        }
-        let wal_bytes = self.wal.bytes_after(status.checkpoint);
-        if now >= *look_at {
-            *look_at = now + CHECK_INTERVAL;
-            metrics::gauge!("daybook_wal_bytes_since_checkpoint").set(wal_bytes as f64);
-            metrics::gauge!("daybook_applied_lsn").set(status.applied.0 as f64);
-        }
-        let since = now.duration_since(checkpoint.last);
-        let is_due = wal_bytes >= self.options.checkpoint_wal_bytes
-            || since >= self.options.checkpoint_interval
-            || (since >= REWRITTEN_INTERVAL && self.files.has_rewritten());
-        if is_due && checkpoint.running_to.is_none() && status.applied > status.checkpoint {
-            self.consensus.request_checkpoint().await?;
-            checkpoint.running_to = Some(status.applied);
-        }
-        Ok(wal_bytes >= self.options.checkpoint_wal_bytes.saturating_mul(WAL_GROWTH_MAX))
-    }
-
-    /// The final checkpoint, so that the next start has nothing to replay.
-    async fn finish(&self) -> Result<(), Stopped> {
-        loop {
-            let status = self.consensus.status();
-            if status.applied <= status.checkpoint {
-                return Ok(());
-            }
-            // A request is ignored while a checkpoint is being written, so wait for that one and request again.
-            self.consensus.request_checkpoint().await?;
-            self.consensus.checkpointed(status.checkpoint.next()).await?;
-        }
-    }
-
     fn poison(&self, stopped: &Stopped) {
         tracing::error!(cause = %stopped.cause, "the shard no longer accepts writes; reads continue");
         metrics::gauge!("daybook_shard_failed").set(1.0);
@@ -261,17 +204,6 @@ impl<M: StateMachine> Proposer<M> {
             let (_, waiter) = proposal.split();
             waiter.answer(Err(ProposeError::Poisoned { cause: Arc::clone(&stopped.cause) }));
         }
-    }
-}
-
-/// Waits for the running checkpoint. Never completes if there is none.
-async fn checkpointed<M: StateMachine>(
-    consensus: &Consensus<Applier<M>>,
-    running_to: Option<Lsn>,
-) -> Result<(), Stopped> {
-    match running_to {
-        Some(lsn) => consensus.checkpointed(lsn).await,
-        None => std::future::pending().await,
     }
 }
 
