@@ -10,16 +10,19 @@ use daybook_segment::PartitionStore;
 use daybook_state_machine::{EntryId, StateMachine};
 
 use crate::checkpoint;
+use crate::log_time::LogTime;
 
 /// The state machine, and the stores that receive its checkpoints.
 pub(crate) struct Applier<M> {
     pub machine: M,
     pub kv: Arc<Store>,
     pub files: Arc<PartitionStore>,
+    pub log_time: LogTime,
 }
 
 impl<M: StateMachine> ApplyTarget for Applier<M> {
     fn apply(&mut self, at: EntryId, entry: &Entry) -> io::Result<Vec<Outcome>> {
+        self.log_time.advance_to(entry.time);
         self.machine.apply(at, entry).map_err(io::Error::other)
     }
 
@@ -28,7 +31,8 @@ impl<M: StateMachine> ApplyTarget for Applier<M> {
     }
 
     fn begin_checkpoint(&mut self) -> Checkpoint {
-        let content = self.machine.take_checkpoint();
+        let mut content = self.machine.take_checkpoint();
+        content.ops.push(self.log_time.to_op());
         checkpoint::begin(content, Arc::clone(&self.kv), Arc::clone(&self.files))
     }
 }

@@ -11,6 +11,7 @@ mod apply;
 mod checkpoint;
 mod checkpoint_trigger;
 mod flight;
+mod log_time;
 mod proposer;
 mod shard;
 mod storage;

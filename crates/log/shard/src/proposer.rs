@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::apply::Applier;
 use crate::checkpoint_trigger::{CheckpointClock, checkpointed};
 use crate::flight::InFlightEntries;
+use crate::log_time::LogTime;
 use crate::shard::ShardOptions;
 
 pub(crate) struct Proposer<M: StateMachine> {
@@ -23,6 +24,7 @@ pub(crate) struct Proposer<M: StateMachine> {
     pub files: Arc<PartitionStore>,
     pub inbox: Inbox,
     pub clock: Arc<dyn Clock>,
+    pub log_time: LogTime,
     pub options: ShardOptions,
     pub status: watch::Sender<ShardStatus>,
     pub stop: Stop,
@@ -79,7 +81,7 @@ impl<M: StateMachine> Proposer<M> {
             next_entry.fill(&mut left_over, &mut self.inbox);
             let too_far = self.checkpoint_if_due(&mut checkpoint, &mut look_at).await?;
             if !next_entry.is_empty() && !too_far && flight.has_room_for(next_entry.bytes) {
-                time = time.max(TimestampMs(self.clock.now_ms()));
+                time = self.next_time(time);
                 self.propose(&mut next_entry, time, &flight).await?;
                 continue;
             }
@@ -106,6 +108,7 @@ impl<M: StateMachine> Proposer<M> {
                 return Ok(());
             }
             if !next_entry.is_empty() {
+                time = self.next_time(time);
                 self.propose(&mut next_entry, time, &flight).await?;
             } else {
                 tokio::select! {
@@ -114,6 +117,11 @@ impl<M: StateMachine> Proposer<M> {
                 }
             }
         }
+    }
+
+    /// The time for a new entry. `proposed` is the time of the last proposed entry, which may not be applied yet.
+    fn next_time(&self, proposed: TimestampMs) -> TimestampMs {
+        TimestampMs(self.clock.now_ms()).max(proposed).max(self.log_time.get())
     }
 
     async fn change_role(

@@ -143,16 +143,17 @@ async fn begin<M: StateMachine>(
     channels: Channels,
 ) -> Result<Proposer<M>, StartShardError> {
     let Channels { inbox, status, stop, role_changes } = channels;
-    let Storage { kv, files, wal, raft_meta } = storage;
+    let Storage { kv, files, wal, raft_meta, log_time } = storage;
     let wal = Arc::new(wal);
-    let applier = Applier { machine, kv, files: Arc::clone(&files) };
+    let applier = Applier { machine, kv, files: Arc::clone(&files), log_time: log_time.clone() };
     let consensus = Consensus::start(options.node, Arc::clone(&wal), applier, raft_meta).await?;
     let now = consensus.status();
     status.send_modify(|shown| {
         shown.serving = true;
         shown.checkpoint = now.checkpoint;
     });
-    let proposer = Proposer { consensus, wal, files, inbox, clock, options, status, stop: Stop(stop), role_changes };
+    let proposer =
+        Proposer { consensus, wal, files, inbox, clock, log_time, options, status, stop: Stop(stop), role_changes };
     proposer.publish_role();
     Ok(proposer)
 }

@@ -11,10 +11,14 @@ use daybook_wal::{Options as WalOptions, Wal};
 use daybook_world::{Disk, DiskError};
 use thiserror::Error;
 
+use crate::log_time::LogTime;
+
 /// Keys of the index store that belong to the shard itself. Disk format.
 pub(crate) mod key {
     /// Consensus metadata: the checkpoint's log id and the membership.
     pub const RAFT: &[u8] = b"raft";
+    /// The latest time of an entry that the checkpoint covers.
+    pub const TIME: &[u8] = b"time";
     /// Suffix after a partition id, in the space of partitions, for the partition's file ends.
     pub const ENDS: u8 = 1;
 }
@@ -32,6 +36,7 @@ pub struct Storage {
     pub files: Arc<PartitionStore>,
     pub(crate) wal: Wal,
     pub(crate) raft_meta: Option<Bytes>,
+    pub(crate) log_time: LogTime,
 }
 
 #[derive(Debug, Error)]
@@ -62,7 +67,8 @@ impl Storage {
         let (kv, files) = Self::open_derived_state(disk, root, dir, options.kv)?;
         let (wal, _) = Wal::open(Arc::clone(disk), &Self::wal_dir(dir), options.wal)?;
         let raft_meta = kv.get(Space::Meta, key::RAFT)?;
-        Ok(Self { kv, files, wal, raft_meta })
+        let log_time = LogTime::restore(&kv)?;
+        Ok(Self { kv, files, wal, raft_meta, log_time })
     }
 
     /// Opens only the derived state: the index store, and the partition files truncated to the last checkpoint.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use daybook_apply::{Digest, ShardState};
 use daybook_command::{Entry, Outcome};
 use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
-use daybook_types::{Lsn, Term};
+use daybook_types::{Lsn, Term, TimestampMs};
 use parking_lot::Mutex;
 
 /// Every entry ever applied, by LSN; `None` for one without commands.
@@ -35,6 +35,11 @@ impl Journal {
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// The times of the entries that have commands, in log order.
+    pub fn times(&self) -> Vec<TimestampMs> {
+        self.entries.lock().values().filter_map(|(_, entry)| Some(entry.as_ref()?.time)).collect()
     }
 
     /// The state that replaying all entries into an empty one gives.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // helpers of tests are tests too
 
 mod compaction;
+mod log_time;
 mod retention;
 mod scavenge;
 mod transactional_compaction;

@@ -16,7 +16,7 @@ use daybook_shards::ShardHandle;
 use daybook_state_machine::StateMachine;
 use daybook_types::{GroupId, Lsn, NodeId, Offset, RulesVersion, ShardId, UnsupportedRules};
 use daybook_wal::Wal;
-use daybook_world::{Disk, RealClock, RealDisk};
+use daybook_world::{Clock, Disk, RealClock, RealDisk};
 use tempfile::TempDir;
 
 const SHARD: &str = "shard-0";
@@ -74,7 +74,10 @@ async fn replaying_an_old_log_writes_the_checkpoint_that_the_old_program_wrote()
 
     let (old_storage, old_state) = open(&old_root);
     for space in Space::ALL {
-        assert_eq!(values(&kv, space), values(&old_storage.kv, space), "space {space}");
+        let mut written = values(&kv, space);
+        // The old program did not store the time of the log.
+        written.retain(|(key, _)| !(space == Space::Meta && key == "time"));
+        assert_eq!(written, values(&old_storage.kv, space), "space {space}");
     }
     assert_eq!(partition_files(&new_root), partition_files(&old_root));
     assert_eq!(replayed.state.lock().digest(), old_state.digest());
@@ -96,7 +99,7 @@ async fn a_log_that_requires_newer_rules_does_not_start() {
     assert!(message.contains(&expected.to_string()), "{message}");
 }
 
-fn unpack() -> TempDir {
+pub fn unpack() -> TempDir {
     let dir = TempDir::new().unwrap();
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/shard-507b7b2.tar.gz");
     assert!(std::process::Command::new("tar").args(["-xmzf", archive]).current_dir(&dir).status().unwrap().success());
@@ -111,7 +114,7 @@ fn wal_options() -> daybook_wal::Options {
     daybook_wal::Options { segment_bytes: 64 * 1024, spare_segments_max: 0, ..Default::default() }
 }
 
-fn open(root: &Path) -> (Storage, ShardState) {
+pub fn open(root: &Path) -> (Storage, ShardState) {
     let options = StorageOptions { wal: wal_options(), kv: daybook_kv::Options::default() };
     let storage = Storage::open(&disk(root), root, Path::new(SHARD), options).unwrap();
     let state = ShardState::restore(&storage.kv).unwrap();
@@ -119,6 +122,14 @@ fn open(root: &Path) -> (Storage, ShardState) {
 }
 
 async fn start(storage: Storage, state: impl StateMachine) -> Result<Shard, StartShardError> {
+    start_with_clock(storage, state, RealClock).await
+}
+
+pub async fn start_with_clock(
+    storage: Storage,
+    state: impl StateMachine,
+    clock: impl Clock,
+) -> Result<Shard, StartShardError> {
     let options = ShardOptions {
         node: NodeId(1),
         shard: ShardId(0),
@@ -126,7 +137,7 @@ async fn start(storage: Storage, state: impl StateMachine) -> Result<Shard, Star
         checkpoint_wal_bytes: 1 << 30,
         checkpoint_interval: Duration::from_secs(3600),
     };
-    Shard::start(storage, state, Arc::new(RealClock), options).await
+    Shard::start(storage, state, Arc::new(clock), options).await
 }
 
 fn values(kv: &Store, space: Space) -> Vec<(Bytes, Bytes)> {
