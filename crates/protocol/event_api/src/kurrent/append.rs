@@ -9,7 +9,7 @@ use tonic::{Status, Streaming};
 
 use super::options::Options;
 use super::proposed_event::Proposed;
-use super::{error_code, expected_revision, ids};
+use super::{commit_position, error_code, expected_revision, ids};
 use crate::proto::event_store::client::Empty;
 use crate::proto::event_store::client::streams::append_resp::success::{CurrentRevisionOption, PositionOption};
 use crate::proto::event_store::client::streams::append_resp::wrong_expected_version as wrong;
@@ -133,8 +133,8 @@ fn success(done: AppendOutcome) -> Success {
         }),
         position_option: Some(match done.position {
             Some(position) => PositionOption::Position(append_resp::Position {
-                commit_position: position.0,
-                prepare_position: position.0,
+                commit_position: commit_position::of(position.0),
+                prepare_position: commit_position::of(position.0),
             }),
             None => PositionOption::NoPosition(Empty {}),
         }),

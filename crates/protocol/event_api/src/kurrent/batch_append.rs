@@ -20,7 +20,7 @@ use super::append::{self, AppendOutcome};
 use super::options::{BATCH_APPENDS_IN_FLIGHT_MAX, BATCH_APPENDS_OPEN_MAX, Options};
 use super::proposed_event::{Proposed, Refused};
 use super::response_stream::{self, Answers, End};
-use super::{expected_revision, ids};
+use super::{commit_position, expected_revision, ids};
 use crate::proto::event_store::client;
 use crate::proto::event_store::client::streams::batch_append_req::options::DeadlineOption;
 use crate::proto::event_store::client::streams::batch_append_resp::success::{CurrentRevisionOption, PositionOption};
@@ -246,8 +246,8 @@ fn success(done: AppendOutcome) -> Success {
         }),
         position_option: Some(match done.position {
             Some(position) => PositionOption::Position(client::AllStreamPosition {
-                commit_position: position.0,
-                prepare_position: position.0,
+                commit_position: commit_position::of(position.0),
+                prepare_position: commit_position::of(position.0),
             }),
             None => PositionOption::NoPosition(()),
         }),

@@ -3,7 +3,7 @@
 use daybook_event_store::{Delete, DeleteKind, EventStore, Expected, StreamName};
 use tonic::Status;
 
-use super::{error_code, expected_revision, ids};
+use super::{commit_position, error_code, expected_revision, ids};
 use crate::proto::event_store::client::Empty;
 use crate::proto::event_store::client::streams::{
     DeleteReq, DeleteResp, TombstoneReq, TombstoneResp, delete_resp, tombstone_resp,
@@ -48,5 +48,5 @@ async fn delete_stream(
         .delete(Delete { stream, expected, kind })
         .await
         .map_err(|error| error_code::of_append("Delete", &error))?;
-    Ok(appended.last_position.map(|position| position.0))
+    Ok(appended.last_position.map(|position| commit_position::of(position.0)))
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use daybook_event_store::Recorded;
 use uuid::Uuid;
 
+use super::commit_position;
 use super::ids::{self, IdForm};
 use crate::proto::event_store::client::streams::ReadResp;
 use crate::proto::event_store::client::streams::read_resp::read_event::{Position, RecordedEvent};
@@ -65,8 +66,8 @@ impl ClientEvent {
             id: Some(ids::id_message(self.id, form)),
             stream_identifier: Some(ids::stream_identifier(&self.stream)),
             stream_revision: self.revision,
-            prepare_position: self.position,
-            commit_position: self.position,
+            prepare_position: commit_position::of(self.position),
+            commit_position: commit_position::of(self.position),
             metadata: self.metadata,
             custom_metadata: self.custom_metadata,
             data: self.data,
@@ -84,7 +85,7 @@ impl ResolvedEvent {
         let event = ReadEvent {
             event: self.event.map(|event| event.message(form)),
             link: self.link.map(|link| link.message(form)),
-            position: Some(Position::CommitPosition(self.position)),
+            position: Some(Position::CommitPosition(commit_position::of(self.position))),
         };
         ReadResp { content: Some(Content::Event(event)) }
     }

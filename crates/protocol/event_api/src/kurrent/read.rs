@@ -1,7 +1,7 @@
 //! Parses a Read request and dispatches it.
 
 use daybook_event_store::{AllFrom, Direction, EventStore, StreamFrom, StreamName};
-use daybook_types::{Position, StreamVersion};
+use daybook_types::StreamVersion;
 use futures::stream::BoxStream;
 use tonic::Status;
 
@@ -9,7 +9,7 @@ use super::category_and_type_streams::Virtual;
 use super::filter::EventFilter;
 use super::ids::{self, IdForm};
 use super::options::Options;
-use super::{error_code, read_all, read_stream, response_stream, subscribe};
+use super::{commit_position, error_code, read_all, read_stream, response_stream, subscribe};
 use crate::proto::event_store::client::streams::read_req::options::{
     self as asked, AllOptions, CountOption, FilterOption, ReadDirection, StreamOption, StreamOptions, all_options,
     stream_options, uuid_option,
@@ -151,7 +151,9 @@ fn of_stream(stream: &StreamOptions) -> Result<Source, Status> {
 fn all_from(all: &AllOptions) -> Result<AllFrom, Status> {
     match &all.all_option {
         Some(all_options::AllOption::Position(position)) if position.commit_position == u64::MAX => Ok(AllFrom::End),
-        Some(all_options::AllOption::Position(position)) => Ok(AllFrom::Position(Position(position.commit_position))),
+        Some(all_options::AllOption::Position(position)) => {
+            Ok(commit_position::in_store(position.commit_position).map_or(AllFrom::Start, AllFrom::Position))
+        }
         Some(all_options::AllOption::Start(_)) => Ok(AllFrom::Start),
         Some(all_options::AllOption::End(_)) => Ok(AllFrom::End),
         None => Err(error_code::invalid("the read does not specify a start position")),

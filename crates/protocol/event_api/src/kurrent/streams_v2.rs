@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use daybook_event_store::{Append, AppendError, Appended, EventStore, Expected, StreamAppend, StreamName};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
+use super::commit_position;
 use super::expected_revision;
 use super::multi_stream_append::Transaction;
 use super::options::{Options, SESSION_STREAMS_MAX};
@@ -44,7 +45,7 @@ impl StreamsService for Service {
             .map(|stream| AppendResponse {
                 stream: stream.stream.as_str().to_owned(),
                 stream_revision: signed(stream.last_version.0),
-                position: Some(signed(stream.last_position.0)),
+                position: Some(signed(commit_position::of(stream.last_position.0))),
             })
             .collect();
         Ok(Response::new(AppendSessionResponse { output, position: last_position(&appended) }))
@@ -126,7 +127,7 @@ pub(super) fn stream_name(name: &str) -> Result<StreamName, Status> {
 }
 
 fn last_position(appended: &Appended) -> i64 {
-    appended.last_position.map_or(-1, |position| signed(position.0))
+    appended.last_position.map_or(-1, |position| signed(commit_position::of(position.0)))
 }
 
 fn signed(number: u64) -> i64 {

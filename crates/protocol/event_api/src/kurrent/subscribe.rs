@@ -8,6 +8,7 @@ use prost_types::Timestamp;
 use uuid::Uuid;
 
 use super::category_and_type_streams::Virtual;
+use super::commit_position;
 use super::error_code;
 use super::filter::EventFilter;
 use super::links;
@@ -220,6 +221,7 @@ impl Follower<'_> {
             return Ok(());
         }
         self.last_checkpoint = Some(position);
+        let position = commit_position::of(position);
         let checkpoint = Checkpoint { commit_position: position, prepare_position: position, timestamp: Some(now()) };
         Ok(self.answers.send(ReadResp { content: Some(Content::Checkpoint(checkpoint)) }).await?)
     }
@@ -231,8 +233,10 @@ impl Follower<'_> {
                 (self.last.and_then(|last| i64::try_from(last).ok()), None)
             }
             SubscriptionTarget::All { .. } => {
-                let position =
-                    self.last.map(|last| read_resp::Position { commit_position: last, prepare_position: last });
+                let position = self
+                    .last
+                    .map(commit_position::of)
+                    .map(|last| read_resp::Position { commit_position: last, prepare_position: last });
                 (None, position)
             }
         }

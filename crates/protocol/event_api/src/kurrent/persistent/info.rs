@@ -2,6 +2,7 @@
 
 use daybook_persistent_subscription::{Connection, Info, Rate, StartFrom};
 
+use super::super::commit_position;
 use super::counts_in_all;
 use super::messages::SubscriptionInfo;
 use super::messages::subscription_info::{ConnectionInfo, Measurement};
@@ -9,11 +10,13 @@ use super::messages::subscription_info::{ConnectionInfo, Measurement};
 pub(super) fn message(info: Info) -> SubscriptionInfo {
     let settings = &info.definition.settings;
     let is_all = counts_in_all(&info.definition.source);
-    let place = |number: Option<u64>| number.map_or_else(String::new, |number| place(&number.to_string(), is_all));
+    let for_client = |number| if is_all { commit_position::of(number) } else { number };
+    let place =
+        |number: Option<u64>| number.map_or_else(String::new, |number| place(&for_client(number).to_string(), is_all));
     let start_from = match settings.start_from {
         StartFrom::Start => "0".to_owned(),
         StartFrom::End => "-1".to_owned(),
-        StartFrom::At(number) => number.to_string(),
+        StartFrom::At(number) => for_client(number).to_string(),
     };
     SubscriptionInfo {
         event_source: info.definition.source.name(),

@@ -15,6 +15,7 @@ use tonic::{Request, Status, Streaming};
 use uuid::Uuid;
 
 use super::super::category_and_type_streams::Virtual;
+use super::super::commit_position;
 use super::super::error_code;
 use super::super::event::{ClientEvent, ResolvedEvent};
 use super::super::ids::{self, IdForm};
@@ -213,7 +214,7 @@ impl Show {
         let event = ReadEvent {
             event: resolved.event.map(|event| self.recorded(event)),
             link: resolved.link.map(|link| self.recorded(link)),
-            position: Some(Position::CommitPosition(resolved.position)),
+            position: Some(Position::CommitPosition(commit_position::of(resolved.position))),
             count: Some(Count::RetryCount(i32::try_from(delivery.retry).unwrap_or(i32::MAX))),
         };
         (id, ReadResp { content: Some(Content::Event(event)) })
@@ -224,8 +225,8 @@ impl Show {
             id: Some(ids::id_message(shown.id, self.id_form)),
             stream_identifier: Some(ids::stream_identifier(&shown.stream)),
             stream_revision: shown.revision,
-            prepare_position: shown.position,
-            commit_position: shown.position,
+            prepare_position: commit_position::of(shown.position),
+            commit_position: commit_position::of(shown.position),
             metadata: shown.metadata,
             custom_metadata: shown.custom_metadata,
             data: shown.data,

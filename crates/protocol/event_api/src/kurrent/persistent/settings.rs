@@ -5,6 +5,7 @@ use daybook_persistent_subscription::{
 };
 use tonic::Status;
 
+use super::super::commit_position;
 use super::super::error_code;
 use super::messages::create_req::all_options::filter_options::{Expression, Filter};
 use super::messages::create_req::all_options::{AllOption, FilterOption, FilterOptions};
@@ -211,7 +212,10 @@ fn at_position(commit: u64, prepare: u64) -> Result<StartFrom, Status> {
     if prepare > commit {
         return Err(error_code::invalid("the prepare position is after the commit position"));
     }
-    Ok(at(commit))
+    if commit == END {
+        return Ok(StartFrom::End);
+    }
+    Ok(commit_position::in_store(commit).map_or(StartFrom::Start, |position| StartFrom::At(position.0)))
 }
 
 fn no_start() -> Status {

@@ -93,7 +93,9 @@ fn the_start_has_many_forms() {
     let position = |commit_position, prepare_position| {
         on_all(AllOption::Position(Position { commit_position, prepare_position }), None)
     };
-    assert_eq!(start(position(5, 5)), StartFrom::At(5));
+    assert_eq!(start(position(5, 5)), StartFrom::At(4));
+    assert_eq!(start(position(0, 0)), StartFrom::Start);
+    assert_eq!(start(position(u64::MAX, u64::MAX)), StartFrom::End);
     assert_eq!(settings::to_create(request(position(5, 6), asked())).unwrap_err().code(), Code::InvalidArgument);
     // An old client: on its stream, from its revision.
     let old = settings::to_create(request(None, asked())).unwrap();

@@ -39,7 +39,7 @@ async fn a_deleted_stream_is_hidden_and_its_versions_continue() {
     let node = Node::start().await;
     let mut streams = streams(&node);
     append(&mut streams, "s-1", 0..3).await;
-    assert_eq!(delete(&mut streams, "s-1", Expected::Revision(2)).await.unwrap(), 3);
+    assert_eq!(delete(&mut streams, "s-1", Expected::Revision(2)).await.unwrap(), 4);
     let contents = read(&mut streams, read_options(from_start("s-1"))).await.unwrap();
     assert!(matches!(contents[..], [Content::StreamNotFound(_)]), "{contents:?}");
 

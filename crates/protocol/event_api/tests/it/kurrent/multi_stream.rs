@@ -63,7 +63,7 @@ async fn a_session_writes_all_its_streams_or_none() {
     let requests = [request("a-1", Some(-1), 0..2), request("b-1", None, 2..3)];
     let answer = client.append_session(stream::iter(requests)).await.unwrap().into_inner();
     let output: Vec<_> = answer.output.iter().map(|one| (one.stream.as_str(), one.stream_revision)).collect();
-    assert_eq!((output, answer.position), (vec![("a-1", 1), ("b-1", 0)], 2));
+    assert_eq!((output, answer.position), (vec![("a-1", 1), ("b-1", 0)], 3));
 
     let requests = [request("a-1", Some(1), 3..4), request("b-1", Some(7), 4..5)];
     let refused = client.append_session(stream::iter(requests)).await.unwrap_err();

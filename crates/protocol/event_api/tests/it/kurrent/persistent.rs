@@ -190,7 +190,7 @@ async fn events_are_delivered_settled_and_replayed() {
     let (first, second) = (call.event().await, call.event().await);
     assert_eq!((type_of(&first), type_of(&second)), ("a", "b"));
     let shown = second.event.as_ref().unwrap();
-    assert_eq!((shown.stream_revision, shown.commit_position, shown.prepare_position), (1, 1, 1));
+    assert_eq!((shown.stream_revision, shown.commit_position, shown.prepare_position), (1, 2, 2));
     assert!(matches!(shown.id.as_ref().unwrap().value, Some(uuid::Value::Structured(_))));
     assert_eq!(retry_of(&first), 0);
     call.nack(vec![id_of(&first)], Action::Unknown);
@@ -321,7 +321,7 @@ async fn a_change_keeps_what_it_does_not_name() {
     let reached = async {
         loop {
             let info = client.get_info(about_all.clone()).await.unwrap().into_inner().subscription_info.unwrap();
-            if info.last_checkpointed_event_position == "C:0/P:0" {
+            if info.last_checkpointed_event_position == "C:1/P:1" {
                 return;
             }
             tokio::time::sleep(std::time::Duration::from_millis(2)).await;
@@ -333,7 +333,7 @@ async fn a_change_keeps_what_it_does_not_name() {
     let everything = list(list_req::options::ListOption::ListAllSubscriptions(Empty {}));
     let listed = client.list(everything).await.unwrap().into_inner().subscriptions;
     assert_eq!(listed.len(), 1);
-    assert_eq!(listed[0].last_checkpointed_event_position, "C:0/P:0");
+    assert_eq!(listed[0].last_checkpointed_event_position, "C:1/P:1");
 }
 
 #[tokio::test]

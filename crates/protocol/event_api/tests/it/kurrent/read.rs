@@ -77,7 +77,7 @@ async fn an_event_comes_back_as_it_was_sent() {
     let all = events(read(&mut streams, read_options(from_start("order-1"))).await.unwrap());
     let event = all[0].event.as_ref().unwrap();
     assert_eq!((&event.id, &event.data, &event.custom_metadata), (&sent.id, &sent.data, &sent.custom_metadata));
-    assert_eq!((event.commit_position, event.prepare_position), (0, 0));
+    assert_eq!((event.commit_position, event.prepare_position), (1, 1));
     assert_eq!(
         (event.metadata["type"].as_str(), event.metadata["content-type"].as_str()),
         ("placed", "application/json")
@@ -102,10 +102,12 @@ async fn all_is_read_by_position_in_both_directions() {
     append(&mut streams, "a-1", 0..3).await;
     append(&mut streams, "b-1", 3..6).await;
     let position = |at| all_options::AllOption::Position(asked::Position { commit_position: at, prepare_position: at });
-    let cases: [(all_options::AllOption, ReadDirection, u64, &[u64]); 4] = [
+    let cases: [(all_options::AllOption, ReadDirection, u64, &[u64]); 6] = [
         (all_options::AllOption::Start(Empty {}), ReadDirection::Forwards, 4, &[0, 1, 2, 3]),
-        (position(4), ReadDirection::Forwards, 10, &[4, 5]),
-        (position(2), ReadDirection::Backwards, 10, &[1, 0]),
+        (position(0), ReadDirection::Forwards, 2, &[0, 1]),
+        (position(0), ReadDirection::Backwards, 2, &[]),
+        (position(5), ReadDirection::Forwards, 10, &[4, 5]),
+        (position(3), ReadDirection::Backwards, 10, &[1, 0]),
         (all_options::AllOption::End(Empty {}), ReadDirection::Backwards, 2, &[5, 4]),
     ];
     for (from, direction, count, expected) in cases {

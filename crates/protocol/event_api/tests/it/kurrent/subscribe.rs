@@ -7,7 +7,9 @@ use daybook_event_api::proto::event_store::client::streams::read_req::options::{
     all_options, filter_options, stream_options,
 };
 use daybook_event_api::proto::event_store::client::streams::read_resp::{Content, Position};
-use daybook_event_api::proto::event_store::client::streams::{ReadResp, TombstoneReq, read_req, tombstone_req};
+use daybook_event_api::proto::event_store::client::streams::{
+    ReadResp, TombstoneReq, append_resp, read_req, tombstone_req,
+};
 use daybook_event_store::{Append, Expected, FollowFrom, Followed, NewEvent, StreamAppend, StreamName, Target};
 use daybook_types::StreamVersion;
 use tokio::sync::watch;
@@ -103,8 +105,8 @@ async fn all_is_followed_after_a_position() {
     let mut answers = subscribe(&mut streams, subscription(all_from_start())).await;
     let (found, revision, position) = history(&mut answers).await;
     assert_eq!((found, revision), (vec![0, 1, 2, 3, 4], None));
-    assert_eq!(position, Some(Position { commit_position: 4, prepare_position: 4 }));
-    let after = of_all(all_options::AllOption::Position(asked::Position { commit_position: 2, prepare_position: 2 }));
+    assert_eq!(position, Some(Position { commit_position: 5, prepare_position: 5 }));
+    let after = of_all(all_options::AllOption::Position(asked::Position { commit_position: 3, prepare_position: 3 }));
     let mut after = subscribe(&mut streams, subscription(after)).await;
     assert_eq!(history(&mut after).await.0, [3, 4]);
     let mut end = subscribe(&mut streams, subscription(of_all(all_options::AllOption::End(Empty {})))).await;
@@ -115,6 +117,29 @@ async fn all_is_followed_after_a_position() {
     }
 }
 
+/// Clients report position 0 for an empty store.
+#[tokio::test(flavor = "multi_thread")]
+async fn position_zero_is_before_the_first_event() {
+    let node = Node::start().await;
+    let mut streams = streams(&node);
+    let after = |at| {
+        let position = asked::Position { commit_position: at, prepare_position: at };
+        subscription(of_all(all_options::AllOption::Position(position)))
+    };
+    let mut early = subscribe(&mut streams, after(0)).await;
+    let answer = append_events(&mut streams, "s-1", super::ANY, vec![event(0, "t")]).await.unwrap();
+    append(&mut streams, "s-1", 1..3).await;
+    assert_eq!(next_number(&mut early).await, 0);
+    assert_eq!(history(&mut subscribe(&mut streams, after(0)).await).await.0, [0, 1, 2]);
+
+    let append_resp::Result::Success(success) = answer else { panic!("{answer:?}") };
+    let Some(append_resp::success::PositionOption::Position(first)) = success.position_option else {
+        panic!("{success:?}")
+    };
+    let mut resumed = subscribe(&mut streams, after(first.commit_position)).await;
+    assert_eq!(history(&mut resumed).await.0, [1, 2], "the first event is not delivered twice");
+}
+
 /// Checkpoints come although nothing passes, and never lie before an event that is still to come.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filtered_subscription_sends_checkpoints() {
@@ -123,12 +148,8 @@ async fn a_filtered_subscription_sends_checkpoints() {
     // The second uses look-ahead, so the protocol layer applies it, not the store.
     for regex in ["^wanted$", "^(?!t$)"] {
         let start = node.store.end().0;
-        let from = match start.checked_sub(1) {
-            Some(last) => {
-                all_options::AllOption::Position(asked::Position { commit_position: last, prepare_position: last })
-            }
-            None => all_options::AllOption::Start(Empty {}),
-        };
+        let from =
+            all_options::AllOption::Position(asked::Position { commit_position: start, prepare_position: start });
         append(&mut streams, "noise-1", start..start + 100).await;
         append_events(&mut streams, "s-1", super::ANY, vec![event(start + 100, "wanted")]).await.unwrap();
         append(&mut streams, "noise-1", start + 101..start + 140).await;
@@ -152,14 +173,14 @@ async fn a_filtered_subscription_sends_checkpoints() {
                     found.push(position);
                 }
                 Content::CaughtUp(caught_up) => {
-                    assert_eq!(caught_up.position.map(|at| at.commit_position), Some(start + 139), "{regex}");
+                    assert_eq!(caught_up.position.map(|at| at.commit_position), Some(start + 140), "{regex}");
                     break;
                 }
                 other => panic!("{other:?}"),
             }
         }
-        assert_eq!(found, [start + 100], "{regex}");
-        assert_eq!(checkpoints.last(), Some(&(start + 139)), "{regex}");
+        assert_eq!(found, [start + 101], "{regex}");
+        assert_eq!(checkpoints.last(), Some(&(start + 140)), "{regex}");
         assert!(checkpoints.len() >= 7, "{regex}: one every 20 events: {checkpoints:?}");
         assert!(checkpoints.is_sorted(), "{regex}: {checkpoints:?}");
     }
