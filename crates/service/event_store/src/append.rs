@@ -218,8 +218,6 @@ impl EventStore {
                 self.commit(vec![(stream.clone(), expected)], None, &payloads).await
             }
             DeleteKind::Soft => {
-                // A stream that does not exist cannot be deleted, whatever the expected state.
-                let expected = if expected == Expected::Any { Expected::Exists } else { expected };
                 let event = NewEvent {
                     id,
                     event_type: header::METADATA_TYPE.to_owned(),
@@ -228,8 +226,17 @@ impl EventStore {
                     ..NewEvent::default()
                 };
                 let metadata = stream.metadata();
-                let checks = vec![(stream, expected), (metadata.clone(), Expected::Any)];
-                self.commit(checks, None, &[(Some(&metadata), Payload::Event(&event))]).await
+                let checks = |expected| vec![(stream.clone(), expected), (metadata.clone(), Expected::Any)];
+                let payloads = [(Some(&metadata), Payload::Event(&event))];
+                if expected == Expected::Any {
+                    // Here, "any" excludes a stream that was never written. No single expectation expresses that.
+                    let is_deleted = |conflict: &Conflict| matches!(conflict.actual, StreamState::SoftDeleted(_));
+                    match self.commit(checks(Expected::Exists), None, &payloads).await {
+                        Err(AppendError::Conflict(conflicts)) if conflicts.iter().all(is_deleted) => {}
+                        result => return result,
+                    }
+                }
+                self.commit(checks(expected), None, &payloads).await
             }
         }
     }

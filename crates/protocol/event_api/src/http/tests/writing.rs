@@ -155,6 +155,7 @@ async fn deleted_streams_can_be_written_again_and_tombstoned_ones_cannot() {
     let answer = node.delete("/streams/s-1?expected=2").await;
     assert_eq!(answer.headers["daybook-token"].to_str().expect("text"), answer.json(StatusCode::OK)["daybook-token"]);
     assert_eq!(node.get("/streams/s-1").await.problem(StatusCode::NOT_FOUND).0, "stream-deleted");
+    node.delete("/streams/s-1").await.json(StatusCode::OK);
     let info = node.page("/streams/s-1/info").await;
     assert_eq!((&info["state"], &info["version"]), (&"deleted".into(), &2.into()));
 

@@ -111,3 +111,20 @@ async fn metadata_is_a_stream_that_limits_its_stream() {
     let answer = append_events(&mut streams, "$$s-1", ANY, vec![nonsense]).await;
     assert!(!matches!(answer, Ok(Answer::Success(_))), "{answer:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_stream_can_be_deleted_again_with_any() {
+    let node = Node::start().await;
+    let mut streams = streams(&node);
+    append(&mut streams, "s-1", 0..2).await;
+    for _ in 0..2 {
+        delete(&mut streams, "s-1", Expected::Any(Empty {})).await.unwrap();
+        let contents = read(&mut streams, read_options(from_start("s-1"))).await.unwrap();
+        assert!(matches!(contents[..], [Content::StreamNotFound(_)]), "{contents:?}");
+    }
+    delete(&mut streams, "s-1", Expected::StreamExists(Empty {})).await.unwrap_err();
+    delete(&mut streams, "s-unwritten", Expected::Any(Empty {})).await.unwrap_err();
+
+    append_events(&mut streams, "s-1", NO_STREAM, vec![event(2, "t")]).await.unwrap();
+    assert_eq!(numbers(&events(read(&mut streams, read_options(from_start("s-1"))).await.unwrap())), [2]);
+}
