@@ -2,6 +2,7 @@
 
 use daybook_event_store::{AllFrom, Append, AppendError, Condition, Direction, EventStore, Filter, NewEvent, Recorded};
 use tonic::Status;
+use uuid::Uuid;
 
 use super::error_code::{integrity, of_append, of_read};
 use super::event::{self, shown};
@@ -46,7 +47,7 @@ pub(super) struct RequestedAppend {
 impl RequestedAppend {
     fn of(request: v1::AppendRequest) -> Result<Self, Status> {
         let tracking = request.tracking_info;
-        let has_ids = request.events.iter().all(|event| !event.uuid.is_empty());
+        let has_ids = request.events.iter().all(|event| Uuid::parse_str(&event.uuid).is_ok_and(|id| !id.is_nil()));
         let events = request.events.into_iter().map(|event| event::new_event(event, tracking.as_ref()));
         let condition = request.condition.map(|condition| Condition {
             unless: event::query(condition.fail_if_events_match),

@@ -15,6 +15,8 @@ use crate::proto::umadb::v1;
 
 /// The prefix of a generated event id. Such an event is read without an id.
 const MADE_ID_PREFIX: &str = "umadb:";
+/// The prefix of the id generated for an event with the nil UUID, which identifies nothing. It is read with the nil UUID.
+const NIL_ID_PREFIX: &str = "umadb:nil:";
 /// The prefix for this protocol's own headers and for metadata entries with reserved names.
 const OWN_PREFIX: &str = "umadb-";
 pub(super) const TRACKING_SOURCE: &str = "umadb-tracking-source";
@@ -43,7 +45,11 @@ pub(super) fn query(query: Option<v1::Query>) -> Query {
 pub(super) fn new_event(event: v1::Event, tracking: Option<&v1::TrackingInfo>) -> Result<NewEvent, Status> {
     let id = match event.uuid.as_str() {
         "" => format!("{MADE_ID_PREFIX}{}", Uuid::new_v4()),
-        text => Uuid::parse_str(text).map_err(|_| invalid_argument(format!("{text:?} is not a UUID")))?.to_string(),
+        text => match Uuid::parse_str(text) {
+            Ok(uuid) if uuid.is_nil() => format!("{NIL_ID_PREFIX}{}", Uuid::new_v4()),
+            Ok(uuid) => uuid.to_string(),
+            Err(_) => return Err(invalid_argument(format!("{text:?} is not a UUID"))),
+        },
     };
     // Clients read metadata as a dictionary.
     let mut names = HashSet::new();
@@ -120,6 +126,7 @@ pub(super) fn tracking_of(recorded: &Recorded) -> Option<v1::TrackingInfo> {
 pub(super) fn uuid(id: &str) -> String {
     match Uuid::parse_str(id) {
         Ok(uuid) => uuid.to_string(),
+        Err(_) if id.starts_with(NIL_ID_PREFIX) => Uuid::nil().to_string(),
         Err(_) if id.starts_with(MADE_ID_PREFIX) => String::new(),
         Err(_) => Uuid::new_v5(&Uuid::NAMESPACE_OID, id.as_bytes()).to_string(),
     }

@@ -13,6 +13,7 @@ use crate::proto::umadb::v1;
 use crate::proto::umadb::v1::error_response::ErrorType;
 
 const UUID: &str = "0b4c9f0e-5f6a-4d7e-8a36-4b7f6a1f8f00";
+const NIL: &str = "00000000-0000-0000-0000-000000000000";
 
 fn given(uuid: &str, metadata: &[(&str, &str)]) -> v1::Event {
     v1::Event {
@@ -60,11 +61,19 @@ fn an_event_comes_back_as_it_was_given() {
         ("umadb-tracking-source", "not a source"),
         ("umadb-umadb-x", "y"),
     ];
-    for uuid in [UUID, ""] {
+    for uuid in [UUID, NIL, ""] {
         let event = given(uuid, &metadata);
         let back = sequenced(recorded(event.clone(), None, None));
         assert_eq!(back, v1::SequencedEvent { position: 42, event: Some(event), tracking_info: None });
     }
+}
+
+#[test]
+fn events_without_an_id_of_their_own_are_not_duplicates() {
+    let stored_id = |uuid| new_event(given(uuid, &[]), None).unwrap().id;
+    assert_ne!(stored_id(NIL), stored_id(NIL));
+    assert_ne!(stored_id(""), stored_id(""));
+    assert_eq!(stored_id(UUID), UUID);
 }
 
 #[test]
