@@ -44,9 +44,8 @@ impl StreamIndex {
         }
         let mut found: Option<Position> = None;
         for item in &condition.items {
-            let mut matches = Matches::new(self, item, last, Order::Descending);
-            let first = matches.next()?.filter(|position| *position >= least);
-            found = found.max(first);
+            let mut matches = Matches { least, ..Matches::new(self, item, last, Order::Descending) };
+            found = found.max(matches.next()?);
         }
         Ok(found)
     }
@@ -157,6 +156,8 @@ struct Matches<'a> {
     order: Order,
     /// Where the search continues; `None` if it has finished.
     at: Option<Position>,
+    /// A descending search ends below this position, so that its cost does not depend on older events.
+    least: Position,
     /// For an item that matches everything.
     end: Position,
 }
@@ -174,6 +175,7 @@ impl<'a> Matches<'a> {
             types: item.types.iter().map(|name| cursor(type_term(name))).collect(),
             order,
             at,
+            least: Position(0),
             end,
         }
     }
@@ -199,7 +201,7 @@ impl<'a> Matches<'a> {
                 let Some(nearest) = nearest else { return Ok(self.over()) };
                 at = nearest;
             }
-            if at >= self.end {
+            if at < self.least || at >= self.end {
                 return Ok(self.over());
             }
             if at == begin || self.agrees(at)? {

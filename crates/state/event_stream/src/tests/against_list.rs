@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_command::{AppendCondition, TermQuery};
 use daybook_event::Facts;
-use daybook_kv::{Options, Store};
+use daybook_kv::{Op, Options, Space, Store};
 use daybook_types::{Offset, PartitionIndex, Position, StreamVersion, TopicId};
 use proptest::prelude::*;
 use tempfile::TempDir;
@@ -264,10 +264,29 @@ fn a_dropped_topic_leaves_no_stream_behind() {
     assert_eq!(fixture.streams.index().stream(fixture.topic, b"s-1").expect("readable"), None);
     fixture.run(&Step::Restart);
     fixture.run(&Step::Restart);
-    assert_eq!(fixture.kv.scan(daybook_kv::Space::Streams, &[]).count(), 0);
-    assert_eq!(fixture.kv.scan(daybook_kv::Space::Versions, &[]).count(), 0);
+    assert_eq!(fixture.kv.scan(Space::Streams, &[]).count(), 0);
+    assert_eq!(fixture.kv.scan(Space::Versions, &[]).count(), 0);
     // Positions continue; those of the dropped topic remain gaps.
     assert_eq!(*fixture.streams.index().end().borrow(), Position(10));
     let found = fixture.streams.index().located(Position(0), Order::Ascending, 20).expect("readable");
     assert!(found.iter().all(|located| located.topic.is_none()) && found.len() == 10);
+}
+
+#[test]
+fn a_condition_does_not_search_the_events_before_its_position() {
+    // Type 1 and tag 1 are both frequent, but no event has both.
+    let events: Vec<_> = (0..1000).flat_map(|_| [(None, 1, vec![0]), (None, 0, vec![1])]).collect();
+    let mut fixture = Fixture::new();
+    fixture.index_batches(0, &events);
+    fixture.run(&Step::Restart);
+    // Damage the index of the old events, so that a search that reaches them fails.
+    let keys = fixture.kv.scan(Space::Terms, &[]).map(|item| item.expect("readable").0);
+    let damage: Vec<_> =
+        keys.map(|key| Op::Put { space: Space::Terms, key, value: Bytes::from_static(&[0xff]) }).collect();
+    fixture.kv.commit(damage).expect("the store can be written");
+    fixture.index_batches(0, &events);
+
+    let search = |after| fixture.streams.index().last_match(&AppendCondition { items: vec![query(&[1], &[1])], after });
+    assert_eq!(search(Some(Position(3990))).expect("old events are not read"), None);
+    assert!(search(None).is_err());
 }
