@@ -65,7 +65,8 @@ impl Node {
         )
         .await
         .with_context(|| format!("can't listen for Kafka clients on {}", settings.kafka.listen))?;
-        let http = HttpPort::bind(resolve(&settings.http.listen)?, PortOptions::default())
+        let port_options = PortOptions { host_name: Some(settings.http.listen.host.clone()), ..PortOptions::default() };
+        let http = HttpPort::bind(resolve(&settings.http.listen)?, port_options)
             .await
             .with_context(|| format!("can't listen for HTTP on {}", settings.http.listen))?;
         let shard_view = ShardView { status: engine.status(), wal_sync: wal_sync_name(settings.wal.sync) };

@@ -7,6 +7,7 @@
 mod health_and_metrics;
 mod listener;
 mod not_found;
+mod origin_and_host;
 
 pub use health_and_metrics::{OperatorOptions, ShardView, routes};
 pub use listener::{HttpPort, PortOptions};

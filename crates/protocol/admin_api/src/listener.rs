@@ -15,6 +15,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::debug;
 
+use crate::origin_and_host;
+
 /// Maximum concurrent requests per HTTP/2 connection; a subscription counts as one. For more, clients open another
 /// connection.
 const CONNECTION_REQUESTS_MAX: u32 = 1024;
@@ -34,11 +36,18 @@ pub struct PortOptions {
     pub head_timeout: Duration,
     /// How long requests in flight may continue after shutdown begins.
     pub shutdown_grace: Duration,
+    /// A name, without a port, that a loopback listener accepts in `Host` in addition to the local names.
+    pub host_name: Option<String>,
 }
 
 impl Default for PortOptions {
     fn default() -> Self {
-        Self { connections_max: 10_000, head_timeout: Duration::from_secs(75), shutdown_grace: Duration::from_secs(3) }
+        Self {
+            connections_max: 10_000,
+            head_timeout: Duration::from_secs(75),
+            shutdown_grace: Duration::from_secs(3),
+            host_name: None,
+        }
     }
 }
 
@@ -63,6 +72,7 @@ impl HttpPort {
     /// Serves until `shutdown` resolves; then stops accepting and gives requests in flight `shutdown_grace` to finish.
     /// Streams still open after that are closed.
     pub async fn run(self, router: Router, shutdown: impl Future<Output = ()>) {
+        let router = origin_and_host::protect(router, self.local_addr().ip(), self.options.host_name.clone());
         let http = Http { router, options: self.options, graceful: GracefulShutdown::new() };
         let open = self.listener.accept_until(&http, shutdown).await;
         // The first future asks the connections to finish. It resolves when all have ended, which the second one guarantees.

@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 
 /// The gRPC status code for an unknown service or method.
 const GRPC_UNIMPLEMENTED: &str = "12";
-const PROBLEM: &str = "application/problem+json";
+pub(crate) const PROBLEM: &str = "application/problem+json";
 
 pub async fn unknown_path(headers: HeaderMap) -> Response {
     if is_grpc(&headers) {

@@ -16,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tower::ServiceExt;
 
-use crate::{HttpPort, OperatorOptions, PortOptions, ShardView, routes};
+use crate::{HttpPort, OperatorOptions, PortOptions, ShardView, origin_and_host, routes};
 
 fn status(serving: bool, failure: Option<&str>) -> StatusWatch {
     let failure = failure.map(Arc::from);
@@ -124,7 +124,7 @@ async fn read_until(stream: &mut TcpStream, end: &[u8]) -> Vec<u8> {
 #[tokio::test]
 async fn both_versions_of_http_are_served_on_the_port() {
     let port = start(Router::new().route("/", get(async || "hello")), PortOptions::default()).await;
-    let mut stream = port.send(b"GET / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
+    let mut stream = port.send(b"GET / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await;
     let answer = read_until(&mut stream, b"hello").await;
     assert!(answer.starts_with(b"HTTP/1.1 200 OK\r\n"), "{}", String::from_utf8_lossy(&answer));
 
@@ -163,8 +163,8 @@ async fn a_request_in_flight_is_answered_and_an_endless_one_is_cut_off() {
     let router = Router::new().route("/slow", post(slow)).route("/endless", post(endless));
     let options = PortOptions { shutdown_grace: Duration::from_secs(2), ..PortOptions::default() };
     let port = start(router, options).await;
-    let mut slow = port.send(b"POST /slow HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n\r\n").await;
-    let mut endless = port.send(b"POST /endless HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n\r\n").await;
+    let mut slow = port.send(b"POST /slow HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n").await;
+    let mut endless = port.send(b"POST /endless HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n").await;
     has_entered.recv().await.expect("one came in");
     has_entered.recv().await.expect("both came in");
     let address = port.address;
@@ -183,7 +183,7 @@ async fn a_request_in_flight_is_answered_and_an_endless_one_is_cut_off() {
 async fn a_connection_too_many_is_closed() {
     let options = PortOptions { connections_max: 1, ..PortOptions::default() };
     let port = start(Router::new().route("/", get(async || "hello")), options).await;
-    let mut first = port.send(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await;
+    let mut first = port.send(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
     assert!(read_until(&mut first, b"hello").await.ends_with(b"hello"));
     let mut second = port.send(b"").await;
     assert_eq!(read_until(&mut second, b"x").await, b"");
@@ -200,4 +200,41 @@ async fn a_connection_that_sends_nothing_is_closed() {
         let _ = read_until(&mut idle, b"nothing that it says").await;
     }
     port.stop().await;
+}
+
+#[tokio::test]
+async fn a_web_page_of_another_site_cannot_post() {
+    let options = PortOptions { host_name: Some("laptop".to_owned()), ..PortOptions::default() };
+    let port = start(Router::new().route("/", post(async || "accepted")), options).await;
+    for (host, origin, expected) in [
+        ("LOCALHOST:2113", None, "accepted"),
+        ("daybook.localhost", None, "accepted"),
+        ("[::1]:2113", None, "accepted"),
+        ("10.1.2.3:2113", None, "accepted"),
+        ("laptop:2113", None, "accepted"),
+        ("localhost:2113", Some("http://localhost:2113"), "accepted"),
+        ("localhost:2113", Some("http://localhost:8080"), "foreign-origin"),
+        ("localhost:2113", Some("https://site.example"), "foreign-origin"),
+        ("localhost:2113", Some("null"), "foreign-origin"),
+        ("site.example:2113", Some("http://site.example:2113"), "foreign-host"),
+        ("localhost.site.example", None, "foreign-host"),
+        ("127.0.0.1.site.example", None, "foreign-host"),
+    ] {
+        let origin = origin.map(|origin| format!("origin: {origin}\r\n")).unwrap_or_default();
+        let request = format!("POST / HTTP/1.1\r\nhost: {host}\r\n{origin}connection: close\r\n\r\n");
+        let answer = read_until(&mut port.send(request.as_bytes()).await, expected.as_bytes()).await;
+        let answer = String::from_utf8_lossy(&answer);
+        assert!(answer.contains(expected), "{request}{answer}");
+    }
+    port.stop().await;
+}
+
+#[tokio::test]
+async fn a_listener_on_all_interfaces_accepts_any_host_but_checks_the_origin() {
+    let router = origin_and_host::protect(router(&[]), [0, 0, 0, 0].into(), None);
+    let request = || Request::get("/healthz").header(header::HOST, "daybook.default.svc:2113");
+    let foreign = request().header(header::ORIGIN, "https://site.example");
+    for (request, expected) in [(request(), StatusCode::OK), (foreign, StatusCode::FORBIDDEN)] {
+        assert_eq!(ask(router.clone(), request.body(Body::empty()).expect("a request")).await.0, expected);
+    }
 }
