@@ -1,8 +1,9 @@
 //! The data directory. One process uses it at a time, it belongs permanently to one node, and its format version must
 //! be supported.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,6 +18,8 @@ const FORMAT_VERSION: u32 = 1;
 /// The shard that a data directory holds. This is the only place that names it.
 pub const SHARD: ShardId = ShardId(0);
 
+/// Permissions of a new data directory: other users have no access.
+const DIRECTORY_MODE: u32 = 0o750;
 const NODE_FILE: &str = "node.toml";
 const LOCK_FILE: &str = "lock";
 /// How long a process may take to end.
@@ -64,7 +67,7 @@ impl DataDir {
             let path = path.to_owned();
             move |source| DataDirError::Io { verb, path, source }
         };
-        fs::create_dir_all(path).map_err(fail("create directory", path))?;
+        create_private(path).map_err(fail("create directory", path))?;
         let node_file = path.join(NODE_FILE);
         let is_new = !node_file.try_exists().map_err(fail("inspect", &node_file))?;
         if is_new && Self::has_unknown_files(path).map_err(fail("list", path))? {
@@ -170,6 +173,14 @@ impl Drop for DataDir {
     fn drop(&mut self) {
         let _ = self.lock.set_len(0);
     }
+}
+
+/// Creates the directory unless it exists. Missing parents get the default permissions.
+fn create_private(path: &Path) -> io::Result<()> {
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)
 }
 
 fn write_durably(dir: &Path, path: &Path, text: &str) -> io::Result<()> {

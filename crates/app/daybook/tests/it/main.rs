@@ -1,11 +1,13 @@
 //! The engine inside another program: opened, closed, dropped, opened again.
 #![allow(clippy::unwrap_used)]
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use daybook::{
-    AllFrom, Append, AppendError, Appended, DataDirError, Daybook, Direction, Expected, Filter, FollowFrom, Followed,
-    NewEvent, OpenError, Options, ProposeError, StreamAppend, StreamFrom, StreamName, StreamVersion, Target,
+    AllFrom, Append, AppendError, Appended, DataDir, DataDirError, Daybook, Direction, Expected, Filter, FollowFrom,
+    Followed, NewEvent, OpenError, Options, ProposeError, StreamAppend, StreamFrom, StreamName, StreamVersion, Target,
 };
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -112,6 +114,21 @@ async fn a_directory_belongs_permanently_to_one_node() {
     Daybook::open(directory.path()).await.unwrap().close().await;
     let other = Daybook::open_with(directory.path(), Options { node_id: 2, ..Options::default() }).await;
     assert!(matches!(other, Err(OpenError::Directory(DataDirError::OtherNode { .. }))), "{other:?}");
+}
+
+#[test]
+fn a_new_directory_is_private_and_an_existing_one_keeps_its_permissions() {
+    let mode = |path: &std::path::Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+    let directory = tempfile::tempdir().unwrap();
+    let parent = directory.path().join("parent");
+    let data = parent.join("data");
+    DataDir::open(&data, 1).unwrap();
+    // The parent has all permissions that the umask allows.
+    assert_eq!(mode(&data), mode(&parent) & 0o750);
+
+    fs::set_permissions(&data, Permissions::from_mode(0o775)).unwrap();
+    DataDir::open(&data, 1).unwrap();
+    assert_eq!(mode(&data), 0o775);
 }
 
 /// Other executors can poll a future too.
