@@ -58,8 +58,10 @@ impl Groups {
 
     pub(crate) fn keep(&mut self, id: &GroupId, partition: PartitionId, offset: CommittedOffset, protocol_type: &str) {
         let group = self.groups.entry(id.clone()).or_default();
-        if !protocol_type.is_empty() {
+        if !protocol_type.is_empty() && protocol_type != group.protocol_type {
             protocol_type.clone_into(&mut group.protocol_type);
+            // Each stored offset has a copy of the type, and restore may use any of them.
+            self.changed.extend(group.offsets.keys().map(|partition| (id.clone(), *partition)));
         }
         group.offsets.insert(partition, offset);
         self.changed.insert((id.clone(), partition));

@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use daybook_command::{AlterGroupConfigs, CommitOffsets, DeleteGroup, DeleteOffsets, OffsetToCommit};
 use daybook_types::{GroupId, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 
@@ -76,4 +78,25 @@ fn configs_are_set_and_returned_to_their_defaults() {
     configs.alter(&alter("y", None)).unwrap();
     assert_eq!(configs.take_changes(), [(group, None)]);
     assert_eq!(configs.groups().count(), 0);
+}
+
+#[test]
+fn a_changed_protocol_type_survives_a_restart() {
+    let mut groups = Groups::default();
+    let mut stored = BTreeMap::new();
+    for (index, protocol_type, changed) in
+        [(1, "", 1), (0, "consumer", 2), (0, "connect", 2), (0, "connect", 1), (0, "", 1)]
+    {
+        let command = CommitOffsets { protocol_type: protocol_type.into(), ..commit("g", partition(1, index), 5) };
+        groups.commit(&command, TimestampMs(1), |_| true);
+        let changes = groups.take_changes();
+        stored.extend(changes.iter().map(|change| (change.partition, change.offset.clone().unwrap())));
+
+        let mut restored = Groups::default();
+        for (partition, (offset, protocol_type)) in stored.clone() {
+            restored.restore(command.group.clone(), partition, offset, protocol_type);
+        }
+        assert_eq!(restored.group(&command.group), groups.group(&command.group));
+        assert_eq!(changes.len(), changed, "other offsets are written only if the type changes");
+    }
 }
