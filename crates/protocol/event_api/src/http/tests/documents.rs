@@ -119,7 +119,7 @@ async fn refusals_name_their_cause() {
     assert_eq!(node.delete("/categories").await.headers["allow"], "GET,HEAD");
 
     for (path, body, detail) in [
-        ("/streams/s-1", "[{\"type\":\"t\"", "the body: EOF while parsing"),
+        ("/streams/s-1", "[{\"type\":\"t\"", "invalid request body: EOF while parsing"),
         ("/streams/s-1", "{\"event\":[]}", "unknown field `event`"),
         ("/streams/s-1?expected=never", "[]", "the expected version never is not any, none"),
         ("/append", "{\"streams\":[{}]}", "missing field `stream`"),
