@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -13,9 +14,10 @@ use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tower::ServiceExt;
 use tracing::debug;
 
-use crate::origin_and_host;
+use crate::origin_and_host::HostPolicy;
 
 /// Maximum concurrent requests per HTTP/2 connection; a subscription counts as one. For more, clients open another
 /// connection.
@@ -72,8 +74,8 @@ impl HttpPort {
     /// Serves until `shutdown` resolves; then stops accepting and gives requests in flight `shutdown_grace` to finish.
     /// Streams still open after that are closed.
     pub async fn run(self, router: Router, shutdown: impl Future<Output = ()>) {
-        let router = origin_and_host::protect(router, self.local_addr().ip(), self.options.host_name.clone());
-        let http = Http { router, options: self.options, graceful: GracefulShutdown::new() };
+        let policy = Arc::new(HostPolicy::new(self.local_addr().ip(), self.options.host_name.clone()));
+        let http = Http { router, policy, options: self.options, graceful: GracefulShutdown::new() };
         let open = self.listener.accept_until(&http, shutdown).await;
         // The first future asks the connections to finish. It resolves when all have ended, which the second one guarantees.
         tokio::join!(http.graceful.shutdown(), open.drain());
@@ -81,6 +83,7 @@ impl HttpPort {
 }
 
 struct Http {
+    policy: Arc<HostPolicy>,
     router: Router,
     options: PortOptions,
     graceful: GracefulShutdown,
@@ -92,7 +95,14 @@ impl Protocol for Http {
     }
 
     fn serve(&self, Connection { stream, peer, .. }: Connection) -> Task {
-        Box::pin(serve(stream, peer, self.router.clone(), self.options.head_timeout, self.graceful.watcher()))
+        Box::pin(serve(
+            stream,
+            peer,
+            self.router.clone(),
+            Arc::clone(&self.policy),
+            self.options.head_timeout,
+            self.graceful.watcher(),
+        ))
     }
 
     fn refuse(&self, Connection { peer, .. }: Connection) -> Option<Task> {
@@ -107,7 +117,14 @@ impl Protocol for Http {
     }
 }
 
-async fn serve(stream: TcpStream, peer: SocketAddr, router: Router, head_timeout: Duration, watcher: Watcher) {
+async fn serve(
+    stream: TcpStream,
+    peer: SocketAddr,
+    router: Router,
+    policy: Arc<HostPolicy>,
+    head_timeout: Duration,
+    watcher: Watcher,
+) {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(head_timeout);
     builder
@@ -124,7 +141,17 @@ async fn serve(stream: TcpStream, peer: SocketAddr, router: Router, head_timeout
         Ok(Err(fault)) => return debug!(%peer, %fault, "closed an HTTP connection"),
         Err(_) => return debug!(%peer, "closed an HTTP connection that sent no request"),
     }
-    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+    // Not a layer of the router, which would allocate several times for each request.
+    let service = tower::service_fn(move |request| {
+        let (refusal, router) = (policy.refusal(&request), router.clone());
+        async move {
+            match refusal {
+                Some(response) => Ok(response),
+                None => router.oneshot(request).await,
+            }
+        }
+    });
+    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
     if let Err(fault) = watcher.watch(connection.into_owned()).await {
         debug!(%peer, fault = %fault, "closed an HTTP connection");
     }

@@ -5,13 +5,9 @@
 //! because they do not know by which names they are reached.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::{Request, State};
 use axum::http::uri::Authority;
-use axum::http::{StatusCode, Version, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::http::{Request, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 
 use crate::not_found::PROBLEM;
@@ -19,26 +15,23 @@ use crate::not_found::PROBLEM;
 const FOREIGN_ORIGIN: &str = r#"{"type":"urn:daybook:problem:foreign-origin","title":"the Origin header does not match this server; requests from other web sites are not allowed","status":403}"#;
 const FOREIGN_HOST: &str = r#"{"type":"urn:daybook:problem:foreign-host","title":"the Host header is not a local name; use localhost, an IP address or the name in http.listen","status":403}"#;
 
-/// Adds the checks to all routes of a listener that is bound to `address`, and was configured as `host_name`.
-pub(crate) fn protect(router: Router, address: IpAddr, host_name: Option<String>) -> Router {
-    let policy = HostPolicy { is_loopback: address.to_canonical().is_loopback(), host_name };
-    router.layer(from_fn_with_state(Arc::new(policy), check))
-}
-
-struct HostPolicy {
+pub(crate) struct HostPolicy {
     is_loopback: bool,
     host_name: Option<String>,
 }
 
-async fn check(State(policy): State<Arc<HostPolicy>>, request: Request, next: Next) -> Response {
-    match policy.refusal(&request) {
-        Some(problem) => (StatusCode::FORBIDDEN, [(header::CONTENT_TYPE, PROBLEM)], problem).into_response(),
-        None => next.run(request).await,
-    }
-}
-
 impl HostPolicy {
-    fn refusal(&self, request: &Request) -> Option<&'static str> {
+    /// The checks for a listener that is bound to `address` and was configured as `host_name`.
+    pub fn new(address: IpAddr, host_name: Option<String>) -> Self {
+        Self { is_loopback: address.to_canonical().is_loopback(), host_name }
+    }
+
+    /// The response to a request that must not be served.
+    pub fn refusal<B>(&self, request: &Request<B>) -> Option<Response> {
+        Some((StatusCode::FORBIDDEN, [(header::CONTENT_TYPE, PROBLEM)], self.problem(request)?).into_response())
+    }
+
+    fn problem<B>(&self, request: &Request<B>) -> Option<&'static str> {
         // A value that is not ASCII becomes empty, which neither check accepts.
         let text =
             |name: header::HeaderName| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
