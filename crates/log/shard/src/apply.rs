@@ -13,14 +13,14 @@ use crate::checkpoint;
 use crate::log_time::LogTime;
 
 /// The state machine, and the stores that receive its checkpoints.
-pub(crate) struct Applier<M> {
-    pub machine: M,
+pub(crate) struct Applier {
+    pub machine: Box<dyn StateMachine>,
     pub kv: Arc<Store>,
     pub files: Arc<PartitionStore>,
     pub log_time: LogTime,
 }
 
-impl<M: StateMachine> ApplyTarget for Applier<M> {
+impl ApplyTarget for Applier {
     fn apply(&mut self, at: EntryId, entry: &Entry) -> io::Result<Vec<Outcome>> {
         self.log_time.advance_to(entry.time);
         self.machine.apply(at, entry).map_err(io::Error::other)

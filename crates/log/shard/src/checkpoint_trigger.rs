@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use daybook_consensus::{Consensus, Stopped};
-use daybook_state_machine::StateMachine;
 use daybook_types::Lsn;
 use tokio::time::Instant;
 
@@ -24,7 +23,7 @@ pub(crate) struct CheckpointClock {
     pub last: Instant,
 }
 
-impl<M: StateMachine> Proposer<M> {
+impl Proposer {
     /// Requests a checkpoint if one is due. Returns whether writers must wait for the running one.
     pub async fn checkpoint_if_due(
         &self,
@@ -70,10 +69,7 @@ impl<M: StateMachine> Proposer<M> {
 }
 
 /// Waits for the running checkpoint. Never completes if there is none.
-pub(crate) async fn checkpointed<M: StateMachine>(
-    consensus: &Consensus<Applier<M>>,
-    running_to: Option<Lsn>,
-) -> Result<(), Stopped> {
+pub(crate) async fn checkpointed(consensus: &Consensus<Applier>, running_to: Option<Lsn>) -> Result<(), Stopped> {
     match running_to {
         Some(lsn) => consensus.checkpointed(lsn).await,
         None => std::future::pending().await,

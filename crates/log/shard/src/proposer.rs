@@ -5,7 +5,6 @@ use std::sync::Arc;
 use daybook_command::{Applied, Command, Entry, Inbox, Leadership, Proposal, ProposeError, ShardStatus, Stage, Waiter};
 use daybook_consensus::{Consensus, Stopped};
 use daybook_segment::PartitionStore;
-use daybook_state_machine::StateMachine;
 use daybook_types::{ENTRY_BYTES_MAX, Lsn, Term, TimestampMs};
 use daybook_wal::Wal;
 use daybook_world::Clock;
@@ -18,8 +17,8 @@ use crate::flight::InFlightEntries;
 use crate::log_time::LogTime;
 use crate::shard::ShardOptions;
 
-pub(crate) struct Proposer<M: StateMachine> {
-    pub consensus: Consensus<Applier<M>>,
+pub(crate) struct Proposer {
+    pub consensus: Consensus<Applier>,
     pub wal: Arc<Wal>,
     pub files: Arc<PartitionStore>,
     pub inbox: Inbox,
@@ -51,7 +50,7 @@ struct NextEntry {
     bytes: usize,
 }
 
-impl<M: StateMachine> Proposer<M> {
+impl Proposer {
     /// Runs until a stop is requested or storage fails. After a failure, refuses proposals until the channel is closed.
     pub async fn run(mut self) {
         let served = match self.serve().await {

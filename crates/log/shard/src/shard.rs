@@ -63,28 +63,7 @@ impl Shard {
         let (role_sender, role_changes) = mpsc::channel(1);
         let channels = Channels { inbox, status: status_sender, stop, role_changes };
         let (ready_sender, ready) = oneshot::channel();
-        let thread = std::thread::Builder::new()
-            .name(format!("shard-{}", options.shard))
-            .spawn(move || {
-                let runtime = match tokio::runtime::Builder::new_current_thread().enable_time().build() {
-                    Ok(runtime) => runtime,
-                    Err(error) => {
-                        let _ = ready_sender.send(Err(StartShardError::Thread(error)));
-                        return;
-                    }
-                };
-                runtime.block_on(async move {
-                    match begin(storage, machine, clock, options, channels).await {
-                        Ok(proposer) => {
-                            let _ = ready_sender.send(Ok(()));
-                            proposer.run().await;
-                        }
-                        Err(error) => {
-                            let _ = ready_sender.send(Err(error));
-                        }
-                    }
-                });
-            })
+        let thread = spawn(storage, Box::new(machine), clock, options, channels, ready_sender)
             .map_err(StartShardError::Thread)?;
         ready.await.map_err(|_| StartShardError::Gone)??;
         Ok(Self { role_changes: role_sender, sender, status, stop: stop_sender, thread: Some(thread) })
@@ -135,13 +114,44 @@ struct Channels {
     role_changes: mpsc::Receiver<RoleChange>,
 }
 
-async fn begin<M: StateMachine>(
+/// Starts the shard's thread. Neither generic nor async, so that openraft is compiled once, in this crate.
+fn spawn(
     storage: Storage,
-    machine: M,
+    machine: Box<dyn StateMachine>,
     clock: Arc<dyn Clock>,
     options: ShardOptions,
     channels: Channels,
-) -> Result<Proposer<M>, StartShardError> {
+    ready_sender: oneshot::Sender<Result<(), StartShardError>>,
+) -> io::Result<JoinHandle<()>> {
+    std::thread::Builder::new().name(format!("shard-{}", options.shard)).spawn(move || {
+        let runtime = match tokio::runtime::Builder::new_current_thread().enable_time().build() {
+            Ok(runtime) => runtime,
+            Err(error) => {
+                let _ = ready_sender.send(Err(StartShardError::Thread(error)));
+                return;
+            }
+        };
+        runtime.block_on(async move {
+            match begin(storage, machine, clock, options, channels).await {
+                Ok(proposer) => {
+                    let _ = ready_sender.send(Ok(()));
+                    proposer.run().await;
+                }
+                Err(error) => {
+                    let _ = ready_sender.send(Err(error));
+                }
+            }
+        });
+    })
+}
+
+async fn begin(
+    storage: Storage,
+    machine: Box<dyn StateMachine>,
+    clock: Arc<dyn Clock>,
+    options: ShardOptions,
+    channels: Channels,
+) -> Result<Proposer, StartShardError> {
     let Channels { inbox, status, stop, role_changes } = channels;
     let Storage { kv, files, wal, raft_meta, log_time } = storage;
     let wal = Arc::new(wal);
