@@ -1,4 +1,4 @@
-//! A whole node loses and regains leadership a hundred times while a client appends, PostgreSQL commits, a view writes its
+//! A whole node loses and regains leadership a hundred times while clients write, PostgreSQL commits, a view writes its
 //! changelog topic and a persistent subscription is consumed. Nothing may be lost, repeated, or written without leadership.
 
 use std::cell::{Cell, RefCell};
@@ -7,14 +7,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use daybook::{Append, AppendError, Expected, NewEvent, StreamAppend, StreamName};
-use daybook_command::{AddToTransaction, AllocateProducerId, InitProducer, ProposeError, TransactionalProducer};
+use daybook_command::{
+    AddToTransaction, AllocateProducerId, AlterTopicConfigs, InitProducer, ProposeError, TransactionalProducer,
+};
 use daybook_event_store::StartScavengeError;
-use daybook_kafka_client::{Cluster, ClusterOptions};
+use daybook_kafka_client::{Acks, Cluster, ClusterOptions};
 use daybook_persistent_subscription::{Definition, Profile, Source, StartFrom, SubscriptionName, Subscriptions};
+use daybook_record::{BatchBuilder, Compression};
 use daybook_settings::Layers;
 use daybook_shards::{ServiceHandle, ShardHandle};
 use daybook_test_postgres::Postgres;
-use daybook_types::{GroupId, TransactionalId};
+use daybook_types::{GroupId, Offset, PartitionId, PartitionIndex, TimestampMs, TransactionalId};
+use daybook_world::{Clock, RealClock};
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 use super::Node;
@@ -56,6 +60,15 @@ async fn leadership_is_taken_away_and_given_back_under_load() {
             inserted.set(inserted.get() + 1);
         }
     };
+    let mut kafka = Cluster::connect(&node.kafka.to_string(), ClusterOptions::default()).await.unwrap();
+    kafka.topic("plain", true).await.unwrap();
+    let produce = async {
+        for expected in (0..).take_while(|_| !is_done.get()) {
+            // The client retries by itself when the node does not lead.
+            let offset = kafka.produce("plain", PartitionIndex(0), Acks::All, &batch()).await.unwrap();
+            assert_eq!(offset, Some(Offset(expected)));
+        }
+    };
     let change_terms = async {
         for round in 0..TERMS {
             // Most terms end while the services are still starting. In some, all of them must make progress.
@@ -72,7 +85,7 @@ async fn leadership_is_taken_away_and_given_back_under_load() {
         is_done.set(true);
     };
     let run = async {
-        tokio::join!(write, change_terms);
+        tokio::join!(write, produce, change_terms);
         until("every event is delivered", async || delivered.borrow().len() == appended.get()).await;
     };
     tokio::select! {
@@ -85,9 +98,9 @@ async fn leadership_is_taken_away_and_given_back_under_load() {
         until(table, async || count(&sql, table).await.1 >= written.get()).await;
         assert_eq!(count(&sql, table).await, (written.get(), written.get()), "{table}");
     }
-    let mut kafka = Cluster::connect(&node.kafka.to_string(), ClusterOptions::default()).await.unwrap();
     kafka.list_groups().await.expect("both group coordinators run");
     transactions_time_out(&shard).await;
+    index_building_and_retention_run(&shard).await;
     node.stop().await;
 }
 
@@ -116,6 +129,27 @@ async fn transactions_time_out(shard: &ShardHandle) {
     let add = AddToTransaction { producer, partitions: Vec::new(), groups: vec![GroupId::new("group")] };
     shard.propose(add.clone()).await.unwrap().unwrap();
     until("the timeout fences the producer", async || shard.propose(add.clone()).await.unwrap().is_err()).await;
+}
+
+async fn index_building_and_retention_run(shard: &ShardHandle) {
+    let id = shard.catalog().topic("plain").unwrap().id;
+    let set = async |name: &str, value: &str| {
+        let changes = vec![(name.to_owned(), Some(value.to_owned()))];
+        shard.propose(AlterTopicConfigs { id, changes }).await.unwrap().unwrap();
+    };
+    let partition = PartitionId { topic: id, index: PartitionIndex(0) };
+    let start = || shard.partition(partition).unwrap().start_offset;
+    assert_eq!(start(), Offset(0));
+    set("daybook.streams", "true").await;
+    until("the index is built", async || shard.streams().topic(id).is_some_and(|topic| topic.is_ready())).await;
+    set("retention.ms", "1").await;
+    until("retention removes the records", async || start() > Offset(0)).await;
+}
+
+fn batch() -> Vec<u8> {
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.push(TimestampMs(RealClock.now_ms()), Some(b"plain-1"), Some(b"{}"), &[]);
+    batch.build().unwrap().to_vec()
 }
 
 async fn start(data: &Path) -> Node {
