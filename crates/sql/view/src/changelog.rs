@@ -5,8 +5,8 @@
 //! position. A runner that opens an older checkpoint reads the topic's last position, advances to it without writing,
 //! and writes from there. See docs/decisions.
 //!
-//! Only the leader writes. Without leadership the view stays current in memory but writes no checkpoint, because a checkpoint
-//! must never be ahead of the topic. In the next term the view is opened from its checkpoint again.
+//! Only the leader writes. Without leadership the view waits at the step that it could not write, and stays readable up to
+//! that step. It cannot continue, because its checkpoint must never be ahead of the topic.
 
 use std::collections::BTreeMap;
 
@@ -71,24 +71,41 @@ impl Service for ChangelogService {
 
 impl Changelog {
     /// Creates the topic if needed and finds its last position.
-    ///
-    /// Returns `None` if this node does not lead.
-    pub fn open(runner: &Runner, name: &str, partitions: i32, emitted: u64) -> Result<Option<Self>, RunError> {
-        let Ok(shard) = runner.changelog_writer.get() else { return Ok(None) };
-        let Some(topic) = make_topic(&shard, name, partitions)? else { return Ok(None) };
+    pub fn open(runner: &Runner, name: &str, partitions: i32, emitted: u64) -> Result<Self, RunError> {
+        let (shard, topic) = loop {
+            let shard = runner.wait_for_leadership()?;
+            if let Some(topic) = make_topic(&shard, name, partitions)? {
+                break (shard, topic);
+            }
+        };
         let mut changelog =
             Self { shard, topic, name: name.to_owned(), partitions, version: runner.version, emitted, ahead: None };
+        changelog.partitions = runner.shard.catalog().topic_by_id(topic).ok_or_else(|| changelog.gone())?.partitions;
+        changelog.ahead = changelog.last_entry(runner)?.filter(|last| last.sequence > emitted);
+        Ok(changelog)
+    }
+
+    /// The latest entry of this view in any partition of the topic.
+    fn last_entry(&self, runner: &Runner) -> Result<Option<Emitted>, RunError> {
         let catalog = runner.shard.catalog();
-        let known = catalog.topic_by_id(topic).ok_or_else(|| changelog.gone())?;
-        changelog.partitions = known.partitions;
-        for partition in known.partition_ids() {
-            let found = last_emitted(runner, partition, runner.version)?;
-            let ahead = changelog.ahead.as_ref().map_or(emitted, |ahead| ahead.sequence);
-            if let Some(found) = found.filter(|found| found.sequence > ahead) {
-                changelog.ahead = Some(found);
+        let mut found = Vec::new();
+        for partition in catalog.topic_by_id(self.topic).ok_or_else(|| self.gone())?.partition_ids() {
+            found.extend(last_emitted(runner, partition, runner.version)?);
+        }
+        Ok(found.into_iter().max_by_key(|entry| entry.sequence))
+    }
+
+    /// Writes the entry with the sequence `self.emitted`. If the term has ended, writes it in the next term of this node.
+    fn append(&mut self, runner: &Runner, commands: &[AppendBatch]) -> Result<(), RunError> {
+        loop {
+            match futures::executor::block_on(self.shard.propose_all(commands.to_vec())) {
+                Err(ProposeError::NotLeader) => self.shard = runner.wait_for_leadership()?,
+                applied => return check_appended(self, applied),
+            }
+            if self.last_entry(runner)?.is_some_and(|last| last.sequence >= self.emitted) {
+                return Err(RunError::Reopen("another leader has continued its changelog topic".to_owned()));
             }
         }
-        Ok(Some(changelog))
     }
 
     pub fn emitted(&self) -> u64 {
@@ -192,15 +209,7 @@ impl Live<'_> {
             })?;
             commands.push(AppendBatch { partition, batch });
         }
-        match futures::executor::block_on(changelog.shard.propose_all(commands)) {
-            Err(ProposeError::NotLeader | ProposeError::Unknown)
-                if self.runner.shard.status().borrow().failure.is_none() =>
-            {
-                (self.changelog, self.is_changelog_suspended) = (None, true);
-                Ok(())
-            }
-            applied => check_appended(changelog, applied),
-        }
+        changelog.append(self.runner, &commands)
     }
 
     /// The current row of each key that `changes` affect.

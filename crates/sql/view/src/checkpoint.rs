@@ -85,7 +85,7 @@ impl<'a> Live<'a> {
             tracing::info!(view = %runner.shared.name, lsn = %position.lsn, "view resumes from its checkpoint");
         }
         let changelog = match &runner.definition.topic {
-            Some((topic, partitions)) => Changelog::open(runner, topic, *partitions, progress.emitted)?,
+            Some((topic, partitions)) => Some(Changelog::open(runner, topic, *partitions, progress.emitted)?),
             None => None,
         };
         let kept =
@@ -113,7 +113,6 @@ impl<'a> Live<'a> {
             is_exact: progress.is_exact,
             was_exact: progress.was_exact,
             has_stepped: progress.has_stepped,
-            is_changelog_suspended: runner.definition.topic.is_some() && changelog.is_none(),
             changelog,
             is_dirty: false,
             checkpointed: Instant::now(),
@@ -123,8 +122,7 @@ impl<'a> Live<'a> {
 
     pub fn is_checkpoint_due(&self) -> bool {
         let options = &self.runner.options;
-        let is_late =
-            !self.is_changelog_suspended && self.is_dirty && self.checkpointed.elapsed() >= options.checkpoint_interval;
+        let is_late = self.is_dirty && self.checkpointed.elapsed() >= options.checkpoint_interval;
         let kept = self.runner.shared.kept.read();
         let kept_bytes = kept.as_ref().map_or(0, |kept| kept.result.dirty_bytes() + kept.window.dirty_bytes());
         let bytes_max = if self.is_exact { options.live_dirty_bytes_max } else { options.dirty_bytes_max };
@@ -133,14 +131,6 @@ impl<'a> Live<'a> {
 
     /// Makes everything up to the position durable.
     pub fn checkpoint(&mut self) -> Result<(), RunError> {
-        if self.is_changelog_suspended {
-            if self.is_checkpoint_due() {
-                let reason =
-                    "its unsaved changes reached the memory limit, and only the leader can write its changelog topic";
-                return Err(RunError::Blocked(reason.to_owned()));
-            }
-            return Ok(());
-        }
         let shared = &self.runner.shared;
         let mut batch = TablesBatch::default();
         self.dataflow.commit_into(&mut batch).map_err(commit_failed)?;

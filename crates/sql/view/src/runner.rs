@@ -57,9 +57,6 @@ pub(crate) enum RunError {
     /// An external failure, such as a disk error. Retry from the last checkpoint until it is fixed.
     #[error("{0}")]
     Blocked(String),
-    /// This node leads again. The view continues from its checkpoint to write the changes that its changelog topic lacks.
-    #[error("a new term has begun")]
-    NewTerm,
     /// A stop was requested.
     #[error("stopped")]
     Stopped,
@@ -120,11 +117,6 @@ impl Runner {
                          server, or drop the view and create it again"
                     )));
                 }
-                Err(RunError::NewTerm) => {
-                    if self.rest(ViewState::Opening, Duration::ZERO) {
-                        return Err(RunError::Stopped);
-                    }
-                }
                 ended => return ended,
             }
         }
@@ -139,9 +131,6 @@ impl Runner {
                 Stop::Not => {}
                 Stop::Close => return live.checkpoint(),
                 Stop::Abandon | Stop::Drop => return Err(RunError::Stopped),
-            }
-            if live.is_changelog_suspended && self.changelog_writer.get().is_ok() {
-                return Err(RunError::NewTerm);
             }
             applied.borrow_and_update();
             let began = Instant::now();
@@ -181,6 +170,18 @@ impl Runner {
             park_on(std::pin::pin!(stop.changed()), until);
         }
         *self.shared.stop.borrow() != Stop::Not
+    }
+
+    /// Blocks until this node may write changelog topics, and returns the handle for that term.
+    pub fn wait_for_leadership(&self) -> Result<ShardHandle, RunError> {
+        const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+        loop {
+            match self.changelog_writer.get() {
+                Ok(shard) => return Ok(shard),
+                Err(_) if self.is_stopping() => return Err(RunError::Stopped),
+                Err(_) => thread::sleep(CHECK_INTERVAL),
+            }
+        }
     }
 
     pub fn now(&self) -> TimestampMs {

@@ -46,8 +46,6 @@ pub(crate) struct Live<'a> {
     /// Whether the dataflow has run a step since its state was empty.
     pub has_stepped: bool,
     pub changelog: Option<Changelog>,
-    /// The view has a changelog topic, but this node may not write it.
-    pub is_changelog_suspended: bool,
     pub is_dirty: bool,
     pub checkpointed: Instant,
     pub ticked: Instant,

@@ -60,7 +60,8 @@ async fn leadership_is_taken_away_and_given_back_under_load() {
             inserted.set(inserted.get() + 1);
         }
     };
-    let mut kafka = Cluster::connect(&node.kafka.to_string(), ClusterOptions::default()).await.unwrap();
+    let options = ClusterOptions { retry_timeout_ms: WAIT_MAX.as_millis() as u64, ..ClusterOptions::default() };
+    let mut kafka = Cluster::connect(&node.kafka.to_string(), options).await.unwrap();
     kafka.topic("plain", true).await.unwrap();
     let produce = async {
         for expected in (0..).take_while(|_| !is_done.get()) {
@@ -95,9 +96,17 @@ async fn leadership_is_taken_away_and_given_back_under_load() {
 
     for (table, written) in [("ticks", &appended), ("copied", &appended), ("changes", &appended), ("items", &inserted)]
     {
-        until(table, async || count(&sql, table).await.1 >= written.get()).await;
-        assert_eq!(count(&sql, table).await, (written.get(), written.get()), "{table}");
+        let mut found = (0, 0);
+        until(table, async || {
+            found = count(&sql, table).await;
+            found.1 >= written.get()
+        })
+        .await;
+        assert_eq!(found, (written.get(), written.get()), "{table}");
     }
+    // Compaction could hide a change that was written twice, but the end offset counts it.
+    let changes = shard.catalog().topic("changes").unwrap().partition(0).unwrap();
+    assert_eq!(shard.partition(changes).unwrap().end_offset, Offset(appended.get() as i64));
     kafka.list_groups().await.expect("both group coordinators run");
     transactions_time_out(&shard).await;
     index_building_and_retention_run(&shard).await;

@@ -101,3 +101,27 @@ async fn without_a_key_the_whole_row_is_the_key() {
     let count = last.headers.iter().find(|(name, _)| &name[..] == b"daybook-count").unwrap();
     assert_eq!(count.1.as_deref(), Some(&b"2"[..]));
 }
+
+/// The view once returned to its checkpoint in each term, which fails if its input has been deleted since.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_term_continues_the_topic_without_reading_the_input_again() {
+    let node = Node::start(options()).await;
+    let orders = node.topic("orders", 1).await;
+    node.table(ORDERS).await;
+    let view = node.view(&with_topic(SPEND)).await;
+    for amount in 1..=5 {
+        node.append(orders, 0, &[("1", Some(&order("ada", amount)))]).await;
+        node.rows("spend").await;
+        if amount == 1 {
+            view.checkpoint_and_wait().await;
+        }
+        let trim = daybook_command::TrimPartition { partition: crate::harness::id(orders, 0), to: None };
+        node.shard.propose(trim).await.unwrap().unwrap();
+        node.log.step_down().await;
+        node.log.campaign().await;
+    }
+    node.rows("spend").await;
+    let records = written(&node, "changes");
+    assert_eq!(records.len(), 5);
+    assert_eq!(table(&records), [r#"{"customer":"ada","n":1,"total":5}"#]);
+}

@@ -29,7 +29,7 @@ pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub type Pair<'a> = (&'a str, Option<&'a str>);
 
 pub struct Node {
-    log: TestShard,
+    pub log: TestShard,
     pub shard: ShardHandle,
     pub views: Views,
     pub options: ViewOptions,
