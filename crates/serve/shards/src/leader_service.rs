@@ -88,7 +88,11 @@ impl Services {
     /// Stops all services and waits until they have ended.
     pub async fn stop(mut self) {
         drop(self.running);
-        while self.supervisors.join_next().await.is_some() {}
+        while let Some(ended) = self.supervisors.join_next().await {
+            if let Err(error) = ended {
+                tracing::error!(%error, "a service failed to start");
+            }
+        }
     }
 }
 
@@ -140,15 +144,21 @@ async fn supervise(
             task.spawn(run.work);
             run.running
         });
-        let continues = tokio::select! {
-            biased;
-            () = stop.wait() => false,
-            changed = status.wait_for(|status| leading_term(status) != term) => changed.is_ok(),
+        let continues = loop {
+            tokio::select! {
+                biased;
+                () = stop.wait() => break false,
+                changed = status.wait_for(|status| leading_term(status) != term) => break changed.is_ok(),
+                Some(Err(error)) = task.join_next() => {
+                    tracing::error!(service, %error, "a service failed; restart the node to run it again");
+                    gauge.set(0.0);
+                }
+            }
         };
         set_term(None);
         drop(running);
         if let Some(Err(error)) = task.join_next().await {
-            tracing::error!(service, %error, "a service failed");
+            tracing::error!(service, %error, "a service failed while it was stopping");
         }
         gauge.set(0.0);
         if !continues {
