@@ -171,11 +171,13 @@ impl EventStore {
 
     /// Stops the active run, if any, and waits until it has stopped. Returns its report.
     pub async fn stop_scavenge(&self) -> Option<ScavengeReport> {
-        if self.scavenge_report().is_none_or(|report| report.state != ScavengeState::Running) {
-            return None;
-        }
+        let active = self.scavenge_report().filter(|report| report.state == ScavengeState::Running)?;
         self.scavenger.stop.request_stop();
-        self.scavenged().await
+        // Another run can start before this task sees the end of the active one.
+        let is_active = |report: &ScavengeReport| report.id == active.id && report.state == ScavengeState::Running;
+        let mut reports = self.scavenger.report.subscribe();
+        let last = reports.wait_for(|report| !report.as_ref().is_some_and(is_active)).await.ok()?;
+        last.clone().filter(|report| report.id == active.id)
     }
 
     /// The report of the active run, or else of the last run since this process started.
