@@ -229,12 +229,12 @@ async fn a_web_page_of_another_site_cannot_post() {
     port.stop().await;
 }
 
-#[tokio::test]
-async fn a_listener_on_all_interfaces_accepts_any_host_but_checks_the_origin() {
-    let router = origin_and_host::protect(router(&[]), [0, 0, 0, 0].into(), None);
+#[test]
+fn a_listener_on_all_interfaces_accepts_any_host_but_checks_the_origin() {
+    let policy = origin_and_host::HostPolicy::new([0, 0, 0, 0].into(), None);
     let request = || Request::get("/healthz").header(header::HOST, "daybook.default.svc:2113");
     let foreign = request().header(header::ORIGIN, "https://site.example");
-    for (request, expected) in [(request(), StatusCode::OK), (foreign, StatusCode::FORBIDDEN)] {
-        assert_eq!(ask(router.clone(), request.body(Body::empty()).expect("a request")).await.0, expected);
+    for (request, expected) in [(request(), None), (foreign, Some(StatusCode::FORBIDDEN))] {
+        assert_eq!(policy.refusal(&request.body(()).expect("a request")).map(|response| response.status()), expected);
     }
 }
