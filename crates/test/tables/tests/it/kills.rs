@@ -93,7 +93,7 @@ async fn a_view_is_its_query_whenever_the_server_is_killed() {
 
 /// Checks that each view equals its query, within one transaction and so at one LSN.
 async fn look(database: &Database, kill: usize) {
-    // The writer is not throttled, so views can lag far behind on a slow machine.
+    // The writer is throttled, but views can still lag far behind on a slow machine.
     database.client.batch_execute("SET daybook.wait_ms = '60s'").await.unwrap();
     for (name, query) in VIEWS {
         database.client.batch_execute("BEGIN").await.unwrap();
@@ -120,6 +120,7 @@ async fn write(kafka: String, stop: Arc<AtomicBool>) -> usize {
     let mut acknowledged = 0;
     let mut id = 0;
     while !stop.load(Ordering::Relaxed) {
+        tokio::time::sleep(Duration::from_millis(25)).await;
         let mut sent = Vec::new();
         for _ in 0..20 {
             id += 1;
