@@ -13,7 +13,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 /// Version of everything below the data directory. A newer one is refused.
-const FORMAT_VERSION: u32 = 1;
+const FORMAT_VERSION: u32 = 2;
 
 /// The shard that a data directory holds. This is the only place that names it.
 pub const SHARD: ShardId = ShardId(0);

@@ -21,8 +21,10 @@ pub struct UnsupportedRules {
 impl RulesVersion {
     /// The rules with which every log starts.
     pub const INITIAL: Self = Self(1);
+    /// The rules of the first release with replication. Decision 18 lists what they change.
+    pub const V2: Self = Self(2);
     /// The newest rules that this program implements.
-    pub const LATEST: Self = Self::INITIAL;
+    pub const LATEST: Self = Self::V2;
 }
 
 impl fmt::Display for RulesVersion {
