@@ -12,7 +12,7 @@ pub const METADATA_PREFIX: &str = "$$";
 /// Limited because the name is an index key.
 pub const STREAM_NAME_BYTES_MAX: usize = 1024;
 
-/// Topic for streams whose category is not a valid topic name.
+/// Topic for streams whose name is a UUID, or whose category is not a valid topic name.
 const OTHER_STREAMS_TOPIC: &str = "_streams";
 
 /// A legal name of a stream: 1 to 1,024 bytes of UTF-8.
@@ -46,16 +46,30 @@ impl StreamName {
         base.split_once('-').map_or(base, |(category, _)| category)
     }
 
-    /// Whether the stream is listed under `category`: its own, or `_streams` if its own is not a valid topic name.
+    /// Whether the stream is listed under `category`: its own, or `_streams` if it is stored there.
     pub fn is_in(&self, category: &str) -> bool {
         self.category() == category || (category == OTHER_STREAMS_TOPIC && self.topic().as_str() == category)
     }
 
-    /// The topic that stores the stream's events.
+    /// The topic in which a new stream of this name is created.
     pub fn topic(&self) -> TopicName {
-        let other = || TopicName::new(OTHER_STREAMS_TOPIC).expect("the name of a constant is legal");
+        if self.is_uuid() { other_streams_topic() } else { self.category_topic() }
+    }
+
+    /// The topic of the stream's category. Earlier releases also used it for names that are only a UUID.
+    pub fn category_topic(&self) -> TopicName {
         // Topics with a leading underscore are reserved for the system.
-        TopicName::new(self.category()).ok().filter(|topic| !topic.as_str().starts_with('_')).unwrap_or_else(other)
+        let topic = TopicName::new(self.category()).ok().filter(|topic| !topic.as_str().starts_with('_'));
+        topic.unwrap_or_else(other_streams_topic)
+    }
+
+    /// Whether the name, apart from the metadata prefix, is a UUID with or without its hyphens.
+    pub fn is_uuid(&self) -> bool {
+        let base = self.base();
+        let groups = || base.split('-').map(str::len);
+        matches!(base.len(), 32 | 36)
+            && (groups().eq([32]) || groups().eq([8, 4, 4, 4, 12]))
+            && base.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
     }
 
     /// The key that selects the partition. A metadata stream shares its stream's partition, so their events have one
@@ -79,6 +93,10 @@ impl StreamName {
     fn base(&self) -> &str {
         self.0.strip_prefix(METADATA_PREFIX).filter(|base| !base.is_empty()).unwrap_or(&self.0)
     }
+}
+
+fn other_streams_topic() -> TopicName {
+    TopicName::new(OTHER_STREAMS_TOPIC).expect("the name of a constant is legal")
 }
 
 impl fmt::Display for StreamName {

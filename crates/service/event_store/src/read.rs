@@ -231,13 +231,13 @@ impl EventStore {
 
     fn is_hot(&self, stream: &StreamName) -> bool {
         let catalog = self.shard.catalog();
-        let topic = catalog.topic(stream.topic().as_str());
+        let topic = catalog.topic(self.topic_of(stream).as_str());
         topic.is_none_or(|topic| self.shard.streams().is_in_memory(topic.id, stream.as_str().as_bytes()))
     }
 
     pub(crate) fn look_up(&self, name: &StreamName) -> Result<LookedUp, ReadError> {
         let catalog = self.shard.catalog();
-        let topic = catalog.topic(name.topic().as_str()).map(|topic| topic.id);
+        let topic = catalog.topic(self.topic_of(name).as_str()).map(|topic| topic.id);
         let stream = match topic {
             Some(topic) => self.shard.streams().stream(topic, name.as_str().as_bytes())?,
             None => None,
@@ -303,7 +303,7 @@ impl EventStore {
         if topic.is_none_or(|topic| topic.is_ready()) {
             return ReadError::NoStream { stream };
         }
-        ReadError::Indexing { topic: stream.topic().to_string(), stream }
+        ReadError::Indexing { topic: self.topic_of(&stream).to_string(), stream }
     }
 
     fn read_stream_now(
@@ -403,7 +403,7 @@ impl EventStore {
         let wanted_topic = match &filter.category {
             None => None,
             Some(category) => {
-                let topic = StreamName::new(category).ok().map(|name| name.topic());
+                let topic = StreamName::new(category).ok().map(|name| name.category_topic());
                 Some(topic.and_then(|topic| catalog.topic(topic.as_str()).map(|topic| topic.id)))
             }
         };
@@ -482,7 +482,7 @@ impl EventStore {
         max: usize,
     ) -> Result<Vec<StreamInfo>, ReadError> {
         let catalog = self.shard.catalog();
-        let wanted = category.and_then(|category| StreamName::new(category).ok()).map(|name| name.topic());
+        let wanted = category.and_then(|category| StreamName::new(category).ok()).map(|name| name.category_topic());
         let mut found = Vec::new();
         for topic in catalog.topics().filter(|topic| topic.settings.streams) {
             if category.is_some() && wanted.as_ref() != Some(&topic.name) {

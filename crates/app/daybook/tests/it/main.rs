@@ -1,6 +1,8 @@
 //! The engine inside another program: opened, closed, dropped, opened again.
 #![allow(clippy::unwrap_used)]
 
+mod uuid_streams;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
