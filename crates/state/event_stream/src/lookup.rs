@@ -257,6 +257,11 @@ impl StreamIndex {
                 }
                 let mut found = Vec::new();
                 let memory = self.memory.read();
+                if memory.from() > from.max(memory_from) {
+                    // A checkpoint has moved events from memory to the store since the store was read.
+                    drop(memory);
+                    return self.term_positions(term, from, order, limit);
+                }
                 for positions in memory.generations().filter_map(|generation| generation.terms.get(&term)) {
                     let first = positions.partition_point(|position| *position < from.max(memory_from));
                     found.extend(positions[first..].iter().take(limit - found.len()));
