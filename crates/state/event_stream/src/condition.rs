@@ -32,7 +32,7 @@ pub(crate) fn id_term(id: u64) -> u64 {
 
 impl StreamIndex {
     /// The last event that matches the condition, if there is one.
-    pub(crate) fn last_match(&self, condition: &AppendCondition) -> Result<Option<Position>, KvError> {
+    pub fn last_match(&self, condition: &AppendCondition) -> Result<Option<Position>, KvError> {
         let end = *self.end.borrow();
         let least = condition.after.map_or(Position(0), Position::next);
         if end <= least {

@@ -181,12 +181,14 @@ impl EventStreams {
         let streams = append.streams.len();
         let mut ids: Vec<Vec<u64>> = vec![Vec::new(); streams];
         let mut lasts = vec![0; streams];
+        let mut stream = 0;
         for (number, (_, fact)) in facts.iter().enumerate() {
             let Some(name) = &fact.stream else { continue };
-            // An append has few streams, so a linear search is faster than a map.
-            let Some(stream) = append.streams.iter().position(|stream| stream.name == *name) else {
+            // Events are in the order of their streams, so the search continues where the previous one ended.
+            let Some(found) = (stream..streams).chain(0..stream).find(|at| append.streams[*at].name == *name) else {
                 return Ok(Decision::Refuse(EventsRefusal::DamagedBatch));
             };
+            stream = found;
             ids[stream].push(fact.id);
             lasts[stream] = number;
         }
