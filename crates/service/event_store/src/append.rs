@@ -89,6 +89,8 @@ pub struct QueryItem {
 #[derive(Debug)]
 pub struct PendingAppend {
     checks: Vec<(StreamName, Expected)>,
+    /// An event that is already known to match the condition.
+    matched: Option<Position>,
     answer: Pending<Result<EventsAppended, EventsRefusal>>,
 }
 
@@ -140,6 +142,8 @@ pub enum AppendError {
     RepeatedStream { stream: StreamName },
     #[error("the append has {bytes} bytes, the maximum is {bytes_max}; send it in parts")]
     TooLarge { bytes: usize, bytes_max: usize },
+    #[error("the condition has {terms} types and tags, the maximum is {terms_max}; use a more general query")]
+    ConditionTooLarge { terms: usize, terms_max: usize },
     #[error("the header {name} is reserved; set the event's field instead")]
     ReservedHeader { name: String },
     #[error("topic {topic} has no stream index; set its config daybook.streams to true")]
@@ -205,7 +209,7 @@ impl EventStore {
         check(&mut append)?;
         let checks: Vec<_> = append.streams.iter().map(|append| (append.stream.clone(), append.expected)).collect();
         let payloads = payloads(&append)?;
-        self.prepare(&checks, append.condition.clone(), &payloads).await
+        Ok(self.prepare(&checks, append.condition.clone(), &payloads).await?.0)
     }
 
     /// Deletes a stream. The result has the position of the event that records the deletion.
@@ -241,12 +245,13 @@ impl EventStore {
         }
     }
 
+    /// Returns the command, and the position of an event that is already known to match its condition.
     async fn prepare(
         &self,
         checks: &[(StreamName, Expected)],
         condition: Option<Condition>,
         payloads: &[(Option<&StreamName>, Payload<'_>)],
-    ) -> Result<AppendEvents, AppendError> {
+    ) -> Result<(AppendEvents, Option<Position>), AppendError> {
         self.check_topics(checks)?;
         let mut streams = Vec::with_capacity(checks.len());
         let mut topics: Vec<Arc<Topic>> = Vec::with_capacity(checks.len());
@@ -275,7 +280,12 @@ impl EventStore {
         if bytes > APPEND_BYTES_MAX {
             return Err(AppendError::TooLarge { bytes, bytes_max: APPEND_BYTES_MAX });
         }
-        Ok(AppendEvents { streams, condition: condition.map(|condition| condition.to_command()), batches })
+        let mut condition = condition.map(|condition| condition.to_command());
+        let matched = match &mut condition {
+            Some(condition) => self.narrow(condition).await?,
+            None => None,
+        };
+        Ok((AppendEvents { streams, condition, batches }, matched))
     }
 
     async fn commit(
@@ -294,16 +304,19 @@ impl EventStore {
         condition: Option<Condition>,
         payloads: &[(Option<&StreamName>, Payload<'_>)],
     ) -> Result<PendingAppend, AppendError> {
-        let command = self.prepare(&checks, condition, payloads).await?;
+        let (command, matched) = self.prepare(&checks, condition, payloads).await?;
         let answer = self.shard.submit(command).await?;
-        Ok(PendingAppend { checks, answer })
+        Ok(PendingAppend { checks, matched, answer })
     }
 
     /// Waits until an append is applied.
     pub async fn finish_append(&self, pending: PendingAppend) -> Result<Appended, AppendError> {
-        let PendingAppend { checks, answer } = pending;
+        let PendingAppend { checks, matched, answer } = pending;
         let applied = answer.await?;
-        let appended = applied.answer.map_err(|refusal| self.refused(refusal, &checks))?;
+        let appended = applied.answer.map_err(|refusal| match (refusal, matched) {
+            (EventsRefusal::ConditionFailed { .. }, Some(position)) => AppendError::ConditionFailed { position },
+            (refusal, _) => self.refused(refusal, &checks),
+        })?;
         let spans = checks.into_iter().zip(appended.spans).filter_map(|((stream, _), span)| {
             let StreamSpan { first_version, last_version, last_position } = span?;
             Some(StreamAppended { stream, first_version, last_version, last_position })

@@ -6,6 +6,7 @@
 //! A stream `order-10491` is the records of key `order-10491` in topic `order`; see `daybook_event::StreamName`.
 
 mod append;
+mod condition;
 mod indexer;
 mod read;
 mod scavenge;

@@ -1,6 +1,7 @@
 //! The engine inside another program: opened, closed, dropped, opened again.
 #![allow(clippy::unwrap_used)]
 
+mod conditions;
 mod uuid_streams;
 
 use std::fs::{self, Permissions};

@@ -33,7 +33,10 @@ impl From<AppendError> for Problem {
                 Self::new(StatusCode::CONFLICT, "no-event-topic", title, detail).with("topic", topic)
             }
             AppendError::Indexing { topic } => indexing(detail, &topic),
-            AppendError::Empty | AppendError::Name(_) | AppendError::Metadata { .. } => Self::unprocessable(detail),
+            AppendError::Empty
+            | AppendError::ConditionTooLarge { .. }
+            | AppendError::Name(_)
+            | AppendError::Metadata { .. } => Self::unprocessable(detail),
             AppendError::Propose(error) => error.into(),
         }
     }

@@ -121,6 +121,7 @@ pub(crate) fn of_append(operation: &str, error: &AppendError) -> Status {
         AppendError::RepeatedId { .. }
         | AppendError::RepeatedStream { .. }
         | AppendError::Empty
+        | AppendError::ConditionTooLarge { .. }
         | AppendError::Name(_)
         | AppendError::ReservedHeader { .. }
         | AppendError::Metadata { .. } => invalid(error.to_string()),

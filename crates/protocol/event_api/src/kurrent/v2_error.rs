@@ -111,9 +111,10 @@ pub(super) fn of_append(error: &AppendError) -> Status {
         AppendError::RepeatedId { .. } | AppendError::PartlyRepeated { .. } => {
             bad_request("record_id", &error.to_string())
         }
-        AppendError::RepeatedStream { .. } | AppendError::Empty | AppendError::Name(_) => {
-            bad_request("stream", &error.to_string())
-        }
+        AppendError::RepeatedStream { .. }
+        | AppendError::Empty
+        | AppendError::ConditionTooLarge { .. }
+        | AppendError::Name(_) => bad_request("stream", &error.to_string()),
         AppendError::Metadata { .. } | AppendError::ReservedHeader { .. } => bad_request("data", &error.to_string()),
         AppendError::NoEventTopic { .. } | AppendError::Indexing { .. } => not_ready(error.to_string()),
         AppendError::Propose(error) => of_propose(error),

@@ -35,6 +35,7 @@ pub(super) fn of_append(error: AppendError) -> Status {
         | AppendError::NoEventTopic { .. }
         | AppendError::ReservedHeader { .. }
         | AppendError::Empty
+        | AppendError::ConditionTooLarge { .. }
         | AppendError::Name(_)
         | AppendError::Metadata { .. } => invalid_argument(error.to_string()),
         AppendError::Indexing { .. } => unavailable(error.to_string()),

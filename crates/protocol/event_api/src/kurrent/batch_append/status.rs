@@ -26,6 +26,7 @@ pub(super) fn of_append(error: &AppendError) -> Status {
         AppendError::RepeatedId { .. }
         | AppendError::RepeatedStream { .. }
         | AppendError::Empty
+        | AppendError::ConditionTooLarge { .. }
         | AppendError::Name(_)
         | AppendError::Metadata { .. }
         | AppendError::ReservedHeader { .. }
