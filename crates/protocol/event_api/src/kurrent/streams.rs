@@ -1,7 +1,7 @@
 //! The service `event_store.client.streams.Streams`.
 
 use daybook_event_store::EventStore;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::options::Options;
@@ -29,7 +29,10 @@ impl Streams for Service {
     type BatchAppendStream = BoxStream<'static, Result<BatchAppendResp, Status>>;
 
     async fn read(&self, request: Request<ReadReq>) -> Result<Response<Self::ReadStream>, Status> {
-        read::read(&self.store, &self.options, request.into_inner()).map(Response::new)
+        let mut answers = read::read(&self.store, &self.options, request.into_inner())?.fuse();
+        // As in KurrentDB, an error before the first message fails the call itself. Clients look for it there.
+        let first = answers.next().await.transpose()?;
+        Ok(Response::new(stream::iter(first.map(Ok)).chain(answers).boxed()))
     }
 
     async fn append(&self, request: Request<Streaming<AppendReq>>) -> Result<Response<AppendResp>, Status> {

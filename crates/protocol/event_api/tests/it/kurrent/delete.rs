@@ -77,7 +77,7 @@ async fn a_tombstoned_stream_is_a_permanent_error() {
             && metadata_of(status, "exception") == Some("stream-deleted")
             && metadata_of(status, "stream-name") == Some("s-1")
     };
-    let refused = read(&mut streams, read_options(from_start("s-1"))).await.unwrap_err();
+    let refused = super::open(&mut streams, read_options(from_start("s-1"))).await.unwrap_err();
     assert!(is_deleted(&refused), "{refused:?}");
     let refused = append_events(&mut streams, "s-1", ANY, vec![event(7, "t")]).await.unwrap_err();
     assert!(is_deleted(&refused), "{refused:?}");
