@@ -21,6 +21,8 @@ use crate::proto::event_store::client::streams::read_resp::{
 
 /// The type of the event that permanently deletes a stream.
 const TOMBSTONE_TYPE: &str = "$streamDeleted";
+/// The store reports its progress after scanning this many events.
+const SCAN_EVENTS_MAX: usize = 4096;
 
 pub(super) async fn follow(
     store: &EventStore,
@@ -31,18 +33,9 @@ pub(super) async fn follow(
     let begun = begin(store, source).await?;
     let confirmation = SubscriptionConfirmation { subscription_id: Uuid::new_v4().to_string() };
     answers.send(ReadResp { content: Some(Content::Confirmation(confirmation)) }).await?;
-    let mut follower = Follower {
-        store,
-        how,
-        answers,
-        what: begun.what,
-        last: begun.last,
-        looked_at: 0,
-        last_checkpoint: None,
-        is_live: false,
-    };
-    let interval = follower.what.checkpoint_interval().unwrap_or(usize::MAX);
-    let mut subscription = store.subscribe(begun.target, begun.from, interval);
+    let mut follower =
+        Follower { store, how, answers, what: begun.what, last: begun.last, last_checkpoint: begun.last };
+    let mut subscription = store.subscribe(begun.target, begun.from, SCAN_EVENTS_MAX);
     while let Some(followed) = subscription.next().await {
         follower.take(followed.map_err(|error| error_code::of_read(&error))?).await?;
     }
@@ -56,7 +49,7 @@ enum SubscriptionTarget {
     All { wanted: EventFilter, checkpoint_interval: Option<usize> },
 }
 
-struct StartedAppend {
+struct Start {
     what: SubscriptionTarget,
     target: Target,
     from: FollowFrom,
@@ -71,10 +64,8 @@ struct Follower<'a> {
     what: SubscriptionTarget,
     /// Revision, or position in `$all`, up to which everything wanted has been sent.
     last: Option<u64>,
-    /// Events since the last checkpoint, where checkpoints are made here.
-    looked_at: usize,
+    /// The position of the last checkpoint; at first, the position after which the subscription begins.
     last_checkpoint: Option<u64>,
-    is_live: bool,
 }
 
 impl SubscriptionTarget {
@@ -86,7 +77,7 @@ impl SubscriptionTarget {
     }
 }
 
-async fn begin(store: &EventStore, source: Source) -> Result<StartedAppend, End> {
+async fn begin(store: &EventStore, source: Source) -> Result<Start, End> {
     Ok(match source {
         Source::Stream { name, from } => {
             let (from, last) = match from {
@@ -101,12 +92,7 @@ async fn begin(store: &EventStore, source: Source) -> Result<StartedAppend, End>
                     }
                 }
             };
-            StartedAppend {
-                target: Target::Stream(name.clone()),
-                what: SubscriptionTarget::Stream { name },
-                from,
-                last,
-            }
+            Start { target: Target::Stream(name.clone()), what: SubscriptionTarget::Stream { name }, from, last }
         }
         Source::Virtual { stream, from, .. } => {
             let target = Target::All(stream.filter.clone());
@@ -115,7 +101,7 @@ async fn begin(store: &EventStore, source: Source) -> Result<StartedAppend, End>
                 StreamFrom::Version(version) => (FollowFrom::AfterPosition(Position(version.0)), Some(version.0)),
                 StreamFrom::End => after_end(store),
             };
-            StartedAppend { what: SubscriptionTarget::Virtual(stream), target, from, last }
+            Start { what: SubscriptionTarget::Virtual(stream), target, from, last }
         }
         Source::All { from, wanted, checkpoint_interval } => {
             let target = Target::All(wanted.filter.clone());
@@ -124,7 +110,7 @@ async fn begin(store: &EventStore, source: Source) -> Result<StartedAppend, End>
                 AllFrom::Position(position) => (FollowFrom::AfterPosition(position), Some(position.0)),
                 AllFrom::End => after_end(store),
             };
-            StartedAppend { what: SubscriptionTarget::All { wanted, checkpoint_interval }, target, from, last }
+            Start { what: SubscriptionTarget::All { wanted, checkpoint_interval }, target, from, last }
         }
     })
 }
@@ -143,14 +129,12 @@ impl Follower<'_> {
             Followed::Event(recorded) => self.event(*recorded).await,
             Followed::Checkpoint(position) => self.scanned_up_to(position.0).await,
             Followed::CaughtUp { .. } => {
-                self.is_live = true;
                 self.checkpoint_end_of_history().await?;
                 let (stream_revision, position) = self.resume_point();
                 let caught_up = CaughtUp { timestamp: Some(now()), stream_revision, position };
                 Ok(self.answers.send(ReadResp { content: Some(Content::CaughtUp(caught_up)) }).await?)
             }
             Followed::FellBehind { .. } => {
-                self.is_live = false;
                 let (stream_revision, position) = self.resume_point();
                 let fell_behind = FellBehind { timestamp: Some(now()), stream_revision, position };
                 Ok(self.answers.send(ReadResp { content: Some(Content::FellBehind(fell_behind)) }).await?)
@@ -173,20 +157,14 @@ impl Follower<'_> {
                 self.last = Some(position);
                 Ok(self.answers.send(answer).await?)
             }
-            SubscriptionTarget::All { wanted, checkpoint_interval } => {
-                let (checked_here, interval) = (!wanted.is_applied_by_store(), *checkpoint_interval);
-                let passes = wanted.passes(&recorded)?;
-                self.last = Some(position);
-                if passes {
+            SubscriptionTarget::All { wanted, .. } => {
+                if wanted.passes(&recorded)? {
+                    if let Some(previous) = position.checked_sub(1) {
+                        self.scanned_up_to(previous).await?;
+                    }
                     self.send(recorded).await?;
                 }
-                if checked_here && let Some(interval) = interval {
-                    self.looked_at += 1;
-                    if self.looked_at >= interval {
-                        self.checkpoint(position).await?;
-                    }
-                }
-                Ok(())
+                self.scanned_up_to(position).await
             }
         }
     }
@@ -201,10 +179,12 @@ impl Follower<'_> {
     async fn scanned_up_to(&mut self, position: u64) -> Result<(), End> {
         self.last = self.last.max(Some(position));
         let Some(interval) = self.what.checkpoint_interval() else { return Ok(()) };
-        // The store reports a checkpoint each time it reaches the end of the log, which is too often for a live
-        // subscription.
-        let since = self.last_checkpoint.map_or(position.saturating_add(1), |last| position.saturating_sub(last));
-        if self.is_live && since < interval as u64 { Ok(()) } else { self.checkpoint(position).await }
+        let interval = interval as u64;
+        loop {
+            let due = self.last_checkpoint.map_or(interval.checked_sub(1), |last| last.checked_add(interval));
+            let Some(due) = due.filter(|due| *due <= position) else { return Ok(()) };
+            self.checkpoint(due).await?;
+        }
     }
 
     /// Sends a checkpoint at the end of the existing events, so that a client can resume there even if few matched.
@@ -216,7 +196,6 @@ impl Follower<'_> {
     }
 
     async fn checkpoint(&mut self, position: u64) -> Result<(), End> {
-        self.looked_at = 0;
         if self.last_checkpoint >= Some(position) {
             return Ok(());
         }

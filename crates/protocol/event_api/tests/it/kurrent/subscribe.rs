@@ -180,9 +180,17 @@ async fn a_filtered_subscription_sends_checkpoints() {
             }
         }
         assert_eq!(found, [start + 101], "{regex}");
-        assert_eq!(checkpoints.last(), Some(&(start + 140)), "{regex}");
-        assert!(checkpoints.len() >= 7, "{regex}: one every 20 events: {checkpoints:?}");
-        assert!(checkpoints.is_sorted(), "{regex}: {checkpoints:?}");
+        // The interval of a live subscription does not depend on the size of the appends.
+        for first in (start + 140..start + 260).step_by(30) {
+            append(&mut streams, "noise-1", first..first + 30).await;
+        }
+        while checkpoints.last() < Some(&(start + 260)) {
+            match next(&mut answers).await.unwrap().unwrap() {
+                Content::Checkpoint(checkpoint) => checkpoints.push(checkpoint.commit_position),
+                other => panic!("{other:?}"),
+            }
+        }
+        assert_eq!(checkpoints, (start + 20..=start + 260).step_by(20).collect::<Vec<_>>(), "{regex}");
     }
 }
 
