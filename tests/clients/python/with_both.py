@@ -195,5 +195,17 @@ def made_event_topic(clients):
           clients.db.get_current_version(f"{topic}-1"), "and it goes on")
 
 
+@scenario
+def many_subscriptions(clients):
+    """One connection carries more than 1,024 subscriptions, and each receives a record from a Kafka producer."""
+    stream = f"{clients.category}-1"
+    clients.create(clients.category, **{"daybook.streams": "true"})
+    subscriptions = [clients.db.subscribe_to_stream(stream, timeout=4 * PATIENCE_S) for _ in range(1100)]
+    clients.produce(clients.category, stream, b"1")
+    for subscription in subscriptions:
+        equal(b"1", next(subscription).data, "the event")
+        subscription.stop()
+
+
 if __name__ == "__main__":
     main(Clients)

@@ -19,9 +19,9 @@ use tracing::debug;
 
 use crate::origin_and_host::HostPolicy;
 
-/// Maximum concurrent requests per HTTP/2 connection; a subscription counts as one. For more, clients open another
-/// connection.
-const CONNECTION_REQUESTS_MAX: u32 = 1024;
+/// Maximum concurrent requests per HTTP/2 connection; a subscription counts as one. Most gRPC clients use a single
+/// connection and wait without an error at this limit, so it is far above what an application needs.
+const CONNECTION_REQUESTS_MAX: u32 = 65_536;
 /// The HTTP/2 flow-control window of a connection, in bytes.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 /// The flow-control window of one request.
