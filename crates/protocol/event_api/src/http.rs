@@ -11,6 +11,7 @@ mod error;
 mod event_json;
 mod limits;
 mod meter;
+mod missed_events;
 mod parameters;
 mod problem;
 mod read_all;

@@ -15,7 +15,7 @@ use super::limits::{FILTER_WORDS_MAX, QUERY_ITEMS_MAX, WORD_BYTES_MAX};
 use super::parameters::Parameters;
 use super::problem::Problem;
 use super::request::{self, JsonBody, Path};
-use super::{Api, SharedApi, token};
+use super::{Api, SharedApi, missed_events, token};
 
 /// The header for the expected version. Kafka clients use a record header of the same name.
 const EXPECTED_HEADER: &str = "daybook-expected-version";
@@ -121,7 +121,8 @@ pub async fn to_one(
     uri: Uri,
     body: JsonBody,
 ) -> Result<Response, Problem> {
-    let outside = expected_outside(&headers, &Parameters::read(&uri, &[EXPECTED_PARAMETER])?)?;
+    let parameters = Parameters::read(&uri, &[EXPECTED_PARAMETER, missed_events::PARAMETER])?;
+    let outside = expected_outside(&headers, &parameters)?;
     let is_list = body.bytes.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[');
     let OneStream { expected, events } = match is_list {
         true => OneStream { expected: None, events: parsed(&body.bytes)? },
@@ -137,12 +138,12 @@ pub async fn to_one(
     let events = new_events(events)?;
     let ids = ids_of(&events);
     let streams = vec![StreamAppend { stream: path.stream, expected, events }];
-    let appended = api.store.append(Append { streams, ..Append::default() }).await?;
+    let appended = missed_events::append(&api.store, Append { streams, ..Append::default() }, &parameters).await?;
     Ok(answer(&api, &appended, vec![ids], None))
 }
 
 pub async fn to_several(State(api): State<SharedApi>, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
-    Parameters::read(&uri, &[])?;
+    let parameters = Parameters::read(&uri, &[missed_events::PARAMETER])?;
     let Several { streams, events, condition } = parsed(&body.bytes)?;
     let mut appends = Vec::with_capacity(streams.len());
     // The answer has only the streams that had events.
@@ -160,7 +161,8 @@ pub async fn to_several(State(api): State<SharedApi>, uri: Uri, body: JsonBody) 
     let events = new_events(events)?;
     let ids_without_stream = ids_of(&events);
     let condition = condition.map(ConditionIn::into_condition).transpose()?;
-    let appended = api.store.append(Append { streams: appends, events, condition }).await?;
+    let appended =
+        missed_events::append(&api.store, Append { streams: appends, events, condition }, &parameters).await?;
     Ok(answer(&api, &appended, ids, Some(ids_without_stream)))
 }
 

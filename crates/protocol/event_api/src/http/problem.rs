@@ -3,6 +3,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
 /// The prefix of every `type`. The names after it are stable and listed in docs/event-store-http.md.
@@ -17,11 +18,13 @@ pub struct Problem {
     title: &'static str,
     detail: String,
     fields: Map<String, Value>,
+    /// Kept as text, because a `Value` would change the numbers in event data.
+    events: Option<Box<RawValue>>,
 }
 
 impl Problem {
     pub fn new(status: StatusCode, name: &'static str, title: &'static str, detail: impl Into<String>) -> Self {
-        Self { status, name, title, detail: detail.into(), fields: Map::new() }
+        Self { status, name, title, detail: detail.into(), fields: Map::new(), events: None }
     }
 
     /// The request can't be understood.
@@ -49,6 +52,11 @@ impl Problem {
         self
     }
 
+    /// The member `events` of the document.
+    pub fn with_events(self, events: &[impl Serialize]) -> Self {
+        Self { events: to_raw_value(events).ok(), ..self }
+    }
+
     /// The document, as text.
     pub fn body(&self) -> String {
         let document = Document {
@@ -57,6 +65,7 @@ impl Problem {
             status: self.status.as_u16(),
             detail: &self.detail,
             fields: &self.fields,
+            events: self.events.as_deref(),
         };
         serde_json::to_string(&document).expect("all keys are text")
     }
@@ -73,6 +82,8 @@ struct Document<'a> {
     detail: &'a str,
     #[serde(flatten)]
     fields: &'a Map<String, Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    events: Option<&'a RawValue>,
 }
 
 impl IntoResponse for Problem {

@@ -169,3 +169,26 @@ async fn deleted_streams_can_be_written_again_and_tombstoned_ones_cannot() {
     assert_eq!((kind.as_str(), &problem["stream"]), ("stream-tombstoned", &"s-1".into()));
     assert_eq!(node.get("/streams/s-1?follow=true").await.problem(StatusCode::GONE).0, "stream-tombstoned");
 }
+
+#[tokio::test]
+async fn a_refusal_returns_the_missed_events_on_request() {
+    let node = Node::start().await;
+    let events: Vec<_> =
+        (0..103).map(|number| json!({"type": "t", "data": number, "tags": [format!("{}", number % 2)]})).collect();
+    node.post("/streams/s-1", json!(events)).await.json(StatusCode::CREATED);
+    let event = json!([{"type": "t"}]);
+    let missed = |(_, problem): (String, Value)| {
+        let data: Vec<_> =
+            problem["events"].as_array().expect("a list").iter().filter_map(|event| event["data"].as_u64()).collect();
+        (data, problem["more_events"] == true)
+    };
+    let answer = node.post("/streams/s-1?expected=100&missed_events=true", &event).await;
+    assert_eq!(missed(answer.problem(StatusCode::CONFLICT)), (vec![101, 102], false));
+    let answer = node.post("/streams/s-1?expected=none&missed_events=true", &event).await;
+    assert_eq!(missed(answer.problem(StatusCode::CONFLICT)), ((0..100).collect(), true));
+    let condition = json!({"unless": {"items": [{"tags": ["1"]}]}, "after": 97});
+    let answer = node.post("/append?missed_events=true", json!({"events": event, "condition": condition})).await;
+    assert_eq!(missed(answer.problem(StatusCode::PRECONDITION_FAILED)), (vec![99, 101], false));
+    let (_, problem) = node.post("/streams/s-1?expected=100", &event).await.problem(StatusCode::CONFLICT);
+    assert_eq!(problem.get("events"), None);
+}
