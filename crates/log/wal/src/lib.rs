@@ -13,6 +13,7 @@
 //! - After a failed write or sync nothing more is written; reads continue.
 //! - This crate knows neither Raft nor what an entry means.
 
+mod background;
 mod directory;
 mod error;
 mod find_log_end;
@@ -29,6 +30,7 @@ mod sync;
 mod wal;
 mod writer;
 
+pub use background::Background;
 pub use error::{Damage, DamageReason, Failure, FailureCause, OpenError, ReadError};
 pub use format::PAYLOAD_BYTES_MAX;
 pub use hard_state::HARD_STATE_BYTES_MAX;

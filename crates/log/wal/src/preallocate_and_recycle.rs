@@ -131,6 +131,14 @@ impl Spares {
 
     /// The thread.
     pub(crate) fn run(&self) {
+        self.work(true);
+    }
+
+    pub(crate) fn run_until_idle(&self) {
+        self.work(false);
+    }
+
+    fn work(&self, until_stopped: bool) {
         let mut state = self.state.lock();
         loop {
             if !state.stuck
@@ -169,8 +177,10 @@ impl Spares {
                     }
                 }
                 self.changed.notify_all();
-            } else {
+            } else if until_stopped {
                 self.changed.wait(&mut state);
+            } else {
+                return;
             }
         }
     }

@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, Waker};
 
 use daybook_types::Lsn;
 use daybook_world::{Disk, DiskError};
@@ -28,6 +29,8 @@ pub(crate) struct Syncer {
     state: Mutex<State>,
     /// There may be something to do.
     work: Condvar,
+    /// Only in a log without threads: the task that waits for work.
+    task: Option<Mutex<Waker>>,
     /// A sync is done, or there won't be one.
     room: Condvar,
     durable_seq: AtomicU64,
@@ -82,7 +85,7 @@ struct Batch {
 
 impl Syncer {
     /// All that was `written` so far is durable.
-    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, policy: SyncPolicy, written: Written) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, policy: SyncPolicy, written: Written, threads: bool) -> Self {
         let state = State { written, durable_last: written.last, ..State::default() };
         Self {
             disk,
@@ -90,6 +93,7 @@ impl Syncer {
             policy,
             state: Mutex::new(state),
             work: Condvar::new(),
+            task: (!threads).then(|| Mutex::new(Waker::noop().clone())),
             room: Condvar::new(),
             durable_seq: AtomicU64::new(written.seq.0),
             failed: OnceLock::new(),
@@ -124,9 +128,17 @@ impl Syncer {
         });
         let failure = failure.clone();
         drop(state);
-        self.work.notify_one();
+        self.wake();
         self.room.notify_all();
         failure
+    }
+
+    /// Whether a quarter of both limits is still free. If not, a sync is running or due.
+    pub(crate) fn has_room(&self) -> bool {
+        let state = self.state.lock();
+        self.failed.get().is_some()
+            || (state.unsynced_bytes <= UNSYNCED_BYTES_MAX / 4 * 3
+                && state.waiting.len() <= WAITING_APPENDS_MAX / 4 * 3)
     }
 
     /// Waits while too much is unsynced.
@@ -136,7 +148,11 @@ impl Syncer {
             && (state.unsynced_bytes > UNSYNCED_BYTES_MAX || state.waiting.len() >= WAITING_APPENDS_MAX)
         {
             state.asked = true;
-            self.work.notify_one();
+            if self.task.is_some() {
+                drop(state);
+                return self.run_until_idle();
+            }
+            self.wake();
             self.room.wait(&mut state);
         }
     }
@@ -152,7 +168,7 @@ impl Syncer {
         let due = self.is_due(&state);
         drop(state);
         if due {
-            self.work.notify_one();
+            self.wake();
         }
     }
 
@@ -174,7 +190,7 @@ impl Syncer {
         self.check()?;
         state.waiting.push(on_durable);
         drop(state);
-        self.work.notify_one();
+        self.wake();
         Ok(())
     }
 
@@ -186,7 +202,7 @@ impl Syncer {
         if state.syncing || !state.waiting.is_empty() {
             state.waiting.push(on_durable);
             drop(state);
-            self.work.notify_one();
+            self.wake();
             return Ok(());
         }
         let mut batch = Batch { waiting: vec![on_durable], ..Batch::default() };
@@ -194,7 +210,7 @@ impl Syncer {
         drop(state);
         self.sync(&mut batch);
         if self.is_work_left() {
-            self.work.notify_one();
+            self.wake();
         }
         Ok(())
     }
@@ -203,17 +219,45 @@ impl Syncer {
     pub(crate) fn wait_until_durable(&self) -> Result<(), Failure> {
         let (done, result) = std::sync::mpsc::sync_channel(1);
         self.call_when_durable(Box::new(move |result| drop(done.send(result))))?;
+        if self.task.is_some() {
+            self.run_until_idle();
+        }
         result.recv().unwrap_or_else(|_| Err(self.fail(FailureCause::Closed)))
     }
 
     /// Lets `run` return once nothing waits.
     pub(crate) fn stop(&self) {
         self.state.lock().stopping = true;
-        self.work.notify_one();
+        self.wake();
     }
 
     /// The thread.
     pub(crate) fn run(&self) {
+        self.work(true);
+    }
+
+    pub(crate) fn run_until_idle(&self) {
+        self.work(false);
+    }
+
+    /// Ready with true if there is work, and with false if the log is closed.
+    pub(crate) fn poll_due(&self, context: &Context<'_>) -> Poll<bool> {
+        if let Some(task) = &self.task {
+            task.lock().clone_from(context.waker());
+        }
+        let state = self.state.lock();
+        let due = if self.failed.get().is_some() { !state.waiting.is_empty() } else { self.is_due(&state) };
+        if due || state.stopping { Poll::Ready(due) } else { Poll::Pending }
+    }
+
+    fn wake(&self) {
+        self.work.notify_one();
+        if let Some(task) = &self.task {
+            task.lock().wake_by_ref();
+        }
+    }
+
+    fn work(&self, until_stopped: bool) {
         let mut batch = Batch::default();
         let mut state = self.state.lock();
         loop {
@@ -232,7 +276,7 @@ impl Syncer {
                 state = self.state.lock();
                 continue;
             }
-            if state.stopping && !state.syncing {
+            if !until_stopped || (state.stopping && !state.syncing) {
                 return;
             }
             self.work.wait(&mut state);

@@ -11,6 +11,7 @@ use daybook_types::{Lsn, Term};
 use daybook_world::{Disk, DiskError, Verb};
 use parking_lot::{Mutex, RwLock};
 
+use crate::background::Background;
 use crate::directory::{HARD_STATE_NEW, Listing, find_segments};
 use crate::error::{Failure, FailureCause, OpenError, ReadError};
 use crate::format::{SEGMENT_HEADER_BYTES, Seq};
@@ -38,11 +39,34 @@ pub struct Wal {
     spares: Arc<Spares>,
     hard_state: Mutex<Option<Bytes>>,
     threads: Vec<JoinHandle<()>>,
+    /// Opening has succeeded, and closing has not begun.
+    is_open: bool,
 }
 
 impl Wal {
     /// Opens or creates the log in `dir`. A torn tail is truncated. If damage is found, nothing is changed.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, Recovered), OpenError> {
+        Self::open_as(disk, dir, options, true)
+    }
+
+    /// Like [`Self::open`], for use on a single thread. Appends become durable when the caller runs the [`Background`].
+    /// Methods that are durable on return sync by themselves.
+    pub fn open_without_threads(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        options: Options,
+    ) -> Result<(Self, Background), OpenError> {
+        let (wal, _) = Self::open_as(disk, dir, options, false)?;
+        let background = Background { syncer: wal.syncer.clone(), spares: wal.spares.clone() };
+        Ok((wal, background))
+    }
+
+    fn open_as(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        options: Options,
+        threads: bool,
+    ) -> Result<(Self, Recovered), OpenError> {
         let options = options.in_range();
         disk.create_dir_all(dir)?;
         let listing = Listing::read(&*disk, dir)?;
@@ -63,7 +87,7 @@ impl Wal {
             &listing,
             resumed.next_seq,
         )?);
-        Self::start(disk, dir, &options, resumed, spares, saved)
+        Self::start(disk, dir, &options, resumed, spares, saved, threads)
     }
 
     fn start(
@@ -73,6 +97,7 @@ impl Wal {
         resumed: Resumed,
         spares: Arc<Spares>,
         saved: Option<Bytes>,
+        threads: bool,
     ) -> Result<(Self, Recovered), OpenError> {
         let Resumed { mut index, at, next_seq, prev, marked, mut report } = resumed;
         let newest = index.segments().next_back().cloned();
@@ -88,7 +113,7 @@ impl Wal {
         spares.give(index.take_free());
 
         let written = Written { seq: next_seq.before(), last: index.last().map(|(_, lsn)| lsn) };
-        let syncer = Arc::new(Syncer::new(disk.clone(), dir.to_owned(), options.sync, written));
+        let syncer = Arc::new(Syncer::new(disk.clone(), dir.to_owned(), options.sync, written, threads));
         let index = Arc::new(RwLock::new(index));
         let shared = Shared {
             disk: disk.clone(),
@@ -108,9 +133,13 @@ impl Wal {
             spares: spares.clone(),
             hard_state: Mutex::new(saved),
             threads: Vec::with_capacity(2),
+            is_open: false,
         };
-        wal.spawn("wal-sync", move || syncer.run())?;
-        wal.spawn("wal-prepare", move || spares.run())?;
+        if threads {
+            wal.spawn("wal-sync", move || syncer.run())?;
+            wal.spawn("wal-prepare", move || spares.run())?;
+        }
+        wal.is_open = true;
         Ok((wal, report))
     }
 
@@ -171,6 +200,12 @@ impl Wal {
                 Ok(())
             }
         }
+    }
+
+    /// Whether at least 64 MiB can be appended without waiting for a sync. A caller whose thread must not block takes
+    /// no new work while this is false. It becomes true again when a sync ends or the log fails.
+    pub fn has_room(&self) -> bool {
+        self.syncer.has_room()
     }
 
     /// Reads the existing entries from `from` to `to` (exclusive), up to `bytes_max` log bytes but at least one.
@@ -308,7 +343,8 @@ impl Wal {
         // The last owner may be a callback on one of our own threads, which can wait neither for itself nor for the
         // other.
         let own_thread = self.threads.iter().any(|thread| thread.thread().id() == thread::current().id());
-        let result = if own_thread || self.threads.is_empty() { Ok(()) } else { self.finish_writing() };
+        let was_open = std::mem::take(&mut self.is_open);
+        let result = if own_thread || !was_open { Ok(()) } else { self.finish_writing() };
         self.syncer.stop();
         self.spares.stop();
         for thread in self.threads.drain(..) {

@@ -9,3 +9,4 @@ mod garbage;
 mod power_cut;
 mod round_trip;
 mod segments;
+mod without_threads;
