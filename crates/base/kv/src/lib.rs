@@ -9,9 +9,11 @@
 //! make it request more memory than exists. Neither failure is silent.
 //!
 //! The store uses the real file system, not `daybook_world::Disk`, since its engine brings its own files.
+//! Simulations use [`Store::in_memory`].
 
 mod error;
 mod keyspace;
+mod memory;
 mod store;
 mod tables;
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use fjall::config::PartitioningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable as _};
 
+use crate::memory::Memory;
 use crate::{KvError, Space};
 
 /// The engine stores key lengths in 16 bits, and one byte is the space's tag.
@@ -63,13 +64,22 @@ impl Op {
 
 /// An open index store. Only one process can open it at a time.
 pub struct Store {
+    engine: Engine,
+    dir: PathBuf,
+}
+
+enum Engine {
+    Files(Files),
+    Memory(Memory),
+}
+
+struct Files {
     database: Database,
     /// All small spaces, distinguished by tag. Separate keyspaces would each cost twenty fsyncs at creation and their
     /// own memtables and files, which is worthwhile only for a large space.
     keys: Keyspace,
     /// The stream index. It is large, so its tables must not be merged repeatedly with those of the small spaces.
     events: Keyspace,
-    dir: PathBuf,
 }
 
 impl Store {
@@ -82,16 +92,22 @@ impl Store {
             Ok(Err(source)) => return Err(cannot_open(dir, source)),
             Ok(Ok(opened)) => opened,
         };
-        Ok(Self { database, keys, events, dir: dir.to_owned() })
+        Ok(Self { engine: Engine::Files(Files { database, keys, events }), dir: dir.to_owned() })
     }
 
-    fn keys(&self, space: Space) -> &Keyspace {
-        if space.is_of_streams() { &self.events } else { &self.keys }
+    /// An empty store without files or threads, for simulations. Its contents last as long as the value.
+    pub fn in_memory() -> Self {
+        Self { engine: Engine::Memory(Memory::default()), dir: PathBuf::new() }
     }
 
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, KvError> {
-        let value = self.keys(space).get(tagged(space, key)).map_err(|source| KvError::Read { space, source })?;
-        Ok(value.map(Bytes::from))
+        match &self.engine {
+            Engine::Files(files) => {
+                let value = files.keys(space).get(tagged(space, key));
+                Ok(value.map_err(|source| KvError::Read { space, source })?.map(Bytes::from))
+            }
+            Engine::Memory(memory) => Ok(memory.version().get(space, key)),
+        }
     }
 
     /// All keys that begin with `prefix`, ascending, with their values, as of this moment. An empty prefix is the whole space.
@@ -100,13 +116,15 @@ impl Store {
         space: Space,
         prefix: &[u8],
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), KvError>> + Send + use<> {
-        // Use a snapshot, because the engine's iterators see concurrent commits.
-        self.database.snapshot().prefix(self.keys(space), tagged(space, prefix)).map(move |entry| {
-            match entry.into_inner() {
-                Ok((key, value)) => Ok((Bytes::from(key).slice(1..), value.into())),
-                Err(source) => Err(KvError::Read { space, source }),
+        match &self.engine {
+            // Use a snapshot, because the engine's iterators see concurrent commits.
+            Engine::Files(files) => {
+                from_files(space, files.database.snapshot().prefix(files.keys(space), tagged(space, prefix)))
             }
-        })
+            Engine::Memory(memory) => {
+                from_memory(memory.version().take_while(space, prefix, |key| key.starts_with(prefix)))
+            }
+        }
     }
 
     /// The keys from `from` up to and not including `to`, ascending, or descending from the back, as of this moment.
@@ -116,41 +134,69 @@ impl Store {
         from: &[u8],
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), KvError>> + Send + use<> {
-        let pair = move |entry: fjall::Guard| match entry.into_inner() {
-            Ok((key, value)) => Ok((Bytes::from(key).slice(1..), value.into())),
-            Err(source) => Err(KvError::Read { space, source }),
-        };
-        // The engine does not accept a range that ends before it begins.
-        let found = (from < to).then(|| {
-            self.database.snapshot().range(self.keys(space), tagged(space, from)..tagged(space, to)).map(pair)
-        });
-        found.into_iter().flatten()
+        match &self.engine {
+            // The engine does not accept a range that ends before it begins.
+            Engine::Files(_) if from >= to => from_memory(Vec::new()),
+            Engine::Files(files) => {
+                let range = tagged(space, from)..tagged(space, to);
+                from_files(space, files.database.snapshot().range(files.keys(space), range))
+            }
+            Engine::Memory(memory) => from_memory(memory.version().take_while(space, from, |key| key < to)),
+        }
     }
 
     /// Applies `batch` atomically across all spaces; the last operation on a key wins. Durable on return. After an
     /// error the store refuses writes until it is reopened.
-    pub fn commit(&self, mut batch: Vec<Op>) -> Result<(), KvError> {
+    pub fn commit(&self, batch: Vec<Op>) -> Result<(), KvError> {
+        for op in &batch {
+            let (Op::Put { space, key, .. } | Op::Remove { space, key }) = op;
+            check_key(*space, key)?;
+            if let Op::Put { value, .. } = op
+                && value.len() > VALUE_BYTES_MAX
+            {
+                return Err(KvError::Value { space: *space, bytes: value.len() });
+            }
+        }
+        match &self.engine {
+            Engine::Files(files) => files.commit(batch)?,
+            Engine::Memory(memory) => memory.commit(batch),
+        }
+        Ok(())
+    }
+}
+
+impl Files {
+    fn keys(&self, space: Space) -> &Keyspace {
+        if space.is_of_streams() { &self.events } else { &self.keys }
+    }
+
+    fn commit(&self, mut batch: Vec<Op>) -> Result<(), KvError> {
         // The engine searches for each key separately, so sorted keys make better use of the CPU cache.
         batch.sort_by(|a, b| a.place().cmp(&b.place()));
         let mut writes = self.database.batch().durability(Some(PersistMode::SyncData));
         for op in &batch {
             match op {
-                Op::Put { space, key, value } => {
-                    check_key(*space, key)?;
-                    if value.len() > VALUE_BYTES_MAX {
-                        return Err(KvError::Value { space: *space, bytes: value.len() });
-                    }
-                    // Copied, since the engine keeps them long and they may be slices of something large.
-                    writes.insert(self.keys(*space), tagged(*space, key), &value[..]);
-                }
-                Op::Remove { space, key } => {
-                    check_key(*space, key)?;
-                    writes.remove(self.keys(*space), tagged(*space, key));
-                }
+                // Copied, since the engine keeps them long and they may be slices of something large.
+                Op::Put { space, key, value } => writes.insert(self.keys(*space), tagged(*space, key), &value[..]),
+                Op::Remove { space, key } => writes.remove(self.keys(*space), tagged(*space, key)),
             }
         }
         writes.commit().map_err(|source| KvError::Commit { source })
     }
+}
+
+/// Keys without their tag, with their values.
+type Pairs = Box<dyn DoubleEndedIterator<Item = Result<(Bytes, Bytes), KvError>> + Send>;
+
+fn from_files(space: Space, entries: fjall::Iter) -> Pairs {
+    Box::new(entries.map(move |entry| match entry.into_inner() {
+        Ok((key, value)) => Ok((Bytes::from(key).slice(1..), value.into())),
+        Err(source) => Err(KvError::Read { space, source }),
+    }))
+}
+
+fn from_memory(pairs: Vec<(Bytes, Bytes)>) -> Pairs {
+    Box::new(pairs.into_iter().map(Ok))
 }
 
 impl fmt::Debug for Store {

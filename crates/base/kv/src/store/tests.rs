@@ -72,6 +72,22 @@ fn a_scan_has_the_keys_with_its_prefix_in_order() {
 }
 
 #[test]
+fn a_store_in_memory_answers_like_one_in_files() {
+    let dir = TempDir::new().unwrap();
+    let [files, memory] = [open(dir.path()), Store::in_memory()].map(|store| {
+        store.commit(["b", "ab", "a", "abc", "ac"].map(|key| put(Space::Topics, key, "old")).to_vec()).unwrap();
+        let earlier = store.scan(Space::Topics, b"");
+        let remove = Op::Remove { space: Space::Topics, key: Bytes::from("ac") };
+        let [first, last] = ["first", "last"].map(|value| put(Space::Topics, "a", value));
+        store.commit(vec![first, last, remove, put(Space::Partitions, "a", "next space")]).unwrap();
+        let ranges = store.range(Space::Topics, b"ab", b"b").rev().chain(store.range(Space::Topics, b"b", b"a"));
+        let pairs: Vec<_> = earlier.chain(ranges).map(Result::unwrap).collect();
+        (pairs, ["", "ab"].map(|prefix| all(&store, Space::Topics, prefix)), store.get(Space::Topics, b"a").unwrap())
+    });
+    assert_eq!(memory, files);
+}
+
+#[test]
 fn a_scan_reads_a_snapshot() {
     let dir = TempDir::new().unwrap();
     let store = open(dir.path());
