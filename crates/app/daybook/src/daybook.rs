@@ -11,6 +11,7 @@ use daybook_event_store::{
 };
 use daybook_shard::{Shard, Storage};
 use daybook_shards::{Services, ShardHandle, Shards};
+use daybook_snapshot::Pins;
 use daybook_types::Position;
 use daybook_world::{Disk, RealClock, RealDisk};
 use tokio::runtime::Handle;
@@ -40,6 +41,7 @@ pub struct Daybook {
 struct Running {
     services: Services,
     shard: Shard,
+    pins: Pins,
     // Must be last: the directory is unlocked after all its users are dropped.
     data: DataDir,
 }
@@ -102,6 +104,7 @@ impl Daybook {
         });
         let (data, storage, state) =
             opening.await.map_err(|error| OpenError::OpenInterrupted { cause: error.to_string() })??;
+        let pins = Pins::new(&data.path.join(Storage::shard_dir(SHARD)), &storage.kv);
         let handle = ShardHandle::read_only(SHARD, state.derived(), Arc::clone(&storage.files));
         let shard = Shard::start(storage, state, Arc::new(RealClock), options.shard()).await?;
         let handle = handle.connected(shard.sender(), shard.status());
@@ -113,7 +116,7 @@ impl Daybook {
         let mut services = Services::new(store.shard().clone());
         services.add(IndexBuilder);
         services.add(ScavengeService(store.clone()));
-        Ok(Self { store, running: Some(Running { services, shard, data }) })
+        Ok(Self { store, running: Some(Running { services, shard, pins, data }) })
     }
 
     /// Appends atomically to one or more streams, or events without a stream, optionally with a condition. Returns when
@@ -340,6 +343,11 @@ impl Daybook {
         }
     }
 
+    /// Pins checkpoints for backups and for other members. Closing the engine releases them.
+    pub fn pins(&self) -> Pins {
+        self.running().pins.clone()
+    }
+
     /// The shards, for protocols and services that work beside the event store.
     pub fn shards(&self) -> Shards {
         Shards::single(self.store.shard().clone())
@@ -362,9 +370,10 @@ impl Daybook {
 
 impl Running {
     async fn stop(self) {
-        let Self { services, shard, data } = self;
+        let Self { services, shard, pins, data } = self;
         services.stop().await;
         shard.stop().await;
+        pins.release_all();
         drop(data);
     }
 }
@@ -373,7 +382,7 @@ impl Running {
 impl Drop for Daybook {
     fn drop(&mut self) {
         let Some(running) = self.running.take() else { return };
-        let Running { services, shard, data } = running;
+        let Running { services, shard, pins, data } = running;
         drop(services);
         let store = self.store.clone();
         let end = move || {
@@ -381,6 +390,7 @@ impl Drop for Daybook {
             runtime.block_on(store.stop_scavenge());
             drop(store);
             runtime.block_on(shard.stop());
+            pins.release_all();
             drop(data);
         };
         if let Err(error) = std::thread::Builder::new().name("daybook-end".to_owned()).spawn(end) {

@@ -69,7 +69,8 @@ impl Space {
         matches!(self, Self::Streams | Self::Versions | Self::Positions | Self::Terms)
     }
 
-    pub(crate) fn tag(self) -> u8 {
+    /// The byte that identifies the space on disk.
+    pub fn tag(self) -> u8 {
         match self {
             Self::Meta => 1,
             Self::Topics => 2,

@@ -1,9 +1,12 @@
 //! The length of each file of a partition, as recorded by a checkpoint.
 
-use daybook_types::{FaultKind, Offset, TimestampMs};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use daybook_types::{FaultKind, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use thiserror::Error;
 
-use crate::file_names::SegmentName;
+use crate::file_names::{self, FileKind, PARTITIONS_DIR, SegmentName};
 
 /// Encoding versions, stored in the first byte. Version 2 adds generations and is written only if a segment was
 /// rewritten, so other stores stay readable by programs that support only version 1.
@@ -11,6 +14,8 @@ const PLAIN_VERSION: u8 = 1;
 const GENERATIONS_VERSION: u8 = 2;
 /// Adds the compaction offset after the segment count. Written only for compacted files.
 const COMPACTED_VERSION: u8 = 3;
+/// Follows the partition in the key of its file ends.
+const KEY_SUFFIX: u8 = 1;
 const HEAD_BYTES: usize = 1 + 4 + 8;
 const SEGMENT_BYTES: usize = 5 * 8;
 const GENERATION_BYTES: usize = 4;
@@ -61,6 +66,29 @@ impl EndsError {
 }
 
 impl FileEnds {
+    /// The key under which the index store keeps the file ends of `partition`, in the space of partitions.
+    pub fn key(partition: PartitionId) -> Bytes {
+        [&partition.topic.as_bytes()[..], &partition.index.0.to_be_bytes(), &[KEY_SUFFIX]].concat().into()
+    }
+
+    /// The inverse of [`Self::key`]; `None` for any other key.
+    pub fn partition_of(key: &[u8]) -> Option<PartitionId> {
+        let (topic, rest) = key.split_first_chunk()?;
+        let (index, rest) = rest.split_first_chunk()?;
+        let index = PartitionIndex(i32::from_be_bytes(*index));
+        (rest == [KEY_SUFFIX]).then_some(PartitionId { topic: TopicId::from_bytes(*topic), index })
+    }
+
+    /// The path of each file below the shard's directory, with its valid length in bytes.
+    pub fn files(&self, partition: PartitionId) -> impl Iterator<Item = (PathBuf, u64)> {
+        let dir = Path::new(PARTITIONS_DIR).join(partition.to_string());
+        let both = move |ends: &SegmentEnds| {
+            [(FileKind::Data, ends.data_bytes), (FileKind::Index, ends.index_bytes)]
+                .map(|(kind, bytes)| (dir.join(file_names::file(ends.name(), kind)), bytes))
+        };
+        self.segments.iter().flat_map(both).filter(|(_, bytes)| *bytes > 0)
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let has_generations = self.segments.iter().any(|segment| segment.generation > 0);
         let mut out = Vec::with_capacity(HEAD_BYTES + self.segments.len() * (SEGMENT_BYTES + GENERATION_BYTES));

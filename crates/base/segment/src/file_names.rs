@@ -4,6 +4,9 @@ use std::path::PathBuf;
 
 use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId};
 
+/// The directory of all partitions, below that of their shard.
+pub const PARTITIONS_DIR: &str = "partitions";
+
 /// Which of a segment's two files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum FileKind {

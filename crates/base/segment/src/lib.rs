@@ -32,6 +32,7 @@ mod verify;
 pub use append::{Roll, StampedBatch};
 pub use checkpointed_ends::{EndsError, FileEnds, SegmentEnds};
 pub use error::{Damage, ReadError, RestoreError};
+pub use file_names::PARTITIONS_DIR;
 pub use files::PartitionFiles;
 pub use open_file_cache::FILES_OPEN_MAX;
 pub use read::FileSlice;

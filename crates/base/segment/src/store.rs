@@ -26,7 +26,7 @@ impl PartitionStore {
     /// Opens the store of the shard in `root`, below which it owns `partitions/`. No partition is known yet: call
     /// [`Self::restore`] for each one that the last checkpoint names, then [`Self::sweep`].
     pub fn open(disk: Arc<dyn Disk>, root: &Path) -> Result<Self, DiskError> {
-        let root = root.join("partitions");
+        let root = root.join(file_names::PARTITIONS_DIR);
         disk.create_dir_all(&root)?;
         let shared = Arc::new(Shared {
             disk,

@@ -1,0 +1,244 @@
+//! A backup directory: one complete checkpoint, and possibly an incomplete newer one.
+//!
+//! An update builds `checkpoint.incoming/`, verifies it and renames it. The previous checkpoint is valid until then: the two share
+//! files by hard links, and a shared file is only extended. Verifying and restoring never write to the directory.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use daybook_codec::DecodeError;
+use daybook_kv::Store;
+use daybook_segment::PartitionStore;
+use daybook_types::{Lsn, TimestampMs};
+use daybook_world::{RealDisk, Verb};
+
+use crate::error::{SnapshotError, cannot};
+use crate::file::{OpenFile, Partitions, create_parent, list, remove};
+use crate::message::{IndexEntry, PinId, decode_page, seal, to_ops, unseal};
+use crate::pull::{Exchange, INDEX_DIR, Receiver, Reuse, Transferred};
+
+const INCOMING_DIR: &str = "checkpoint.incoming";
+const COMPLETE_PREFIX: &str = "checkpoint-";
+const MANIFEST_FILE: &str = "manifest";
+const INDEX_FILE: &str = "index.pages";
+const LOCK_FILE: &str = "backup.lock";
+/// As for a data directory: other users have no access.
+const DIRECTORY_MODE: u32 = 0o750;
+
+/// Where and when a backup was taken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    pub cluster_id: String,
+    /// The backup contains at least the entries up to this one.
+    pub lsn: Lsn,
+    pub time: TimestampMs,
+}
+
+/// The complete checkpoint of a backup directory. It cannot be updated while this value exists.
+#[derive(Debug)]
+pub struct Backup {
+    dir: PathBuf,
+    manifest: Manifest,
+    _lock: Option<File>,
+}
+
+#[derive(Debug)]
+struct Manifest {
+    origin: Origin,
+    /// The length of each page in the index file.
+    pages: Vec<u32>,
+    /// The hash of each partition file.
+    hashes: Vec<u128>,
+}
+
+impl Backup {
+    /// Replaces the backup in `dir` with the pinned checkpoint, and releases the pin. Refuses a directory with other
+    /// files, with a backup of another cluster, or with a later backup. After an error the previous backup is intact.
+    pub fn update(
+        dir: &Path,
+        origin: Origin,
+        pin: PinId,
+        exchange: Exchange<'_>,
+    ) -> Result<Transferred, SnapshotError> {
+        let mut receiver = Receiver::new(pin, exchange);
+        let _lock = lock_for_update(dir)?;
+        let earlier = complete_checkpoints(dir)?;
+        let previous = earlier.last().map(|(_, path)| path.as_path());
+        if let Some(previous) = previous {
+            Manifest::read(previous)?.origin.check_successor(&origin, dir)?;
+        }
+        let incoming = dir.join(INCOMING_DIR);
+        let index = OpenFile::writable(&incoming.join(INDEX_FILE), 0)?;
+        let mut pages = Vec::new();
+        let partitions = receiver.index(|page, _| {
+            pages.push(page.len() as u32);
+            Ok(index.write(page, index.bytes()?)?)
+        })?;
+        let hashes = receiver.files(&partitions, &incoming, previous, Reuse::Link)?;
+        let transferred = receiver.transferred;
+        drop(receiver);
+        index.sync()?;
+        Manifest { origin, pages, hashes }.write(&incoming)?;
+
+        let stored = Manifest::read(&incoming)?.read_index(&incoming, |_| Ok(()))?;
+        verify_records(&incoming, &stored).map_err(|error| SnapshotError::Records { cause: error.to_string() })?;
+        let number = earlier.last().map_or(1, |(number, _)| number.saturating_add(1));
+        fs::rename(&incoming, dir.join(format!("{COMPLETE_PREFIX}{number}")))
+            .map_err(cannot(Verb::Rename, &incoming))?;
+        OpenFile::read_only(dir)?.sync()?;
+        earlier.iter().try_for_each(|(_, path)| remove(path))?;
+        Ok(transferred)
+    }
+
+    /// Fails with `NoBackup` unless an update of `dir` has completed.
+    pub fn open(dir: &Path) -> Result<Self, SnapshotError> {
+        let lock = File::open(dir.join(LOCK_FILE)).ok();
+        if lock.as_ref().is_some_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))) {
+            return Err(SnapshotError::InUse { dir: dir.to_owned() });
+        }
+        let (_, dir) = complete_checkpoints(dir)?.pop().ok_or(SnapshotError::NoBackup { dir: dir.to_owned() })?;
+        Ok(Self { manifest: Manifest::read(&dir)?, dir, _lock: lock })
+    }
+
+    pub fn origin(&self) -> &Origin {
+        &self.manifest.origin
+    }
+
+    /// Compares every byte with its checksum. `progress` receives the size of each partition file.
+    pub fn verify(&self, progress: &mut dyn FnMut(u64)) -> Result<(), SnapshotError> {
+        self.read_files(&self.manifest.read_index(&self.dir, |_| Ok(()))?, None, progress)
+    }
+
+    /// Builds a shard directory without a WAL in the empty directory `to`, with the checks of [`Self::verify`].
+    /// Returns its open index store. Everything is durable on return.
+    pub fn restore(&self, to: &Path, progress: &mut dyn FnMut(u64)) -> Result<Store, SnapshotError> {
+        let index = to.join(INDEX_DIR);
+        create_parent(&index)?;
+        let store = Store::open(&index, daybook_kv::Options::default())?;
+        let partitions = self.manifest.read_index(&self.dir, |entries| Ok(store.commit(to_ops(entries))?))?;
+        self.read_files(&partitions, Some(to), progress)?;
+        partitions.sync_names(to)?;
+        Ok(store)
+    }
+
+    fn read_files(
+        &self,
+        partitions: &Partitions,
+        copy_to: Option<&Path>,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<(), SnapshotError> {
+        for (number, (path, bytes)) in partitions.files().into_iter().enumerate() {
+            let file = OpenFile::read_only(&self.dir.join(&path))?;
+            let copy = copy_to.map(|dir| OpenFile::writable(&dir.join(&path), 0)).transpose()?;
+            if file.bytes()? < bytes || Some(&file.hash(0..bytes, copy.as_ref())?) != self.manifest.hashes.get(number) {
+                return Err(SnapshotError::Damaged { file: file.path });
+            }
+            copy.map_or(Ok(()), |copy| copy.sync())?;
+            progress(bytes);
+        }
+        Ok(())
+    }
+}
+
+impl Origin {
+    /// A scheduled backup must not replace good data with that of a server that has lost its own.
+    fn check_successor(self, next: &Self, dir: &Path) -> Result<(), SnapshotError> {
+        let dir = dir.to_owned();
+        if self.cluster_id != next.cluster_id {
+            return Err(SnapshotError::OtherCluster { dir, found: self.cluster_id, expected: next.cluster_id.clone() });
+        }
+        if self.lsn > next.lsn {
+            return Err(SnapshotError::Newer { dir, found: self.lsn.0, offered: next.lsn.0 });
+        }
+        Ok(())
+    }
+}
+
+impl Manifest {
+    fn write(&self, dir: &Path) -> Result<(), SnapshotError> {
+        let bytes = seal(|out| {
+            out.text(&self.origin.cluster_id);
+            out.u64(self.origin.lsn.0);
+            out.i64(self.origin.time.0);
+            out.count(self.pages.len());
+            self.pages.iter().for_each(|bytes| out.u32(*bytes));
+            self.hashes.iter().for_each(|hash| out.raw(&hash.to_be_bytes()));
+        });
+        let file = OpenFile::writable(&dir.join(MANIFEST_FILE), 0)?;
+        file.write(&bytes, 0)?;
+        file.sync()?;
+        Ok(OpenFile::read_only(dir)?.sync()?)
+    }
+
+    fn read(dir: &Path) -> Result<Self, SnapshotError> {
+        let file = OpenFile::read_only(&dir.join(MANIFEST_FILE))?;
+        let mut from = unseal(file.read(0..file.bytes()?)?.into()).map_err(|error| damaged(&file, error))?;
+        Ok(Self {
+            origin: Origin { cluster_id: from.text()?, lsn: Lsn(from.u64()?), time: TimestampMs(from.i64()?) },
+            pages: from.list(|from| from.u32())?,
+            hashes: from.list_to_end(|from| Ok(from.take(16)?.get_u128()))?,
+        })
+    }
+
+    fn read_index(
+        &self,
+        dir: &Path,
+        mut each: impl FnMut(Vec<IndexEntry>) -> Result<(), SnapshotError>,
+    ) -> Result<Partitions, SnapshotError> {
+        let file = OpenFile::read_only(&dir.join(INDEX_FILE))?;
+        if file.bytes()? != self.pages.iter().copied().map(u64::from).sum::<u64>() {
+            return Err(SnapshotError::Damaged { file: file.path });
+        }
+        let (mut partitions, mut at) = (Partitions::default(), 0);
+        for bytes in &self.pages {
+            let page = Bytes::from(file.read(at..at + u64::from(*bytes))?);
+            at += u64::from(*bytes);
+            let entries = decode_page(page).map_err(|error| damaged(&file, error))?;
+            entries.iter().try_for_each(|entry| partitions.add(entry))?;
+            each(entries)?;
+        }
+        Ok(partitions)
+    }
+}
+
+fn damaged(file: &OpenFile, error: DecodeError) -> SnapshotError {
+    match error {
+        DecodeError::Short | DecodeError::Malformed => SnapshotError::Damaged { file: file.path.clone() },
+        newer => newer.into(),
+    }
+}
+
+fn lock_for_update(dir: &Path) -> Result<File, SnapshotError> {
+    create_parent(dir)?;
+    DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(dir).map_err(cannot(Verb::CreateDir, dir))?;
+    let path = dir.join(LOCK_FILE);
+    if !path.exists() && list(dir)?.iter().any(|path| !path.ends_with("lost+found")) {
+        return Err(SnapshotError::Foreign { dir: dir.to_owned() });
+    }
+    let lock = OpenFile::writable(&path, 0)?.file;
+    match lock.try_lock() {
+        Ok(()) => Ok(lock),
+        Err(TryLockError::WouldBlock) => Err(SnapshotError::InUse { dir: dir.to_owned() }),
+        Err(TryLockError::Error(error)) => Err(cannot(Verb::Open, &path)(error).into()),
+    }
+}
+
+/// In ascending order. There are several only after an interrupted update.
+fn complete_checkpoints(dir: &Path) -> Result<Vec<(u64, PathBuf)>, SnapshotError> {
+    let number = |path: &Path| path.file_name()?.to_str()?.strip_prefix(COMPLETE_PREFIX)?.parse().ok();
+    let mut found: Vec<(u64, _)> = list(dir)?.into_iter().filter_map(|path| Some((number(&path)?, path))).collect();
+    found.sort();
+    Ok(found)
+}
+
+/// Checks the batches themselves: the hashes of a transfer do not detect damage on the sender's disk.
+fn verify_records(dir: &Path, partitions: &Partitions) -> Result<(), Box<dyn std::error::Error>> {
+    let store = PartitionStore::open(Arc::new(RealDisk::open(dir)?), Path::new(""))?;
+    for (id, ends) in &partitions.0 {
+        store.restore(*id, ends)?.verify(|_| {})?;
+    }
+    Ok(())
+}

@@ -1,0 +1,20 @@
+//! Copies the checkpoint of a running shard to another member or to a backup. See `docs/formats/backup.md`.
+//!
+//! The sender pins a checkpoint and answers requests ([`Pins`]). The receiver builds a shard directory ([`pull`]) or a
+//! [`Backup`]. Requests and answers are opaque bytes, so any protocol can carry them. They contain no paths: both sides
+//! derive the list of files from the index store. All functions block.
+
+mod backup;
+mod error;
+mod file;
+mod message;
+mod pin;
+mod pull;
+#[cfg(test)]
+mod tests;
+
+pub use backup::{Backup, Origin};
+pub use error::SnapshotError;
+pub use message::{ANSWER_BYTES_MAX, PinId};
+pub use pin::Pins;
+pub use pull::{Exchange, Transferred, pull};

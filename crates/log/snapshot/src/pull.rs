@@ -1,0 +1,204 @@
+//! The receiver: fetches the index store, and then the parts of the files that it does not have.
+//!
+//! Local bytes are used only if the sender reports the same hash for them. Equal names prove nothing, because members
+//! roll and rewrite their segments independently.
+
+use std::collections::HashSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use daybook_codec::DecodeError;
+use daybook_kv::Store;
+use daybook_world::Verb;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
+
+use crate::error::{SnapshotError, cannot};
+use crate::file::{OpenFile, Partitions, chunks, create_parent, list, remove};
+use crate::message::{CHUNK_BYTES, HASH_BYTES_MAX, IndexEntry, PinId, Request, decode_page, to_ops, unseal};
+
+/// The index store's directory in a shard.
+pub(crate) const INDEX_DIR: &str = "index";
+/// Bytes between fsyncs, so that neither a log on the same disk nor the next request waits for a whole file.
+const SYNC_BYTES: u64 = 32 * CHUNK_BYTES;
+
+/// Carries a request to [`crate::Pins::answer`], without retries. An error ends the transfer.
+pub type Exchange<'a> = &'a mut dyn FnMut(Bytes) -> Result<Bytes, String>;
+
+/// The size of a completed transfer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Transferred {
+    /// Segment files and their indexes.
+    pub files: u64,
+    /// Includes the index store.
+    pub bytes_received: u64,
+    pub bytes_reused: u64,
+}
+
+/// Builds `index/` and `partitions/` in `to` from a pinned checkpoint, and releases the pin. Everything is durable on
+/// return. Matching bytes are reused from an earlier attempt in `to`, and from the shard directory `local`, which may be
+/// in use. After an error `to` is incomplete; call again with a new pin.
+pub fn pull(
+    pin: PinId,
+    exchange: Exchange<'_>,
+    to: &Path,
+    local: Option<&Path>,
+    kv: daybook_kv::Options,
+) -> Result<Transferred, SnapshotError> {
+    let mut receiver = Receiver::new(pin, exchange);
+    let index = to.join(INDEX_DIR);
+    remove(&index)?;
+    create_parent(&index)?;
+    let store = Store::open(&index, kv)?;
+    let partitions = receiver.index(|_, entries| Ok(store.commit(to_ops(entries))?))?;
+    drop(store);
+    receiver.files(&partitions, to, local, Reuse::Copy)?;
+    Ok(receiver.transferred)
+}
+
+/// How a local file becomes part of the new directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reuse {
+    Copy,
+    /// By a hard link where possible. The file can be extended, so it must have no other writer.
+    Link,
+}
+
+/// Releases its pin on drop.
+pub(crate) struct Receiver<'a> {
+    pin: PinId,
+    exchange: Exchange<'a>,
+    pub transferred: Transferred,
+}
+
+impl<'a> Receiver<'a> {
+    pub fn new(pin: PinId, exchange: Exchange<'a>) -> Self {
+        Self { pin, exchange, transferred: Transferred::default() }
+    }
+
+    /// Passes each page of the index store to `store`, both encoded and decoded.
+    pub fn index(
+        &mut self,
+        mut store: impl FnMut(&[u8], Vec<IndexEntry>) -> Result<(), SnapshotError>,
+    ) -> Result<Partitions, SnapshotError> {
+        let mut partitions = Partitions::default();
+        for number in 0.. {
+            let page = self.ask(&Request::Page { number })?;
+            let entries = decode_page(page.clone())?;
+            if entries.is_empty() {
+                break;
+            }
+            self.transferred.bytes_received += page.len() as u64;
+            entries.iter().try_for_each(|entry| partitions.add(entry))?;
+            store(&page, entries)?;
+        }
+        Ok(partitions)
+    }
+
+    /// Makes `to` contain exactly the files of `partitions`. Returns their hashes.
+    pub fn files(
+        &mut self,
+        partitions: &Partitions,
+        to: &Path,
+        local: Option<&Path>,
+        reuse: Reuse,
+    ) -> Result<Vec<u128>, SnapshotError> {
+        let files = partitions.files();
+        let root = to.join(daybook_segment::PARTITIONS_DIR);
+        fs::create_dir_all(&root).map_err(cannot(Verb::CreateDir, &root))?;
+        let wanted: HashSet<PathBuf> = files.iter().map(|(path, _)| to.join(path)).collect();
+        for dir in list(&root)? {
+            for path in list(&dir)? {
+                // A linked file also belongs to the previous backup, so it must not be truncated.
+                if !wanted.contains(&path) || path.metadata().is_ok_and(|file| file.nlink() > 1) {
+                    remove(&path)?;
+                }
+            }
+        }
+        let mut hashes = Vec::with_capacity(files.len());
+        for (number, (path, bytes)) in (0..).zip(&files) {
+            let local = local.and_then(|dir| OpenFile::read_only(&dir.join(path)).ok());
+            hashes.push(self.file(number, *bytes, &to.join(path), local, reuse)?);
+            self.transferred.files += 1;
+        }
+        partitions.sync_names(to)?;
+        Ok(hashes)
+    }
+
+    fn file(
+        &mut self,
+        number: u64,
+        bytes: u64,
+        path: &Path,
+        local: Option<OpenFile>,
+        reuse: Reuse,
+    ) -> Result<u128, SnapshotError> {
+        let mut hash = Xxh3Default::new();
+        let reused = match (OpenFile::read_only(path).ok(), local) {
+            (Some(earlier), _) => self.compare(number, bytes, &earlier, &mut hash, None)?,
+            (None, Some(local)) if reuse == Reuse::Link => {
+                let equal = self.compare(number, bytes, &local, &mut hash, None)?;
+                create_parent(path)?;
+                if equal < local.bytes()? || fs::hard_link(&local.path, path).is_err() {
+                    local.hash(0..equal, Some(&OpenFile::writable(path, 0)?))?;
+                }
+                equal
+            }
+            (None, Some(local)) => {
+                self.compare(number, bytes, &local, &mut hash, Some(&OpenFile::writable(path, 0)?))?
+            }
+            (None, None) => 0,
+        };
+        let file = OpenFile::writable(path, reused)?;
+        for range in chunks(reused..bytes, CHUNK_BYTES) {
+            let chunk = unseal(self.ask(&Request::Read { file: number, range: range.clone() })?)?.rest();
+            if chunk.len() as u64 != range.end - range.start {
+                return Err(DecodeError::Malformed.into());
+            }
+            hash.update(&chunk);
+            file.write(&chunk, range.start)?;
+            if (range.end - reused).is_multiple_of(SYNC_BYTES) {
+                file.sync()?;
+            }
+        }
+        file.sync()?;
+        self.transferred.bytes_reused += reused;
+        self.transferred.bytes_received += bytes - reused;
+        Ok(hash.digest128())
+    }
+
+    /// Returns the length of a prefix of `local` that equals the sender's file. Adds that prefix to `hash` and `copy`.
+    fn compare(
+        &mut self,
+        number: u64,
+        bytes: u64,
+        local: &OpenFile,
+        hash: &mut Xxh3Default,
+        copy: Option<&OpenFile>,
+    ) -> Result<u64, SnapshotError> {
+        let mut equal = 0;
+        for range in chunks(0..bytes.min(local.bytes()?), HASH_BYTES_MAX) {
+            let Ok(chunk) = local.read(range.clone()) else { break };
+            let expected = unseal(self.ask(&Request::Hash { file: number, range: range.clone() })?)?.rest();
+            if expected[..] != xxh3_128(&chunk).to_be_bytes() {
+                break;
+            }
+            hash.update(&chunk);
+            copy.map_or(Ok(()), |copy| copy.write(&chunk, range.start).and_then(|()| copy.sync()))?;
+            equal = range.end;
+        }
+        Ok(equal)
+    }
+
+    fn ask(&mut self, request: &Request) -> Result<Bytes, SnapshotError> {
+        (self.exchange)(request.encode(self.pin)).map_err(|cause| SnapshotError::Exchange { cause })
+    }
+}
+
+impl Drop for Receiver<'_> {
+    fn drop(&mut self) {
+        // If this fails, the pin expires.
+        let _ = self.ask(&Request::Release);
+    }
+}

@@ -1,0 +1,104 @@
+//! Transfers between directories. The tests of the `daybook` program cover backups of real servers.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_kv::{Op, Options, Space, Store};
+use daybook_segment::{FileEnds, SegmentEnds};
+use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use tempfile::{TempDir, tempdir};
+
+use crate::message::{CHUNK_BYTES, Request};
+use crate::{PinId, Pins, SnapshotError, Transferred, pull};
+
+struct Sender {
+    pins: Pins,
+    kv: Arc<Store>,
+    dir: TempDir,
+}
+
+impl Sender {
+    fn new() -> Self {
+        let dir = tempdir().unwrap();
+        let kv = Arc::new(Store::open(&dir.path().join("index"), Options::default()).unwrap());
+        Self { pins: Pins::new(dir.path(), &kv), kv, dir }
+    }
+
+    /// Commits a checkpoint with one segment, and returns the segment's path.
+    fn checkpoint(&self, generation: u32, content: &[u8]) -> PathBuf {
+        let id = PartitionId { topic: TopicId::from_bytes([7; 16]), index: PartitionIndex(0) };
+        let segment = SegmentEnds {
+            base_offset: Offset(0),
+            generation,
+            next_offset: Offset(1),
+            data_bytes: content.len() as u64,
+            index_bytes: 0,
+            max_timestamp: TimestampMs(0),
+        };
+        let ends = FileEnds { segments: vec![segment], compacted_to: Offset(0) };
+        let (path, _) = ends.files(id).next().unwrap();
+        crate::file::create_parent(&self.dir.path().join(&path)).unwrap();
+        fs::write(self.dir.path().join(&path), [content, b"not committed"].concat()).unwrap();
+        let ends = Op::Put { space: Space::Partitions, key: FileEnds::key(id), value: ends.encode().into() };
+        let other = Op::Put { space: Space::Streams, key: "key".into(), value: generation.to_string().into() };
+        self.kv.commit(vec![ends, other]).unwrap();
+        path
+    }
+
+    fn pull(&self, pin: PinId, to: &Path, local: Option<&Path>, requests: usize) -> Result<Transferred, SnapshotError> {
+        let mut allowed = 0..requests;
+        let mut exchange = |request: Bytes| {
+            allowed.next().ok_or("disconnected")?;
+            self.pins.answer(request).map_err(|error| error.to_string())
+        };
+        pull(pin, &mut exchange, to, local, Options::default())
+    }
+}
+
+#[test]
+fn a_pin_is_not_affected_by_later_checkpoints() {
+    let (sender, to) = (Sender::new(), tempdir().unwrap());
+    let path = sender.checkpoint(0, b"first");
+    let hold = Arc::new(());
+    let pin = sender.pins.pin(Arc::clone(&hold)).unwrap();
+    sender.checkpoint(1, b"second");
+    fs::remove_file(sender.dir.path().join(&path)).unwrap();
+    for (file, range) in [(1, 0..1), (0, 0..6), (0, 3..3), (u64::MAX, 0..u64::MAX)] {
+        let answer = sender.pins.answer(Request::Read { file, range }.encode(pin));
+        assert!(matches!(answer, Err(SnapshotError::Decode(_))));
+    }
+
+    sender.pull(pin, to.path(), None, 100).unwrap();
+    assert_eq!(fs::read(to.path().join(path)).unwrap(), b"first");
+    let copy = Store::open(&to.path().join("index"), Options::default()).unwrap();
+    assert_eq!(copy.get(Space::Streams, b"key").unwrap().unwrap(), "0");
+    assert_eq!(Arc::strong_count(&hold), 1);
+    assert_eq!(fs::read_dir(sender.dir.path().join("pins")).unwrap().count(), 0);
+}
+
+#[test]
+fn an_interrupted_pull_resumes() {
+    let (sender, to) = (Sender::new(), tempdir().unwrap());
+    let content: Vec<u8> = (0..3 * CHUNK_BYTES).map(|at| (at % 251) as u8).collect();
+    let path = sender.checkpoint(0, &content);
+    // Two pages and two chunks.
+    sender.pull(sender.pins.pin(()).unwrap(), to.path(), None, 4).unwrap_err();
+    let transferred = sender.pull(sender.pins.pin(()).unwrap(), to.path(), None, 100).unwrap();
+    assert_eq!(transferred.bytes_reused, 2 * CHUNK_BYTES);
+    assert!(fs::read(to.path().join(path)).unwrap() == content);
+}
+
+#[test]
+fn a_local_file_is_used_only_if_its_content_matches() {
+    let (sender, local) = (Sender::new(), Sender::new());
+    let path = sender.checkpoint(0, b"content");
+    for (content, reused) in [(b"content", 7), (b"differs", 0)] {
+        local.checkpoint(0, content);
+        let to = tempdir().unwrap();
+        let transferred = sender.pull(sender.pins.pin(()).unwrap(), to.path(), Some(local.dir.path()), 100).unwrap();
+        assert_eq!(transferred.bytes_reused, reused);
+        assert_eq!(fs::read(to.path().join(&path)).unwrap(), b"content");
+    }
+}
