@@ -11,6 +11,7 @@ mod declare;
 mod definition;
 mod entry;
 mod events;
+mod member_info;
 mod offsets;
 mod producer;
 mod proposal;
@@ -34,6 +35,7 @@ pub use events::{
     ActualVersion, AppendCondition, AppendEvents, EventBatch, EventsAppended, EventsRefusal, ExpectedVersion,
     IndexRecords, StreamCheck, StreamConflict, StreamSpan, TermQuery,
 };
+pub use member_info::{HostPort, Listeners, MemberInfo, MemberRefusal, PutMember, RemoveMember};
 pub use offsets::{CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, GroupRefusal, OffsetToCommit};
 pub use producer::{AllocateProducerId, ProducerIdAllocated};
 pub use proposal::{Applied, Inbox, Pending, Proposal, ProposalSender, ProposeError, Stage, Waiter};
@@ -88,4 +90,6 @@ declare::commands! {
     33 "alter_definition" AlterDefinition -> Result<(), DefinitionRefusal>;
     34 "advance_source" AdvanceSource -> Result<Advanced, AdvanceRefusal>;
     35 "upgrade_rules" UpgradeRules -> Result<(), RulesRefusal>;
+    45 "put_member" PutMember -> Result<(), MemberRefusal>;
+    46 "remove_member" RemoveMember -> ();
 }

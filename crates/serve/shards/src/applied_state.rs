@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_catalog::Catalog;
+use daybook_catalog::{Catalog, Members};
 use daybook_command::SharePartitionState;
 use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, SharePartitions};
 use daybook_definition::{Definitions, Progress};
@@ -33,6 +33,11 @@ impl ShardHandle {
     /// The topics as they are now.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.derived.catalog()
+    }
+
+    /// The addresses and versions of the cluster members. Empty on a node that no other node has ever joined.
+    pub fn member_infos(&self) -> Arc<Members> {
+        self.derived.members()
     }
 
     pub fn leader_epoch(&self) -> LeaderEpoch {

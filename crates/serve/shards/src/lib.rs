@@ -19,6 +19,7 @@ mod watch;
 pub use aborted_records::Isolation;
 pub use applied_state::PartitionEnds;
 pub use cut::Cut;
+pub use daybook_catalog::Members;
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, SharePartitions};
 pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress};
 pub use daybook_event_stream::{EventLocation, Located, Order, Stream, StreamId, StreamIndex};

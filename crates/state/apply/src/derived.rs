@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use daybook_catalog::Catalog;
+use daybook_catalog::{Catalog, Members};
 use daybook_command::SharePartitionState;
 use daybook_consumer_group::{
     ConfigsOfGroup, GroupConfigs, GroupOffsets, Groups, ShareGroups, SharePartitions, Subscriptions,
@@ -24,6 +24,7 @@ use crate::steps::Steps;
 #[derive(Debug)]
 pub struct DerivedState {
     pub(crate) catalog: RwLock<Arc<Catalog>>,
+    pub(crate) members: RwLock<Arc<Members>>,
     pub(crate) logs: RwLock<HashMap<PartitionId, Arc<PartitionLog>>>,
     pub(crate) groups: RwLock<Groups>,
     pub(crate) subscriptions: RwLock<Subscriptions>,
@@ -43,6 +44,7 @@ impl DerivedState {
     pub(crate) fn new(streams: Arc<StreamIndex>) -> Self {
         Self {
             catalog: RwLock::default(),
+            members: RwLock::default(),
             logs: RwLock::default(),
             groups: RwLock::default(),
             subscriptions: RwLock::default(),
@@ -62,6 +64,11 @@ impl DerivedState {
     /// The topics as they are now.
     pub fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.catalog.read())
+    }
+
+    /// The members of the cluster as they are now.
+    pub fn members(&self) -> Arc<Members> {
+        Arc::clone(&self.members.read())
     }
 
     pub fn log(&self, partition: PartitionId) -> Option<Arc<PartitionLog>> {

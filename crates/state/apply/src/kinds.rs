@@ -6,6 +6,7 @@ mod configs;
 mod counters;
 mod definitions;
 mod group_configs;
+mod members;
 mod partitions;
 mod pending_offsets;
 mod rules_version;
@@ -33,6 +34,7 @@ use crate::stored::{Key, put_or_remove, scan};
 pub(crate) const KINDS: &[&dyn Kind] = &[
     &rules_version::RulesVersionKind,
     &counters::CountersKind,
+    &members::MembersKind,
     &configs::ConfigsKind,
     &topics::TopicsKind,
     &partitions::PartitionsKind,

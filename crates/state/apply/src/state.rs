@@ -187,6 +187,11 @@ impl ShardState {
             Command::DeleteSubscription(delete) => {
                 Outcome::DeleteSubscription(self.derived.subscriptions.write().delete(delete))
             }
+            Command::PutMember(put) => Outcome::PutMember(Arc::make_mut(&mut self.derived.members.write()).put(&put.0)),
+            Command::RemoveMember(remove) => {
+                Arc::make_mut(&mut self.derived.members.write()).remove(remove.node);
+                Outcome::RemoveMember(())
+            }
             Command::TrimPartition(trim) => Outcome::TrimPartition(self.trim(trim)),
             Command::CompactedTo(compacted) => Outcome::CompactedTo(self.compact(time, compacted)),
             Command::PutSharePartition(put) => {

@@ -4,12 +4,14 @@
 
 mod catalog;
 mod dynamic_configs;
+mod members;
 mod settings;
 mod topic;
 pub mod topic_config;
 
 pub use catalog::Catalog;
 pub use dynamic_configs::DynamicConfigs;
+pub use members::Members;
 pub use settings::{RetentionIsOwn, TimestampKind, TopicSettings};
 pub use topic::Topic;
 pub use topic_config::{ConfigKind, ConfigRefusal, Definition};

@@ -226,6 +226,8 @@ fn describe(command: &Command) -> String {
             format!("{name} {} {}", producer(&end.producer), if end.commits { "commit" } else { "abort" })
         }
         Command::CreateDefinition(create) => format!("{name} {} {}", create.kind, create.name),
+        Command::PutMember(put) => format!("{name} node {}, version {}", put.0.node, put.0.version),
+        Command::RemoveMember(remove) => format!("{name} node {}", remove.node),
         Command::DropDefinition(drop) => {
             format!("{name} {} {}{}", drop.kind, drop.name, if drop.cascade { " and its dependents" } else { "" })
         }

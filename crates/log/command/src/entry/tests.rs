@@ -247,6 +247,17 @@ fn what_no_version_writes_is_malformed() {
 }
 
 #[test]
+fn member_commands_have_the_documented_encoding() {
+    let (node, version) = (daybook_types::NodeId(3), "v".to_owned());
+    let member =
+        crate::MemberInfo { node, incarnation: 9, listeners: None, rack: None, version, rules_max: RulesVersion(2) };
+    let commands = vec![crate::PutMember(member).into(), crate::RemoveMember { node }.into()];
+    let bytes = written(commands.clone());
+    assert!(bytes.ends_with(&[b'v', 0, 0, 0, 2, 46, 0, 0, 0, 4, 0, 0, 0, 3]));
+    assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
+}
+
+#[test]
 fn upgrade_rules_has_the_documented_encoding() {
     let commands = vec![Command::UpgradeRules(UpgradeRules { version: RulesVersion(258) })];
     let bytes = written(commands.clone());

@@ -1,0 +1,39 @@
+//! The members of the cluster, as one value. A node that was never part of a cluster stores nothing.
+
+use std::hash::{DefaultHasher, Hash};
+use std::sync::Arc;
+
+use daybook_catalog::Members;
+use daybook_kv::Store;
+use daybook_state_machine::CheckpointContent;
+
+use super::Kind;
+use crate::RestoreError;
+use crate::state::ShardState;
+use crate::stored::{get_meta, put_meta};
+
+const KEY: &str = "members";
+
+pub(super) struct MembersKind;
+
+impl Kind for MembersKind {
+    fn name(&self) -> &'static str {
+        "members"
+    }
+
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        *state.derived.members.write() = Arc::new(get_meta(kv, KEY, Members::decode)?.unwrap_or_default());
+        Ok(())
+    }
+
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        let members = state.derived.members();
+        if *members != Members::default() {
+            content.ops.push(put_meta(KEY, members.encode()));
+        }
+    }
+
+    fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
+        state.derived.members().encode().hash(out);
+    }
+}
