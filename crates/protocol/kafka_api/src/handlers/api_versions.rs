@@ -1,5 +1,6 @@
 //! ApiVersions: lists the supported APIs and their versions.
 
+use daybook_command::ResourceKind;
 use tracing::debug;
 
 use crate::broker::{Broker, Caller};
@@ -19,7 +20,7 @@ const LEVEL_0_FROM: i16 = 4;
 /// Features of one node never change while it runs.
 const FEATURES_EPOCH: i64 = 0;
 
-pub(super) async fn handle(_broker: &Broker, caller: &Caller, request: ApiVersionsRequest) -> ApiVersionsResponse {
+pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let (name, version) = (&request.client_software_name, &request.client_software_version);
     if caller.version >= SOFTWARE_FROM {
         if !(is_software_text(name) && is_software_text(version)) {
@@ -33,8 +34,12 @@ pub(super) async fn handle(_broker: &Broker, caller: &Caller, request: ApiVersio
     let features = FEATURES.iter();
     // Older clients treat a feature whose minimum level is 0 as malformed.
     let supported_here = features.clone().filter(|_| caller.version >= LEVEL_0_FROM);
+    // A client that finds the telemetry APIs calls them and logs the result, even if no metrics are wanted.
+    let wants_metrics = broker.shards.catalog().dynamic_configs().of_kind(ResourceKind::ClientMetrics).next().is_some();
+    let telemetry = [ApiKey::GetTelemetrySubscriptions as i16, ApiKey::PushTelemetry as i16];
+    let advertised = TABLE.iter().filter(|row| wants_metrics || !telemetry.contains(&row.key()));
     ApiVersionsResponse::default()
-        .with_api_keys(TABLE.iter().map(api_version).collect())
+        .with_api_keys(advertised.map(api_version).collect())
         .with_supported_features(supported_here.map(|(name, level)| supported(name, *level)).collect())
         .with_finalized_features(features.map(|(name, level)| finalized(name, *level)).collect())
         .with_finalized_features_epoch(FEATURES_EPOCH)

@@ -456,3 +456,20 @@ async fn clients_are_asked_for_their_metrics_and_may_push_them() {
     assert_eq!(client.call(0, &push).await.error_code, 0);
     assert_eq!(client.call(0, &push).await.error_code, THROTTLING_QUOTA_EXCEEDED);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn telemetry_is_advertised_only_while_a_subscription_exists() {
+    async fn advertised(client: &mut Client) -> usize {
+        let answer = client.call(2, &ApiVersionsRequest::default()).await;
+        answer.api_keys.iter().filter(|api| matches!(api.api_key, 71 | 72)).count()
+    }
+    let node = Node::start(options()).await;
+    let mut client = node.connect().await;
+    assert_eq!(advertised(&mut client).await, 0);
+    assert_eq!(alter(&mut client, (CLIENT_METRICS, "m"), &[("metrics", SET, Some("a."))]).await, 0);
+    assert_eq!(advertised(&mut client).await, 2);
+    assert_eq!(alter(&mut client, (CLIENT_METRICS, "m"), &[("metrics", DELETE, None)]).await, 0);
+    assert_eq!(advertised(&mut client).await, 0);
+    // The client may still have the earlier list.
+    assert_eq!(client.call(0, &GetTelemetrySubscriptionsRequest::default()).await.error_code, 0);
+}
