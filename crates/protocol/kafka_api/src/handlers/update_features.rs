@@ -1,4 +1,5 @@
-//! UpdateFeatures: feature levels cannot change at run time, so only the current levels are accepted.
+//! UpdateFeatures: feature levels cannot change at run time, so only the current levels are accepted. As in Kafka
+//! 4, one refused feature refuses the whole request, in every version.
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
@@ -8,25 +9,24 @@ use crate::wire::messages::update_features_request::FeatureUpdateKey;
 use crate::wire::messages::update_features_response::UpdatableFeatureResult;
 use crate::wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
-/// From this version on one error applies to the whole request; earlier versions have a result per feature.
-const ALL_OR_NOTHING_FROM: i16 = 2;
+/// Before this version, a successful response lists the features.
+const WITHOUT_RESULTS_FROM: i16 = 2;
 
 pub(super) async fn handle(
     _broker: &Broker,
     caller: &Caller,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
-    let outcomes = request.feature_updates.into_iter().map(|asked| (check(&asked), asked.feature));
-    if caller.version >= ALL_OR_NOTHING_FROM {
-        let refused = outcomes.map(|(outcome, _)| outcome).find(Result::is_err).unwrap_or(Ok(()));
-        let (code, message) = code_and_text(&refused);
-        return UpdateFeaturesResponse::default().with_error_code(code).with_error_message(message);
+    let outcome = request.feature_updates.iter().try_for_each(check);
+    let (code, message) = code_and_text(&outcome);
+    let response = UpdateFeaturesResponse::default().with_error_code(code).with_error_message(message);
+    if outcome.is_err() || caller.version >= WITHOUT_RESULTS_FROM {
+        return response;
     }
-    let result = |(outcome, feature)| {
-        let (code, message) = code_and_text(&outcome);
-        UpdatableFeatureResult::default().with_feature(feature).with_error_code(code).with_error_message(message)
+    let result = |asked: FeatureUpdateKey| {
+        UpdatableFeatureResult::default().with_feature(asked.feature).with_error_message(None)
     };
-    UpdateFeaturesResponse::default().with_error_message(None).with_results(outcomes.map(result).collect())
+    response.with_results(request.feature_updates.into_iter().map(result).collect())
 }
 
 fn check(asked: &FeatureUpdateKey) -> Result<(), Refusal> {

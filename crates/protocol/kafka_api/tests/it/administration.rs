@@ -377,12 +377,12 @@ async fn features_stay_as_they_are_and_the_only_broker_stays() {
     let request = |updates| UpdateFeaturesRequest::default().with_timeout_ms(1_000).with_feature_updates(updates);
     let asked = vec![update("share.version", 1), update("share.version", 2), update("metadata.version", 1)];
     let answer = client.call(1, &request(asked.clone())).await;
-    let codes: Vec<_> = answer.results.iter().map(|result| result.error_code).collect();
-    assert_eq!((answer.error_code, codes), (0, vec![0, INVALID_UPDATE_VERSION, INVALID_UPDATE_VERSION]));
+    assert_eq!((answer.error_code, answer.results.len()), (INVALID_UPDATE_VERSION, 0));
     let answer = client.call(2, &request(asked)).await;
     assert_eq!(answer.error_code, INVALID_UPDATE_VERSION);
     assert_eq!(answer.error_message.as_deref(), Some("feature share.version is at level 1 and cannot be changed"));
     let as_it_is = vec![update("transaction.version", 2), update("group.version", 1)];
+    assert_eq!(client.call(1, &request(as_it_is.clone())).await.results.len(), 2);
     assert_eq!(client.call(2, &request(as_it_is)).await.error_code, 0);
     for (broker, code) in [(6, INVALID_REQUEST), (7, BROKER_ID_NOT_REGISTERED)] {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker));
