@@ -3,6 +3,7 @@
 //! The ApiVersions response, request validation, dispatch, metric labels and the tests of every version are derived from the
 //! table. See "Add a Kafka API" in `CONTRIBUTING.md`.
 
+mod acl;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_client_quotas;
@@ -16,12 +17,15 @@ mod config_change;
 mod config_resource;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
+mod create_acls;
 mod create_partitions;
 mod create_topics;
+mod delete_acls;
 mod delete_groups;
 mod delete_records;
 mod delete_share_group_offsets;
 mod delete_topics;
+mod describe_acls;
 mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
@@ -115,6 +119,9 @@ macro_rules! kafka_apis {
             EndTxn(EndTxnRequest) 0..=5 => end_txn, standard;
             WriteTxnMarkers(WriteTxnMarkersRequest) 1..=1 => write_txn_markers, unthrottled;
             TxnOffsetCommit(TxnOffsetCommitRequest) 0..=5 => txn_offset_commit, standard;
+            DescribeAcls(DescribeAclsRequest) 1..=3 => describe_acls, standard;
+            CreateAcls(CreateAclsRequest) 1..=3 => create_acls, standard;
+            DeleteAcls(DeleteAclsRequest) 1..=3 => delete_acls, standard;
             DescribeConfigs(DescribeConfigsRequest) 1..=4 => describe_configs, standard;
             AlterConfigs(AlterConfigsRequest) 0..=2 => alter_configs, standard;
             AlterReplicaLogDirs(AlterReplicaLogDirsRequest) 1..=2 => alter_replica_log_dirs, standard;

@@ -138,6 +138,10 @@ pub fn body(api: ApiKey, version: i16) -> Bytes {
         ApiKey::UpdateFeatures => encode(version, &administration::update_features(version)),
         ApiKey::DescribeQuorum => encode(version, &administration::describe_quorum(version)),
         ApiKey::GetTelemetrySubscriptions => encode(version, &administration::get_telemetry_subscriptions(version)),
+        ApiKey::CreateAcls => {
+            encode(version, &CreateAclsRequest::default().with_creations(vec![Default::default(); 2]))
+        }
+        ApiKey::DeleteAcls => encode(version, &DeleteAclsRequest::default().with_filters(vec![Default::default(); 2])),
         ApiKey::PushTelemetry => encode(version, &administration::push_telemetry(version)),
         ApiKey::ListConfigResources => encode(version, &administration::list_config_resources(version)),
         ApiKey::DescribeTopicPartitions => encode(version, &administration::describe_topic_partitions(version)),
