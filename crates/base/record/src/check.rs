@@ -82,6 +82,8 @@ pub const WITHOUT_KEY_MAX: usize = 1024;
 pub struct CheckedRecords {
     /// Decompressed size of all records.
     pub records_bytes: usize,
+    /// Decompressed size of the largest record, without its length field.
+    pub largest_record_bytes: usize,
     /// Indexes of the first [`WITHOUT_KEY_MAX`] records without a key, which a compacted topic refuses.
     pub without_key: Vec<i32>,
     pub min_timestamp: TimestampMs,
@@ -103,6 +105,7 @@ pub fn check_records(batch: &[u8], bytes_max: usize) -> Result<CheckedRecords, B
 
 fn walk_all(mut source: impl Source, header: &BatchHeader) -> Result<CheckedRecords, BatchError> {
     let mut without_key = Vec::new();
+    let mut largest_record_bytes = 0;
     let mut timestamps: Option<(TimestampMs, TimestampMs)> = None;
     for index in 0..header.record_count {
         let record = record_reader::record(&mut source, index)?;
@@ -112,12 +115,19 @@ fn walk_all(mut source: impl Source, header: &BatchHeader) -> Result<CheckedReco
         if record.key.is_none() && without_key.len() < WITHOUT_KEY_MAX {
             without_key.push(index);
         }
+        largest_record_bytes = record.bytes.max(largest_record_bytes);
         let at = record_timestamp(header, record.timestamp_delta);
         timestamps = Some(timestamps.map_or((at, at), |(min, max)| (min.min(at), max.max(at))));
     }
     record_reader::end(&mut source, header.record_count)?;
     let (min_timestamp, max_timestamp) = timestamps.unwrap_or((TimestampMs::NONE, TimestampMs::NONE));
-    Ok(CheckedRecords { records_bytes: source.consumed(), without_key, min_timestamp, max_timestamp })
+    Ok(CheckedRecords {
+        records_bytes: source.consumed(),
+        largest_record_bytes,
+        without_key,
+        min_timestamp,
+        max_timestamp,
+    })
 }
 
 /// Splits a records field into its batches, without a copy. Ends after the first error; a fetch answer may end in half a batch,

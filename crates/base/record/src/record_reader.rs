@@ -21,6 +21,8 @@ pub(crate) trait Source {
 
 /// A record whose offset and timestamp are still deltas from the batch's base.
 pub(crate) struct RecordParts<P> {
+    /// Size of the record without its length field.
+    pub bytes: usize,
     pub timestamp_delta: i64,
     pub offset_delta: i32,
     pub key: Option<P>,
@@ -169,7 +171,7 @@ pub(crate) fn record<S: Source>(source: &mut S, index: i32) -> Result<RecordPart
     if source.consumed() != end {
         return Err(fail(RecordFault::Length));
     }
-    Ok(RecordParts { timestamp_delta, offset_delta, key, value, headers })
+    Ok(RecordParts { bytes: length, timestamp_delta, offset_delta, key, value, headers })
 }
 
 /// Fails if anything follows the last record, of which there were `count`.

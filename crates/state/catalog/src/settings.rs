@@ -27,6 +27,8 @@ pub struct TopicSettings {
     pub cleanup_delete: bool,
     /// Largest batch accepted, in bytes of the whole batch.
     pub max_message_bytes: usize,
+    /// Largest record accepted in a compressed batch, after decompression.
+    pub max_decompressed_message_bytes: usize,
     pub timestamp_kind: TimestampKind,
     /// How much older than the log's clock a producer's timestamp may be.
     pub message_timestamp_before_max_ms: i64,
@@ -75,6 +77,8 @@ impl TopicSettings {
             cleanup_compact: policies.contains(&"compact"),
             cleanup_delete: policies.contains(&"delete"),
             max_message_bytes: usize::try_from(number("max.message.bytes")).unwrap_or(0),
+            max_decompressed_message_bytes: usize::try_from(number("max.decompressed.message.bytes"))
+                .unwrap_or(usize::MAX),
             timestamp_kind: match text("message.timestamp.type") {
                 "LogAppendTime" => TimestampKind::LogAppendTime,
                 _ => TimestampKind::CreateTime,

@@ -1,4 +1,4 @@
-//! Every config a topic can have: default, type, legal values; and what makes a value of any config legal. Names, defaults and ranges are Apache Kafka 4.x's
+//! Every config a topic can have: default, type, legal values; and what makes a value of any config legal. Names, defaults and ranges are Apache Kafka 4.4's
 //! (`org.apache.kafka.storage.internals.log.LogConfig`); the texts are ours.
 
 use std::collections::BTreeMap;
@@ -157,6 +157,8 @@ definitions! {
         "Whether every key is an indexed stream that can be read separately and appended to conditionally.";
     "delete.retention.ms" = "86400000", Long, Accepts::Whole(0, i64::MAX), "log.cleaner.delete.retention.ms", true,
         "How long a compacted topic keeps a tombstone after its first compaction, so that readers see the deletion.";
+    "errors.deadletterqueue.group.enable" = "false", Boolean, Accepts::Boolean, "errors.deadletterqueue.group.enable", false,
+        "Whether share groups may use this topic for records that they cannot deliver.";
     "file.delete.delay.ms" = "60000", Long, Accepts::Whole(0, i64::MAX), "log.segment.delete.delay.ms", false,
         "Delay before a file is removed; Daybook removes a file as soon as no reader uses it.";
     "flush.messages" = "9223372036854775807", Long, Accepts::Whole(1, i64::MAX), "log.flush.interval.messages", false,
@@ -175,6 +177,8 @@ definitions! {
         "Time kept on the node when segments are also in remote storage.";
     "max.compaction.lag.ms" = "9223372036854775807", Long, Accepts::Whole(1, i64::MAX), "log.cleaner.max.compaction.lag.ms", true,
         "Maximum time a record may remain uncompacted.";
+    "max.decompressed.message.bytes" = "2147483639", Int, Accepts::Whole(1, 2_147_483_639), "max.decompressed.message.bytes", true,
+        "Largest record accepted in a compressed batch, in bytes after decompression.";
     "max.message.bytes" = "1048588", Int, Accepts::Whole(0, INT_MAX), "message.max.bytes", true,
         "Largest record batch accepted, in bytes after compression.";
     "message.timestamp.after.max.ms" = "3600000", Long, Accepts::Whole(0, i64::MAX), "log.message.timestamp.after.max.ms", true,
@@ -191,7 +195,11 @@ definitions! {
         "Members that must store a write; in Daybook a quorum of the shard always does.";
     "preallocate" = "false", Boolean, Accepts::Boolean, "log.preallocate", false,
         "Whether segment files are preallocated; Daybook always preallocates the write-ahead log.";
-    "remote.copy.disable" = "false", Boolean, Accepts::Boolean, "remote.log.copy.disable", false,
+    "remote.copy.lag.bytes" = "-1", Long, Accepts::Whole(-1, i64::MAX), "log.remote.copy.lag.bytes", false,
+        "Bytes of newer records after which a segment is copied to remote storage.";
+    "remote.copy.lag.ms" = "0", Long, Accepts::Whole(-1, i64::MAX), "log.remote.copy.lag.ms", false,
+        "Age at which a segment is copied to remote storage.";
+    "remote.log.copy.disable" = "false", Boolean, Accepts::Boolean, "remote.log.copy.disable", false,
         "Whether copying to remote storage is paused.";
     "remote.log.delete.on.disable" = "false", Boolean, Accepts::Boolean, "remote.log.delete.on.disable", false,
         "Whether remote data is deleted when remote storage is disabled.";

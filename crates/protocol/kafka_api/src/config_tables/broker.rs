@@ -332,7 +332,7 @@ const FIXED: &[&str] = &[
 fn is_default_of_topics(definition: &Definition) -> bool {
     !definition.synonym.starts_with("remote.")
         && !definition.name.ends_with(".throttled.replicas")
-        && definition.name != "daybook.streams"
+        && !matches!(definition.name, "daybook.streams" | "errors.deadletterqueue.group.enable")
 }
 
 /// Everything that can be set while the server runs.

@@ -85,8 +85,8 @@ fn only_batch(records: Option<Bytes>) -> Result<(usize, Bytes), Refusal> {
 
 /// Inspects the records. Uncompressed batches are always inspected: it costs about 20 ns per record and detects a wrong
 /// record count in the header. Decompression costs far more, so compressed batches are inspected only for a compacted
-/// topic, where each record needs a key, or if the maximum timestamp is invalid: some clients leave it unset, and
-/// lookups by time depend on it.
+/// topic, where each record needs a key, for a topic that limits the size of records, or if the maximum timestamp is
+/// invalid: some clients leave it unset, and lookups by time depend on it.
 fn look_at_records(
     settings: &TopicSettings,
     batch: Bytes,
@@ -94,11 +94,21 @@ fn look_at_records(
 ) -> Result<(Bytes, BatchHeader), Refusal> {
     let is_max_doubtful = header.max_timestamp < header.base_timestamp;
     let is_compressed = header.compression() != Compression::None;
-    if is_compressed && !settings.cleanup_compact && !is_max_doubtful {
+    let record_bytes_max = settings.max_decompressed_message_bytes;
+    let limits_records = record_bytes_max < RECORDS_BYTES_MAX;
+    if is_compressed && !settings.cleanup_compact && !limits_records && !is_max_doubtful {
         return Ok((batch, header));
     }
-    let CheckedRecords { without_key, max_timestamp, .. } = check_records(&batch, RECORDS_BYTES_MAX)
-        .map_err(|fault| Refusal::new(error_code::of_batch(&fault), fault.to_string()))?;
+    let CheckedRecords { without_key, max_timestamp, largest_record_bytes, .. } =
+        check_records(&batch, RECORDS_BYTES_MAX)
+            .map_err(|fault| Refusal::new(error_code::of_batch(&fault), fault.to_string()))?;
+    if is_compressed && largest_record_bytes > record_bytes_max {
+        let message = format!(
+            "a record has {largest_record_bytes} bytes after decompression, but the topic's \
+             max.decompressed.message.bytes is {record_bytes_max}"
+        );
+        return Err(Refusal::new(ErrorCode::InvalidRecord, message));
+    }
     if settings.cleanup_compact && !without_key.is_empty() {
         let message = "a compacted topic does not accept a record without a key".to_owned();
         return Err(Refusal { error: ErrorCode::InvalidRecord, message: Some(message), records: without_key });
