@@ -35,6 +35,10 @@ const JOINS_FROM: i16 = 12;
 /// From this version on TRANSACTION_ABORTABLE is supported; earlier versions use INVALID_TXN_STATE.
 const ABORTABLE_FROM: i16 = 11;
 
+/// Follows the message that names a record with a wrong expected version.
+const WHOLE_BATCH_HINT: &str = "; its whole batch was refused. To send one record per batch, set batch.num.messages=1 \
+    (librdkafka) or batch.size=0 (Java)";
+
 /// A request that was handed to the log, and the form of its answer.
 pub(crate) struct Waiting {
     acks: i16,
@@ -178,15 +182,15 @@ pub(crate) fn answer(head: &Head, produced: Produced, throttle_ms: u32) -> Resul
 fn appended(version: i16, outcome: Option<Outcome>) -> Result<Appended, Refusal> {
     match outcome {
         Some(Outcome::AppendBatch(result) | Outcome::AppendToTransaction(result)) => result.map_err(|refusal| {
-            let records = match &refusal {
-                AppendRefusal::WrongVersion { record, .. } => vec![*record],
-                _ => Vec::new(),
+            let (records, hint) = match &refusal {
+                AppendRefusal::WrongVersion { record, .. } => (vec![*record], WHOLE_BATCH_HINT),
+                _ => (Vec::new(), ""),
             };
             let error = match error_code::of_append(&refusal) {
                 ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => ErrorCode::InvalidTxnState,
                 error => error,
             };
-            Refusal { error, message: Some(refusal.to_string()), records }
+            Refusal { error, message: Some(format!("{refusal}{hint}")), records }
         }),
         // The shard returns one outcome of the matching kind per command; otherwise the outcome is unknown.
         _ => Err(ErrorCode::UnknownServerError.into()),
