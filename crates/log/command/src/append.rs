@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader, Writer};
-use daybook_types::{Offset, PartitionId, TimestampMs, TopicId};
+use daybook_types::{Offset, PartitionId, TimestampMs, TopicId, TopicName};
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -32,6 +32,8 @@ pub struct Appended {
 pub enum AppendRefusal {
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: PartitionId },
+    #[error("topic {name} is internal and read-only; write to another topic")]
+    InternalTopic { name: TopicName },
     #[error("the batch is damaged")]
     DamagedBatch,
     #[error("the producer's epoch {epoch} is older than the current one, {current}")]

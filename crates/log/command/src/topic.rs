@@ -46,6 +46,8 @@ pub enum TopicRefusal {
     NotMorePartitions { current: i32, asked: i32 },
     #[error("topic {id} is part of an open transaction; it can become an event topic after the transaction ends")]
     OpenTransaction { id: TopicId },
+    #[error("topic {name} is internal; its configs and partitions cannot be changed")]
+    Internal { name: TopicName },
 }
 
 impl Body for CreateTopic {

@@ -98,6 +98,8 @@ pub enum TransactionRefusal {
          streams at once instead"
     )]
     EventTopic { partition: PartitionId },
+    #[error("partition {partition} belongs to an internal topic, which is read-only")]
+    InternalTopic { partition: PartitionId },
     #[error("a transactional batch needs a transactional id in its request")]
     NoTransactionalId,
     #[error("the limit of {max} transactional ids is reached; unused ids expire after transaction.id_expiration_ms")]

@@ -46,6 +46,7 @@ pub(crate) fn of_propose_to_coordinator(error: &ProposeError) -> ErrorCode {
 pub(crate) fn of_append(refusal: &AppendRefusal) -> ErrorCode {
     match refusal {
         AppendRefusal::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
+        AppendRefusal::InternalTopic { .. } => ErrorCode::InvalidTopicException,
         AppendRefusal::DamagedBatch => ErrorCode::CorruptMessage,
         // Not PRODUCER_FENCED, which is fatal: an idempotent producer continues with a new epoch (KIP-360).
         AppendRefusal::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
@@ -74,6 +75,7 @@ pub(crate) fn of_transaction(refusal: &TransactionRefusal) -> ErrorCode {
         TransactionRefusal::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
         // Fatal for the transaction, but not for the producer.
         TransactionRefusal::EventTopic { .. } => ErrorCode::InvalidRecord,
+        TransactionRefusal::InternalTopic { .. } => ErrorCode::InvalidTopicException,
         TransactionRefusal::NoTransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
         // Retriable, because unused ids expire.
         TransactionRefusal::TooManyIds { .. } => ErrorCode::CoordinatorNotAvailable,
@@ -105,6 +107,7 @@ pub(crate) fn of_topic(refusal: &TopicRefusal) -> ErrorCode {
         TopicRefusal::Exists { .. } => ErrorCode::TopicAlreadyExists,
         TopicRefusal::Unknown { .. } => ErrorCode::UnknownTopicOrPartition,
         TopicRefusal::NotMorePartitions { .. } => ErrorCode::InvalidPartitions,
+        TopicRefusal::Internal { .. } => ErrorCode::InvalidTopicException,
         TopicRefusal::OpenTransaction { .. } => ErrorCode::InvalidConfig,
     }
 }

@@ -18,6 +18,8 @@ pub(crate) enum SourceTaskError {
     Append(#[from] AppendRefusal),
     #[error("the log refused the transaction: {0}")]
     Transaction(#[from] TransactionRefusal),
+    #[error("the name {0} is reserved for an internal topic; change the source's option \"topic\"")]
+    ReservedTopic(String),
     #[error("invalid topic name: {0}")]
     TopicName(#[from] IllegalName),
     #[error("invalid event: {0}")]

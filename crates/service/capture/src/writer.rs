@@ -211,6 +211,9 @@ pub(crate) async fn topic(
     source: &SourceDefinition,
     name: &str,
 ) -> Result<Arc<Topic>, SourceTaskError> {
+    if store.shard().catalog().is_reserved(name) {
+        return Err(SourceTaskError::ReservedTopic(name.to_owned()));
+    }
     let partitions = if name == source.description_topic() { 1 } else { source.partitions as i32 };
     // Unlimited retention, because tables are derived from these records.
     Ok(store.shard().ensure_topic(&TopicName::new(name)?, partitions, &[("retention.ms", "-1")]).await?)

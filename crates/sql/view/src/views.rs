@@ -207,6 +207,9 @@ fn check_topic(topic: &str, inputs: &[TopicId], catalog: &Catalog) -> Result<(),
         Some(own) if own.settings.streams => {
             format!("topic: \"{topic}\" is an event topic and cannot be a changelog topic")
         }
+        _ if catalog.is_reserved(topic) => {
+            format!("topic: \"{topic}\" is reserved for an internal topic")
+        }
         _ => return Ok(()),
     };
     Err(SqlError::invalid_parameter(refused).with_hint("write its changes to another topic"))

@@ -11,6 +11,7 @@ mod derived;
 mod digest;
 mod events;
 mod kinds;
+mod offsets_topic;
 mod sources;
 mod state;
 mod steps;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use daybook_catalog::{Catalog, Topic};
+use daybook_catalog::{Catalog, OFFSETS_TOPIC, Topic};
 use daybook_command::{
     AppendBatch, AppendRefusal, Appended, Command, CompactedTo, CompactionBounds, CompactionRefusal, ConfigResource,
     Entry, Outcome, ProducerIdAllocated, RulesRefusal, TopicRefusal, TrimPartition, TrimRefusal, UpgradeRules,
@@ -75,6 +75,7 @@ impl StateMachine for ShardState {
         let outcomes: Result<_, _> =
             entry.commands.iter().map(|command| self.apply_command(at, entry.time, command)).collect();
         let outcomes = outcomes?;
+        self.publish_offsets(at, entry.time, None);
         self.note_step(at.lsn, entry.time);
         self.applied = at.lsn;
         self.derived.set_applied(at.lsn);
@@ -140,11 +141,17 @@ impl ShardState {
                 Outcome::CreateTopic(created.map(|topic| {
                     self.create_partitions(topic.partition_ids());
                     self.sync_stream_index(&topic);
+                    if topic.name.as_str() == OFFSETS_TOPIC {
+                        self.start_offsets_topic(at, time);
+                    }
                 }))
             }
             Command::DeleteTopic(delete) => {
                 let deleted = self.change_catalog(|catalog| catalog.delete(*delete));
-                Outcome::DeleteTopic(deleted.map(|topic| self.delete_partitions(&topic)))
+                Outcome::DeleteTopic(deleted.map(|topic| {
+                    self.delete_partitions(&topic);
+                    self.publish_offsets(at, time, Some(&topic));
+                }))
             }
             Command::AlterTopicConfigs(alter) => {
                 let derived = Arc::clone(&self.derived);
@@ -219,7 +226,11 @@ impl ShardState {
             Command::DropDefinition(drop) => Outcome::DropDefinition(self.drop_definition(drop)),
             Command::AlterDefinition(alter) => Outcome::AlterDefinition(self.alter_definition(at, alter)),
             Command::AdvanceSource(advance) => Outcome::AdvanceSource(self.advance_source(at, time, advance)?),
-            Command::UpgradeRules(upgrade) => Outcome::UpgradeRules(self.upgrade_rules(*upgrade)?),
+            Command::UpgradeRules(upgrade) => {
+                let upgraded = self.upgrade_rules(*upgrade)?;
+                self.start_offsets_topic(at, time);
+                Outcome::UpgradeRules(upgraded)
+            }
         })
     }
 
@@ -244,6 +255,9 @@ impl ShardState {
             return Ok(Err(unknown));
         };
         let Some(partition) = self.partitions.get_mut(&id) else { return Ok(Err(unknown)) };
+        if topic.settings.internal {
+            return Ok(Err(AppendRefusal::InternalTopic { name: topic.name.clone() }));
+        }
         let circumstances = circumstances(at, time, &topic);
         if !topic.settings.streams {
             let appended = partition.append(&append.batch, circumstances).map(|(appended, count)| {

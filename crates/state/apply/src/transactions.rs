@@ -37,6 +37,9 @@ impl ShardState {
         let unknown = AppendRefusal::UnknownPartition { partition: id };
         let Some(topic) = self.derived.catalog.read().topic_by_id(id.topic).cloned() else { return Err(unknown) };
         let Some(partition) = self.partitions.get_mut(&id) else { return Err(unknown) };
+        if topic.settings.internal {
+            return Err(AppendRefusal::InternalTopic { name: topic.name.clone() });
+        }
         if topic.settings.streams {
             return Err(TransactionRefusal::EventTopic { partition: id }.into());
         }
@@ -165,6 +168,7 @@ impl ShardState {
     fn check_may_join(&self, partition: PartitionId) -> Result<(), TransactionRefusal> {
         match self.derived.catalog.read().topic_by_id(partition.topic) {
             Some(topic) if topic.settings.streams => Err(TransactionRefusal::EventTopic { partition }),
+            Some(topic) if topic.settings.internal => Err(TransactionRefusal::InternalTopic { partition }),
             Some(_) if self.partitions.contains_key(&partition) => Ok(()),
             _ => Err(TransactionRefusal::UnknownPartition { partition }),
         }

@@ -9,6 +9,7 @@ use daybook_command::{
 use daybook_types::{TopicId, TopicName};
 
 use crate::dynamic_configs::DynamicConfigs;
+use crate::internal_topic::{RESERVED_NAMES, offsets_topic_configs};
 use crate::{Topic, TopicSettings};
 
 /// Topics by name and by id, and the configs of other resources. Clones share the topics.
@@ -31,6 +32,11 @@ impl Catalog {
 
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.by_id.get(&id)
+    }
+
+    /// Whether this is the name of one of Kafka's internal topics, and no ordinary topic from an earlier release has it.
+    pub fn is_reserved(&self, name: &str) -> bool {
+        RESERVED_NAMES.contains(&name) && self.topic(name).is_none_or(|topic| topic.settings.internal)
     }
 
     /// All topics, by name.
@@ -96,7 +102,7 @@ impl Catalog {
         command: &AlterTopicConfigs,
         is_in_transaction: impl FnOnce() -> bool,
     ) -> Result<Arc<Topic>, TopicRefusal> {
-        let topic = self.existing(command.id)?;
+        let topic = self.changeable(command.id)?;
         let mut configs = topic.configs.clone();
         for (name, value) in &command.changes {
             match value {
@@ -113,7 +119,7 @@ impl Catalog {
 
     /// The topic as it was before and as it is now.
     pub fn create_partitions(&mut self, command: CreatePartitions) -> Result<(Arc<Topic>, Arc<Topic>), TopicRefusal> {
-        let before = self.existing(command.id)?;
+        let before = self.changeable(command.id)?;
         if command.total <= before.partitions {
             return Err(TopicRefusal::NotMorePartitions { current: before.partitions, asked: command.total });
         }
@@ -121,8 +127,17 @@ impl Catalog {
         Ok((before, after))
     }
 
-    fn existing(&self, id: TopicId) -> Result<Arc<Topic>, TopicRefusal> {
-        self.by_id.get(&id).cloned().ok_or(TopicRefusal::Unknown { id })
+    /// Replaces the topic's configs with those of the internal topic for committed offsets.
+    pub fn make_offsets_topic(&mut self, topic: &Topic) {
+        self.put(Topic { configs: offsets_topic_configs(), ..topic.clone() });
+    }
+
+    fn changeable(&self, id: TopicId) -> Result<Arc<Topic>, TopicRefusal> {
+        let topic = self.by_id.get(&id).ok_or(TopicRefusal::Unknown { id })?;
+        if topic.settings.internal {
+            return Err(TopicRefusal::Internal { name: topic.name.clone() });
+        }
+        Ok(Arc::clone(topic))
     }
 
     fn put(&mut self, topic: Topic) -> Arc<Topic> {

@@ -4,6 +4,7 @@
 
 mod catalog;
 mod dynamic_configs;
+mod internal_topic;
 mod members;
 mod settings;
 mod topic;
@@ -11,6 +12,7 @@ pub mod topic_config;
 
 pub use catalog::Catalog;
 pub use dynamic_configs::DynamicConfigs;
+pub use internal_topic::OFFSETS_TOPIC;
 pub use members::Members;
 pub use settings::{RetentionIsOwn, TimestampKind, TopicSettings};
 pub use topic::Topic;

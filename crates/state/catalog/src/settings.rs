@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::internal_topic::INTERNAL_CONFIG;
 use crate::topic_config::definition;
 
 /// The source of a record's timestamp.
@@ -50,6 +51,8 @@ pub struct TopicSettings {
     pub min_cleanable_dirty_ratio: f64,
     /// Every key is a stream.
     pub streams: bool,
+    /// Only apply writes to the topic, and its configs and partitions cannot be changed.
+    pub internal: bool,
 }
 
 impl TopicSettings {
@@ -100,6 +103,7 @@ impl TopicSettings {
             min_cleanable_dirty_ratio: fraction("min.cleanable.dirty.ratio"),
             // Not inherited from brokers, because the stream index is updated only when the topic itself changes.
             streams: configs.get("daybook.streams").is_some_and(|value| value.trim().eq_ignore_ascii_case("true")),
+            internal: configs.contains_key(INTERNAL_CONFIG),
         }
     }
 

@@ -18,7 +18,10 @@ pub struct GroupOffsets {
 #[derive(Debug, Default)]
 pub struct Groups {
     groups: BTreeMap<GroupId, GroupOffsets>,
+    /// Offsets committed or removed since the last [`Self::take_recent`].
     changed: BTreeSet<(GroupId, PartitionId)>,
+    /// Earlier changes that are not yet in a checkpoint.
+    unsaved: BTreeSet<(GroupId, PartitionId)>,
     pub(crate) pending: Pending,
 }
 
@@ -90,9 +93,21 @@ impl Groups {
         self.pending.forget_topic(topic);
     }
 
+    /// Whether [`Self::take_recent`] would return anything.
+    pub fn has_recent(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    /// The offsets committed or removed since the last call or checkpoint. [`Self::take_changes`] still returns them.
+    pub fn take_recent(&mut self) -> BTreeSet<(GroupId, PartitionId)> {
+        self.unsaved.extend(self.changed.iter().cloned());
+        std::mem::take(&mut self.changed)
+    }
+
     /// What changed since the last call, in order.
     pub fn take_changes(&mut self) -> Vec<Change> {
-        let changed = std::mem::take(&mut self.changed);
+        self.unsaved.append(&mut self.changed);
+        let changed = std::mem::take(&mut self.unsaved);
         changed
             .into_iter()
             .map(|(group, partition)| {

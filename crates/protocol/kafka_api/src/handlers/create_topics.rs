@@ -95,6 +95,10 @@ fn plan(
     if catalog.topic(name.as_str()).is_some() {
         return Err(Refusal::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
+    if catalog.is_reserved(name.as_str()) {
+        let message = format!("the name {name} is reserved for an internal topic; choose another name");
+        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    }
     if let Some(other) = collisions.with(name.as_str()) {
         return Err(invalid_name(format!("Topic '{name}' collides with existing topic: {other}")));
     }

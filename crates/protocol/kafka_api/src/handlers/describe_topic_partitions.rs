@@ -84,6 +84,7 @@ fn described(
     DescribeTopicPartitionsResponseTopic::default()
         .with_name(Some(TopicName(text(topic.name.as_str()))))
         .with_topic_id(wire::uuid(topic.id))
+        .with_is_internal(topic.settings.internal)
         .with_partitions(partitions.map(partition).collect())
         .with_topic_authorized_operations(authorized_operations::TOPIC)
 }

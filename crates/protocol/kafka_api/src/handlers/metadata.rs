@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use daybook_catalog::Topic;
+use daybook_catalog::{OFFSETS_TOPIC, Topic};
 use daybook_types::{TopicId, TopicName as LegalName};
 
 use crate::broker::{Broker, Caller};
@@ -64,12 +64,14 @@ async fn some(
     let names: BTreeSet<StrBytes> = asked.into_iter().filter_map(|topic| topic.name).map(|name| name.0).collect();
     let missing: Vec<LegalName> = {
         let catalog = broker.shards.catalog();
-        let missing = names.iter().filter(|name| catalog.topic(name).is_none());
+        // Monitoring tools expect that the offsets topic exists, and usually forbid automatic creation.
+        let is_created = |name: &str| name == OFFSETS_TOPIC || (may_create && !catalog.is_reserved(name));
+        let missing = names.iter().filter(|name| catalog.topic(name).is_none() && is_created(name));
         missing.filter_map(|name| LegalName::new(name).ok()).collect()
     };
-    let created = match may_create && !missing.is_empty() {
-        true => topic_change::create_with_defaults(broker, &missing).await,
-        false => Ok(()),
+    let created = match missing.is_empty() {
+        false => topic_change::create_with_defaults(broker, &missing).await,
+        true => Ok(()),
     };
     let catalog = broker.shards.catalog();
     let topic = |name: StrBytes| match catalog.topic(&name) {
@@ -78,6 +80,7 @@ async fn some(
             let error = match (LegalName::new(&name), &created) {
                 (Err(_), _) => ErrorCode::InvalidTopicException,
                 (Ok(_), Err(error)) => *error,
+                (Ok(_), Ok(())) if may_create && catalog.is_reserved(&name) => ErrorCode::InvalidTopicException,
                 (Ok(_), Ok(())) => ErrorCode::UnknownTopicOrPartition,
             };
             unknown(error, Some(TopicName(name)))
@@ -117,6 +120,7 @@ fn describe(broker: &Broker, topic: &Topic, with_operations: bool) -> MetadataRe
     MetadataResponseTopic::default()
         .with_name(Some(TopicName(text(topic.name.as_str()))))
         .with_topic_id(wire::uuid(topic.id))
+        .with_is_internal(topic.settings.internal)
         .with_partitions((0..topic.partitions).map(partition).collect())
         .with_topic_authorized_operations(operations.unwrap_or(authorized_operations::NOT_ASKED))
 }

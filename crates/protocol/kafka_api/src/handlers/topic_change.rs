@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use daybook_catalog::Catalog;
+use daybook_catalog::{Catalog, OFFSETS_TOPIC};
 use daybook_command::{Command, CreateTopic, Outcome, TopicRefusal};
 use daybook_types::{TopicId, TopicName};
 use uuid::Uuid;
@@ -52,7 +52,8 @@ pub(super) async fn create_with_defaults(broker: &Broker, names: &[TopicName]) -
     for name in names.iter().take(TOPICS_PER_REQUEST_MAX) {
         if collisions.with(name.as_str()).is_none() {
             collisions.add(name.as_str());
-            let (partitions, configs) = (broker.options.default_partitions, Vec::new());
+            let partitions = if name.as_str() == OFFSETS_TOPIC { 1 } else { broker.options.default_partitions };
+            let configs = Vec::new();
             commands.push(Command::CreateTopic(CreateTopic { id: new_id(), name: name.clone(), partitions, configs }));
         }
     }

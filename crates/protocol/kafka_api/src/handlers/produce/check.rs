@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use daybook_catalog::{TimestampKind, Topic, TopicSettings};
+use daybook_command::AppendRefusal;
 use daybook_event::{BatchFactsFault, Facts};
 use daybook_record::{
     BatchHeader, CheckedRecords, Compression, RECORDS_BYTES_MAX, TimestampType, batches, check_records,
@@ -44,6 +45,10 @@ pub(super) fn check(
     now: TimestampMs,
 ) -> Result<(Bytes, bool), Refusal> {
     let settings = &topic.settings;
+    if settings.internal {
+        let refusal = AppendRefusal::InternalTopic { name: topic.name.clone() };
+        return Err(Refusal::new(error_code::of_append(&refusal), refusal.to_string()));
+    }
     let (batch_bytes, batch) = only_batch(records)?;
     if batch_bytes > settings.max_message_bytes {
         let message = format!(
