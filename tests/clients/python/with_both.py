@@ -109,6 +109,27 @@ def expected_version(clients):
 
 
 @scenario
+def stale_record(clients):
+    """A stale record fails its whole batch, unless each record has its own."""
+    def send(topic, settings):
+        clients.create(topic, **{"daybook.streams": "true"})
+        producer, errors = ck.Producer(clients._config | {"linger.ms": 10_000} | settings), {}
+        producer.list_topics(topic, PATIENCE_S)
+        for number in range(100):
+            producer.produce(topic, b"%d" % number, f"{topic}-{number}", partition=0,
+                             headers={"daybook-expected-version": "4" if number == 60 else "-1"},
+                             on_delivery=lambda error, message: errors.update({int(message.value()): error}))
+        equal(0, producer.flush(PATIENCE_S), "records without an answer")
+        return {number: error.code() for number, error in errors.items() if error}
+
+    equal(100, len(send(clients.category, {})), "refused records of one batch")
+    for idempotent in [False, True]:
+        topic = f"{clients.category}{idempotent}"
+        equal({60: INVALID_RECORD}, send(topic, {"batch.num.messages": 1, "enable.idempotence": idempotent}), "refused records")
+        equal([number for number in range(100) if number != 60], [int(each.value()) for each in clients.consume(topic, 99)], "values")
+
+
+@scenario
 def event_to_kafka(clients):
     """An event is a record of its category's topic: the stream is the key, the data the value, the rest headers."""
     stream, other = f"{clients.category}-1", f"{clients.category}-2"

@@ -28,6 +28,8 @@ public final class Main {
                 GroupScenarios.add(scenarios);
                 ConsumerProtocolScenarios.add(scenarios);
                 CommitScenarios.add(scenarios);
+                InternalTopicScenarios.add(scenarios);
+                CapabilityScenarios.add(scenarios);
                 ShareScenarios.add(scenarios);
                 StreamScenarios.add(scenarios);
                 AdminScenarios.add(scenarios);

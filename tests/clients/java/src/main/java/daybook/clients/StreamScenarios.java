@@ -4,6 +4,7 @@ import static daybook.clients.Session.bytes;
 
 import java.util.List;
 import java.util.Map;
+import java.util.stream.IntStream;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.InvalidRecordException;
@@ -12,6 +13,7 @@ import org.apache.kafka.common.InvalidRecordException;
 final class StreamScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("expected_version", StreamScenarios::expectedVersion);
+        scenarios.put("stale_record", StreamScenarios::staleRecord);
     }
 
     private static void expectedVersion(Session session) throws Exception {
@@ -38,6 +40,22 @@ final class StreamScenarios {
         // In one batch each record is expected after the one before it.
         var both = session.send(session.producer("linger.ms", "10000"), List.of(record(topic, key, "2"), record(topic, key, "3")));
         Check.equal(List.of(3L, 4L), both.stream().map(where -> where.offset()).toList(), "offsets of a batch");
+    }
+
+    /** A stale record fails its whole batch, unless each record has its own. */
+    private static void staleRecord(Session session) throws Exception {
+        for (boolean batched : new boolean[] {true, false}) {
+            String topic = session.topic(1, "daybook.streams", "true");
+            var producer = session.producer("linger.ms", "10000", "batch.size", batched ? "100000" : "0");
+            var sent = IntStream.range(0, 100).mapToObj(n -> producer.send(record(topic, "order-" + n, n == 60 ? "4" : "-1"))).toList();
+            producer.flush();
+            String message = Check.fails(InvalidRecordException.class, "the stale record", sent.get(60)::get).getMessage();
+            for (String words : List.of("stream order-60: record " + (batched ? 60 : 0), "batch.size=0")) {
+                Check.that(message.contains(words), "the error says " + words + ": " + message);
+            }
+            var want = IntStream.range(0, 100).filter(n -> !batched && n != 60).mapToObj(n -> "order-" + n).toList();
+            Check.equal(want, session.readAll(topic).stream().map(record -> Session.text(record.key())).toList(), "keys appended");
+        }
     }
 
     private static long send(Session session, KafkaProducer<byte[], byte[]> producer, String topic, String key, String expected)
