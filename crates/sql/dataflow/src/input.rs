@@ -34,10 +34,13 @@ pub struct KeyedChange {
     pub key: Bytes,
     /// The batch index of the key's new row, or `None` for a deletion.
     pub row: Option<usize>,
-    /// Orders the changes: one with a lower offset than the key's last change arrived late and is ignored.
+    pub partition: i32,
+    /// Orders the changes in a partition: one with a lower offset than the key's last change arrived late and is ignored.
     pub offset: i64,
+    /// Orders the last changes of a key in different partitions.
+    pub time_ms: i64,
     /// Table columns that keep their values from the key's previous row.
     pub kept: Vec<usize>,
-    /// If set, `key` is a prefix and all keys with that prefix are deleted.
+    /// If set, `key` is a prefix and all keys of the partition with that prefix are deleted.
     pub clears: bool,
 }

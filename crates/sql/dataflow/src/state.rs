@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
 
 pub(crate) use group::Group;
-pub(crate) use keyed::LastRow;
+pub(crate) use keyed::{LastRow, RowVersion};
 
 use crate::DataflowError;
 
@@ -143,13 +143,13 @@ impl<E: Entry> Cache<E> {
     pub fn all(&mut self) -> Result<impl Iterator<Item = (&[u8], &E)>, StateError> {
         if !self.complete {
             let table = self.table.clone().expect("incomplete state has a table");
-            let mut last = Vec::new();
+            let mut last: Option<Vec<u8>> = None;
             for pair in table.scan(&[]) {
                 let (place, value) = pair?;
                 let key = key_layout::key(&place, &value).ok_or(StateError::Malformed)?;
-                if *key != *last {
+                if last.as_deref() != Some(key) {
                     self.slot(key)?;
-                    last = key.to_vec();
+                    last = Some(key.to_vec());
                 }
             }
             self.complete = true;

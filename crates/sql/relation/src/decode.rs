@@ -48,15 +48,17 @@ pub struct Decoded {
 /// A change to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Identifies the key within the relation. Includes the partition, because keys are scoped to a partition.
+    /// Identifies the key within the relation. Can be a slice of a whole batch of records.
     pub key: Bytes,
     /// The index of the new row in `Decoded::rows`, or `None` for a deletion.
     pub row: Option<usize>,
-    /// A change that arrives later with a lower offset is already superseded and must be ignored.
+    /// Orders the changes within a partition. One that arrives later with a lower offset must be ignored.
     pub offset: Offset,
+    /// The record's timestamp, which orders the last changes of a key in different partitions.
+    pub time: TimestampMs,
     /// Columns omitted from the change, which keep their values from the key's previous row.
     pub kept: Vec<usize>,
-    /// If set, `key` is a prefix and all keys with that prefix are deleted.
+    /// If set, `key` is a prefix and all keys of the partition with that prefix are deleted.
     pub clears: bool,
 }
 

@@ -17,12 +17,14 @@ use daybook_shards::{Cut, PartitionCut, ShardHandle};
 use daybook_types::PartitionId;
 use tokio::sync::mpsc::Sender;
 
-use crate::decode::Decoder;
+use crate::decode::{Decoded, Decoder};
 use crate::relation::{Relation, RelationError, RelationId};
 use crate::upsert::LastRows;
 
 /// Batches buffered ahead of the consumer.
 const BATCHES_AHEAD: usize = 2;
+
+type Output = Sender<Result<RecordBatch, DataFusionError>>;
 
 /// A relation as of a cut.
 #[derive(Clone, Debug)]
@@ -92,7 +94,9 @@ impl TableProvider for RelationTable {
             Some(columns) => Arc::new(self.relation.schema().project(columns)?),
             None => self.schema(),
         };
-        let shares = self.shares(state.config().target_partitions()).map_err(external)?;
+        let threads = state.config().target_partitions().max(1);
+        // A key can occur in any partition, so one scan must see them all.
+        let shares = self.shares(if self.relation.is_keyed() { 1 } else { threads }).map_err(external)?;
         if shares.is_empty() {
             return Ok(Arc::new(EmptyExec::new(schema)));
         }
@@ -104,6 +108,7 @@ impl TableProvider for RelationTable {
                 schema: Arc::clone(&schema),
                 projection: projection.cloned(),
                 limit,
+                threads,
             }) as Arc<dyn PartitionStream>
         };
         let scans = shares.into_iter().map(scan).collect();
@@ -121,6 +126,8 @@ struct Scan {
     schema: SchemaRef,
     projection: Option<Vec<usize>>,
     limit: Option<usize>,
+    /// The maximum number of threads that read the partitions of a keyed relation.
+    threads: usize,
 }
 
 impl PartitionStream for Scan {
@@ -137,55 +144,62 @@ impl PartitionStream for Scan {
 }
 
 impl Scan {
-    fn run(&self, out: &Sender<Result<RecordBatch, DataFusionError>>) -> Result<(), DataFusionError> {
+    fn run(&self, out: &Output) -> Result<(), DataFusionError> {
+        if self.relation.is_keyed() { self.send_last_rows(out) } else { self.send_rows(out) }
+    }
+
+    fn send_rows(&self, out: &Output) -> Result<(), DataFusionError> {
         let mut decoder = self.relation.decoder(&self.shard).map_err(external)?;
         let mut left = self.limit.unwrap_or(usize::MAX);
         for (partition, cut) in &self.partitions {
-            let sent = if self.relation.is_keyed() {
-                self.send_last_rows(&mut decoder, *partition, cut, out)?
-            } else {
-                self.send_rows(&mut decoder, *partition, cut, &mut left, out)?
-            };
-            if !sent || left == 0 {
+            for decoded in self.decode(&mut decoder, *partition, cut) {
+                let rows = self.project(decoded?.rows)?;
+                left = left.saturating_sub(rows.num_rows());
+                if rows.num_rows() > 0 && out.blocking_send(Ok(rows)).is_err() || left == 0 || out.is_closed() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn send_last_rows(&self, out: &Output) -> Result<(), DataFusionError> {
+        let read = |share: &[(PartitionId, PartitionCut)]| -> Result<Vec<LastRows>, DataFusionError> {
+            let mut decoder = self.relation.decoder(&self.shard).map_err(external)?;
+            share.iter().map(|(partition, cut)| self.last_rows(&mut decoder, *partition, cut, out)).collect()
+        };
+        let mut partitions = std::thread::scope(|scope| -> Result<_, DataFusionError> {
+            let mut shares = self.partitions.chunks(self.partitions.len().div_ceil(self.threads));
+            let first = shares.next().unwrap_or_default();
+            let start =
+                |share| std::thread::Builder::new().name("scan".to_owned()).spawn_scoped(scope, move || read(share));
+            let threads = shares.map(start).collect::<Result<Vec<_>, _>>()?;
+            let mut partitions = read(first)?;
+            for thread in threads {
+                partitions.extend(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+            }
+            Ok(partitions)
+        })?;
+        LastRows::resolve(&mut partitions);
+        for rows in partitions.into_iter().flat_map(LastRows::finish) {
+            if out.blocking_send(Ok(rows?)).is_err() {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Returns whether the consumer wants more rows.
-    fn send_rows(
+    /// Stops early if the consumer wants no more rows.
+    fn last_rows(
         &self,
         decoder: &mut Decoder,
         partition: PartitionId,
         cut: &PartitionCut,
-        left: &mut usize,
-        out: &Sender<Result<RecordBatch, DataFusionError>>,
-    ) -> Result<bool, DataFusionError> {
-        for records in self.shard.visible(partition, &PartitionCut::default(), cut) {
-            let records = records.map_err(external)?;
-            let rows = self.project(decoder.decode(&records, partition).map_err(external)?.rows)?;
-            *left = left.saturating_sub(rows.num_rows());
-            if rows.num_rows() > 0 && out.blocking_send(Ok(rows)).is_err() {
-                return Ok(false);
-            }
-            if *left == 0 {
-                break;
-            }
-        }
-        Ok(true)
-    }
-
-    fn send_last_rows(
-        &self,
-        decoder: &mut Decoder,
-        partition: PartitionId,
-        cut: &PartitionCut,
-        out: &Sender<Result<RecordBatch, DataFusionError>>,
-    ) -> Result<bool, DataFusionError> {
-        let mut last = LastRows::default();
-        for records in self.shard.visible(partition, &PartitionCut::default(), cut) {
-            let decoded = decoder.decode(&records.map_err(external)?, partition).map_err(external)?;
+        out: &Output,
+    ) -> Result<LastRows, DataFusionError> {
+        let mut last = LastRows::new(self.partitions.len() > 1);
+        for decoded in self.decode(decoder, partition, cut).take_while(|_| !out.is_closed()) {
+            let decoded = decoded?;
             let mut changes = decoded.changes.unwrap_or_default();
             if let Some(projection) = &self.projection {
                 let projected = |column: usize| projection.iter().position(|wanted| *wanted == column);
@@ -194,16 +208,18 @@ impl Scan {
                 }
             }
             last.add(self.project(decoded.rows)?, changes)?;
-            if out.is_closed() {
-                return Ok(false);
-            }
         }
-        for rows in last.finish() {
-            if out.blocking_send(Ok(rows?)).is_err() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        Ok(last)
+    }
+
+    fn decode(
+        &self,
+        decoder: &mut Decoder,
+        partition: PartitionId,
+        cut: &PartitionCut,
+    ) -> impl Iterator<Item = Result<Decoded, DataFusionError>> {
+        let chunks = self.shard.visible(partition, &PartitionCut::default(), cut);
+        chunks.map(move |records| decoder.decode(&records.map_err(external)?, partition).map_err(external))
     }
 
     fn project(&self, rows: RecordBatch) -> Result<RecordBatch, DataFusionError> {

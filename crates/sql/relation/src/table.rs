@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use datafusion::arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -175,7 +175,7 @@ impl TableDecoder {
                 output.rejected.push(Rejected::new(record, partition, reason));
             }
         }
-        Ok(self.finish(output, partition).map_err(|error| SqlError::syntax(error.to_string()))?)
+        Ok(self.finish(output, records).map_err(|error| SqlError::syntax(error.to_string()))?)
     }
 
     fn take(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Mismatch> {
@@ -185,7 +185,7 @@ impl TableDecoder {
         let is_keyed = matches!(self.envelope, Enveloped::Upsert);
         let key = if is_keyed { Some(record.key.as_ref().ok_or("the record has no key")?) } else { None };
         if let (Some(key), None) = (key, &record.value) {
-            output.change(KeyFrom::Record(named(partition, key)), None, record.offset);
+            output.change(KeyFrom::Record(key.clone()), None, record.offset);
             return Ok(());
         }
         let text = self.read_value(record)?;
@@ -193,13 +193,13 @@ impl TableDecoder {
         let first = 0;
         self.push(record, partition, text.as_deref(), first, output)?;
         if let Some(key) = key {
-            output.change(KeyFrom::Record(named(partition, key)), Some(output.kept - 1), record.offset);
+            output.change(KeyFrom::Record(key.clone()), Some(output.kept - 1), record.offset);
         }
         Ok(())
     }
 
     fn take_debezium(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Mismatch> {
-        let of_record = record.key.as_ref().map(|key| named(partition, key));
+        let of_record = record.key.clone();
         if record.value.is_none() {
             // A tombstone follows a delete event so that compaction can remove the key.
             if let Some(key) = of_record {
@@ -213,7 +213,7 @@ impl TableDecoder {
         debezium.learn_schema(&text, &self.value_slots);
         let operation = debezium.operation(&text, &self.value_slots)?;
         if operation == Operation::Clear {
-            let (key, offset) = (KeyFrom::Record(named(partition, &[])), record.offset);
+            let (key, offset) = (KeyFrom::Record(Bytes::new()), record.offset);
             output.changes.push(PendingChange { key, row: None, offset, kept: Vec::new(), clears: true });
             return Ok(());
         }
@@ -349,7 +349,7 @@ impl TableDecoder {
         time.is_some_and(|micros| late.is_late(partition, micros))
     }
 
-    fn finish(&mut self, output: Output, partition: PartitionId) -> Result<Decoded, ArrowError> {
+    fn finish(&mut self, output: Output, records: &[Record]) -> Result<Decoded, ArrowError> {
         let Output { keep, kept, offsets, changes, rejected } = output;
         let arrays = self.columns.iter_mut().map(|column| column.builder.finish()).collect::<Result<Vec<_>, _>>()?;
         let options = RecordBatchOptions::new().with_row_count(Some(keep.len()));
@@ -358,10 +358,12 @@ impl TableDecoder {
         let built = RecordBatch::try_new_with_options(lenient, arrays, &options)?;
         let changes = match &mut self.envelope {
             Enveloped::Append => None,
-            Enveloped::Upsert => Some(resolve(changes, |_| None)),
+            Enveloped::Upsert => Some(resolve(changes, records, |_| None)),
             Enveloped::Debezium { keys, .. } => {
                 let made = keys.of_rows(&built, &changes)?;
-                Some(resolve(changes, |row| made.as_ref().map(|keys| named(partition, keys.row(row).as_ref()))))
+                Some(resolve(changes, records, |row| {
+                    made.as_ref().map(|keys| Bytes::copy_from_slice(keys.row(row).as_ref()))
+                }))
             }
         };
         let rows = if kept == keep.len() { built } else { filter_record_batch(&built, &BooleanArray::from(keep))? };
@@ -417,23 +419,19 @@ impl Keys {
     }
 }
 
-fn resolve(changes: Vec<PendingChange>, of_row: impl Fn(usize) -> Option<Bytes>) -> Vec<Change> {
+/// Completes the changes, which are in the order of their `records`, with keys and timestamps.
+fn resolve(changes: Vec<PendingChange>, records: &[Record], of_row: impl Fn(usize) -> Option<Bytes>) -> Vec<Change> {
+    let mut records = records.iter().peekable();
     let resolved = |PendingChange { key, row, offset, kept, clears }| {
+        while records.next_if(|record| record.offset != offset).is_some() {}
+        let time = records.peek().expect("a change has the offset of its record").timestamp;
         let key = match key {
             KeyFrom::Record(key) => Some(key),
             KeyFrom::BuiltRow(built) => of_row(built),
         };
-        key.map(|key| Change { key, row, offset, kept, clears })
+        key.map(|key| Change { key, row, offset, time, kept, clears })
     };
     changes.into_iter().filter_map(resolved).collect()
-}
-
-/// Prefixes a key with its partition.
-fn named(partition: PartitionId, key: &[u8]) -> Bytes {
-    let mut named = BytesMut::with_capacity(4 + key.len());
-    named.put_i32(partition.index.0);
-    named.put_slice(key);
-    named.freeze()
 }
 
 fn header<'r>(record: &'r Record, name: &str) -> Option<&'r [u8]> {

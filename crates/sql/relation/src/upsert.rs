@@ -1,25 +1,36 @@
 //! The last row of each key, gathered batch by batch.
 //!
-//! Memory use is proportional to the live rows: superseded rows are removed once they are more than half of all rows.
+//! Within a partition, the highest offset determines the row. Between partitions, the latest timestamp does
+//! (decision 23). Superseded rows are removed from memory once they outnumber the keys.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
 use datafusion::arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use datafusion::arrow::compute::{filter_record_batch, take};
 use datafusion::arrow::error::ArrowError;
+use daybook_types::TimestampMs;
 
 use crate::decode::Change;
 
 /// Below this number, superseded rows are not worth removing.
 const SUPERSEDED_MIN: usize = 65_536;
 
+/// The last change of each key in one partition.
 #[derive(Debug, Default)]
 pub(crate) struct LastRows {
     batches: Vec<Batch>,
-    /// Batch and row of each key that has one.
-    places: HashMap<Bytes, (usize, usize)>,
+    keys: HashMap<Bytes, LastChange>,
     superseded: usize,
+    keeps_deletions: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LastChange {
+    time: TimestampMs,
+    /// The batch and the row, or `None` for a deletion.
+    place: Option<(usize, usize)>,
 }
 
 #[derive(Debug)]
@@ -29,23 +40,24 @@ struct Batch {
 }
 
 impl LastRows {
+    /// Deletions are remembered only if there are other partitions, whose rows they can supersede.
+    pub fn new(has_other_partitions: bool) -> Self {
+        Self { keeps_deletions: has_other_partitions, ..Self::default() }
+    }
+
     /// Applies decoded changes in offset order.
     pub fn add(&mut self, rows: RecordBatch, changes: Vec<Change>) -> Result<(), ArrowError> {
         let batch = self.batches.len();
         self.batches.push(Batch { is_last: vec![true; rows.num_rows()], rows });
-        for Change { key, row, kept, clears, .. } in changes {
+        for Change { key, row, time, kept, clears, .. } in changes {
             if clears {
-                let (batches, superseded) = (&mut self.batches, &mut self.superseded);
-                self.places.retain(|place, (batch, row)| {
-                    let stays = !place.starts_with(&key);
-                    batches[*batch].is_last[*row] &= stays;
-                    *superseded += usize::from(!stays);
-                    stays
-                });
+                self.clear(&key, time);
                 continue;
             }
             let mut place = row.map(|row| (batch, row));
-            if let (Some(row), Some(last), false) = (row, self.places.get(&key).copied(), kept.is_empty()) {
+            if !kept.is_empty()
+                && let Some((row, last)) = row.zip(self.keys.get(&key).and_then(|last| last.place))
+            {
                 let merged = merge(&self.batches[batch].rows, row, &self.batches[last.0].rows, last.1, &kept)?;
                 // A merged row replaces the incoming one.
                 self.batches[batch].is_last[row] = false;
@@ -53,23 +65,65 @@ impl LastRows {
                 self.batches.push(Batch { is_last: vec![true], rows: merged });
                 place = Some((self.batches.len() - 1, 0));
             }
-            let before = match place {
-                Some(place) => match self.places.get_mut(&key) {
-                    Some(last) => Some(std::mem::replace(last, place)),
-                    // Copied: a key may be a slice of a whole batch of records.
-                    None => self.places.insert(Bytes::copy_from_slice(&key), place),
-                },
-                None => self.places.remove(&key),
+            let before = if place.is_none() && !self.keeps_deletions {
+                self.keys.remove(&key)
+            } else if let Some(last) = self.keys.get_mut(&key) {
+                Some(std::mem::replace(last, LastChange { time, place }))
+            } else {
+                // Copied: a key may be a slice of a whole batch of records.
+                self.keys.insert(Bytes::copy_from_slice(&key), LastChange { time, place })
             };
-            if let Some((batch, row)) = before {
+            if let Some((batch, row)) = before.and_then(|before| before.place) {
                 self.batches[batch].is_last[row] = false;
                 self.superseded += 1;
             }
         }
-        if self.superseded > SUPERSEDED_MIN && self.superseded > self.places.len() {
+        if self.superseded > SUPERSEDED_MIN && self.superseded > self.keys.len() {
             self.remove_superseded()?;
         }
         Ok(())
+    }
+
+    fn clear(&mut self, prefix: &[u8], time: TimestampMs) {
+        self.keys.retain(|key, last| {
+            if !key.starts_with(prefix) {
+                return true;
+            }
+            if let Some((batch, row)) = std::mem::replace(last, LastChange { time, place: None }).place {
+                self.batches[batch].is_last[row] = false;
+                self.superseded += 1;
+            }
+            self.keeps_deletions
+        });
+    }
+
+    /// Removes the rows that a change in another partition supersedes, and returns their number. `partitions` must be in
+    /// ascending order. Only [`Self::finish`] may follow.
+    pub fn resolve(partitions: &mut [Self]) -> u64 {
+        if partitions.len() < 2 {
+            return 0;
+        }
+        let rank = |(index, last): (usize, LastChange)| (last.time, last.place.is_some(), index);
+        let keys: Vec<_> = partitions.iter_mut().map(|partition| std::mem::take(&mut partition.keys)).collect();
+        let mut latest = HashMap::with_capacity(keys.iter().map(HashMap::len).sum());
+        let mut removed = 0;
+        for (index, keys) in keys.into_iter().enumerate() {
+            for (key, last) in keys {
+                let (partition, superseded) = match latest.entry(key) {
+                    Entry::Vacant(entry) => {
+                        entry.insert((index, last));
+                        continue;
+                    }
+                    Entry::Occupied(entry) if rank(*entry.get()) > rank((index, last)) => (index, last),
+                    Entry::Occupied(mut entry) => entry.insert((index, last)),
+                };
+                if let Some((batch, row)) = superseded.place {
+                    partitions[partition].batches[batch].is_last[row] = false;
+                    removed += 1;
+                }
+            }
+        }
+        removed
     }
 
     /// The live rows.
@@ -96,7 +150,7 @@ impl LastRows {
             batch.is_last = vec![true; next];
             moved.push(ranks);
         }
-        for (batch, row) in self.places.values_mut() {
+        for (batch, row) in self.keys.values_mut().filter_map(|last| last.place.as_mut()) {
             *row = moved[*batch][*row] - 1;
         }
         self.superseded = 0;

@@ -18,6 +18,8 @@ const STATE_VERSION: u32 = 1;
 /// How often the text that JSON functions return has changed. A retraction would not match a row that was stored with the
 /// earlier text, so views that use such a function are rebuilt.
 const JSON_REVISIONS: u32 = 1;
+/// How often the rows that a table reads from the same records have changed. Views over tables are then rebuilt.
+const TABLE_REVISIONS: u32 = 1;
 
 /// A planned query.
 pub(crate) struct Compiled {
@@ -66,7 +68,11 @@ impl Compiled {
 
     /// Identifies the state layout. State stored under another fingerprint is unusable.
     pub fn fingerprint(&self) -> String {
-        let inputs: Vec<_> = self.inputs.iter().map(|input| format!("{input:?}")).collect();
+        let describe = |input: &Arc<Relation>| match **input {
+            Relation::Table { .. } => format!("{TABLE_REVISIONS} {input:?}"),
+            Relation::Events { .. } => format!("{input:?}"),
+        };
+        let inputs: Vec<_> = self.inputs.iter().map(describe).collect();
         let plan = self.plan.display_indent_schema().to_string();
         let version = if plan.contains("json") { STATE_VERSION + JSON_REVISIONS } else { STATE_VERSION };
         format!("{version}\n{}\n{}\n{plan}\n{}", daybook_query::VERSION, env!("CARGO_PKG_VERSION"), inputs.join("\n"))

@@ -202,7 +202,9 @@ impl Live<'_> {
                     let keyed = |change: daybook_relation::Change| KeyedChange {
                         key: change.key,
                         row: change.row,
+                        partition: partition.index.0,
                         offset: change.offset.0,
+                        time_ms: change.time.0,
                         kept: change.kept,
                         clears: change.clears,
                     };

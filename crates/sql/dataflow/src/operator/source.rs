@@ -6,7 +6,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use super::Operator;
 use crate::batch::take_rows;
 use crate::codec::{RowCodec, batch_of};
-use crate::state::{Cache, LastRow, State};
+use crate::state::{Cache, LastRow, RowVersion, State};
 use crate::{DataflowError, Input, KeyedChange, SourceId, ZBatch};
 
 /// An input: the only kind of operator that does not read from other operators.
@@ -63,54 +63,45 @@ fn replace(
     let encoded = codec.encode(rows.columns())?;
     let mut gone: Vec<Box<[u8]>> = Vec::new();
     let mut come: Vec<u32> = Vec::with_capacity(keys.len());
-    // Rows that keep some columns of their previous version.
-    let mut merged: Vec<Box<[u8]>> = Vec::new();
-    let mut fault = Ok(());
+    // New rows that are not in `rows`: they keep some previous columns, or come from another partition.
+    let mut stored: Vec<Box<[u8]>> = Vec::new();
+    let mut apply = |change: &KeyedChange, last: &mut LastRow| -> Result<(), DataflowError> {
+        let KeyedChange { partition, offset, time_ms, .. } = *change;
+        let previous = last.in_partition(partition);
+        if previous.is_some_and(|previous| offset < previous.offset) {
+            return Ok(());
+        }
+        let row = match (change.row, previous.and_then(|previous| previous.row.as_deref())) {
+            (Some(index), Some(before)) if !change.kept.is_empty() => {
+                Some(merge(rows, index, before, |column| change.kept.contains(&columns[column]), codec)?)
+            }
+            (index, _) => index.map(|index| encoded.row(index).into()),
+        };
+        let before = last.set(RowVersion { partition, offset, time_ms, row });
+        if before.as_deref() != last.row() {
+            gone.extend(before);
+            match (last.row(), change.row) {
+                (Some(row), Some(index)) if row == encoded.row(index) => come.push(index as u32),
+                (row, _) => stored.extend(row.map(Box::from)),
+            }
+        }
+        Ok(())
+    };
     for change in keys {
         if change.clears {
             // This is rare, so a full scan is acceptable.
-            let begun = last.all()?.filter(|(key, last)| key.starts_with(&change.key) && last.row.is_some());
-            for key in begun.map(|(key, _)| key.to_vec()).collect::<Vec<_>>() {
-                last.update(&key, |last| {
-                    if change.offset > last.offset {
-                        last.offset = change.offset;
-                        gone.extend(last.row.take());
-                    }
-                })?;
+            let cleared = last
+                .all()?
+                .filter(|(key, last)| key.starts_with(&change.key) && last.in_partition(change.partition).is_some());
+            for key in cleared.map(|(key, _)| key.to_vec()).collect::<Vec<_>>() {
+                last.update(&key, |last| apply(change, last))??;
             }
-            continue;
+        } else {
+            last.update(&change.key, |last| apply(change, last))??;
         }
-        let row = change.row.map(|index| encoded.row(index));
-        last.update(&change.key, |last| {
-            if change.offset < last.offset {
-                return;
-            }
-            last.offset = change.offset;
-            if let (Some(index), Some(before), false) = (change.row, last.row.as_deref(), change.kept.is_empty()) {
-                let kept = |column: usize| change.kept.contains(&columns[column]);
-                match merge(rows, index, before, kept, codec) {
-                    Ok(row) if *row == *before => {}
-                    Ok(row) => {
-                        gone.extend(last.row.replace(row.clone()));
-                        merged.push(row);
-                    }
-                    Err(error) => fault = Err(error),
-                }
-                return;
-            }
-            if last.row.as_deref() == row {
-                return;
-            }
-            gone.extend(last.row.take());
-            if let (Some(row), Some(index)) = (row, change.row) {
-                last.row = Some(row.into());
-                come.push(index as u32);
-            }
-        })?;
     }
-    fault?;
     let come = ZBatch::inserts(take_rows(rows, come)?);
-    if gone.is_empty() && merged.is_empty() {
+    if gone.is_empty() && stored.is_empty() {
         return Ok(come);
     }
     let schema = rows.schema();
@@ -118,7 +109,7 @@ fn replace(
         let columns = codec.decode(rows.iter().map(|row| &**row))?;
         Ok(ZBatch { rows: batch_of(&schema, columns, rows.len())?, weights: vec![weight; rows.len()] })
     };
-    Ok(ZBatch::concat(&schema, vec![decoded(gone, -1)?, come, decoded(merged, 1)?])?)
+    Ok(ZBatch::concat(&schema, vec![decoded(gone, -1)?, come, decoded(stored, 1)?])?)
 }
 
 /// Builds a row that keeps some columns of its previous version.

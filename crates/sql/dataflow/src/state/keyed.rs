@@ -1,53 +1,105 @@
-//! The last row of a key and its offset.
+//! The last change of a key in each partition, and the one among them that determines the row (decision 23).
 
 use daybook_kv::{Table, TablesBatch};
 
 use super::{Entry, StateError, key_layout};
 use crate::varint;
 
-/// The offset of a key with no changes yet, lower than any real offset.
-const NEVER: i64 = i64::MIN;
-
+#[derive(Default)]
 pub(crate) struct LastRow {
-    /// The offset of the last change. It is kept after a delete, because an earlier put may become visible later.
+    /// The version with the highest rank.
+    current: Option<RowVersion>,
+    /// The versions of other partitions. One becomes current if the current one is replaced with an earlier timestamp.
+    superseded: Box<[RowVersion]>,
+}
+
+/// The last change of a key in one partition. A deletion is kept, because an earlier change may become visible later.
+pub(crate) struct RowVersion {
+    pub partition: i32,
     pub offset: i64,
+    pub time_ms: i64,
     pub row: Option<Box<[u8]>>,
 }
 
-impl Default for LastRow {
-    fn default() -> Self {
-        Self { offset: NEVER, row: None }
+impl LastRow {
+    pub fn row(&self) -> Option<&[u8]> {
+        self.current.as_ref()?.row.as_deref()
+    }
+
+    pub fn in_partition(&self, partition: i32) -> Option<&RowVersion> {
+        self.versions().find(|version| version.partition == partition)
+    }
+
+    /// Replaces the version of a partition. Returns what [`Self::row`] was before.
+    pub fn set(&mut self, version: RowVersion) -> Option<Box<[u8]>> {
+        if self.versions().all(|known| known.partition == version.partition) {
+            return self.current.replace(version)?.row;
+        }
+        let before = self.row().map(Box::from);
+        let mut versions = std::mem::take(&mut self.superseded).into_vec();
+        versions.extend(self.current.take());
+        versions.retain(|known| known.partition != version.partition);
+        versions.push(version);
+        versions.sort_by_key(|version| (version.time_ms, version.row.is_some(), version.partition));
+        *self = Self { current: versions.pop(), superseded: versions.into() };
+        before
+    }
+
+    fn versions(&self) -> impl Iterator<Item = &RowVersion> {
+        self.superseded.iter().chain(&self.current)
+    }
+}
+
+impl RowVersion {
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        Some(Self {
+            partition: varint::take_signed(bytes)?.try_into().ok()?,
+            offset: varint::take_i64(bytes)?,
+            time_ms: varint::take_i64(bytes)?,
+            row: if varint::take_unsigned(bytes)? == 1 { Some(varint::take_bytes(bytes)?.into()) } else { None },
+        })
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        varint::put_signed(out, self.partition.into());
+        varint::put_signed(out, self.offset.into());
+        varint::put_signed(out, self.time_ms.into());
+        out.push(u8::from(self.row.is_some()));
+        if let Some(row) = &self.row {
+            varint::put_bytes(out, row);
+        }
     }
 }
 
 impl Entry for LastRow {
     fn load(table: &Table, key: &[u8]) -> Result<Self, StateError> {
         let place = key_layout::of_key(key);
-        let Some(value) = table.get(&place)? else { return Ok(Self::default()) };
+        let mut last = Self::default();
+        let Some(value) = table.get(&place)? else { return Ok(last) };
         let (_, _, mut value) = key_layout::split(&place, &value).ok_or(StateError::Malformed)?;
-        let offset = varint::take_i64(&mut value).ok_or(StateError::Malformed)?;
-        let (tag, row) = value.split_first().ok_or(StateError::Malformed)?;
-        Ok(Self { offset, row: (*tag == 1).then(|| row.into()) })
+        while !value.is_empty() {
+            last.set(RowVersion::take(&mut value).ok_or(StateError::Malformed)?);
+        }
+        Ok(last)
     }
 
     fn save(&mut self, table: &Table, key: &[u8], batch: &mut TablesBatch) -> Result<(), StateError> {
         let mut value = key_layout::begin_value(key);
-        varint::put_signed(&mut value, self.offset.into());
-        value.push(u8::from(self.row.is_some()));
-        value.extend_from_slice(self.row.as_deref().unwrap_or_default());
+        self.versions().for_each(|version| version.put(&mut value));
         batch.put(table, &key_layout::of_key(key), value)?;
         Ok(())
     }
 
     fn is_empty(&self) -> bool {
-        self.offset == NEVER
+        self.current.is_none()
     }
 
     fn rows(&self) -> usize {
-        usize::from(self.row.is_some())
+        usize::from(self.row().is_some())
     }
 
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.row.as_ref().map_or(0, |row| row.len())
+        let rows = self.versions().filter_map(|version| version.row.as_deref()).map(<[u8]>::len);
+        size_of::<Self>() + size_of_val(&*self.superseded) + rows.sum::<usize>()
     }
 }

@@ -268,7 +268,15 @@ impl Harness {
                     rows.push(row);
                     rows.len() - 1
                 });
-                keys.push(KeyedChange { key: Bytes::from(vec![key]), row, offset, kept: Vec::new(), clears: false });
+                keys.push(KeyedChange {
+                    key: Bytes::from(vec![key]),
+                    row,
+                    partition: 0,
+                    offset,
+                    time_ms: 0,
+                    kept: Vec::new(),
+                    clears: false,
+                });
             }
             return Input::Keyed { rows: batch(schema, &rows), keys };
         }

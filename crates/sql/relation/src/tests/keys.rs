@@ -13,7 +13,7 @@ use crate::upsert::LastRows;
 /// Offset, key, row of each change.
 fn changes(decoded: &Decoded) -> Vec<(i64, String, Option<usize>)> {
     let provided =
-        |Change { key, row, offset, .. }: &Change| (offset.0, String::from_utf8_lossy(&key[4..]).into_owned(), *row);
+        |Change { key, row, offset, .. }: &Change| (offset.0, String::from_utf8_lossy(key).into_owned(), *row);
     decoded.changes.as_ref().unwrap().iter().map(provided).collect()
 }
 
@@ -32,7 +32,7 @@ fn upserts_put_and_delete() {
     assert_eq!(changes(&decoded), [(0, "a".into(), Some(0)), (3, "b".into(), Some(1)), (4, "a".into(), None)]);
     assert_eq!(reasons(&decoded), [(1, "the record has no key"), (2, "column \"n\": the value is null")]);
     let other = decoder.decode(&records[..1], partition(2)).unwrap();
-    assert_ne!(other.changes.unwrap()[0].key, decoded.changes.unwrap()[0].key, "a key is its partition's");
+    assert_eq!(other.changes.unwrap()[0].key, decoded.changes.unwrap()[0].key, "a key is the same in every partition");
 }
 
 #[test]
@@ -213,9 +213,9 @@ proptest! {
 }
 
 #[test]
-fn offsets_and_keys_are_copied_out_of_what_was_read() {
+fn a_row_has_the_offset_and_key_of_its_record() {
     let mut decoder = decoder("CREATE TABLE t (n INT) FROM TOPIC x ENVELOPE UPSERT");
     let decoded = decoder.decode(&[record(7, Some("a"), Some("{}"))], partition(0)).unwrap();
     assert_eq!(decoded.offsets, [Offset(7)]);
-    assert_eq!(decoded.changes.unwrap()[0].key, Bytes::from_static(b"\0\0\0\0a"));
+    assert_eq!(decoded.changes.unwrap()[0].key, Bytes::from_static(b"a"));
 }

@@ -66,23 +66,31 @@ impl Node {
     }
 
     pub async fn topic(&self, name: &str) -> TopicId {
+        self.topic_with(name, 1, vec![]).await
+    }
+
+    pub async fn topic_with(&self, name: &str, partitions: i32, configs: Vec<(String, String)>) -> TopicId {
         let id = TopicId(uuid::Uuid::new_v4());
-        let create = CreateTopic { id, name: TopicName::new(name).unwrap(), partitions: 1, configs: vec![] };
+        let create = CreateTopic { id, name: TopicName::new(name).unwrap(), partitions, configs };
         let (_, outcome) = self.propose(Command::CreateTopic(create)).await;
         assert!(matches!(outcome, Outcome::CreateTopic(Ok(()))));
         id
     }
 
     pub async fn append(&self, topic: TopicId, key: &str, value: Option<&str>) -> Lsn {
+        self.append_to(topic, 0, 1_700_000_000_000, key, value).await
+    }
+
+    pub async fn append_to(&self, topic: TopicId, index: i32, time_ms: i64, key: &str, value: Option<&str>) -> Lsn {
         let mut batch = BatchBuilder::new(Compression::None);
         batch.push_record(&Record {
             offset: Offset(0),
-            timestamp: TimestampMs(1_700_000_000_000),
+            timestamp: TimestampMs(time_ms),
             key: Some(Bytes::copy_from_slice(key.as_bytes())),
             value: value.map(|value| Bytes::copy_from_slice(value.as_bytes())),
             headers: vec![],
         });
-        let partition = PartitionId { topic, index: PartitionIndex(0) };
+        let partition = PartitionId { topic, index: PartitionIndex(index) };
         let append = AppendBatch { partition, batch: batch.build().unwrap() };
         let (lsn, outcome) = self.propose(Command::AppendBatch(append)).await;
         assert!(matches!(outcome, Outcome::AppendBatch(Ok(_))));

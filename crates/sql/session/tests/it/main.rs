@@ -10,3 +10,4 @@ mod positions;
 mod queries;
 mod sessions;
 mod subscriptions;
+mod tables;
