@@ -236,6 +236,7 @@ fn cleaner_options(settings: &Settings) -> daybook_upkeep::Options {
         compaction_interval: Duration::from_millis(cleaner.compaction_interval_ms),
         bytes_per_second_max: cleaner.bytes_per_second_max.0,
         key_map_bytes_max: cleaner.key_map_bytes_max.0,
+        has_keyed_table: daybook_session::has_keyed_table,
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_shards::{Service, ShardHandle, StopSignal};
+use daybook_shards::{Definitions, Service, ShardHandle, StopSignal};
 use daybook_types::PartitionId;
 use daybook_world::Clock;
 use tokio::runtime::Handle;
@@ -23,6 +23,8 @@ pub struct Options {
     pub bytes_per_second_max: u64,
     /// Memory for the keys of one compaction. Kafka's `log.cleaner.dedupe.buffer.size`.
     pub key_map_bytes_max: u64,
+    /// Whether a table reads the last row of each key from the named topic. The caller provides this, because it needs the SQL parser.
+    pub has_keyed_table: fn(&Definitions, &str) -> bool,
 }
 
 impl Default for Options {
@@ -32,6 +34,7 @@ impl Default for Options {
             compaction_interval: Duration::from_secs(15),
             bytes_per_second_max: 64 * 1024 * 1024,
             key_map_bytes_max: 128 * 1024 * 1024,
+            has_keyed_table: |_, _| false,
         }
     }
 }

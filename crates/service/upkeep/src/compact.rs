@@ -25,7 +25,7 @@ use crate::key_map::KeyMap;
 use crate::rewrite::{Pace, Takeover};
 
 /// Bytes per read while the key map is built.
-const READ_BYTES: usize = 1024 * 1024;
+pub(crate) const READ_BYTES: usize = 1024 * 1024;
 /// Number of retries, and the delay between them, for a segment that another task is rewriting.
 const BUSY_TRIES_MAX: usize = 50;
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
@@ -133,11 +133,14 @@ impl Worker {
         }
         let (keys, to) = self.learn(&files, &log, plan.dirty, &mut pace)?;
         let Some(decided) = self.decide(partition, to, files.compacted_to())? else { return Ok(gone) };
+        let expired = files.compacted_to().min(decided.tombstones_below);
+        let (needed_tombstones, tombstones_below) = self.needed_tombstones(topic, partition, expired, &mut pace)?;
         let bounds = Bounds {
             log: &log,
             start: log.look(|tail| tail.start),
             to,
-            tombstones_below: files.compacted_to().min(decided.tombstones_below),
+            tombstones_below,
+            needed_tombstones: &needed_tombstones,
         };
         let mut done = Compacted { partition, to, keys: keys.len(), ..Compacted::default() };
         for bases in groups(&files.segments(), to, topic.settings.segment_bytes) {

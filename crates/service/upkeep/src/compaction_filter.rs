@@ -29,24 +29,27 @@ pub(crate) struct Bounds<'a> {
     /// Below this offset, tombstones and transaction markers are removed too: consumers have had enough time to read
     /// them.
     pub tombstones_below: Offset,
+    /// The ascending offsets of tombstones that are kept although they have expired.
+    pub needed_tombstones: &'a [Offset],
 }
 
 impl RewriteFilter for CompactionFilter<'_> {
     type Error = CleanerError;
 
     fn keep(&mut self, record: &Record) -> Result<bool, CleanerError> {
-        let Bounds { log: _, start, to, tombstones_below } = self.bounds;
+        let Bounds { start, to, tombstones_below, needed_tombstones, .. } = self.bounds;
         if record.offset >= to {
             return Ok(true);
         }
         // A record without a key was written before compaction was enabled; no record will ever supersede it.
         let Some(key) = record.key.as_ref().filter(|_| record.offset >= start) else { return Ok(false) };
         let is_latest = self.keys.latest(key).is_none_or(|latest| record.offset >= latest);
-        Ok(is_latest && (record.value.is_some() || record.offset >= tombstones_below))
+        let is_needed = || needed_tombstones.binary_search(&record.offset).is_ok();
+        Ok(is_latest && (record.value.is_some() || record.offset >= tombstones_below || is_needed()))
     }
 
     fn batch(&mut self, batch: &BatchHeader) -> Result<BatchDecision, CleanerError> {
-        let Bounds { log, start: _, to, tombstones_below } = self.bounds;
+        let Bounds { log, to, tombstones_below, .. } = self.bounds;
         let base = batch.base_offset;
         if base >= to {
             return Ok(BatchDecision::KeepBatch);

@@ -57,6 +57,11 @@ impl KeyMap {
         self.latest.get(&self.hash(key)).copied()
     }
 
+    /// Removes a key and returns its offset.
+    pub fn remove(&mut self, key: &[u8]) -> Option<Offset> {
+        self.latest.remove(&self.hash(key))
+    }
+
     pub fn len(&self) -> usize {
         self.latest.len()
     }

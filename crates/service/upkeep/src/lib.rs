@@ -16,6 +16,7 @@ mod compaction_filter;
 mod compaction_plan;
 mod error;
 mod key_map;
+mod needed_tombstones;
 mod propose_trims;
 mod retention;
 pub mod rewrite;

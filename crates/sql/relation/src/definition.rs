@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use daybook_shards::{DefinitionKind, Definitions};
 pub use daybook_value::PG_TYPE_KEY;
 
 use crate::path::JsonPath;
@@ -81,6 +82,13 @@ pub struct Watermark {
     /// Index of the column.
     pub column: usize,
     pub delay_us: i64,
+}
+
+/// Whether one of the defined tables reads the last row of each key from `topic`.
+pub fn has_keyed_table(definitions: &Definitions, topic: &str) -> bool {
+    let mut tables =
+        definitions.of_kind(DefinitionKind::Table).filter_map(|table| TableDefinition::parse(&table.text).ok());
+    tables.any(|table| table.topic == topic && table.is_keyed())
 }
 
 impl TableDefinition {

@@ -26,7 +26,9 @@ mod value;
 mod watermark;
 
 pub use decode::{Change, Decoded, Decoder, Rejected};
-pub use definition::{Column, ColumnOrigin, Envelope, Format, PG_TYPE_KEY, TableDefinition, Watermark};
+pub use definition::{
+    Column, ColumnOrigin, Envelope, Format, PG_TYPE_KEY, TableDefinition, Watermark, has_keyed_table,
+};
 pub use path::{JsonPath, Step};
 pub use relation::{Relation, RelationError, RelationId};
 pub use scan::RelationTable;

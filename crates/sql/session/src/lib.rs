@@ -24,6 +24,7 @@ mod statement_timeout;
 
 pub use answer::{Answer, CopyFormat, Described, RowsTag, TransactionState};
 pub use daybook_query::{STACK_BYTES, SqlError, bytea_of_text, to_sql_error};
+pub use daybook_relation::has_keyed_table;
 pub use engine::{Sql, SqlOptions, SqlParts};
 pub use session::Session;
 pub use statement::Statement;

@@ -1,0 +1,84 @@
+//! Finds the expired tombstones that a table still needs, because they delete a row in another partition (decision 23).
+
+use std::ops::Range;
+
+use daybook_catalog::Topic;
+use daybook_record::{Record, batches, records};
+use daybook_shards::ReadError;
+use daybook_types::{Offset, PartitionId};
+
+use crate::cleaner::Worker;
+use crate::compact::READ_BYTES;
+use crate::error::CleanerError;
+use crate::key_map::KeyMap;
+use crate::rewrite::Pace;
+
+impl Worker {
+    /// Returns the ascending offsets of the tombstones that must be kept, and the offset up to which tombstones were
+    /// checked. That is `below`, unless their keys do not fit into a key map.
+    pub(crate) fn needed_tombstones(
+        &self,
+        topic: &Topic,
+        partition: PartitionId,
+        below: Offset,
+        pace: &mut Pace,
+    ) -> Result<(Vec<Offset>, Offset), CleanerError> {
+        if topic.partitions == 1 || !(self.options.has_keyed_table)(&self.shard.definitions(), topic.name.as_str()) {
+            return Ok((Vec::new(), below));
+        }
+        let mut tombstones = KeyMap::new(self.options.key_map_bytes_max);
+        let mut checked = below;
+        self.for_each_record(partition, Offset(0)..below, pace, |record| {
+            if let (Some(key), None) = (&record.key, &record.value)
+                && record.offset < checked
+                && tombstones.put(key, record.offset).is_err()
+            {
+                checked = record.offset;
+            }
+        })?;
+        let mut needed = Vec::new();
+        for other in topic.partition_ids().filter(|other| *other != partition) {
+            let Some(ends) = self.shard.partition(other).filter(|_| !tombstones.is_empty()) else { break };
+            self.for_each_record(other, ends.start_offset..ends.end_offset, pace, |record| {
+                if let (Some(key), Some(_)) = (&record.key, &record.value) {
+                    needed.extend(tombstones.remove(key));
+                }
+            })?;
+        }
+        needed.sort_unstable();
+        Ok((needed, checked))
+    }
+
+    /// Includes the records of open transactions, which can still commit, and can continue beyond `offsets`.
+    fn for_each_record(
+        &self,
+        partition: PartitionId,
+        offsets: Range<Offset>,
+        pace: &mut Pace,
+        mut each: impl FnMut(&Record),
+    ) -> Result<(), CleanerError> {
+        let mut next = offsets.start;
+        while next < offsets.end {
+            let fetched = match self.shard.read(partition, next, READ_BYTES, true) {
+                Ok(fetched) if fetched.next_offset > next => fetched,
+                Ok(_) | Err(ReadError::UnknownPartition { .. }) => break,
+                Err(ReadError::OffsetOutOfRange { start, .. }) if start > next => {
+                    next = start;
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
+            };
+            for batch in batches(fetched.to_bytes()?) {
+                let (header, batch) = batch?;
+                pace.worked(header.batch_bytes as u64)?;
+                if !header.is_control() {
+                    for record in records(&batch)? {
+                        each(&record?);
+                    }
+                }
+            }
+            next = fetched.next_offset;
+        }
+        Ok(())
+    }
+}
