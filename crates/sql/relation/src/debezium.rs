@@ -147,7 +147,10 @@ fn semantic(schema: &str, name: &str) -> Option<Semantic> {
     let schema: serde_json::Value = serde_json::from_str(schema).ok()?;
     let field = |of: &serde_json::Value, name: &str| {
         let fields = of.get("fields")?.as_array()?;
-        fields.iter().find(|field| field.get("field").and_then(|field| field.as_str()) == Some(name)).cloned()
+        let similar = |field: &&serde_json::Value| {
+            field["field"].as_str().is_some_and(|field| json::eq_ignore_case(field, name.as_bytes()))
+        };
+        fields.iter().find(|field| field["field"] == name).or_else(|| fields.iter().rfind(similar)).cloned()
     };
     let row = field(&schema, "after").or_else(|| field(&schema, "before"))?;
     let found = field(&row, name)?;

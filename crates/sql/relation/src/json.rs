@@ -67,8 +67,15 @@ impl WantedPaths {
         at.slots.push(slot);
     }
 
-    fn field(&self, name: &[u8]) -> Option<&Self> {
-        self.fields.iter().find(|(field, _)| field.as_bytes() == name).map(|(_, wanted)| wanted)
+    /// The paths below a field of an object. A name that matches no path exactly can match one in another case, unless
+    /// the object has the exact name too: that is either in `exact` already, or overwrites the slots later.
+    fn field(&self, name: &[u8], exact: &mut FieldSet) -> Option<&Self> {
+        if let Some(index) = self.fields.iter().position(|(field, _)| field.as_bytes() == name) {
+            exact.insert(index);
+            return Some(&self.fields[index].1);
+        }
+        let index = self.fields.iter().position(|(field, _)| eq_ignore_case(field, name))?;
+        (!exact.contains(index)).then(|| &self.fields[index].1)
     }
 
     fn element(&self, index: usize) -> Option<&Self> {
@@ -80,6 +87,31 @@ impl WantedPaths {
         self.fields.iter().for_each(|(_, below)| below.clear(slots));
         self.elements.iter().for_each(|(_, below)| below.clear(slots));
     }
+}
+
+/// Indexes into [`WantedPaths::fields`], as bits. Only very wide tables need an allocation.
+#[derive(Default)]
+struct FieldSet {
+    first: u128,
+    more: Vec<usize>,
+}
+
+impl FieldSet {
+    fn insert(&mut self, index: usize) {
+        if index < u128::BITS as usize { self.first |= 1 << index } else { self.more.push(index) }
+    }
+
+    fn contains(&self, index: usize) -> bool {
+        if index < u128::BITS as usize { self.first & (1 << index) != 0 } else { self.more.contains(&index) }
+    }
+}
+
+/// Whether two names of the same length in bytes differ only in case.
+pub(crate) fn eq_ignore_case(field: &str, name: &[u8]) -> bool {
+    field.len() == name.len()
+        && (field.as_bytes().eq_ignore_ascii_case(name)
+            || !name.is_ascii()
+                && std::str::from_utf8(name).is_ok_and(|name| name.to_lowercase() == field.to_lowercase()))
 }
 
 fn child<K: PartialEq>(children: &mut Vec<(K, WantedPaths)>, key: K) -> &mut WantedPaths {
@@ -239,6 +271,7 @@ impl Scanner<'_> {
         if self.take(b'}') {
             return Ok(());
         }
+        let mut exact = FieldSet::default();
         loop {
             let start = self.at + 1;
             if self.peek() != Some(b'"') {
@@ -248,9 +281,9 @@ impl Scanner<'_> {
             let name = &self.bytes[start..self.at - 1];
             let below = match wanted {
                 None => None,
-                Some(wanted) if is_plain => wanted.field(name),
+                Some(wanted) if is_plain => wanted.field(name, &mut exact),
                 Some(wanted) => {
-                    std::str::from_utf8(name).ok().and_then(|name| wanted.field(unescaped(name).as_bytes()))
+                    std::str::from_utf8(name).ok().and_then(|name| wanted.field(unescaped(name).as_bytes(), &mut exact))
                 }
             };
             self.blank();

@@ -31,3 +31,21 @@ async fn a_key_in_several_partitions_is_one_row() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_field_matches_in_another_case_unless_there_is_an_exact_one() {
+    let node = Node::start().await;
+    let topic = node.topic("t").await;
+    for value in [
+        r#"{"orderId": 1, "A": {"Ü": 1}}"#,
+        r#"{"orderid": 2, "orderId": 0, "x": 2}"#,
+        r#"{"orderId": 0, "orderid": 3, "X": 3}"#,
+        r#"{"orderid": null, "ORDERID": 0, "A": {"ü": 0}, "a": {}}"#,
+    ] {
+        node.append(topic, "key", Some(value)).await;
+    }
+    let mut client = node.client();
+    client.done(r#"CREATE TABLE t (orderId INT, u INT PATH '$.a.ü', x INT, "X" INT) FROM TOPIC t"#).await;
+    let expected = ["1|1|NULL|NULL", "2|NULL|2|NULL", "3|NULL|NULL|3", "NULL|NULL|NULL|NULL"];
+    assert_eq!(client.sorted("SELECT * FROM t").await, expected);
+}
