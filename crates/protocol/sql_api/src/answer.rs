@@ -1,6 +1,6 @@
 //! Converts the engine's results to protocol messages.
 
-use daybook_session::{Answer, RowsTag};
+use daybook_session::{Answer, RowsTag, SqlError};
 use daybook_value::Zone;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse};
@@ -51,7 +51,7 @@ where
             }
             Answer::Done { tag, notice: said } => {
                 if let Some(said) = said {
-                    self.output.push(&notice(&said))?;
+                    self.output.push(&notice(&SqlError::new("00000", said)))?;
                 }
                 if DEALLOCATING_TAGS.contains(&tag.as_str()) {
                     self.statements.clear();
@@ -65,6 +65,7 @@ where
     }
 
     pub(crate) fn complete(&mut self, tag: String) -> Result<(), Failure> {
+        self.guard.push_notices(&mut self.output)?;
         self.output.push(&PgWireBackendMessage::CommandComplete(CommandComplete::new(tag)))
     }
 }

@@ -105,7 +105,13 @@ where
         let key = shared.cancels.register(session.process());
         let options = &shared.options;
         Self {
-            guard: Guard::new(input, key.cancelled.clone(), shared.stopping.clone(), options.idle_timeout),
+            guard: Guard::new(
+                input,
+                key.cancelled.clone(),
+                shared.stopping.clone(),
+                options.idle_timeout,
+                session.notices(),
+            ),
             output,
             session,
             statements: Named::statements(options.statements_max),
@@ -239,6 +245,7 @@ where
     }
 
     fn ready(&mut self) -> Result<(), Failure> {
+        self.guard.push_notices(&mut self.output)?;
         self.report_settings()?;
         let status = match self.session.transaction_state() {
             TransactionState::Idle => TransactionStatus::Idle,

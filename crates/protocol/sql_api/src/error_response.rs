@@ -14,8 +14,8 @@ pub fn fatal(error: &SqlError) -> PgWireBackendMessage {
     PgWireBackendMessage::ErrorResponse(ErrorResponse::new(fields("FATAL", error)))
 }
 
-pub fn notice(message: &str) -> PgWireBackendMessage {
-    PgWireBackendMessage::NoticeResponse(NoticeResponse::new(fields("NOTICE", &SqlError::new("00000", message))))
+pub fn notice(notice: &SqlError) -> PgWireBackendMessage {
+    PgWireBackendMessage::NoticeResponse(NoticeResponse::new(fields("NOTICE", notice)))
 }
 
 fn fields(severity: &str, error: &SqlError) -> Vec<(u8, String)> {

@@ -135,7 +135,10 @@ where
                 self.meter.statements.increment(1);
                 portal.state = PortalState::Done;
                 let parameters = std::mem::take(&mut portal.parameters);
-                let answer = self.guard.run(self.session.execute(statement, parameters)).await??;
+                let answer = self
+                    .guard
+                    .run_with_notices(&mut self.output, self.session.execute(statement, parameters))
+                    .await??;
                 let (schema, stream, tag) = match answer {
                     Answer::Rows { schema, rows, tag } => (schema, rows, tag),
                     Answer::Changes { schema, rows } => (schema, rows, RowsTag::Select),

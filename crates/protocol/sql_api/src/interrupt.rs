@@ -4,12 +4,14 @@ use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-use daybook_session::SqlError;
+use daybook_session::{Notices, SqlError};
 use futures::FutureExt;
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
+use crate::error_response;
 use crate::frame::Input;
+use crate::output::Output;
 use crate::termination::{End, Failure};
 
 /// The signals that can interrupt a wait.
@@ -19,6 +21,7 @@ pub struct Guard<R> {
     cancelled: watch::Receiver<()>,
     stopping: watch::Receiver<bool>,
     idle_timeout: Duration,
+    notices: Notices,
 }
 
 impl<R: AsyncRead + Unpin> Guard<R> {
@@ -27,8 +30,9 @@ impl<R: AsyncRead + Unpin> Guard<R> {
         cancelled: watch::Receiver<()>,
         stopping: watch::Receiver<bool>,
         idle_timeout: Duration,
+        notices: Notices,
     ) -> Self {
-        Self { input, cancelled, stopping, idle_timeout }
+        Self { input, cancelled, stopping, idle_timeout, notices }
     }
 
     /// Starts a statement and discards earlier cancel requests.
@@ -46,6 +50,32 @@ impl<R: AsyncRead + Unpin> Guard<R> {
             done = AssertUnwindSafe(work).catch_unwind() => done.map_err(|_| End::Panicked.into()),
             end = input.gone() => Err(end.into()),
         }
+    }
+
+    /// Waits for the engine, and sends its notices as they occur.
+    pub async fn run_with_notices<T, W: AsyncWrite + Unpin>(
+        &mut self,
+        output: &mut Output<W>,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        let (mut work, notices) = (std::pin::pin!(work), self.notices.clone());
+        loop {
+            let notice = tokio::select! {
+                biased;
+                done = self.run(&mut work) => {
+                    self.push_notices(output)?;
+                    return done;
+                }
+                notice = notices.wait() => notice,
+            };
+            output.push(&error_response::notice(&notice))?;
+            self.send(output.flush()).await?;
+        }
+    }
+
+    /// Adds the queued notices to the output.
+    pub fn push_notices<W: AsyncWrite + Unpin>(&self, output: &mut Output<W>) -> Result<(), Failure> {
+        std::iter::from_fn(|| self.notices.pop()).try_for_each(|notice| output.push(&error_response::notice(&notice)))
     }
 
     /// Waits for the client to read the output.

@@ -89,11 +89,11 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    let next = match guard.run(async { stream.next().now_or_never() }).await? {
+    let next = match guard.run_with_notices(output, async { stream.next().now_or_never() }).await? {
         Some(next) => next,
         None => {
             guard.send(output.flush()).await?;
-            guard.run(stream.next()).await?
+            guard.run_with_notices(output, stream.next()).await?
         }
     };
     next.transpose().map_err(|error: DataFusionError| to_sql_error(error).into())

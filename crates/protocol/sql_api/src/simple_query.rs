@@ -23,7 +23,8 @@ where
         for statement in &statements {
             self.meter.statements.increment(1);
             self.guard.begin();
-            let answer = self.guard.run(self.session.execute(statement, Vec::new())).await??;
+            let answer =
+                self.guard.run_with_notices(&mut self.output, self.session.execute(statement, Vec::new())).await??;
             self.answer_simple(answer).await?;
             self.report_settings()?;
         }

@@ -18,7 +18,7 @@ use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::{Array, AsArray};
 use datafusion::arrow::datatypes::Int64Type;
 use datafusion::execution::SendableRecordBatchStream;
-use daybook_session::{Answer, Session, Sql, SqlError, to_sql_error};
+use daybook_session::{Answer, Notices, Session, Sql, SqlError, to_sql_error};
 use daybook_value::{JsonRows, JsonStyle, Zone};
 use futures::{StreamExt, stream};
 use serde_json::json;
@@ -84,6 +84,7 @@ async fn open(api: &Api, parameters: &HashMap<String, String>, headers: &HeaderM
         keep_alive: api.options.keep_alive,
         is_over: false,
         meter: api.meter.clone(),
+        notices: session.notices(),
         _session: session,
         _permit: permit,
     })
@@ -171,6 +172,7 @@ struct Subscriber {
     keep_alive: std::time::Duration,
     is_over: bool,
     meter: Meter,
+    notices: Notices,
     _session: Session,
     _permit: OwnedSemaphorePermit,
 }
@@ -183,8 +185,13 @@ impl Subscriber {
         }
         let mut out = BytesMut::new();
         let batch = tokio::select! {
+            biased;
             // An error means that the node is gone.
             _ = self.stopping.wait_for(|stopping| *stopping) => return None,
+            notice = self.notices.wait() => {
+                let notice = json!({ "message": notice.message, "sqlstate": notice.sqlstate, "hint": notice.hint });
+                return Some(format!("event: notice\ndata: {notice}\n\n").into());
+            }
             batch = self.rows.next() => batch?,
             () = tokio::time::sleep(self.keep_alive) => {
                 out.put_slice(b": nothing new\n\n");

@@ -20,6 +20,7 @@ mod payload;
 mod protobuf;
 mod relation;
 mod scan;
+mod scan_report;
 mod table;
 mod upsert;
 mod value;
@@ -32,6 +33,7 @@ pub use definition::{
 pub use path::{JsonPath, Step};
 pub use relation::{Relation, RelationError, RelationId};
 pub use scan::RelationTable;
+pub use scan_report::{RecordCounts, ScanReport};
 
 #[cfg(test)]
 mod tests;

@@ -120,6 +120,17 @@ impl Relation {
     }
 }
 
+/// The relation as messages name it: `table "orders"` or `events('order')`.
+impl fmt::Display for Relation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Table { definition, .. } => write!(f, "table \"{}\"", definition.name),
+            Self::Events { topic: Some(topic), .. } => write!(f, "events('{topic}')"),
+            Self::Events { topic: None, .. } => f.write_str("events()"),
+        }
+    }
+}
+
 impl fmt::Display for RelationId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)

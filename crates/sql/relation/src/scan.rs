@@ -19,6 +19,7 @@ use tokio::sync::mpsc::Sender;
 
 use crate::decode::{Decoded, Decoder};
 use crate::relation::{Relation, RelationError, RelationId};
+use crate::scan_report::{RecordCounts, ScanReport};
 use crate::upsert::LastRows;
 
 /// Batches buffered ahead of the consumer.
@@ -32,12 +33,18 @@ pub struct RelationTable {
     relation: Arc<Relation>,
     shard: ShardHandle,
     cut: Cut,
+    report: Arc<ScanReport>,
 }
 
 impl RelationTable {
     /// The cut must cover the relation's topics.
     pub fn new(relation: Arc<Relation>, shard: ShardHandle, cut: Cut) -> Self {
-        Self { relation, shard, cut }
+        Self { relation, shard, cut, report: Arc::default() }
+    }
+
+    /// Counts the records that scans omit in `report`.
+    pub fn with_report(self, report: Arc<ScanReport>) -> Self {
+        Self { report, ..self }
     }
 
     pub fn relation(&self) -> &Arc<Relation> {
@@ -109,6 +116,7 @@ impl TableProvider for RelationTable {
                 projection: projection.cloned(),
                 limit,
                 threads,
+                report: Arc::clone(&self.report),
             }) as Arc<dyn PartitionStream>
         };
         let scans = shares.into_iter().map(scan).collect();
@@ -128,6 +136,7 @@ struct Scan {
     limit: Option<usize>,
     /// The maximum number of threads that read the partitions of a keyed relation.
     threads: usize,
+    report: Arc<ScanReport>,
 }
 
 impl PartitionStream for Scan {
@@ -180,7 +189,7 @@ impl Scan {
             }
             Ok(partitions)
         })?;
-        LastRows::resolve(&mut partitions);
+        self.report.set_superseded(LastRows::resolve(&mut partitions));
         for rows in partitions.into_iter().flat_map(LastRows::finish) {
             if out.blocking_send(Ok(rows?)).is_err() {
                 break;
@@ -218,8 +227,14 @@ impl Scan {
         partition: PartitionId,
         cut: &PartitionCut,
     ) -> impl Iterator<Item = Result<Decoded, DataFusionError>> {
-        let chunks = self.shard.visible(partition, &PartitionCut::default(), cut);
-        chunks.map(move |records| decoder.decode(&records.map_err(external)?, partition).map_err(external))
+        let mut counts = RecordCounts::default();
+        self.shard.visible(partition, &PartitionCut::default(), cut).map(move |records| {
+            let records = records.map_err(external)?;
+            let decoded = decoder.decode(&records, partition).map_err(external)?;
+            counts.add(records.len() as u64, decoded.rejected.len() as u64, decoded.rejected.first());
+            self.report.set_records(partition, &counts);
+            Ok(decoded)
+        })
     }
 
     fn project(&self, rows: RecordBatch) -> Result<RecordBatch, DataFusionError> {

@@ -1,18 +1,37 @@
-//! The one position in the log at which all scans of a statement read.
+//! The one position in the log at which all scans of a statement read, and what the scans report.
 
+use std::sync::Arc;
+
+use daybook_relation::{Relation, ScanReport};
 use daybook_shards::Cut;
 use daybook_types::Lsn;
 use parking_lot::Mutex;
+
+use crate::notices::Notices;
+use crate::omitted_records::Reports;
 
 /// Set before a statement's scans are planned; a session runs one statement at a time.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAt {
     cut: Mutex<Option<Cut>>,
+    reports: Mutex<Reports>,
+    pub notices: Notices,
 }
 
 impl ReadAt {
     pub fn set(&self, cut: Cut) {
         *self.cut.lock() = Some(cut);
+        self.reports.lock().clear();
+    }
+
+    /// The report that the statement's scans of `relation` share.
+    pub fn report(&self, relation: &Relation) -> Arc<ScanReport> {
+        Arc::clone(self.reports.lock().entry(relation.to_string()).or_default())
+    }
+
+    /// The reports of the scans that were planned since the position was set.
+    pub fn take_reports(&self) -> Reports {
+        std::mem::take(&mut self.reports.lock())
     }
 
     /// The cut at which the statement reads tables.

@@ -59,7 +59,7 @@ impl TableProvider for TopicScan {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.table().scan(state, projection, filters, limit).await
+        self.table().with_report(self.at.report(&self.relation)).scan(state, projection, filters, limit).await
     }
 }
 

@@ -16,7 +16,7 @@ use crate::plan::Plans;
 use crate::read_at::ReadAt;
 use crate::settings::Settings;
 use crate::statement::Kind;
-use crate::{Answer, Described, SqlError, Statement, TransactionState};
+use crate::{Answer, Described, Notices, SqlError, Statement, TransactionState};
 
 /// The settings, prepared statements and cursors of one connection.
 pub struct Session {
@@ -98,11 +98,17 @@ impl Session {
             )
             .with_hint("end the transaction with ROLLBACK"));
         }
+        self.at.notices.set_level(self.settings.client_min_messages());
         let answer = self.execute_kind(statement, &parameters).await;
         answer.map_err(|error| {
             self.fail();
             error.moved_by(statement.offset)
         })
+    }
+
+    /// The queue of notices, which the caller sends to the client while it waits for statements and rows.
+    pub fn notices(&self) -> Notices {
+        self.at.notices.clone()
     }
 
     /// Notifies the session that a row stream failed after it was returned.

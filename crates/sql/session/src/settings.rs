@@ -95,7 +95,7 @@ const ROWS: &[Row] = &[
     row("server_version_num", "160000", Kind::Fixed, "The server version as an integer."),
     row("bytea_output", "hex", Kind::OneOf(&["hex"]), "The output format of bytea."),
     row("check_function_bodies", "on", Kind::Boolean, "Accepted for client compatibility."),
-    row("client_min_messages", "notice", Kind::Text, "Accepted for client compatibility."),
+    row("client_min_messages", "notice", Kind::Text, "With warning or error, queries send no notices."),
     row(
         "default_transaction_isolation",
         "repeatable read",
@@ -217,6 +217,10 @@ impl Settings {
 
     pub fn rebuild(&self) -> bool {
         self.values.get("daybook.rebuild").is_some_and(|value| value == "on")
+    }
+
+    pub fn client_min_messages(&self) -> &str {
+        self.values.get("client_min_messages").map_or("notice", String::as_str)
     }
 
     pub fn token(&self) -> &str {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::error::SnapshotError;
-use crate::rejected::RejectedRecord;
+use crate::rejected::{RejectedRecord, RejectedSummary};
 use crate::shared::{Shared, Stop};
 use crate::snapshot::Snapshot;
 use crate::status::{ViewState, ViewStatus};
@@ -100,6 +100,11 @@ impl ViewHandle {
     /// The most recently rejected records, oldest first.
     pub fn rejected(&self) -> Vec<RejectedRecord> {
         self.shared.rejected.lock().latest()
+    }
+
+    /// `None` if no record was rejected.
+    pub fn rejected_summary(&self) -> Option<RejectedSummary> {
+        self.shared.rejected.lock().summary()
     }
 
     pub fn status(&self) -> ViewStatus {

@@ -37,7 +37,7 @@ pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use handle::{TemporaryView, ViewHandle};
 pub use names::DefinedNames;
 pub use options::ViewOptions;
-pub use rejected::RejectedRecord;
+pub use rejected::{RejectedRecord, RejectedSummary};
 pub use retain::Retain;
 pub use snapshot::Snapshot;
 pub use status::{ViewState, ViewStatus};

@@ -18,6 +18,15 @@ pub struct RejectedRecord {
     pub value: Option<Bytes>,
 }
 
+/// The number of records that a view has rejected, and the oldest one that it retains.
+#[derive(Clone, Debug)]
+pub struct RejectedSummary {
+    pub total: u64,
+    pub oldest: RejectedRecord,
+    /// Whether `oldest` is the first record that was rejected.
+    pub is_first: bool,
+}
+
 /// The number of rejected records and the most recent ones, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct RejectedRecords {
@@ -37,6 +46,11 @@ impl RejectedRecords {
 
     pub fn latest(&self) -> Vec<RejectedRecord> {
         self.latest.iter().cloned().collect()
+    }
+
+    pub fn summary(&self) -> Option<RejectedSummary> {
+        let oldest = self.latest.front()?.clone();
+        Some(RejectedSummary { total: self.total, oldest, is_first: self.total == self.latest.len() as u64 })
     }
 
     pub fn push(&mut self, record: RejectedRecord) {

@@ -20,7 +20,7 @@ use crate::relations::{NOT_YET, PASSED};
 use crate::session::Session;
 use crate::statement::{CopyOut, Kind, QueryStatement};
 use crate::statement_timeout::limit_planning;
-use crate::{Answer, RowsTag, TransactionState, key_lookup, output};
+use crate::{Answer, RowsTag, TransactionState, key_lookup, omitted_records, output};
 
 /// The pause between attempts to find a position at which all views are readable.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -93,6 +93,12 @@ impl Session {
             physical = self.physical_in_time(&context, &planned, parameters, wanted).await;
         }
         let rows = execute_stream(physical?, context.task()).map_err(to_sql_error)?;
+        for (name, view) in &planned.uses.views {
+            if let Some(summary) = view.rejected_summary() {
+                self.at.notices.push(omitted_records::of_view(Some(name), &summary));
+            }
+        }
+        let rows = omitted_records::after_rows(rows, self.at.take_reports(), &self.at.notices);
         Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout)))
     }
 

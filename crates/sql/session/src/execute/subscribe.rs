@@ -21,7 +21,7 @@ use crate::position::RequestedPosition;
 use crate::relations::{NOT_YET, PASSED, ViewScan, snapshot_error};
 use crate::session::Session;
 use crate::statement::{Kind, Subscribe, SubscribeOptions};
-use crate::{Answer, output};
+use crate::{Answer, Notices, omitted_records, output};
 
 /// The schema of changes: LSN, diff and progress flag, followed by the query's columns.
 pub(super) fn schema(rows: &SchemaRef) -> SchemaRef {
@@ -73,7 +73,9 @@ impl Session {
             schema: Arc::clone(&schema),
             rows: Arc::clone(&planned.schema),
             view,
-            _temporary: temporary,
+            temporary,
+            notices: self.notices(),
+            rejected: 0,
             subscription: None,
             options: subscribe.options,
             from,
@@ -115,7 +117,10 @@ struct Changes {
     rows: SchemaRef,
     view: ViewHandle,
     /// Keeps the temporary view alive.
-    _temporary: Option<TemporaryView>,
+    temporary: Option<TemporaryView>,
+    notices: Notices,
+    /// The number of rejected records that was last reported.
+    rejected: u64,
     subscription: Option<Subscription>,
     options: SubscribeOptions,
     from: Option<Lsn>,
@@ -134,6 +139,11 @@ impl Changes {
                     let event = subscription.next().await.map_err(|error| ended(&error))?;
                     self.take(event)?;
                 }
+            }
+            if let Some(summary) = self.view.rejected_summary().filter(|summary| summary.total > self.rejected) {
+                self.rejected = summary.total;
+                let name = self.temporary.is_none().then(|| self.view.name());
+                self.notices.push(omitted_records::of_view(name, &summary));
             }
         }
     }

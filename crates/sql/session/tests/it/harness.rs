@@ -126,6 +126,11 @@ impl Client {
         self.rows_of(text, &[]).await.unwrap_or_else(|error| panic!("{text}: {error:?}"))
     }
 
+    /// Removes the queued notices and returns their messages.
+    pub fn notices(&self) -> Vec<String> {
+        std::iter::from_fn(|| self.session.notices().pop()).map(|notice| notice.message).collect()
+    }
+
     /// The rows, sorted as text.
     pub async fn sorted(&mut self, text: &str) -> Vec<String> {
         let mut rows = self.rows(text).await;

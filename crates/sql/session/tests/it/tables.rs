@@ -49,3 +49,31 @@ async fn a_field_matches_in_another_case_unless_there_is_an_exact_one() {
     let expected = ["1|1|NULL|NULL", "2|NULL|2|NULL", "3|NULL|NULL|3", "NULL|NULL|NULL|NULL"];
     assert_eq!(client.sorted("SELECT * FROM t").await, expected);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_result_reports_rejected_records() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    client.done("CREATE VIEW plain AS SELECT id FROM orders").await;
+    client.rows("SELECT * FROM orders, spend").await;
+    assert!(!client.notices().concat().contains("rejected"));
+    node.order(topic, 4, "cy", "true").await;
+    node.append(topic, "5", Some("broken")).await;
+    let table =
+        r#"table "orders" rejected 2 of 5 records read; the first is at partition 0, offset 3: column "amount""#;
+    let view = r#"view "spend" rejected 2 records; the first is in "orders" at partition 0, offset 3: column "amount""#;
+    for (query, expected) in [
+        ("SELECT count(*) FROM orders", table),
+        ("SELECT * FROM orders a JOIN orders b USING (id)", table),
+        ("SELECT * FROM plain LIMIT 1", table),
+        ("COPY orders TO STDOUT", table),
+        ("SELECT * FROM spend", view),
+        ("SELECT * FROM spend WHERE customer = 'ann'", view),
+        ("BEGIN; DECLARE c CURSOR FOR SELECT * FROM orders; FETCH ALL FROM c", table),
+    ] {
+        client.rows(query).await;
+        let notices = client.notices();
+        assert!(matches!(&notices[..], [notice] if notice.starts_with(expected)), "{query}: {notices:?}");
+    }
+    client.rows("SET client_min_messages = warning; SELECT * FROM orders, spend").await;
+    assert!(client.notices().is_empty());
+}

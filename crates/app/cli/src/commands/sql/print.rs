@@ -167,6 +167,11 @@ impl Printer {
     pub fn notice(&mut self, notice: &ServerError) {
         if self.mode != Mode::Silent {
             eprintln!("{}:  {}", notice.severity, notice.message);
+            for (label, text) in [("DETAIL", &notice.detail), ("HINT", &notice.hint)] {
+                if let Some(text) = text {
+                    eprintln!("{label}:  {text}");
+                }
+            }
         }
     }
 }

@@ -1,0 +1,80 @@
+//! Notices about the records that tables and views omit from a result.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use datafusion::execution::SendableRecordBatchStream;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use daybook_query::SqlError;
+use daybook_relation::{RecordCounts, Rejected, ScanReport};
+use daybook_view::{RejectedRecord, RejectedSummary};
+use futures::StreamExt;
+
+use crate::notices::{Notices, counted};
+
+/// The SQLSTATE of a warning.
+const WARNING: &str = "01000";
+
+/// The reports of a statement's scans, by the name of the relation in messages.
+pub(crate) type Reports = BTreeMap<String, Arc<ScanReport>>;
+
+/// Queues the notices for `reports` when the rows end, or when the client stops reading them.
+pub(crate) fn after_rows(
+    rows: SendableRecordBatchStream,
+    reports: Reports,
+    notices: &Notices,
+) -> SendableRecordBatchStream {
+    if reports.is_empty() {
+        return rows;
+    }
+    let schema = rows.schema();
+    let state = (rows, ReportOnDrop { reports, notices: notices.clone() });
+    let rows =
+        futures::stream::unfold(state, |(mut rows, report)| async move { Some((rows.next().await?, (rows, report))) });
+    Box::pin(RecordBatchStreamAdapter::new(schema, rows.fuse()))
+}
+
+/// The notice for the view `name`, or for the temporary view of a subscription if there is no name.
+pub(crate) fn of_view(name: Option<&str>, summary: &RejectedSummary) -> SqlError {
+    let RejectedRecord { table, partition, offset, reason, .. } = &summary.oldest;
+    let subject = name.map_or_else(|| "the subscription".to_owned(), |name| format!("view \"{name}\""));
+    let which = if summary.is_first { "the first" } else { "one" };
+    let message = format!(
+        "{subject} rejected {}; {which} is in \"{table}\" at partition {}, offset {offset}: {reason}",
+        counted(summary.total, "record"),
+        partition.index,
+    );
+    let hint = name.map(|_| "SELECT * FROM daybook.errors lists the latest rejected records".to_owned());
+    SqlError { hint, ..SqlError::new(WARNING, message) }
+}
+
+struct ReportOnDrop {
+    reports: Reports,
+    notices: Notices,
+}
+
+impl Drop for ReportOnDrop {
+    fn drop(&mut self) {
+        for (relation, report) in &self.reports {
+            let RecordCounts { read, rejected, first_rejected } = report.records();
+            if let Some(Rejected { partition, offset, reason, .. }) = first_rejected {
+                let message = format!(
+                    "{relation} rejected {rejected} of {} read; the first is at partition {}, offset {offset}: {reason}",
+                    counted(read, "record"),
+                    partition.index,
+                );
+                let hint = "rejected records are not in the result; check the column types and the producers";
+                self.notices.push(SqlError::new(WARNING, message).with_hint(hint));
+            }
+            if let rows @ 1.. = report.superseded() {
+                let message = format!(
+                    "{relation} has keys in several partitions; the latest timestamps superseded {}",
+                    counted(rows, "row")
+                );
+                let hint =
+                    "if the producers' clocks can differ, set the topic config message.timestamp.type=LogAppendTime";
+                self.notices.push(SqlError::new("00000", message).with_hint(hint));
+            }
+        }
+    }
+}
