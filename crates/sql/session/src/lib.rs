@@ -23,6 +23,7 @@ mod session;
 mod settings;
 mod statement;
 mod statement_timeout;
+mod view_progress;
 
 pub use answer::{Answer, CopyFormat, Described, RowsTag, TransactionState};
 pub use daybook_query::{STACK_BYTES, SqlError, bytea_of_text, to_sql_error};

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::names::Uses;
 use crate::relations::snapshot_error;
+use crate::{Notices, view_progress};
 
 /// The position that a statement requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,16 +24,17 @@ pub(crate) enum RequestedPosition {
     Time(TimestampMs),
 }
 
-/// A statement's deadline for waiting.
+/// A statement's deadline for waiting, and the queue for notices about the wait.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct WaitLimit {
+pub(crate) struct WaitLimit<'a> {
     pub deadline: Instant,
     pub wait: Duration,
+    notices: &'a Notices,
 }
 
-impl WaitLimit {
-    pub fn new(wait: Duration) -> Self {
-        Self { deadline: Instant::now() + wait, wait }
+impl<'a> WaitLimit<'a> {
+    pub fn new(wait: Duration, notices: &'a Notices) -> Self {
+        Self { deadline: Instant::now() + wait, wait, notices }
     }
 
     pub fn is_over(self) -> bool {
@@ -63,7 +65,7 @@ pub(crate) async fn find(
     shard: &ShardHandle,
     uses: &Uses,
     wanted: RequestedPosition,
-    wait_limit: WaitLimit,
+    wait_limit: WaitLimit<'_>,
     attempt: usize,
 ) -> Result<Cut, SqlError> {
     match wanted {
@@ -113,7 +115,12 @@ fn gone(what: &str, shard: &ShardHandle) -> SqlError {
 }
 
 /// Waits until the log and every view have reached `lsn`.
-pub(crate) async fn reach(shard: &ShardHandle, uses: &Uses, lsn: Lsn, wait_limit: WaitLimit) -> Result<(), SqlError> {
+pub(crate) async fn reach(
+    shard: &ShardHandle,
+    uses: &Uses,
+    lsn: Lsn,
+    wait_limit: WaitLimit<'_>,
+) -> Result<(), SqlError> {
     if tokio::time::timeout_at(wait_limit.deadline, shard.wait_applied(lsn)).await.is_err() {
         let applied = shard.applied();
         return Err(late(format!("the log has not reached LSN {lsn} after {}", seconds(wait_limit.wait)))
@@ -121,9 +128,15 @@ pub(crate) async fn reach(shard: &ShardHandle, uses: &Uses, lsn: Lsn, wait_limit
             .with_hint("check that the token or LSN comes from this server, or SET daybook.wait_ms to wait longer"));
     }
     for (name, view) in &uses.views {
-        match view.wait(lsn, wait_limit.deadline.saturating_duration_since(Instant::now())).await {
+        let reached = view.wait(lsn, wait_limit.deadline.saturating_duration_since(Instant::now()));
+        match view_progress::report_until(view, wait_limit.notices, reached).await {
             Ok(()) => {}
             Err(SnapshotError::NotYet { lsn: at, .. }) => {
+                if let Some(progress) = view_progress::describe(view) {
+                    return Err(late(progress)
+                        .with_detail(format!("the statement waited for {}", seconds(wait_limit.wait)))
+                        .with_hint("try again later, or SET daybook.wait_ms to wait longer"));
+                }
                 let behind = lsn.0.saturating_sub(at.0);
                 return Err(late(format!(
                     "view \"{name}\" has not reached LSN {lsn} after {}",

@@ -123,7 +123,8 @@ impl Session {
         bound: &LogicalPlan,
         wanted: RequestedPosition,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        let wait_limit = WaitLimit::new(self.settings.wait());
+        let notices = self.notices();
+        let wait_limit = WaitLimit::new(self.settings.wait(), &notices);
         let snapshot = self
             .transaction
             .snapshot

@@ -21,7 +21,7 @@ use crate::position::RequestedPosition;
 use crate::relations::{NOT_YET, PASSED, ViewScan, snapshot_error};
 use crate::session::Session;
 use crate::statement::{Kind, Subscribe, SubscribeOptions};
-use crate::{Answer, Notices, omitted_records, output};
+use crate::{Answer, Notices, omitted_records, output, view_progress};
 
 /// The schema of changes: LSN, diff and progress flag, followed by the query's columns.
 pub(super) fn schema(rows: &SchemaRef) -> SchemaRef {
@@ -63,7 +63,10 @@ impl Session {
                 let least = if let RequestedPosition::AtLeast(lsn) = wanted { lsn } else { Lsn(0) };
                 // A temporary view is built first, however long that takes: the client waits for changes anyway.
                 if temporary.is_none() {
-                    view.wait(least, self.settings.wait()).await.map_err(|error| late(snapshot_error(&error)))?;
+                    let reached = view.wait(least, self.settings.wait());
+                    view_progress::report_until(&view, &self.at.notices, reached)
+                        .await
+                        .map_err(|error| late(snapshot_error(&error)))?;
                 }
                 None
             }
@@ -154,7 +157,7 @@ impl Changes {
             self.subscription = Some(self.view.subscribe(from));
             return Ok(());
         }
-        self.built().await?;
+        view_progress::report_until(&self.view, &self.notices, self.built()).await?;
         let (snapshot, subscription) = self.view.snapshot_and_subscribe().map_err(|error| snapshot_error(&error))?;
         let lsn = snapshot.lsn;
         if self.options.snapshot {
