@@ -13,9 +13,9 @@ use datafusion::arrow::array::{
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use daybook_event::{Event, METADATA_PREFIX};
 use daybook_record::Record;
-use daybook_shards::{Order, ShardHandle};
+use daybook_shards::{Cut, Order, RecordPicker, ShardHandle};
 use daybook_text::SqlError;
-use daybook_types::{Offset, PartitionId, Position, StreamVersion};
+use daybook_types::{Offset, PartitionId, Position, StreamVersion, TopicId};
 use daybook_value::write_json_string;
 
 use crate::decode::{Decoded, Rejected, Remembered};
@@ -25,6 +25,8 @@ use crate::relation::RelationError;
 
 /// Index entries read per lookup.
 const BLOCK: usize = 4096;
+/// Events of one stream that are loaded at a time. Each can keep its whole batch in memory.
+const STREAM_BLOCK: usize = 256;
 
 pub(crate) fn schema() -> SchemaRef {
     let jsonb = |name: &str| {
@@ -58,7 +60,8 @@ pub(crate) struct EventsDecoder {
     next: BTreeMap<PartitionId, Position>,
 }
 
-type Places = Vec<Option<(Position, Option<StreamVersion>)>>;
+/// The position and version of an event, if it is indexed.
+type Indexed = Option<(Position, Option<StreamVersion>)>;
 
 impl EventsDecoder {
     pub fn new(shard: ShardHandle) -> Self {
@@ -75,28 +78,18 @@ impl EventsDecoder {
 
     pub fn decode(&mut self, records: &[Record], partition: PartitionId) -> Result<Decoded, RelationError> {
         let places = self.places(records, partition)?;
-        let mut columns = EventColumns::default();
-        let (mut offsets, mut rejected) = (Vec::with_capacity(records.len()), Vec::new());
-        for (record, place) in records.iter().zip(places) {
-            match columns.push(Event::of(record.clone()), place) {
-                Ok(()) => offsets.push(record.offset),
-                Err(reason) => rejected.push(Rejected::new(record, partition, reason)),
-            }
-        }
-        let rows = RecordBatch::try_new(Arc::clone(&self.schema), columns.finish())
-            .map_err(|error| SqlError::syntax(error.to_string()))?;
-        Ok(Decoded { rows, offsets, changes: None, rejected })
+        rows(&self.schema, records.iter().zip(places).map(|(record, place)| (partition, record, place)))
     }
 
     /// Finds the records' positions in the store. Positions increase with offsets, so one pass finds them all.
-    fn places(&mut self, records: &[Record], partition: PartitionId) -> Result<Places, RelationError> {
+    fn places(&mut self, records: &[Record], partition: PartitionId) -> Result<Vec<Indexed>, RelationError> {
         let mut found = vec![None; records.len()];
         let mut at = 0;
         let mut position = self.next.get(&partition).copied().unwrap_or(Position(0));
         let last = records.last().map_or(Offset(-1), |record| record.offset);
         'walk: while at < records.len() {
             let block = self.shard.streams().located(position, Order::Ascending, BLOCK);
-            let block = block.map_err(|error| RelationError::Index { cause: error.to_string() })?;
+            let block = block.map_err(index_failed)?;
             let Some(end) = block.last().map(|located| Position(located.position.0 + 1)) else { break };
             for located in &block {
                 if located.topic != Some(partition.topic) || located.partition != partition.index {
@@ -124,6 +117,53 @@ impl EventsDecoder {
     }
 }
 
+/// Reads the events of one stream through the index, in blocks. The rows are those that a scan at `cut` finds.
+pub(crate) fn of_stream(
+    shard: &ShardHandle,
+    cut: &Cut,
+    topic: TopicId,
+    name: &str,
+) -> Result<impl Iterator<Item = Result<Decoded, RelationError>>, RelationError> {
+    let stream = shard.streams().stream(topic, name.as_bytes()).map_err(index_failed)?;
+    let end = stream.map_or(0, |stream| stream.next.0);
+    let mut picker = RecordPicker::new(shard);
+    Ok((0..end).step_by(STREAM_BLOCK).map(move |from| {
+        let (from, to) = (StreamVersion(from), StreamVersion(end.min(from + STREAM_BLOCK as u64)));
+        let mut events = Vec::new();
+        for (version, place) in shard.streams().places(topic, name.as_bytes(), from, to).map_err(index_failed)? {
+            let partition = PartitionId { topic, index: place.partition };
+            let Some((ends, cut)) = shard.partition(partition).zip(cut.partition(partition)) else { continue };
+            if (ends.start_offset..cut.end).contains(&place.offset)
+                && let Some(record) = picker.pick(partition, place.offset)?
+            {
+                events.push((partition, record, Some((place.position, Some(version)))));
+            }
+        }
+        rows(&schema(), events.iter().map(|(partition, record, place)| (*partition, record, *place)))
+    }))
+}
+
+fn rows<'r>(
+    schema: &SchemaRef,
+    events: impl Iterator<Item = (PartitionId, &'r Record, Indexed)>,
+) -> Result<Decoded, RelationError> {
+    let mut columns = EventColumns::default();
+    let (mut offsets, mut rejected) = (Vec::new(), Vec::new());
+    for (partition, record, place) in events {
+        match columns.push(Event::of(record.clone()), place) {
+            Ok(()) => offsets.push(record.offset),
+            Err(reason) => rejected.push(Rejected::new(record, partition, reason)),
+        }
+    }
+    let rows = RecordBatch::try_new(Arc::clone(schema), columns.finish())
+        .map_err(|error| SqlError::syntax(error.to_string()))?;
+    Ok(Decoded { rows, offsets, changes: None, rejected })
+}
+
+fn index_failed(error: impl ToString) -> RelationError {
+    RelationError::Index { cause: error.to_string() }
+}
+
 #[derive(Default)]
 struct EventColumns {
     stream: StringBuilder,
@@ -139,7 +179,7 @@ struct EventColumns {
 }
 
 impl EventColumns {
-    fn push(&mut self, event: Event, place: Option<(Position, Option<StreamVersion>)>) -> Result<(), String> {
+    fn push(&mut self, event: Event, place: Indexed) -> Result<(), String> {
         let stream = match &event.stream {
             Some(name) => Some(std::str::from_utf8(name).map_err(|_| "the stream name is not valid UTF-8")?),
             None => None,

@@ -13,11 +13,13 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::stream::RecordBatchReceiverStream;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use daybook_event::StreamName;
 use daybook_shards::{Cut, PartitionCut, ShardHandle};
-use daybook_types::PartitionId;
+use daybook_types::{PartitionId, PartitionIndex, TopicId};
 use tokio::sync::mpsc::Sender;
 
 use crate::decode::{Decoded, Decoder};
+use crate::events;
 use crate::relation::{Relation, RelationError, RelationId};
 use crate::scan_report::{RecordCounts, ScanReport};
 use crate::upsert::LastRows;
@@ -34,17 +36,41 @@ pub struct RelationTable {
     shard: ShardHandle,
     cut: Cut,
     report: Arc<ScanReport>,
+    /// The only stream that is read.
+    stream: Option<String>,
 }
 
 impl RelationTable {
     /// The cut must cover the relation's topics.
     pub fn new(relation: Arc<Relation>, shard: ShardHandle, cut: Cut) -> Self {
-        Self { relation, shard, cut, report: Arc::default() }
+        Self { relation, shard, cut, report: Arc::default(), stream: None }
     }
 
     /// Counts the records that scans omit in `report`.
     pub fn with_report(self, report: Arc<ScanReport>) -> Self {
         Self { report, ..self }
+    }
+
+    /// Only the events of one stream, read through the index. Returns `None` for a table, and if the index does not
+    /// cover the stream.
+    pub fn of_stream(&self, name: &str) -> Option<Self> {
+        let Relation::Events { .. } = *self.relation else { return None };
+        // The index includes committed transactions that were open at an earlier cut.
+        let is_indexed = |topic: &TopicId| {
+            self.shard.streams().topic(*topic).is_some_and(|topic| topic.is_ready())
+                && self.cut.of_topic(*topic).all(|(_, cut)| cut.open.is_empty())
+        };
+        let topics = self.relation.topics(&self.shard.catalog()).ok()?;
+        (StreamName::new(name).is_ok() && topics.iter().all(is_indexed))
+            .then(|| Self { stream: Some(name.to_owned()), ..self.clone() })
+    }
+
+    /// The number of offsets that a full scan covers. There are fewer records after compaction.
+    pub fn offsets(&self) -> u64 {
+        let count = |(id, cut): &(PartitionId, PartitionCut)| {
+            u64::try_from(cut.end.0 - self.shard.partition(*id)?.start_offset.0).ok()
+        };
+        self.shares(1).unwrap_or_default().iter().flatten().filter_map(count).sum()
     }
 
     pub fn relation(&self) -> &Arc<Relation> {
@@ -102,21 +128,21 @@ impl TableProvider for RelationTable {
             None => self.schema(),
         };
         let threads = state.config().target_partitions().max(1);
-        // A key can occur in any partition, so one scan must see them all.
-        let shares = self.shares(if self.relation.is_keyed() { 1 } else { threads }).map_err(external)?;
+        // A key or stream can occur in any partition, so one scan must see them all.
+        let shares = self
+            .shares(if self.relation.is_keyed() || self.stream.is_some() { 1 } else { threads })
+            .map_err(external)?;
         if shares.is_empty() {
             return Ok(Arc::new(EmptyExec::new(schema)));
         }
         let scan = |partitions| {
             Arc::new(Scan {
-                relation: Arc::clone(&self.relation),
-                shard: self.shard.clone(),
+                table: self.clone(),
                 partitions,
                 schema: Arc::clone(&schema),
                 projection: projection.cloned(),
                 limit,
                 threads,
-                report: Arc::clone(&self.report),
             }) as Arc<dyn PartitionStream>
         };
         let scans = shares.into_iter().map(scan).collect();
@@ -127,8 +153,7 @@ impl TableProvider for RelationTable {
 /// The rows of some partitions.
 #[derive(Clone, Debug)]
 struct Scan {
-    relation: Arc<Relation>,
-    shard: ShardHandle,
+    table: RelationTable,
     partitions: Vec<(PartitionId, PartitionCut)>,
     /// The schema of the requested columns.
     schema: SchemaRef,
@@ -136,7 +161,6 @@ struct Scan {
     limit: Option<usize>,
     /// The maximum number of threads that read the partitions of a keyed relation.
     threads: usize,
-    report: Arc<ScanReport>,
 }
 
 impl PartitionStream for Scan {
@@ -154,11 +178,32 @@ impl PartitionStream for Scan {
 
 impl Scan {
     fn run(&self, out: &Output) -> Result<(), DataFusionError> {
-        if self.relation.is_keyed() { self.send_last_rows(out) } else { self.send_rows(out) }
+        match &self.table.stream {
+            Some(name) => self.send_stream(name, out),
+            None if self.table.relation.is_keyed() => self.send_last_rows(out),
+            None => self.send_rows(out),
+        }
+    }
+
+    fn send_stream(&self, name: &str, out: &Output) -> Result<(), DataFusionError> {
+        let RelationTable { shard, cut, report, .. } = &self.table;
+        // The index covers whole topics, so the first partition represents its topic.
+        for (first, _) in self.partitions.iter().filter(|(partition, _)| partition.index == PartitionIndex(0)) {
+            let mut counts = RecordCounts::default();
+            for decoded in events::of_stream(shard, cut, first.topic, name).map_err(external)? {
+                let Decoded { rows, rejected, .. } = decoded.map_err(external)?;
+                counts.add((rows.num_rows() + rejected.len()) as u64, rejected.len() as u64, rejected.first());
+                report.set_records(*first, &counts);
+                if out.blocking_send(self.project(rows)).is_err() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
     }
 
     fn send_rows(&self, out: &Output) -> Result<(), DataFusionError> {
-        let mut decoder = self.relation.decoder(&self.shard).map_err(external)?;
+        let mut decoder = self.table.relation.decoder(&self.table.shard).map_err(external)?;
         let mut left = self.limit.unwrap_or(usize::MAX);
         for (partition, cut) in &self.partitions {
             for decoded in self.decode(&mut decoder, *partition, cut) {
@@ -174,7 +219,7 @@ impl Scan {
 
     fn send_last_rows(&self, out: &Output) -> Result<(), DataFusionError> {
         let read = |share: &[(PartitionId, PartitionCut)]| -> Result<Vec<LastRows>, DataFusionError> {
-            let mut decoder = self.relation.decoder(&self.shard).map_err(external)?;
+            let mut decoder = self.table.relation.decoder(&self.table.shard).map_err(external)?;
             share.iter().map(|(partition, cut)| self.last_rows(&mut decoder, *partition, cut, out)).collect()
         };
         let mut partitions = std::thread::scope(|scope| -> Result<_, DataFusionError> {
@@ -189,7 +234,7 @@ impl Scan {
             }
             Ok(partitions)
         })?;
-        self.report.set_superseded(LastRows::resolve(&mut partitions));
+        self.table.report.set_superseded(LastRows::resolve(&mut partitions));
         for rows in partitions.into_iter().flat_map(LastRows::finish) {
             if out.blocking_send(Ok(rows?)).is_err() {
                 break;
@@ -228,11 +273,11 @@ impl Scan {
         cut: &PartitionCut,
     ) -> impl Iterator<Item = Result<Decoded, DataFusionError>> {
         let mut counts = RecordCounts::default();
-        self.shard.visible(partition, &PartitionCut::default(), cut).map(move |records| {
+        self.table.shard.visible(partition, &PartitionCut::default(), cut).map(move |records| {
             let records = records.map_err(external)?;
             let decoded = decoder.decode(&records, partition).map_err(external)?;
             counts.add(records.len() as u64, decoded.rejected.len() as u64, decoded.rejected.first());
-            self.report.set_records(partition, &counts);
+            self.table.report.set_records(partition, &counts);
             Ok(decoded)
         })
     }

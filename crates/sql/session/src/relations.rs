@@ -16,13 +16,16 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_query::SqlError;
-use daybook_relation::{Relation, RelationTable};
+use daybook_relation::{ColumnOrigin, Relation, RelationTable};
 use daybook_shards::ShardHandle;
 use daybook_types::Lsn;
 use daybook_view::{Snapshot, SnapshotError, ViewHandle};
 use parking_lot::Mutex;
 
 use crate::read_at::ReadAt;
+
+/// A scan of fewer records takes about as long as a lookup, and is not reported.
+const REPORTED_SCAN_RECORDS_MIN: u64 = 1000;
 
 /// A table over a topic, or events.
 #[derive(Debug)]
@@ -33,9 +36,47 @@ pub(crate) struct TopicScan {
 }
 
 impl TopicScan {
-    fn table(&self) -> RelationTable {
-        RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), self.at.cut())
+    /// Whether a client that compares this column with a value can expect a lookup. If a table declares no key, any of
+    /// its columns can be the key.
+    fn is_key(&self, name: &str) -> bool {
+        let Relation::Table { definition, .. } = &*self.relation else {
+            return matches!(name, "stream" | "id" | "position");
+        };
+        let columns = definition.columns.iter().enumerate();
+        let mut keys = columns.filter(|(index, column)| {
+            definition.primary_key.contains(index) || matches!(column.place, ColumnOrigin::Key(_))
+        });
+        keys.clone().next().is_none() || keys.any(|(_, column)| column.name == name)
     }
+
+    /// The key column that a filter compares with a constant or a parameter.
+    fn compared_key<'f>(&self, filter: &'f Expr) -> Option<&'f str> {
+        let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = filter else { return None };
+        match (without_cast(left), without_cast(right)) {
+            (Expr::Column(column), Expr::Literal(..) | Expr::Placeholder(_))
+            | (Expr::Literal(..) | Expr::Placeholder(_), Expr::Column(column)) => {
+                self.is_key(&column.name).then_some(column.name.as_str())
+            }
+            _ => None,
+        }
+    }
+
+    fn report_scan(&self, column: &str, records: u64) {
+        let relation = &*self.relation;
+        let message =
+            format!("{relation} has no usable index on \"{column}\", so the query scans up to {records} records");
+        let hint = match relation {
+            Relation::Table { .. } => {
+                "a materialized view is indexed by its GROUP BY columns, or by the PRIMARY KEY of its table"
+            }
+            Relation::Events { .. } => "WHERE stream = '…' uses the stream index, once that is built",
+        };
+        self.at.notices.push(SqlError::new("00000", message).with_hint(hint));
+    }
+}
+
+fn without_cast(expr: &Expr) -> &Expr {
+    if let Expr::Cast(cast) = expr { &cast.expr } else { expr }
 }
 
 #[async_trait]
@@ -49,7 +90,11 @@ impl TableProvider for TopicScan {
     }
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
-        self.table().supports_filters_pushdown(filters)
+        let support = |filter: &&Expr| match self.compared_key(filter) {
+            Some(_) => TableProviderFilterPushDown::Inexact,
+            None => TableProviderFilterPushDown::Unsupported,
+        };
+        Ok(filters.iter().map(support).collect())
     }
 
     async fn scan(
@@ -59,7 +104,16 @@ impl TableProvider for TopicScan {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.table().with_report(self.at.report(&self.relation)).scan(state, projection, filters, limit).await
+        let table = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), self.at.cut())
+            .with_report(self.at.report(&self.relation));
+        let stream = filters.iter().find_map(|filter| table.of_stream(fixed(filter, "stream")?.try_as_str()??));
+        if stream.is_none()
+            && let Some(column) = filters.iter().find_map(|filter| self.compared_key(filter))
+            && let records @ REPORTED_SCAN_RECORDS_MIN.. = table.offsets()
+        {
+            self.report_scan(column, records);
+        }
+        stream.unwrap_or(table).scan(state, projection, filters, limit).await
     }
 }
 

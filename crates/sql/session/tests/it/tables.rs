@@ -1,5 +1,7 @@
 //! The rows and columns of tables, in queries and in views.
 
+use datafusion::scalar::ScalarValue;
+
 use crate::harness::Node;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,4 +78,27 @@ async fn every_result_reports_rejected_records() {
     }
     client.rows("SET client_min_messages = warning; SELECT * FROM orders, spend").await;
     assert!(client.notices().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_for_one_key_uses_an_index_or_reports_its_scan() {
+    let node = Node::start().await;
+    let topic = node.topic_with("t", 2, vec![("daybook.streams".to_owned(), "true".to_owned())]).await;
+    let early = node.append(topic, "t-1", Some("{}")).await;
+    let append = |n: i32| node.append_to(topic, n % 2, 1, ["t-0", "t-1", "t-2"][n as usize % 3], Some("{}"));
+    futures::future::join_all((0..999).map(append)).await;
+    let mut client = node.client();
+    let scanned = client.sorted("SELECT * FROM events('t') WHERE upper(stream) = 'T-1'").await;
+    assert_eq!(scanned.len(), 334);
+    assert_eq!(client.sorted("SELECT * FROM events() WHERE stream = 't-1'").await, scanned);
+    let query = format!("SELECT version FROM events('t') WHERE stream = $1 AS OF LSN {early}");
+    assert_eq!(client.rows_of(&query, &[ScalarValue::from("t-1")]).await.unwrap(), ["0"]);
+    let query = "SELECT count(*) FROM events('t') WHERE stream = $1";
+    assert_eq!(client.rows_of(query, &[ScalarValue::from("t-9")]).await.unwrap(), ["0"]);
+    assert_eq!(client.notices(), [""; 0]);
+
+    client.done("CREATE TABLE t (k TEXT FROM KEY, n INT) FROM TOPIC t").await;
+    client.rows("SELECT * FROM t WHERE n = 1").await;
+    assert_eq!(client.rows("SELECT count(*) FROM t WHERE k = 't-1'").await, ["334"]);
+    assert_eq!(client.notices(), [r#"table "t" has no usable index on "k", so the query scans up to 1000 records"#]);
 }
