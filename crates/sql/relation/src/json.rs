@@ -180,6 +180,22 @@ pub(crate) fn for_each_element<E>(text: &str, mut each: impl FnMut(Slot) -> Resu
     Ok(())
 }
 
+/// The names and values of the fields of `object`, a scanned object of `text`, in their order.
+pub(crate) fn fields(text: &str, object: Slot) -> impl Iterator<Item = (String, Slot)> {
+    let wanted = WantedPaths { slots: vec![0], ..WantedPaths::default() };
+    let mut scanner = Scanner { bytes: &text.as_bytes()[..object.end], at: object.start, depth: 1 };
+    let mut next = move || {
+        let mut slot = [Slot::default()];
+        // Skips the brace, colon or comma.
+        scanner.at += 1;
+        scanner.blank();
+        scanner.value(Some(&wanted), &mut slot).ok()?;
+        scanner.blank();
+        Some(slot[0])
+    };
+    std::iter::from_fn(move || Some((unescaped(next()?.of(text)), next()?)))
+}
+
 /// A string's characters, its escapes resolved. Half surrogate pairs become U+FFFD.
 pub(crate) fn unescaped(raw: &str) -> String {
     let mut out = String::with_capacity(raw.len());

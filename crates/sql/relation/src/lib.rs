@@ -13,6 +13,7 @@ mod debezium;
 mod decode;
 mod definition;
 mod events;
+mod infer;
 mod json;
 mod parse;
 mod path;
@@ -30,6 +31,7 @@ pub use decode::{Change, Decoded, Decoder, Rejected};
 pub use definition::{
     Column, ColumnOrigin, Envelope, Format, PG_TYPE_KEY, TableDefinition, Watermark, has_keyed_table,
 };
+pub use infer::{Inferred, TableWithoutColumns};
 pub use path::{JsonPath, Step};
 pub use relation::{Relation, RelationError, RelationId};
 pub use scan::RelationTable;

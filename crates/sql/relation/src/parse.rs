@@ -22,18 +22,27 @@ use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition,
 use crate::path::JsonPath;
 
 /// More than any table needs; PostgreSQL has this limit too.
-const COLUMNS_MAX: usize = 1600;
+pub(crate) const COLUMNS_MAX: usize = 1600;
 
 impl TableDefinition {
     /// Parses and validates a `CREATE TABLE` statement.
     pub fn parse(sql: &str) -> Result<Self, SqlError> {
+        Self::read(sql, false).map(|(definition, _)| definition)
+    }
+
+    /// If `may_omit_columns` is set and the statement has no column list, also returns the byte at which the list
+    /// belongs. The definition then has no columns and is not validated.
+    pub(crate) fn read(sql: &str, may_omit_columns: bool) -> Result<(Self, Option<usize>), SqlError> {
         let tokens = tokenize(sql)?;
         let mut cursor = TokenCursor::new(sql, &tokens);
         cursor.expect_all(&["CREATE", "TABLE"])?;
         let if_not_exists = cursor.accept(&["IF", "NOT", "EXISTS"]);
         let name = table_name(&mut cursor)?;
         let mut body = Body::default();
-        body.read(&mut cursor)?;
+        let omitted_at = (may_omit_columns && cursor.sees(&["FROM"])).then(|| cursor.byte());
+        if omitted_at.is_none() {
+            body.read(&mut cursor)?;
+        }
         cursor.expect_all(&["FROM", "TOPIC"])?;
         let topic = topic(&mut cursor)?;
         let (mut format, mut envelope) = (None, None);
@@ -59,8 +68,11 @@ impl TableDefinition {
             envelope: envelope.map_or(Envelope::Append, |(envelope, _)| envelope),
             if_not_exists,
         };
+        if omitted_at.is_some() {
+            return Ok((definition, omitted_at));
+        }
         let at = envelope.map_or_else(|| format.map_or(1, |(_, at)| at), |(_, at)| at);
-        check::check(definition).map_err(|error| error.at(at))
+        Ok((check::check(definition).map_err(|error| error.at(at))?, None))
     }
 }
 

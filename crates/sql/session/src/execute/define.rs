@@ -6,11 +6,12 @@ use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Proposable,
 };
 use daybook_query::{CreateView, SqlError};
-use daybook_relation::{Relation, TableDefinition};
+use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns};
 use daybook_types::Lsn;
 
 use crate::define_error::{propose, refusal};
 use crate::execute::done;
+use crate::notices::counted;
 use crate::plan::plan;
 use crate::session::Session;
 use crate::statement::{Drop, DropKind, QueryStatement};
@@ -19,13 +20,28 @@ use crate::{Answer, TransactionState};
 impl Session {
     pub(super) async fn create_table(&mut self, text: &str) -> Result<Answer, SqlError> {
         self.refuse_in_transaction("CREATE TABLE")?;
+        let Some(table) = TableWithoutColumns::parse(text)? else { return self.define_table(text, None).await };
+        let TableDefinition { name, if_not_exists, .. } = table.definition();
+        let shard = self.shared.shard.clone();
+        if *if_not_exists && shard.definitions().get(name).is_some_and(|found| found.kind == DefinitionKind::Table) {
+            return Ok(skipped("CREATE TABLE", name));
+        }
+        let inferred = tokio::task::spawn_blocking(move || table.infer(&shard)).await;
+        let Inferred { statement, records } = inferred.map_err(|error| SqlError::internal(error.to_string()))??;
+        let origin = if records == 0 { "the format".to_owned() } else { counted(records, "record") };
+        let notice = format!("the columns were inferred from {origin}:\n{statement}");
+        // A position would refer to a text that the client did not send.
+        self.define_table(&statement, Some(notice)).await.map_err(|error| SqlError { position: None, ..error })
+    }
+
+    async fn define_table(&mut self, text: &str, notice: Option<String>) -> Result<Answer, SqlError> {
         let table = TableDefinition::parse(text)?;
         let (name, if_not_exists) = (table.name.clone(), table.if_not_exists);
         refuse_system_name(&name)?;
         let relation = Relation::table(table);
         relation.decoder(&self.shared.shard).map_err(|error| SqlError::new("42601", error.to_string()))?;
         let notice = match relation.topics(&self.shared.shard.catalog()) {
-            Ok(_) => None,
+            Ok(_) => notice,
             Err(error) => Some(format!("{error}; it cannot be read until the topic exists")),
         };
         let create = CreateDefinition { kind: DefinitionKind::Table, name, text: text.to_owned(), uses: vec![] };
@@ -94,8 +110,7 @@ impl Session {
                 Ok(Answer::Done { tag: tag.to_owned(), notice })
             }
             Err(DefinitionRefusal::Exists { kind: found, .. }) if if_not_exists && found == kind => {
-                let notice = Some(format!("relation \"{name}\" already exists, skipping"));
-                Ok(Answer::Done { tag: tag.to_owned(), notice })
+                Ok(skipped(tag, &name))
             }
             Err(error) => Err(refusal(&error)),
         }
@@ -170,6 +185,10 @@ impl Session {
             .with_detail("a transaction reads one state of the log; a definition changes it")
             .with_hint("COMMIT first"))
     }
+}
+
+fn skipped(tag: &str, name: &str) -> Answer {
+    Answer::Done { tag: tag.to_owned(), notice: Some(format!("relation \"{name}\" already exists, skipping")) }
 }
 
 pub(super) fn refuse_system_name(name: &str) -> Result<(), SqlError> {

@@ -1,6 +1,7 @@
 //! The rows and columns of tables, in queries and in views.
 
 use datafusion::scalar::ScalarValue;
+use daybook_session::Answer;
 
 use crate::harness::Node;
 
@@ -101,4 +102,30 @@ async fn a_query_for_one_key_uses_an_index_or_reports_its_scan() {
     client.rows("SELECT * FROM t WHERE n = 1").await;
     assert_eq!(client.rows("SELECT count(*) FROM t WHERE k = 't-1'").await, ["334"]);
     assert_eq!(client.notices(), [r#"table "t" has no usable index on "k", so the query scans up to 1000 records"#]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn inferred_columns_are_shown_and_stored() {
+    const CREATE: &str = "CREATE TABLE t FROM TOPIC t";
+    let node = Node::start().await;
+    let mut client = node.client();
+    assert!(client.error(CREATE).await.message.ends_with("it does not exist"));
+    let topic = node.topic_with("t", 2, vec![]).await;
+    assert!(client.error(CREATE).await.message.ends_with("it has no records"));
+    let first =
+        r#" { "orderId" : 1 , "price": 2, "at": "2026-01-31", "day": "2026-01-31", "mixed": 1, "x": true, "op": "c"} "#;
+    let second = r#"{"price": 2.5, "at": "2026-01-31T10:00:00Z", "mixed": "a", "X": null, "a\"b": [], "big": 12345678901234567890123, "after": {"n": 7}, "op": "c"}"#;
+    node.append_to(topic, 0, 1, "a", Some(first)).await;
+    node.append_to(topic, 1, 1, "b", Some(second)).await;
+    let Answer::Done { notice, .. } = client.answer(CREATE, &[]).await.unwrap() else { panic!("rows") };
+    let stored = client.rows("SELECT definition FROM daybook.definitions").await.concat();
+    assert_eq!(
+        stored.split_whitespace().collect::<Vec<_>>().join(" "),
+        r#"CREATE TABLE t ( orderid BIGINT, price DOUBLE PRECISION, at TIMESTAMPTZ, day DATE, mixed TEXT, x BOOLEAN, op TEXT, "X" TEXT, "a""b" JSONB, big TEXT, after JSONB ) FROM TOPIC t"#
+    );
+    assert_eq!(notice, Some(format!("the columns were inferred from 2 records:\n{stored}")));
+    assert_eq!(client.sorted("SELECT orderId, price FROM t").await, ["1|2.0", "NULL|2.5"]);
+    client.done("CREATE TABLE IF NOT EXISTS t FROM TOPIC missing").await;
+    assert_eq!(client.rows("CREATE TABLE d FROM TOPIC t ENVELOPE DEBEZIUM; SELECT * FROM d").await, ["7"]);
+    assert_eq!(client.rows("CREATE TABLE s FROM TOPIC t FORMAT TEXT; SELECT min(value) FROM s").await, [first]);
 }
