@@ -63,7 +63,7 @@ impl Drop for ReportOnDrop {
                     counted(read, "record"),
                     partition.index,
                 );
-                let hint = "rejected records are not in the result; check the column types and the producers";
+                let hint = "the result can lack rows or values; check the column types and the producers";
                 self.notices.push(SqlError::new(WARNING, message).with_hint(hint));
             }
             if let rows @ 1.. = report.superseded() {

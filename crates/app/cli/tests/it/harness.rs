@@ -2,12 +2,17 @@
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+
+/// Ends a test that hangs. It does not measure anything.
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The binary, without settings from the user's environment.
 pub fn daybook() -> Command {
@@ -126,6 +131,14 @@ impl Server {
         let output = self.output(args, b"");
         assert_eq!(output.status.code(), Some(1), "daybook {args:?}");
         String::from_utf8(output.stderr).expect("messages are text")
+    }
+
+    /// Sends a GET request to the HTTP port and returns the connection. HTTP/1.0 avoids chunked encoding.
+    pub fn request(&self, path: &str) -> TcpStream {
+        let mut stream = TcpStream::connect(&self.http).expect("the server listens");
+        stream.set_read_timeout(Some(HANG_TIMEOUT)).expect("the timeout is not zero");
+        write!(stream, "GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n").expect("the server reads");
+        stream
     }
 
     pub fn output(&self, args: &[&str], input: &[u8]) -> Output {

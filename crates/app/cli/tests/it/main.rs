@@ -9,4 +9,5 @@ mod records;
 mod serving;
 mod sql;
 mod streams;
+mod tables;
 mod topics;
