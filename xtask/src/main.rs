@@ -9,6 +9,7 @@ mod language;
 mod layers;
 mod links;
 mod map;
+mod metrics;
 mod purity;
 mod rebuild;
 mod rust_text;
@@ -90,6 +91,7 @@ fn check(tree: &Tree) -> Vec<Finding> {
         map::check,
         links::check,
         formats::check,
+        metrics::check,
         unused::check,
         rebuild::check,
         language::check,

@@ -3,6 +3,7 @@
 mod event_routes;
 pub mod inspect;
 mod node;
+mod node_metrics;
 mod sql_frontend;
 
 pub use node::{Node, serve};

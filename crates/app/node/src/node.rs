@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::event_routes;
+use crate::node_metrics::NodeMetrics;
 use crate::sql_frontend::SqlFrontend;
 
 /// How often histogram samples are aggregated. Otherwise they accumulate until `/metrics` is requested.
@@ -70,11 +71,17 @@ impl Node {
             .await
             .with_context(|| format!("can't listen for HTTP on {}", settings.http.listen))?;
         let shard_view = ShardView { status: engine.status(), wal_sync: wal_sync_name(settings.wal.sync) };
-        let operator = OperatorOptions { shards: vec![shard_view], metrics: metrics.clone() };
         let subscriptions = services.add(SubscriptionService(store.clone()));
         let sources = Sources::new(store.clone()).context("can't start the sources")?;
         sources.declare(defined_sources(settings)?).await?;
         let sql_frontend = SqlFrontend::open(settings, shards.of_metadata().clone(), sources.clone(), &stopped).await?;
+        let node_metrics = NodeMetrics {
+            recorded: metrics.clone(),
+            shards: shards.clone(),
+            views: sql_frontend.views(),
+            data: settings.data.clone(),
+        };
+        let operator = OperatorOptions { shards: vec![shard_view], metrics: Arc::new(move || node_metrics.render()) };
         let routes = daybook_admin_api::routes(operator)
             .merge(event_routes::routes(store, subscriptions.clone(), &stopped))
             .merge(sql_frontend.routes(settings, &stopped));

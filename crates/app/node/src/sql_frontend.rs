@@ -114,6 +114,10 @@ impl SqlFrontend {
         self.address
     }
 
+    pub fn views(&self) -> Views {
+        self.views.clone()
+    }
+
     /// The SQL routes of the HTTP port.
     pub fn routes(&self, settings: &Settings, stopping: &watch::Receiver<bool>) -> Router {
         subscribe::routes(self.sql.clone(), listener_options(settings), stopping.clone())

@@ -1,6 +1,7 @@
 //! Routes for operators.
 
 use std::fmt::Write;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
@@ -8,15 +9,15 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use daybook_command::StatusWatch;
-use metrics_exporter_prometheus::PrometheusHandle;
 
-use crate::not_found;
+use crate::{metric_help, not_found};
 
 #[derive(Clone)]
 pub struct OperatorOptions {
     /// In the order of their numbers.
     pub shards: Vec<ShardView>,
-    pub metrics: PrometheusHandle,
+    /// Returns all series in the Prometheus text format, without HELP lines. Can block.
+    pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
 }
 
 /// A shard and its durability setting.
@@ -67,5 +68,10 @@ async fn ready(State(options): State<OperatorOptions>) -> Response {
 }
 
 async fn render_metrics(State(options): State<OperatorOptions>) -> Response {
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], options.metrics.render()).into_response()
+    match tokio::task::spawn_blocking(move || metric_help::add(&(options.metrics)())).await {
+        Ok(text) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response(),
+        Err(error) => {
+            (StatusCode::INTERNAL_SERVER_ERROR, format!("cannot collect the metrics: {error}\n")).into_response()
+        }
+    }
 }

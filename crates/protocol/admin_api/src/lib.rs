@@ -6,6 +6,7 @@
 
 mod health_and_metrics;
 mod listener;
+mod metric_help;
 mod not_found;
 mod origin_and_host;
 

@@ -9,7 +9,6 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode, header};
 use axum::routing::{get, post};
 use daybook_command::{ShardStatus, StatusWatch};
-use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
@@ -26,7 +25,7 @@ fn status(serving: bool, failure: Option<&str>) -> StatusWatch {
 
 fn router(shards: &[StatusWatch]) -> Router {
     let view = |status: &StatusWatch| ShardView { status: status.clone(), wal_sync: "always" };
-    let metrics = PrometheusBuilder::new().build_recorder().handle();
+    let metrics = Arc::new(String::new);
     routes(OperatorOptions { shards: shards.iter().map(view).collect(), metrics })
 }
 

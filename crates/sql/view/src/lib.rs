@@ -15,7 +15,6 @@ mod compiled;
 mod definition;
 mod error;
 mod handle;
-mod metrics;
 mod names;
 mod options;
 mod position;

@@ -188,11 +188,6 @@ impl Runner {
         TimestampMs(self.shared.clock.now_ms())
     }
 
-    /// Whether the view has no stored definition.
-    pub fn is_temporary(&self) -> bool {
-        self.version == Lsn(0)
-    }
-
     pub fn is_stopping(&self) -> bool {
         *self.shared.stop.borrow() != Stop::Not
     }

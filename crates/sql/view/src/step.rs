@@ -17,7 +17,6 @@ use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::change_history::Change;
 use crate::changelog::Changelog;
-use crate::metrics::Gauges;
 use crate::position::Position;
 use crate::rejected::RejectedRecord;
 use crate::row_codec::RowCodec;
@@ -396,10 +395,6 @@ fn reject(runner: &Runner, relation: &Relation, decoded: &Decoded) {
             reason: record.reason.clone(),
             value: record.value.clone(),
         });
-    }
-    drop(rejected);
-    if !runner.is_temporary() {
-        Gauges::new(&runner.shared.name).rejected(decoded.rejected.len());
     }
 }
 

@@ -20,10 +20,9 @@ use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
 use crate::error::ViewsError;
 use crate::handle::{TemporaryView, ViewHandle};
-use crate::metrics::Gauges;
 use crate::options::ViewOptions;
 use crate::rejected::RejectedRecords;
-use crate::runner::{Runner, TICK};
+use crate::runner::Runner;
 use crate::shared::{Shared, StatusDetails, Stop};
 use crate::status::ViewState;
 
@@ -215,21 +214,11 @@ fn check_topic(topic: &str, inputs: &[TopicId], catalog: &Catalog) -> Result<(),
     Err(SqlError::invalid_parameter(refused).with_hint("write its changes to another topic"))
 }
 
-/// Watches the definitions and periodically reports view status.
+/// Starts and stops views when the definitions change.
 async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definitions>>) {
-    let mut tick = tokio::time::interval(TICK);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            changed = definitions.changed() => if changed.is_err() { return },
-            _ = tick.tick() => {}
-        }
-        let Some(inner) = inner.upgrade() else { return };
-        let followed = tokio::task::spawn_blocking(move || {
-            inner.follow_definitions();
-            inner.measure();
-        });
-        if followed.await.is_err() {
+    while let Some(inner) = inner.upgrade() {
+        let followed = tokio::task::spawn_blocking(move || inner.follow_definitions());
+        if followed.await.is_err() || definitions.changed().await.is_err() {
             return;
         }
     }
@@ -245,14 +234,6 @@ impl Drop for Inner {
 }
 
 impl Inner {
-    fn measure(&self) {
-        let views: Vec<_> = self.running.lock().views.values().map(|running| Arc::clone(&running.shared)).collect();
-        for shared in views {
-            let gauges = Gauges::new(&shared.name);
-            gauges.set(&ViewHandle { shared }.status());
-        }
-    }
-
     fn prepare_dir(&self) -> Result<(), ViewsError> {
         let temporary = self.dir.join(TEMPORARY);
         let fail = |verb, path: &Path| {
@@ -299,7 +280,6 @@ impl Inner {
             .map(|(name, _)| name.clone())
             .collect();
         for name in gone {
-            Gauges::new(&name).clear();
             let ending = set.views.remove(&name).and_then(end);
             set.ending.extend(ending);
         }

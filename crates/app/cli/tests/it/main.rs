@@ -5,6 +5,7 @@ mod follow;
 mod groups;
 mod harness;
 mod installing;
+mod monitoring;
 mod records;
 mod serving;
 mod sql;

@@ -1,0 +1,90 @@
+//! Collects the metrics of a node for one request.
+//!
+//! Series of topics, groups and views are computed from the current state into a new recorder, so they end when their
+//! object is removed.
+
+use std::path::PathBuf;
+
+use daybook_shards::{DefinitionKind, ShardHandle, Shards};
+use daybook_view::{ViewState, ViewStatus, Views};
+use metrics::{counter, gauge};
+use metrics_exporter_prometheus::formatting::sanitize_label_value;
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+
+pub(crate) struct NodeMetrics {
+    /// The metrics that components record while they work.
+    pub recorded: PrometheusHandle,
+    pub shards: Shards,
+    pub views: Views,
+    pub data: PathBuf,
+}
+
+impl NodeMetrics {
+    /// All series in the Prometheus text format. Can block.
+    pub fn render(&self) -> String {
+        let current = PrometheusBuilder::new().build_recorder();
+        metrics::with_local_recorder(&current, || {
+            self.measure_disk();
+            self.measure_topics();
+            self.shards.all().for_each(|shard| self.measure_groups(shard));
+            self.views.all().iter().for_each(|view| measure_view(&view.status()));
+        });
+        self.recorded_without_dropped_sources() + &current.handle().render()
+    }
+
+    /// The recorder cannot remove a series.
+    fn recorded_without_dropped_sources(&self) -> String {
+        const LABEL: &str = "{source=\"";
+        let definitions = self.shards.of_metadata().definitions();
+        let sources = definitions.of_kind(DefinitionKind::Source);
+        let labels: Vec<_> = sources.map(|source| format!("{LABEL}{}\"", sanitize_label_value(&source.name))).collect();
+        let is_current = |line: &&str| !line.contains(LABEL) || labels.iter().any(|label| line.contains(label));
+        self.recorded.render().split_inclusive('\n').filter(is_current).collect()
+    }
+
+    fn measure_disk(&self) {
+        let Ok(disk) = rustix::fs::statvfs(&self.data) else { return };
+        gauge!("daybook_disk_size_bytes").set(disk.f_blocks as f64 * disk.f_frsize as f64);
+        gauge!("daybook_disk_available_bytes").set(disk.f_bavail as f64 * disk.f_frsize as f64);
+    }
+
+    fn measure_topics(&self) {
+        for topic in self.shards.catalog().topics() {
+            let shard = self.shards.of_topic(topic.id);
+            let bytes: u64 = topic.partition_ids().filter_map(|id| shard.partition_bytes(id)).sum();
+            let ends = topic.partition_ids().filter_map(|id| shard.partition(id));
+            let labels = [("topic", topic.name.to_string())];
+            gauge!("daybook_topic_bytes", &labels).set(bytes as f64);
+            counter!("daybook_topic_records_total", &labels)
+                .absolute(ends.map(|ends| ends.end_offset.0.unsigned_abs()).sum());
+        }
+    }
+
+    fn measure_groups(&self, shard: &ShardHandle) {
+        let catalog = self.shards.catalog();
+        for (group, _) in shard.groups() {
+            let Some(offsets) = shard.group_offsets(&group) else { continue };
+            for (partition, committed) in &offsets.offsets {
+                let ends = self.shards.of_topic(partition.topic).partition(*partition);
+                let Some((topic, ends)) = catalog.topic_by_id(partition.topic).zip(ends) else { continue };
+                let labels = [
+                    ("group", group.as_str().to_owned()),
+                    ("topic", topic.name.to_string()),
+                    ("partition", partition.index.to_string()),
+                ];
+                gauge!("daybook_group_lag_records", &labels)
+                    .set((ends.end_offset.0 - committed.offset.0.max(0)).max(0) as f64);
+            }
+        }
+    }
+}
+
+fn measure_view(status: &ViewStatus) {
+    let labels = [("view", status.name.clone())];
+    gauge!("daybook_view_lag_records", &labels).set(status.lag_records as f64);
+    gauge!("daybook_view_lag_seconds", &labels).set(status.lag_ms as f64 / 1000.0);
+    gauge!("daybook_view_state_bytes", &labels).set(status.state_bytes as f64);
+    gauge!("daybook_view_rows", &labels).set(status.rows as f64);
+    gauge!("daybook_view_stalled", &labels).set(f64::from(matches!(status.state, ViewState::Stalled { .. })));
+    counter!("daybook_view_rejected_total", &labels).absolute(status.rejected);
+}
