@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use daybook::{DataDir, Daybook, SyncPolicy};
-use daybook_admin_api::{HttpPort, OperatorOptions, PortOptions, ShardView};
+use daybook_admin_api::{Addresses, HttpPort, OperatorOptions, PortOptions, ShardView};
 use daybook_capture::Sources;
 use daybook_group_coordinator::{GroupService, MigrationPolicy};
 use daybook_kafka_api::Coordinators;
@@ -81,7 +81,11 @@ impl Node {
             views: sql_frontend.views(),
             data: settings.data.clone(),
         };
-        let operator = OperatorOptions { shards: vec![shard_view], metrics: Arc::new(move || node_metrics.render()) };
+        let operator = OperatorOptions {
+            shards: vec![shard_view],
+            metrics: Arc::new(move || node_metrics.render()),
+            addresses: Addresses { kafka: kafka.local_addr(), http: http.local_addr(), sql: sql_frontend.address() },
+        };
         let routes = daybook_admin_api::routes(operator)
             .merge(event_routes::routes(store, subscriptions.clone(), &stopped))
             .merge(sql_frontend.routes(settings, &stopped));

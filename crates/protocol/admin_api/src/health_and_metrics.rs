@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use daybook_command::StatusWatch;
 
+use crate::home_page::{self, Addresses};
 use crate::{metric_help, not_found};
 
 #[derive(Clone)]
@@ -18,6 +19,7 @@ pub struct OperatorOptions {
     pub shards: Vec<ShardView>,
     /// Returns all series in the Prometheus text format, without HELP lines. Can block.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
+    pub addresses: Addresses,
 }
 
 /// A shard and its durability setting.
@@ -34,6 +36,7 @@ pub fn routes(options: OperatorOptions) -> Router {
         metrics::gauge!("daybook_shard_info", "shard" => number.to_string(), "wal_sync" => shard.wal_sync).set(1.0);
     }
     Router::new()
+        .route("/", get(home))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))
         .route("/metrics", get(render_metrics))
@@ -42,7 +45,16 @@ pub fn routes(options: OperatorOptions) -> Router {
         .with_state(options)
 }
 
-async fn ready(State(options): State<OperatorOptions>) -> Response {
+async fn home(State(options): State<OperatorOptions>, headers: HeaderMap) -> Response {
+    let (status, details) = readiness(&options);
+    home_page::respond(&options.addresses, status.is_success(), &details, &headers)
+}
+
+async fn ready(State(options): State<OperatorOptions>) -> (StatusCode, String) {
+    readiness(&options)
+}
+
+fn readiness(options: &OperatorOptions) -> (StatusCode, String) {
     let mut is_ready = true;
     let mut reasons = String::new();
     let mut shards = String::new();
@@ -62,8 +74,8 @@ async fn ready(State(options): State<OperatorOptions>) -> Response {
             .expect("writing to a String cannot fail");
     }
     match is_ready {
-        true => format!("ready\n{shards}").into_response(),
-        false => (StatusCode::SERVICE_UNAVAILABLE, format!("{reasons}{shards}")).into_response(),
+        true => (StatusCode::OK, format!("ready\n{shards}")),
+        false => (StatusCode::SERVICE_UNAVAILABLE, format!("{reasons}{shards}")),
     }
 }
 

@@ -5,12 +5,14 @@
 //! [`HttpPort::run`], so that HTTP/1.1, HTTP/2 and gRPC share one port.
 
 mod health_and_metrics;
+mod home_page;
 mod listener;
 mod metric_help;
 mod not_found;
 mod origin_and_host;
 
 pub use health_and_metrics::{OperatorOptions, ShardView, routes};
+pub use home_page::Addresses;
 pub use listener::{HttpPort, PortOptions};
 
 #[cfg(test)]

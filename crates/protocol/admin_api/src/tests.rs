@@ -15,7 +15,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tower::ServiceExt;
 
-use crate::{HttpPort, OperatorOptions, PortOptions, ShardView, origin_and_host, routes};
+use crate::{Addresses, HttpPort, OperatorOptions, PortOptions, ShardView, origin_and_host, routes};
 
 fn status(serving: bool, failure: Option<&str>) -> StatusWatch {
     let failure = failure.map(Arc::from);
@@ -26,7 +26,12 @@ fn status(serving: bool, failure: Option<&str>) -> StatusWatch {
 fn router(shards: &[StatusWatch]) -> Router {
     let view = |status: &StatusWatch| ShardView { status: status.clone(), wal_sync: "always" };
     let metrics = Arc::new(String::new);
-    routes(OperatorOptions { shards: shards.iter().map(view).collect(), metrics })
+    let [kafka, http, sql] = [9092, 2113, 5433].map(|port| SocketAddr::from(([0, 0, 0, 0], port)));
+    routes(OperatorOptions {
+        shards: shards.iter().map(view).collect(),
+        metrics,
+        addresses: Addresses { kafka, http, sql },
+    })
 }
 
 async fn ask(router: Router, request: Request<Body>) -> (StatusCode, axum::http::HeaderMap, String) {
@@ -76,6 +81,20 @@ async fn unknown_paths_get_an_error_in_the_format_of_each_protocol() {
     assert_eq!(status_code, StatusCode::METHOD_NOT_ALLOWED);
     assert_eq!(headers[header::ALLOW], "GET,HEAD");
     assert!(text.contains("method-not-allowed"));
+}
+
+#[tokio::test]
+async fn the_home_page_shows_health_and_reachable_addresses() {
+    let (status_code, _, text) = ask(router(&[status(true, None)]), get_of("/")).await;
+    assert_eq!(status_code, StatusCode::OK);
+    assert!(text.starts_with(concat!("Daybook ", env!("CARGO_PKG_VERSION"), ": Ready\n")), "{text}");
+
+    let browser = Request::get("/").header(header::ACCEPT, "text/html,*/*").header(header::HOST, "db.example:80");
+    let (_, _, page) =
+        ask(router(&[status(true, Some("<disk>"))]), browser.body(Body::empty()).expect("a request")).await;
+    for part in ["Not ready", "&lt;disk>", "=db.example:9092", "//db.example:5433/", "href='metrics'"] {
+        assert!(page.contains(part), "{part}: {page}");
+    }
 }
 
 struct Port {
