@@ -12,6 +12,7 @@ mod definition;
 mod entry;
 mod events;
 mod member_info;
+mod member_status;
 mod offsets;
 mod producer;
 mod proposal;
@@ -36,9 +37,12 @@ pub use events::{
     IndexRecords, StreamCheck, StreamConflict, StreamSpan, TermQuery,
 };
 pub use member_info::{HostPort, Listeners, MemberInfo, MemberRefusal, PutMember, RemoveMember};
+pub use member_status::{Member, MemberId, MemberStatus, Role, SnapshotNeeded};
 pub use offsets::{CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, GroupRefusal, OffsetToCommit};
 pub use producer::{AllocateProducerId, ProducerIdAllocated};
-pub use proposal::{Applied, Inbox, Pending, Proposal, ProposalSender, ProposeError, Stage, Waiter};
+pub use proposal::{
+    Acknowledged, Applied, Inbox, Pending, Proposal, ProposalSender, ProposeError, Stage, Terms, Waiter,
+};
 pub use rules::{RulesRefusal, UpgradeRules};
 pub use share::{
     AlterGroupConfigs, DeleteShareState, GroupConfigsRefusal, PutSharePartition, SharePartitionState, ShareRefusal,

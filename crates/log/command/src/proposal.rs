@@ -6,23 +6,25 @@ use std::task::{Context, Poll, ready};
 
 use daybook_types::{FaultKind, Lsn, Term};
 use thiserror::Error;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::{Command, Outcome};
 
 /// Maximum proposals queued for the proposer; each may hold many commands. Bytes have a separate limit.
 const PROPOSALS_WAITING_MAX: usize = 4096;
+/// A barrier has no effect, so it is repeated if the leader changes while it is in flight.
+const BARRIER_RETRIES_MAX: usize = 3;
 
 /// The progress of a write. Each stage implies those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stage {
     /// In this process.
     Accepted,
-    /// In the operating system.
+    /// In the leader's operating system.
     Written,
-    /// Fsynced here.
+    /// In the log of a quorum, and fsynced there unless `wal.sync` is `os`.
     Durable,
-    /// Durable on other members.
+    /// On as many members as the proposal requires.
     Replicated,
     /// A quorum has it; this LSN can't change.
     Committed,
@@ -51,8 +53,36 @@ pub struct Proposal {
     pub bytes: usize,
     /// If set, the proposal is refused unless this node leads in exactly this term.
     pub term: Option<Term>,
-    pub answer: oneshot::Sender<Result<Applied, ProposeError>>,
+    /// See [`Terms::replicas`].
+    pub replicas: usize,
+    /// It has no commands, and needs no entry if the shard has no other member.
+    pub is_barrier: bool,
+    /// Notified at [`Stage::Written`].
+    pub written: Option<Arc<Notify>>,
+    answer: oneshot::Sender<Reply>,
     room: OwnedSemaphorePermit,
+}
+
+/// The LSN, the index of the proposal's first command in that entry, and the outcomes.
+type Reply = Result<(Lsn, usize, Vec<Outcome>), ProposeError>;
+
+/// The conditions under which a proposal is made and answered.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Terms {
+    /// If set, the proposal is refused unless this node leads in exactly this term. If not, a follower forwards it.
+    pub term: Option<Term>,
+    /// The answer waits until this many members have the entry, and always for a quorum.
+    pub replicas: usize,
+    /// Whether [`Pending::reached`] can return at [`Stage::Written`].
+    pub reports_written: bool,
+}
+
+/// How far a proposal had come when its caller was answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Acknowledged<A> {
+    /// Not yet committed: it has no LSN, and may still be lost or refused.
+    Early(Stage),
+    Applied(Applied<A>),
 }
 
 /// The result of a proposal. `A` is the answer of its command, or one answer per command.
@@ -68,7 +98,8 @@ pub struct Applied<A = Vec<Outcome>> {
 #[derive(Debug)]
 pub struct Pending<A = Vec<Outcome>> {
     unpack: fn(Vec<Outcome>) -> Option<A>,
-    answer: oneshot::Receiver<Result<Applied, ProposeError>>,
+    answer: oneshot::Receiver<Reply>,
+    written: Option<Arc<Notify>>,
 }
 
 /// Why a proposal has no answer.
@@ -80,7 +111,7 @@ pub enum ProposeError {
     Poisoned { cause: Arc<str> },
     #[error("this node does not lead the shard")]
     NotLeader,
-    #[error("the shard stopped before this proposal was committed; it may or may not take effect")]
+    #[error("the shard stopped or lost its leader before this proposal was confirmed; it may or may not take effect")]
     Unknown,
 }
 
@@ -113,47 +144,102 @@ impl ProposalSender {
         term: Option<Term>,
         unpack: fn(Vec<Outcome>) -> Option<A>,
     ) -> Result<Pending<A>, ProposeError> {
-        Ok(Pending { unpack, answer: self.enqueue(commands, term).await? })
+        self.send_with(commands, Terms { term, ..Terms::default() }, unpack).await
     }
 
-    async fn enqueue(
+    /// Like [`Self::send`], with all conditions.
+    pub async fn send_with<A>(
         &self,
         commands: Vec<Command>,
-        term: Option<Term>,
-    ) -> Result<oneshot::Receiver<Result<Applied, ProposeError>>, ProposeError> {
+        terms: Terms,
+        unpack: fn(Vec<Outcome>) -> Option<A>,
+    ) -> Result<Pending<A>, ProposeError> {
+        let Pending { answer, written, .. } = self.enqueue(commands, terms, false).await?;
+        Ok(Pending { unpack, answer, written })
+    }
+
+    /// Waits until this member has applied every write that any member confirmed before the call, and returns an LSN
+    /// that includes them. Concurrent calls share one entry. Fails if no leader with a quorum is reached in time.
+    pub async fn read_barrier(&self) -> Result<Lsn, ProposeError> {
+        for _ in 0..=BARRIER_RETRIES_MAX {
+            match self.enqueue(Vec::new(), Terms::default(), true).await?.await {
+                Err(ProposeError::Unknown) => {}
+                result => return result.map(|applied| applied.lsn),
+            }
+        }
+        Err(ProposeError::NotLeader)
+    }
+
+    async fn enqueue(&self, commands: Vec<Command>, terms: Terms, is_barrier: bool) -> Result<Pending, ProposeError> {
+        let Terms { term, replicas, reports_written } = terms;
+        let written = reports_written.then(Arc::default);
         let bytes: usize = commands.iter().map(Command::bytes).sum();
         // A proposal larger than the limit takes all permits.
         let permits = u32::try_from(bytes.min(self.room_bytes)).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.room).acquire_many_owned(permits).await.map_err(|_| ProposeError::Closed)?;
         let (sender, receiver) = oneshot::channel();
-        let proposal = Proposal { commands, bytes, term, answer: sender, room };
+        let proposal =
+            Proposal { commands, bytes, term, replicas, is_barrier, written: written.clone(), answer: sender, room };
         self.proposals.send(proposal).await.map_err(|_| ProposeError::Closed)?;
-        Ok(receiver)
+        Ok(Pending { unpack: Some, answer: receiver, written })
     }
 }
 
 impl Proposal {
     /// Separates the commands from the waiter, which answers the caller and then releases the capacity.
     pub fn split(self) -> (Vec<Command>, Waiter) {
-        let Self { commands, bytes: _, term: _, answer, room } = self;
+        let Self { commands, replicas, answer, room, .. } = self;
         let count = commands.len();
-        (commands, Waiter { count, answer, _room: room })
+        (commands, Waiter { count, replicas, answer, _room: room })
+    }
+
+    pub fn refuse(self, error: ProposeError) {
+        self.split().1.fail(error);
     }
 }
 
-/// The caller waiting for a proposal.
+/// The caller waiting for a proposal. Dropping it answers `Unknown`.
 #[derive(Debug)]
 pub struct Waiter {
     /// How many outcomes it waits for.
     pub count: usize,
-    answer: oneshot::Sender<Result<Applied, ProposeError>>,
+    /// See [`Terms::replicas`].
+    pub replicas: usize,
+    answer: oneshot::Sender<Reply>,
     _room: OwnedSemaphorePermit,
 }
 
 impl Waiter {
-    /// Sends the result. It is not an error if the caller has stopped waiting.
-    pub fn answer(self, result: Result<Applied, ProposeError>) {
-        let _ = self.answer.send(result);
+    /// Sends the outcomes of the commands from index `first` of the entry at `lsn`. The caller may have stopped waiting.
+    pub fn applied(self, lsn: Lsn, first: usize, outcomes: Vec<Outcome>) {
+        let _ = self.answer.send(Ok((lsn, first, outcomes)));
+    }
+
+    pub fn fail(self, error: ProposeError) {
+        let _ = self.answer.send(Err(error));
+    }
+}
+
+impl<A> Pending<A> {
+    /// Waits until the proposal has reached at least `stage`.
+    ///
+    /// `Written` is reported only on the leader, and only with [`Terms::reports_written`]. Otherwise, and for all later
+    /// stages, this waits for apply, which directly follows the commit and decides whether a command is refused.
+    pub async fn reached(mut self, stage: Stage) -> Result<Acknowledged<A>, ProposeError> {
+        match (stage, self.written.take()) {
+            (Stage::Accepted, _) => Ok(Acknowledged::Early(stage)),
+            (Stage::Written, Some(written)) => tokio::select! {
+                biased;
+                () = written.notified() => Ok(Acknowledged::Early(stage)),
+                applied = self => applied.map(Acknowledged::Applied),
+            },
+            _ => self.await.map(Acknowledged::Applied),
+        }
+    }
+
+    /// For a fenced proposal, waits for its LSN and the index of its first command in that entry.
+    pub async fn position(self) -> Result<(Lsn, usize), ProposeError> {
+        self.answer.await.unwrap_or(Err(ProposeError::Unknown)).map(|(lsn, first, _)| (lsn, first))
     }
 }
 
@@ -161,10 +247,10 @@ impl<A> Future for Pending<A> {
     type Output = Result<Applied<A>, ProposeError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Applied { lsn, stage, answer } =
+        let (lsn, _, answer) =
             ready!(Pin::new(&mut self.answer).poll(context)).unwrap_or(Err(ProposeError::Unknown))?;
         // Apply returns one outcome of the right kind per command. Without it, the result is not known.
         let answer = (self.unpack)(answer).ok_or(ProposeError::Unknown)?;
-        Poll::Ready(Ok(Applied { lsn, stage, answer }))
+        Poll::Ready(Ok(Applied { lsn, stage: Stage::Applied, answer }))
     }
 }

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use daybook_types::{Lsn, Term};
 use tokio::sync::watch;
 
-/// Published only on significant changes; the numbers are as of the last publication.
+use crate::{MemberId, MemberStatus, SnapshotNeeded};
+
+/// Published on significant changes, and with other members once per heartbeat.
+/// The numbers are as of the last publication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardStatus {
-    /// The shard has applied its log and accepts writes, unless `failure` is set.
+    /// The shard has started and accepts proposals, unless `failure` is set.
     pub serving: bool,
     /// Why writes are no longer accepted. Reads continue.
     pub failure: Option<Arc<str>>,
@@ -17,6 +20,18 @@ pub struct ShardStatus {
     pub leadership: Option<Leadership>,
     /// LSN that the last checkpoint holds.
     pub checkpoint: Lsn,
+    pub applied: Lsn,
+    /// This member.
+    pub member: MemberId,
+    /// `None` during an election, and while this member has no contact with the leader.
+    pub leader: Option<MemberId>,
+    /// The latest membership in this member's log, ordered by id. Empty until a joining member has received one.
+    pub members: Vec<MemberStatus>,
+    /// A change of members is not complete. A new leader completes it.
+    pub changing_members: bool,
+    /// This member has applied everything that was committed when it started.
+    pub caught_up: bool,
+    pub snapshot_needed: Option<SnapshotNeeded>,
 }
 
 /// A term in which this node leads a shard and has applied all entries of earlier terms.

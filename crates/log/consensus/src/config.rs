@@ -4,13 +4,17 @@ use std::fmt;
 use std::io::Cursor;
 use std::sync::Arc;
 
-use daybook_command::{Entry, Outcome};
+use daybook_command::{Entry, Member, MemberId, Outcome};
 use daybook_types::{Lsn, Term};
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::impls::{BasicNode, BoxedErrorSource, InlineBatch};
 use openraft::raft::responder::Responder;
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
+use tokio::sync::Notify;
+
+/// An id that no member has. A vote for it raises the term without supporting a candidate.
+pub(crate) const NO_MEMBER: u64 = u64::MAX;
 
 /// The types one shard's group is made of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +30,7 @@ impl RaftTypeConfig for Types {
     type Vote = openraft::impls::Vote<Self::LeaderId>;
     type Payload = EntryPayload<Commands, u64, BasicNode>;
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
-    type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
+    type AsyncRuntime = crate::runtime::Runtime;
     type Responder<T>
         = Answering<T>
     where
@@ -44,17 +48,21 @@ pub(crate) type RaftEntry = openraft::type_config::alias::EntryOf<Types>;
 pub(crate) type Payload = openraft::type_config::alias::PayloadOf<Types>;
 pub(crate) type Membership = openraft::Membership<u64, BasicNode>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
-/// A snapshot is a checkpoint. Sending one to another member is not implemented yet.
+/// Always empty: a member pulls the files of a checkpoint outside of consensus.
 pub(crate) type SnapshotData = Cursor<Vec<u8>>;
 pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<Types, SnapshotData>;
 
 /// An entry's commands, shared between the WAL's cache, replication and apply.
 #[derive(Clone, Debug)]
-pub struct Commands(pub Arc<Entry>);
+pub struct Commands {
+    pub entry: Arc<Entry>,
+    /// Notified when the entry has been written to the WAL.
+    pub written: Vec<Arc<Notify>>,
+}
 
 impl fmt::Display for Commands {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} commands", self.0.commands.len())
+        write!(f, "{} commands", self.entry.commands.len())
     }
 }
 
@@ -71,6 +79,10 @@ impl<C: RaftTypeConfig, T: OptionalSend + 'static> Responder<C, T> for Answering
     fn on_complete(self, result: T) {
         (self.0)(result);
     }
+}
+
+pub(crate) fn member(id: u64, node: &BasicNode) -> Member {
+    Member { id: MemberId::from_u64(id), address: node.addr.as_str().into() }
 }
 
 pub(crate) fn log_id(term: Term, lsn: Lsn) -> LogId {

@@ -1,43 +1,61 @@
-//! The running Raft group of one shard.
+//! The running Raft group of one shard: its status, proposals, checkpoints and purges.
 
-use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use daybook_command::{Entry, Outcome};
-use daybook_types::{Lsn, NodeId, Term};
+use daybook_command::{Entry, MemberId, Outcome, ProposalSender, ProposeError, SnapshotNeeded};
+use daybook_types::{Lsn, Term};
 use daybook_wal::Wal;
 use openraft::async_runtime::WatchReceiver;
-use openraft::impls::BasicNode;
-use openraft::raft::VoteRequest;
-use openraft::type_config::alias::CommittedLeaderIdOf;
-use openraft::{Config, Raft, RaftMetrics, ServerState, SnapshotPolicy};
+use openraft::errors::ClientWriteError;
+use openraft::type_config::alias::{CommittedLeaderIdOf, WatchReceiverOf};
+use openraft::{Raft, RaftMetrics, ServerState};
+use parking_lot::Mutex;
 use thiserror::Error;
+use tokio::sync::Notify;
 
-use crate::config::{Answering, Commands, LogId, Types, Vote, lsn_of, term_of};
+use crate::config::{Answering, Commands, LogId, Types, lsn_of, term_of};
+use crate::forward::{RecentOutcomes, SeenCalls};
 use crate::log_store::LogStore;
-use crate::network::NoPeers;
 use crate::openraft_state_machine::{ApplyTarget, Machine};
-
-/// Entries that openraft hands to the WAL in one append at most.
-const APPEND_ENTRIES_MAX: u64 = 256;
+use crate::options::ClusterOptions;
+use crate::peers::{Inbound, Peers};
 
 /// One shard's consensus. Lives on the shard's thread.
 pub struct Consensus<M: ApplyTarget> {
-    raft: Raft<Types, Machine<M>>,
-    wal: Arc<Wal>,
+    pub(crate) raft: Raft<Types, Machine<M>>,
+    pub(crate) watched: WatchReceiverOf<Types, RaftMetrics<Types>>,
+    pub(crate) wal: Arc<Wal>,
+    pub(crate) log: LogStore,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) proposals: ProposalSender,
+    pub(crate) recent: Arc<Mutex<RecentOutcomes>>,
+    pub(crate) term_at_start: Term,
+    pub(crate) wal_growth_bytes_max: u64,
+    pub(crate) local: Mutex<Local>,
+    pub(crate) local_changed: Notify,
+    pub(crate) append_turn: tokio::sync::Mutex<()>,
+    /// Held during a change of members or of the leader.
+    pub(crate) change_turn: tokio::sync::Mutex<()>,
 }
 
-/// Called when a proposal is applied, or when it is known that it will not be.
-pub type Done = Box<dyn FnOnce(Result<(Lsn, Vec<Outcome>), ProposalFailure>) + Send>;
-
-/// Why an accepted proposal was not applied.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-pub enum ProposalFailure {
-    #[error("this node does not lead the shard")]
-    NotLeader,
+/// What this member knows in addition to openraft.
+#[derive(Default)]
+pub(crate) struct Local {
+    /// The last term whose leadership it gave up. openraft follows once the disk allows it.
+    pub resigned: Term,
+    pub is_handing_over: bool,
+    /// It starts no election.
+    pub abstains: bool,
+    pub may_have_lost_writes: bool,
+    /// With `may_have_lost_writes`: the end of the longest log among the voters, if enough of them have answered.
+    pub longest_log: Option<LogId>,
+    pub snapshot_needed: Option<SnapshotNeeded>,
+    pub forwarded: SeenCalls,
+    pub failure: Option<Arc<str>>,
 }
+
+/// Called when a proposal is applied or has failed. In a minority it may never be called.
+pub type Done = Box<dyn FnOnce(Result<(Lsn, Vec<Outcome>), ProposeError>) + Send>;
 
 /// The engine has stopped, after a failed write or on request.
 #[derive(Clone, Debug, Error)]
@@ -47,186 +65,176 @@ pub struct Stopped {
 }
 
 /// The status of the engine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub term: Term,
-    /// Whether this node leads and has applied the first entry of its term.
+    /// Whether this node leads and has applied the first entry of its term. Once it ends, it stays false for the term.
     pub is_leader: bool,
+    /// New proposals must wait.
+    pub is_handing_over: bool,
+    /// This member if `is_leader`, or another one that is in contact.
+    pub leader: Option<MemberId>,
     pub applied: Lsn,
     /// LSN of the last checkpoint.
     pub checkpoint: Lsn,
+    /// LSN of the latest membership.
+    pub membership: Lsn,
+    /// The latest membership is joint or not committed.
+    pub is_changing_members: bool,
+    /// The group has no other member.
+    pub is_alone: bool,
+    /// At least this many members have a committed entry.
+    pub quorum: usize,
 }
 
 impl<M: ApplyTarget> Consensus<M> {
-    /// Starts the group's only voter and waits until it leads and everything in the WAL is applied.
-    ///
-    /// `meta` is the consensus metadata of the last checkpoint, if any.
-    pub async fn start(node: NodeId, wal: Arc<Wal>, derived: M, meta: Option<Bytes>) -> Result<Self, StartError> {
-        let config = Config {
-            cluster_name: "daybook".to_owned(),
-            heartbeat_interval: 500,
-            election_timeout_min: 2_000,
-            election_timeout_max: 3_000,
-            max_payload_entries: APPEND_ENTRIES_MAX,
-            // The shard triggers snapshots, based on WAL size.
-            snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: 0,
-            // A leader that lost its unsynced tail must not continue in its old term, because other members may have
-            // that tail.
-            enable_leader_restore: Some(false),
-            ..Config::default()
-        };
-        let config = Arc::new(config.validate().map_err(|error| StartError::Engine { cause: error.to_string() })?);
-        let log = LogStore::open(Arc::clone(&wal)).map_err(StartError::Storage)?;
-        let machine = Machine::new(derived, meta, log.clone()).map_err(StartError::Storage)?;
-        let next = machine.applied().map_or(Lsn(0), Lsn::next);
-        let first = wal.purged().map_or(Lsn(0), |(_, purged)| purged.next());
-        if first > next {
-            return Err(StartError::Gap { next, first });
-        }
-        let recover_to = wal.last().map(|(_, lsn)| lsn.0);
-        let id = u64::from(node.0);
-        let engine = |error: &dyn std::fmt::Display| StartError::Engine { cause: error.to_string() };
-
-        let raft = Raft::new(id, config, NoPeers, log, machine).await.map_err(|error| engine(&error))?;
-        // If replay fails, calls report only that the engine has stopped. The cause is in its metrics.
-        let engine = |error: &dyn std::fmt::Display| match &raft.metrics().borrow_watched().running_state {
-            Err(cause) => engine(cause),
-            Ok(()) => engine(error),
-        };
-        if !raft.is_initialized().await.map_err(|error| engine(&error))? {
-            let members = BTreeMap::from([(id, BasicNode::default())]);
-            raft.initialize(members).await.map_err(|error| engine(&error))?;
-        }
-        // No other node can lead, so do not wait for an election timeout.
-        raft.trigger().elect(false).await.map_err(|error| engine(&error))?;
-        let recovered = |metrics: &RaftMetrics<Types>| {
-            leads(metrics) && metrics.last_applied.as_ref().map(|log_id| log_id.index()) >= recover_to
-        };
-        raft.wait(None).metrics(recovered, "lead and apply the log").await.map_err(|error| engine(&error))?;
-        Ok(Self { raft, wal })
+    pub fn id(&self) -> MemberId {
+        self.peers.own.id
     }
 
-    /// Proposes an entry and returns once the engine has it. Proposals are appended in call order.
+    pub fn options(&self) -> &ClusterOptions {
+        &self.peers.options
+    }
+
+    pub fn inbound(&self) -> Inbound {
+        Inbound(Arc::downgrade(&self.peers))
+    }
+
+    /// Proposes an entry and returns once the engine has it. Proposals are appended in call order. Each of `written` is
+    /// notified when the operating system has the entry.
     ///
-    /// `done` receives `NotLeader` unless this node leads in `term`.
-    pub async fn propose(&self, term: Term, entry: Entry, done: Done) -> Result<(), Stopped> {
+    /// `done` receives `NotLeader` if the entry was not appended, and `Unknown` if another leader may still commit it.
+    pub async fn propose(
+        &self,
+        term: Term,
+        entry: Entry,
+        written: Vec<Arc<Notify>>,
+        done: Done,
+    ) -> Result<(), Stopped> {
         let answering = Answering::new(move |result: openraft::raft::ClientWriteResult<Types>| {
             done(match result {
                 Ok(response) => Ok((Lsn(response.log_id.index()), response.data)),
-                Err(_) => Err(ProposalFailure::NotLeader),
+                Err(ClientWriteError::ForwardToLeader(_)) => Err(ProposeError::NotLeader),
+                Err(_) => Err(ProposeError::Unknown),
             });
         });
         self.raft
-            .write(Commands(Arc::new(entry)))
+            .write(Commands { entry: Arc::new(entry), written })
             .with_leader(CommittedLeaderIdOf::<Types>::new(term.0))
             .responder(answering)
             .await
             .map_err(|error| self.stopped(&error))
     }
 
-    /// Requests a checkpoint of everything applied so far. The WAL up to that point is freed afterwards.
+    /// Whether more may be appended now. If not, a checkpoint or an fsync must complete first.
+    pub fn has_room(&self, status: &Status) -> bool {
+        // If nothing new is applied, no checkpoint can help, and only further appends can commit the log.
+        let awaits_checkpoint =
+            status.applied > status.checkpoint && self.wal.bytes_after(status.checkpoint) >= self.wal_growth_bytes_max;
+        // A single node may block in the WAL instead, because it has no heartbeats to send or answer.
+        !awaits_checkpoint && (status.is_alone || self.wal.has_room())
+    }
+
+    /// Requests a checkpoint of everything applied so far. It is ignored while another checkpoint is being written.
     pub async fn request_checkpoint(&self) -> Result<(), Stopped> {
         self.raft.trigger().snapshot().await.map_err(|error| self.stopped(&error))
     }
 
-    /// Waits until a checkpoint holds everything up to `lsn`.
-    pub async fn checkpointed(&self, lsn: Lsn) -> Result<(), Stopped> {
-        let mut progress = self.raft.watch_snapshot_progress();
-        let reached = |held: &Option<LogId>| held.as_ref().is_some_and(|log_id| lsn_of(log_id) >= lsn);
-        tokio::select! {
-            reached = progress.wait_until(reached) => match reached {
-                Ok(_) => Ok(()),
-                // The engine has stopped; get the cause from it.
-                Err(_) => Err(self.failed().await),
-            },
-            stopped = self.failed() => Err(stopped),
+    /// Requests that the log be freed up to `lsn`, or up to the last checkpoint if that is earlier.
+    pub async fn request_purge(&self, lsn: Lsn) -> Result<(), Stopped> {
+        let Some(checkpoint) = self.metrics(|metrics| metrics.snapshot) else { return Ok(()) };
+        if self.log.purge_point().is_some_and(|point| lsn_of(&point) >= lsn) {
+            return Ok(());
         }
+        let point = if lsn >= lsn_of(&checkpoint) { Ok(Some(checkpoint)) } else { self.log.id_at(lsn) };
+        self.log.set_purge_point(point.map_err(|error| self.stopped(&error))?);
+        self.raft.trigger().purge_log(lsn.0).await.map_err(|error| self.stopped(&error))
     }
 
-    /// Gives up leadership, and starts no election until [`Self::campaign`]. All proposals must have been answered.
-    pub async fn step_down(&self) -> Result<(), Stopped> {
-        // A leader steps down when it sees a higher term. The vote of that term goes to an id that no node can have.
-        const NO_NODE: u64 = u64::MAX;
-        self.raft.runtime_config().elect(false);
-        let last = self.wal.last().map(|(term, lsn)| crate::config::log_id(term, lsn));
-        let last = last.max(self.raft.metrics().borrow_watched().last_applied);
-        let mut request = VoteRequest::new(Vote::new(self.status().term.0 + 1, NO_NODE), last);
-        request.leadership_transfer = true;
-        self.raft.vote(request).await.map_err(|error| self.stopped(&error))?;
-        self.wait_until_leads(false).await
+    /// Waits until the engine has handled all earlier requests.
+    pub async fn settle(&self) -> Result<(), Stopped> {
+        self.raft.is_initialized().await.map(drop).map_err(|error| self.stopped(&error))
     }
 
-    /// Starts an election and waits until this node leads.
-    pub async fn campaign(&self) -> Result<(), Stopped> {
-        self.raft.trigger().elect(false).await.map_err(|error| self.stopped(&error))?;
-        self.wait_until_leads(true).await?;
-        self.raft.runtime_config().elect(true);
-        Ok(())
+    /// The last applied entry. No caller has received a later one from this member.
+    pub fn applied(&self) -> Lsn {
+        self.recent.lock().applied
     }
 
-    async fn wait_until_leads(&self, wanted: bool) -> Result<(), Stopped> {
-        let wait = self.raft.wait(None);
-        let changed = wait.metrics(|metrics| leads(metrics) == wanted, "change of leadership").await;
-        changed.map(drop).map_err(|error| self.stopped(&error))
+    /// Set while the leader's log begins after the end of this member's.
+    pub fn snapshot_needed(&self) -> Option<SnapshotNeeded> {
+        let applied = self.applied();
+        self.local.lock().snapshot_needed.clone().filter(|needed| needed.lsn > applied)
     }
 
-    pub fn status(&self) -> Status {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let lsn = |log_id: Option<&LogId>| log_id.map_or(Lsn(0), lsn_of);
-        // The metrics include the checkpoint found at startup, but the progress watch reports a new one first.
-        let checkpoint = lsn(metrics.snapshot.as_ref()).max(lsn(self.raft.watch_snapshot_progress().get().as_ref()));
+    /// Fails once the engine has stopped, which it does when storage fails.
+    pub fn status(&self) -> Result<Status, Stopped> {
+        let status = self.metrics(|metrics| metrics.running_state.is_ok().then(|| self.status_from(metrics)));
+        status.ok_or_else(|| self.stopped(&"the engine has stopped"))
+    }
+
+    fn status_from(&self, metrics: &RaftMetrics<Types>) -> Status {
+        let lsn = |log_id: &Option<LogId>| log_id.as_ref().map_or(Lsn(0), lsn_of);
+        let (local, term, membership) = (self.local.lock(), Term(metrics.current_term), &metrics.membership_config);
+        let is_leader = metrics.state == ServerState::Leader
+            && metrics.last_applied.as_ref().map(term_of) == Some(term)
+            && local.resigned < term;
+        let is_in_contact = |leader: &u64| {
+            let contact = self.peers.contact(*leader);
+            !contact.is_lost && contact.led_at.is_some_and(|at| at.elapsed() < self.options().lease())
+        };
+        let voter_sets = membership.get_joint_config();
         Status {
-            term: Term(metrics.current_term),
-            is_leader: leads(&metrics),
-            applied: lsn(metrics.last_applied.as_ref()),
-            checkpoint,
+            term,
+            is_leader,
+            is_handing_over: local.is_handing_over,
+            leader: metrics.current_leader.filter(|leader| is_leader || is_in_contact(leader)).map(MemberId::from_u64),
+            applied: lsn(&metrics.last_applied),
+            checkpoint: lsn(&metrics.snapshot),
+            membership: lsn(membership.log_id()),
+            is_changing_members: voter_sets.len() > 1 || *membership.log_id() > metrics.local_committed,
+            is_alone: membership.nodes().map(|(id, _)| *id).eq([metrics.id]),
+            quorum: voter_sets.iter().map(|voters| voters.len() / 2 + 1).min().unwrap_or(1),
         }
     }
 
-    /// Waits until the engine stops by itself, which it does when storage fails.
-    pub async fn failed(&self) -> Stopped {
-        let mut metrics = self.raft.metrics();
+    /// Waits until `holds`, which is checked after every step of the engine.
+    pub async fn until(&self, holds: impl Fn(&Status) -> bool) -> Result<Status, Stopped> {
+        let mut watched = self.watched.clone();
+        drop(watched.borrow_and_update());
         loop {
-            if let Err(error) = &metrics.borrow_and_update().running_state {
-                return self.stopped(error);
+            let status = self.status()?;
+            if holds(&status) {
+                return Ok(status);
             }
-            if metrics.changed().await.is_err() {
-                return self.stopped(&"the engine has stopped");
+            tokio::select! {
+                biased;
+                changed = watched.changed() => changed.map_err(|_| self.stopped(&"the engine has stopped"))?,
+                () = self.local_changed.notified() => {}
             }
         }
     }
 
-    pub async fn stop(self) {
+    pub async fn stop(&self) {
+        self.announce_resignation();
         // It only fails if the engine's task panicked, which has been logged then.
         let _ = self.raft.shutdown().await;
     }
 
-    fn stopped(&self, error: &dyn std::fmt::Display) -> Stopped {
+    pub(crate) async fn fail(&self, cause: String) {
+        self.local.lock().failure.get_or_insert_with(|| cause.into());
+        self.stop().await;
+    }
+
+    pub(crate) fn metrics<T>(&self, read: impl FnOnce(&RaftMetrics<Types>) -> T) -> T {
+        read(&self.watched.borrow_watched())
+    }
+
+    pub(crate) fn stopped(&self, error: &dyn std::fmt::Display) -> Stopped {
         // Prefer the WAL's error, which has the original disk message. The engine wraps it, and waiters learn only that
         // the engine stopped.
-        let own = self.raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string);
+        let own = self.metrics(|metrics| metrics.running_state.as_ref().err().map(ToString::to_string));
         let cause = self.wal.failure().map(|failure| failure.to_string()).or(own).unwrap_or_else(|| error.to_string());
-        Stopped { cause: cause.into() }
+        Stopped { cause: self.local.lock().failure.clone().unwrap_or_else(|| cause.into()) }
     }
-}
-
-/// Why consensus can't start.
-#[derive(Debug, Error)]
-pub enum StartError {
-    #[error("can't read stored consensus state: {0}")]
-    Storage(#[source] io::Error),
-    #[error(
-        "entries are missing: the derived state needs the log from LSN {next} on, but the log begins at {first}; \
-         restore the data directory from a backup"
-    )]
-    Gap { next: Lsn, first: Lsn },
-    #[error("consensus can't start: {cause}")]
-    Engine { cause: String },
-}
-
-fn leads(metrics: &RaftMetrics<Types>) -> bool {
-    metrics.state == ServerState::Leader
-        && metrics.last_applied.as_ref().map(term_of) == Some(Term(metrics.current_term))
 }

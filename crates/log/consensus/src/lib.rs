@@ -4,19 +4,38 @@
 //! reported to openraft; the state machine sees every committed entry once, in order; a single node is a group with one
 //! voter and uses the same code.
 //!
-//! `Consensus` is the engine, `ApplyTarget` what the shard brings.
+//! `Consensus` is the engine, `ApplyTarget` what the shard brings. Requests to other members pass through `network`,
+//! `peers` and the `Transport`, and arrive in `receive`. `leadership` and `election` add rules to Raft's.
 
+mod change_members;
 mod config;
+mod election;
 mod engine;
+mod entry_cache;
+mod forward;
+mod leadership;
 mod log_store;
 mod membership;
+mod message;
 mod network;
 mod openraft_state_machine;
+mod options;
+mod peers;
+mod receive;
+mod runtime;
+mod start;
 #[cfg(test)]
 mod tests;
 
-pub use engine::{Consensus, Done, ProposalFailure, StartError, Status, Stopped};
+pub use change_members::{ControlError, MemberChange};
+pub use engine::{Consensus, Done, Status, Stopped};
+pub use message::MESSAGE_BYTES_MAX;
 pub use openraft_state_machine::{ApplyTarget, Checkpoint, CheckpointError, RaftMeta};
+pub use options::{ClusterOptions, Execution, Lane, StartMode, Transport};
+pub use peers::{Inbound, MalformedMessage};
+pub use receive::ROOM_CHECK_INTERVAL;
+pub use runtime::TaskGroup;
+pub use start::{Parts, StartError};
 
 /// How a WAL record's kind byte is read. Disk format.
 pub mod record_kind {

@@ -1,28 +1,38 @@
 //! openraft's log over the WAL.
 //!
-//! Entries not yet applied are also kept decoded, so that apply and replication don't read back what was just written.
+//! With other members, no fsync and no read of a range runs on the shard's thread, which must keep answering them.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_command::Entry;
+use daybook_command::{DecodeError, Entry};
 use daybook_types::{Lsn, Term};
-use daybook_wal::{Failure, Record, RecordRef, Wal};
-use futures::{Stream, stream};
+use daybook_wal::{Failure, ReadError, Record, RecordRef, Wal};
+use futures::{Stream, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
-use crate::config::{Commands, LogId, Payload, RaftEntry, Types, Vote, log_id, lsn_of, term_of};
+use crate::config::{Commands, LogId, NO_MEMBER, Payload, RaftEntry, Types, Vote, log_id, lsn_of, term_of};
+use crate::entry_cache::EntryCache;
 use crate::membership::{decode_membership, decode_vote, encode_membership, encode_vote};
-use crate::record_kind;
+use crate::{record_kind, runtime};
 
 /// Bytes of WAL that are read and decoded at once, so that recovery needs no more memory than this.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Bytes of entries in one message to a follower.
+const SEND_BYTES_MAX: usize = 1024 * 1024;
+
+/// Bytes of applied entries that stay cached for followers outside the quorum.
+const REPLICATION_CACHE_BYTES: usize = 16 * 1024 * 1024;
 
 /// Larger entries are worth a sync thread, so that the next one is written meanwhile.
 const ALONE_BYTES_MAX: usize = 64 * 1024;
@@ -31,56 +41,123 @@ const ALONE_BYTES_MAX: usize = 64 * 1024;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     wal: Arc<Wal>,
-    fresh: Arc<Mutex<VecDeque<RaftEntry>>>,
-    vote: Arc<Mutex<Option<Vote>>>,
+    state: Arc<Mutex<State>>,
+    unsynced: Arc<Unsynced>,
+}
+
+#[derive(Default)]
+struct State {
+    cache: EntryCache,
+    vote: Option<Vote>,
+    /// Whether the group has other members.
+    is_replicated: bool,
+    purge_point: Option<LogId>,
+}
+
+/// When each append began that is not durable yet.
+#[derive(Default)]
+struct Unsynced {
+    began: Mutex<VecDeque<Instant>>,
+    synced: Notify,
 }
 
 impl LogStore {
     pub fn open(wal: Arc<Wal>) -> io::Result<Self> {
         let vote = wal.hard_state().map(decode_vote).transpose()?;
-        Ok(Self { wal, fresh: Arc::default(), vote: Arc::new(Mutex::new(vote)) })
+        Ok(Self { wal, state: Arc::new(Mutex::new(State { vote, ..State::default() })), unsynced: Arc::default() })
+    }
+
+    /// Makes the WAL agree with a checkpoint, which may come from another member. It can be repeated after a crash.
+    pub fn continue_from(&self, checkpoint: LogId) -> io::Result<()> {
+        let (term, lsn) = (term_of(&checkpoint), lsn_of(&checkpoint));
+        // Otherwise this member would acknowledge the entries of a leader that was replaced before the checkpoint.
+        if self.term() < term {
+            let vote = Vote::new(term.0, NO_MEMBER);
+            self.wal.save_hard_state(&encode_vote(&vote)).map_err(io::Error::other)?;
+            self.state.lock().vote = Some(vote);
+        }
+        if self.id_at(lsn)? != Some(checkpoint) {
+            self.wal.truncate_from(lsn).and_then(|()| self.wal.skip_to(term, lsn)).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    /// The term of the stored vote.
+    pub fn term(&self) -> Term {
+        Term(self.state.lock().vote.map_or(0, |vote| vote.leader_id.term))
+    }
+
+    /// The id of a kept entry or of the last purged one; `None` beyond the end.
+    pub fn id_at(&self, lsn: Lsn) -> io::Result<Option<LogId>> {
+        if let Some(purged) = self.wal.purged().filter(|(_, purged)| *purged == lsn) {
+            return Ok(Some(to_log_id(purged)));
+        }
+        let records = self.wal.read(lsn, lsn.next(), 1).map_err(io::Error::other)?;
+        Ok(records.first().map(|record| log_id(record.term, record.lsn)))
+    }
+
+    /// The last entry that is purged or about to be.
+    pub fn purge_point(&self) -> Option<LogId> {
+        self.state.lock().purge_point
+    }
+
+    pub fn set_purge_point(&self, point: Option<LogId>) {
+        self.state.lock().purge_point = point;
+    }
+
+    pub fn set_replicated(&self, is_replicated: bool) {
+        self.state.lock().is_replicated = is_replicated;
+    }
+
+    /// How long the oldest append has been waiting for its fsync.
+    pub fn sync_wait(&self) -> Duration {
+        self.unsynced.began.lock().front().map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// The state machine has applied everything up to `lsn`.
     pub fn forget_applied(&self, lsn: Lsn) {
-        let mut fresh = self.fresh.lock();
-        while fresh.front().is_some_and(|entry| entry.log_id.index() <= lsn.0) {
-            fresh.pop_front();
-        }
+        let mut state = self.state.lock();
+        let keep_bytes = if state.is_replicated { REPLICATION_CACHE_BYTES } else { 0 };
+        state.cache.shrink(lsn.0, keep_bytes);
     }
 
     fn end(&self) -> u64 {
         self.wal.last().map_or(0, |(_, lsn)| lsn.next().0)
     }
 
-    fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<RaftEntry>> {
-        let Some(first_kept) = self.wal.first() else { return Ok(Vec::new()) };
-        let (from, to) = (from.max(first_kept.0), to.min(self.end()));
+    /// Returns entries that begin exactly at `from`, or none if that entry is purged or beyond the end.
+    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<RaftEntry>> {
+        let to = to.min(self.end());
         if from >= to {
             return Ok(Vec::new());
         }
-        {
-            let fresh = self.fresh.lock();
-            if let Some(first) = fresh.front().map(|entry| entry.log_id.index())
-                && first <= from
-            {
-                let skip = (from - first) as usize;
-                return Ok(fresh.iter().skip(skip).take((to - from) as usize).cloned().collect());
-            }
+        if let Some(entries) = self.state.lock().cache.read(from, to, bytes_max) {
+            return Ok(entries);
         }
-        let records = self.wal.read(Lsn(from), Lsn(to), bytes_max).map_err(io::Error::other)?;
-        records.into_iter().map(decode_record).collect()
+        self.on_disk(move |wal| match wal.read(Lsn(from), Lsn(to), bytes_max) {
+            Ok(records) => records.into_iter().map(decode_record).collect(),
+            // A replication task that is closing may still ask. An error would stop the whole engine.
+            Err(ReadError::Purged { .. }) => Ok(Vec::new()),
+            Err(error) => Err(io::Error::other(error)),
+        })
+        .await
     }
 
-    fn read_all(&self, from: u64, to: u64) -> io::Result<Vec<RaftEntry>> {
-        let mut entries: Vec<RaftEntry> = Vec::new();
-        let mut next = from;
-        loop {
-            let more = self.read(next, to, READ_BYTES_MAX)?;
-            let Some(last) = more.last() else { return Ok(entries) };
-            next = last.log_id.index() + 1;
-            entries.extend(more);
+    /// The part of a range that is kept. It is used for recovery and apply, which never need purged entries.
+    fn kept(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
+        let (from, to) = bounds(range);
+        (from.max(self.wal.first().map_or(0, |first| first.0)), to)
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Wal) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        if !self.state.lock().is_replicated {
+            return work(&self.wal);
         }
+        let wal = Arc::clone(&self.wal);
+        runtime::blocking(move || work(&wal)).await
     }
 }
 
@@ -98,13 +175,17 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
-fn decode_record(record: Record) -> io::Result<RaftEntry> {
+pub(crate) fn decode_record(record: Record) -> io::Result<RaftEntry> {
     let payload = match record.kind {
         record_kind::COMMANDS => {
             let entry = Entry::decode(record.payload).map_err(|source| {
-                io::Error::new(io::ErrorKind::InvalidData, format!("entry {}: {source}", record.lsn))
+                let kind = match source {
+                    DecodeError::UnknownTag { .. } | DecodeError::NewerFormat { .. } => io::ErrorKind::Unsupported,
+                    _ => io::ErrorKind::InvalidData,
+                };
+                io::Error::new(kind, format!("entry {}: {source}", record.lsn))
             })?;
-            EntryPayload::Normal(Commands(Arc::new(entry)))
+            EntryPayload::Normal(Commands { entry: Arc::new(entry), written: Vec::new() })
         }
         record_kind::BLANK => EntryPayload::Blank,
         record_kind::MEMBERSHIP => EntryPayload::Membership(decode_membership(record.payload)?),
@@ -116,9 +197,9 @@ fn decode_record(record: Record) -> io::Result<RaftEntry> {
     Ok(RaftEntry { log_id: log_id(record.term, record.lsn), payload })
 }
 
-fn encode_payload(payload: &Payload) -> (u8, Vec<Bytes>) {
+pub(crate) fn encode_payload(payload: &Payload) -> (u8, Vec<Bytes>) {
     match payload {
-        EntryPayload::Normal(commands) => (record_kind::COMMANDS, commands.0.encode()),
+        EntryPayload::Normal(commands) => (record_kind::COMMANDS, commands.entry.encode()),
         EntryPayload::Blank => (record_kind::BLANK, Vec::new()),
         EntryPayload::Membership(membership) => (record_kind::MEMBERSHIP, vec![encode_membership(membership)]),
     }
@@ -130,8 +211,8 @@ fn is_alone(entries: &[RaftEntry]) -> bool {
     let [entry] = entries else { return false };
     match &entry.payload {
         EntryPayload::Normal(commands) => {
-            let [command] = commands.0.commands.as_slice() else { return false };
-            command.bytes() <= ALONE_BYTES_MAX
+            let [command] = commands.entry.commands.as_slice() else { return false };
+            command.bytes() <= ALONE_BYTES_MAX && commands.written.is_empty()
         }
         EntryPayload::Blank | EntryPayload::Membership(_) => true,
     }
@@ -146,12 +227,12 @@ impl RaftLogReader<Types> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
-        let (from, to) = bounds(&range);
+        let (from, to) = self.kept(&range);
         let store = self.clone();
         let chunk = std::iter::empty().collect::<VecDeque<RaftEntry>>();
         Box::pin(stream::unfold((store, chunk, from), move |(store, mut chunk, next)| async move {
             if chunk.is_empty() {
-                match store.read(next, to, READ_BYTES_MAX) {
+                match store.read(next, to, READ_BYTES_MAX).await {
                     Ok(more) => chunk.extend(more),
                     Err(error) => return Some((Err(error), (store, chunk, to))),
                 }
@@ -166,16 +247,15 @@ impl RaftLogReader<Types> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
-        let (from, to) = bounds(&range);
-        self.read_all(from, to)
+        self.entries_stream(range).await.try_collect().await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
-        self.read(start, end, READ_BYTES_MAX)
+        self.read(start, end, SEND_BYTES_MAX).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(*self.vote.lock())
+        Ok(self.state.lock().vote)
     }
 }
 
@@ -193,8 +273,13 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.wal.save_hard_state(&encode_vote(vote)).map_err(io::Error::other)?;
-        *self.vote.lock() = Some(*vote);
+        // openraft takes a saved vote as proof that all earlier appends are durable, and acknowledges them to the new leader.
+        while !self.unsynced.began.lock().is_empty() {
+            self.unsynced.synced.notified().await;
+        }
+        let encoded = encode_vote(vote);
+        self.on_disk(move |wal| wal.save_hard_state(&encoded).map_err(io::Error::other)).await?;
+        self.state.lock().vote = Some(*vote);
         Ok(())
     }
 
@@ -215,26 +300,49 @@ impl RaftLogStorage<Types> for LogStore {
                 parts,
             })
             .collect();
-        let on_durable = move |result: Result<(), Failure>| callback.io_completed(result.map_err(io::Error::other));
-        if is_alone(&entries) {
+        let unsynced = Arc::clone(&self.unsynced);
+        unsynced.began.lock().push_back(Instant::now());
+        let on_durable = move |result: Result<(), Failure>| {
+            callback.io_completed(result.map_err(io::Error::other));
+            unsynced.began.lock().pop_front();
+            unsynced.synced.notify_one();
+        };
+        // With other members, the entry is sent to them while the fsync runs.
+        if !self.state.lock().is_replicated && is_alone(&entries) {
             self.wal.append_alone(&records, on_durable).map_err(io::Error::other)?;
         } else {
             self.wal.append(&records, on_durable).map_err(io::Error::other)?;
         }
-        self.fresh.lock().extend(entries);
+        // Whatever the sync policy: a founder that forgot a change of members would lead alone after a power failure.
+        // The engine neither sends nor acknowledges the entry before this method returns.
+        if encoded.iter().any(|(kind, _)| *kind == record_kind::MEMBERSHIP) {
+            self.on_disk(|wal| wal.sync().map_err(io::Error::other)).await?;
+        }
+        let mut state = self.state.lock();
+        for (mut entry, (_, parts)) in entries.into_iter().zip(&encoded) {
+            match &mut entry.payload {
+                EntryPayload::Normal(commands) => commands.written.drain(..).for_each(|written| written.notify_one()),
+                EntryPayload::Membership(membership) => state.is_replicated |= membership.nodes().count() > 1,
+                EntryPayload::Blank => {}
+            }
+            state.cache.push(entry, parts.iter().map(Bytes::len).sum());
+        }
         Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let keep = last_log_id.map_or(0, |log_id| log_id.index() + 1);
-        self.wal.truncate_from(Lsn(keep)).map_err(io::Error::other)?;
-        self.fresh.lock().retain(|entry| entry.log_id.index() < keep);
+        self.on_disk(move |wal| wal.truncate_from(Lsn(keep)).map_err(io::Error::other)).await?;
+        self.state.lock().cache.truncate_from(keep);
         Ok(())
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.wal.skip_to(term_of(&log_id), lsn_of(&log_id)).map_err(io::Error::other)?;
-        self.forget_applied(lsn_of(&log_id));
+        self.state.lock().cache.shrink(log_id.index(), 0);
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

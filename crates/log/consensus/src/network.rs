@@ -1,64 +1,257 @@
-//! The network to other members. There are none yet: a group has one voter.
+//! openraft's requests to other members: pipelined appends, votes, and the notice that a snapshot is needed.
 
-use std::future::Future;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
 
+use daybook_command::Member;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::v2::RaftNetworkV2;
-use openraft::network::{RPCOption, RaftNetworkFactory};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::impls::BasicNode;
+use openraft::network::{
+    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
+};
+use openraft::raft::{
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::config::{Snapshot, SnapshotData, Types, Vote};
+use crate::config::{LogId, Snapshot, SnapshotData, Types, Vote, member};
+use crate::log_store::LogStore;
+use crate::message::{Answer, Body, Purpose};
+use crate::options::Lane;
+use crate::peers::{CALL_REQUESTS_MAX, Call, Peers};
 
-/// A network without peers.
-pub(crate) struct NoPeers;
+/// Unacknowledged bytes per follower. This also bounds the fsync behind which its answer to a heartbeat waits.
+const WINDOW_BYTES_MAX: usize = 8 << 20;
+/// The slowest link for which timeouts allow.
+const BYTES_PER_MS_MIN: usize = 1024;
 
-#[derive(Debug, thiserror::Error)]
-#[error("replication to other members is not available")]
-struct NoReplication;
+pub(crate) struct Network {
+    pub peers: Arc<Peers>,
+    pub log: LogStore,
+}
 
-impl RaftNetworkFactory<Types> for NoPeers {
-    type Network = NoPeers;
+/// The sender of requests to one member.
+pub(crate) struct Link {
+    peers: Arc<Peers>,
+    log: LogStore,
+    to: Member,
+    purpose: Purpose,
+    /// The last appends had no answer.
+    is_down: bool,
+}
 
-    async fn new_client(&mut self, _target: u64, _node: &openraft::impls::BasicNode) -> NoPeers {
-        NoPeers
+/// The appends of one call. An acknowledgement also covers all earlier appends.
+struct Pipeline<'a, S> {
+    link: &'a mut Link,
+    input: stream::Fuse<S>,
+    call: Call,
+    sent: u64,
+    window: VecDeque<Sent>,
+    progress_at: Instant,
+}
+
+struct Sent {
+    number: u64,
+    prev: Option<LogId>,
+    last: Option<LogId>,
+    bytes: usize,
+}
+
+type Appended = Result<StreamAppendResult<Types>, RPCError<Types>>;
+
+fn unreachable(cause: &'static str) -> Unreachable<Types> {
+    Unreachable::new(&std::io::Error::other(cause))
+}
+
+fn no_answer() -> RPCError<Types> {
+    RPCError::Unreachable(unreachable("the member does not answer"))
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Link;
+
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Link {
+        let (peers, log) = (Arc::clone(&self.peers), self.log.clone());
+        Link { peers, log, to: member(target, node), purpose: Purpose::Replicate, is_down: false }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> Link {
+        Link { purpose: Purpose::Heartbeat, ..self.new_client(target, node).await }
     }
 }
 
-impl RaftNetworkV2<Types> for NoPeers {
-    type SnapshotData = SnapshotData;
-
-    async fn append_entries(
-        &mut self,
-        _request: AppendEntriesRequest<Types>,
+impl NetStreamAppend<Types> for Link {
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        Err(RPCError::Unreachable(Unreachable::new(&NoReplication)))
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        Box::pin(async move {
+            // Entries are not read again and again for a member that is down.
+            if self.is_down && self.purpose == Purpose::Replicate {
+                sleep(self.peers.options.heartbeat_interval).await;
+                self.ask(Body::Probe).await.ok_or_else(no_answer)?;
+                self.is_down = false;
+            }
+            let call = self.peers.call(&self.to);
+            let (window, progress_at) = (VecDeque::new(), Instant::now());
+            let pipeline = Pipeline { link: self, input: input.fuse(), call, sent: 0, window, progress_at };
+            let results = stream::unfold(Some(pipeline), |pipeline| async move {
+                let mut pipeline = pipeline?;
+                let result = pipeline.next_result().await?;
+                pipeline.link.is_down = result.is_err();
+                let continues = matches!(result, Ok(Ok(_)));
+                Some((result, continues.then_some(pipeline)))
+            });
+            Ok(results.boxed())
+        })
+    }
+}
+
+impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
+    async fn next_result(&mut self) -> Option<Appended> {
+        while !(self.input.is_done() && self.window.is_empty()) {
+            let bytes: usize = self.window.iter().map(|sent| sent.bytes).sum();
+            let may_send = !self.input.is_done() && bytes < WINDOW_BYTES_MAX && self.window.len() < CALL_REQUESTS_MAX;
+            let transfer_ms = self.window.front().map_or(0, |sent| sent.bytes / BYTES_PER_MS_MIN);
+            let limit = self.link.peers.options.lease() + Duration::from_millis(transfer_ms as u64);
+            tokio::select! {
+                biased;
+                answer = self.call.answers.recv() => {
+                    let Some(answer) = answer else { return Some(Err(no_answer())) };
+                    if let Some(result) = self.take_answer(&answer) {
+                        return Some(Ok(result));
+                    }
+                }
+                request = self.input.next(), if may_send => {
+                    let Some(request) = request else { continue };
+                    // openraft postpones a purge for as long as a slow member reads the range.
+                    if !request.entries.is_empty() && request.prev_log_id < self.link.log.purge_point() {
+                        return Some(Err(RPCError::Unreachable(unreachable("the member is too far behind"))));
+                    }
+                    self.send(request);
+                }
+                () = sleep_until(self.progress_at + limit), if !self.window.is_empty() => return Some(Err(no_answer())),
+            }
+        }
+        None
     }
 
+    fn send(&mut self, request: AppendEntriesRequest<Types>) {
+        if self.window.is_empty() {
+            self.progress_at = Instant::now();
+        }
+        self.sent += 1;
+        let (purpose, number, prev) = (self.link.purpose, self.sent, request.prev_log_id);
+        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        let lane = if purpose == Purpose::Replicate { Lane::Log } else { Lane::Control };
+        let bytes = self.call.send(lane, Body::Append { purpose, number, request });
+        self.window.push_back(Sent { number, prev, last, bytes });
+    }
+
+    /// Returns `None` for an answer that is out of date.
+    fn take_answer(&mut self, answer: &Answer) -> Option<StreamAppendResult<Types>> {
+        let find = |number| self.window.iter().find(|sent| sent.number == number);
+        match *answer {
+            Answer::Appended { number } => {
+                let last = find(number)?.last;
+                self.window.retain(|sent| sent.number > number);
+                self.progress_at = Instant::now();
+                Some(Ok(last))
+            }
+            Answer::Conflict { number } => Some(Err(StreamAppendError::Conflict(find(number)?.prev?))),
+            Answer::HigherVote(vote) => Some(Err(StreamAppendError::HigherVote(vote))),
+            _ => None,
+        }
+    }
+}
+
+impl NetVote<Types> for Link {
     async fn vote(
         &mut self,
-        _request: VoteRequest<Types>,
-        _option: RPCOption,
+        request: VoteRequest<Types>,
+        _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Err(RPCError::Unreachable(Unreachable::new(&NoReplication)))
+        self.ask_for_vote(false, request).await.ok_or_else(no_answer)
     }
 
     async fn pre_vote(
         &mut self,
-        _request: VoteRequest<Types>,
-        _option: RPCOption,
+        request: VoteRequest<Types>,
+        _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        // The library's default always grants the vote, which would disable pre-vote.
-        Err(RPCError::Unreachable(Unreachable::new(&NoReplication)))
+        self.ask_for_vote(true, request).await.ok_or_else(no_answer)
     }
+}
 
+impl NetSnapshot<Types> for Link {
+    type SnapshotData = SnapshotData;
+
+    /// Sends no data. It repeats where the log begins, until the member has pulled a checkpoint that reaches this entry.
     async fn full_snapshot(
         &mut self,
-        _vote: Vote,
-        _snapshot: Snapshot,
-        _cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        Err(StreamingError::Unreachable(Unreachable::new(&NoReplication)))
+        let prev_log_id = snapshot.meta.last_log_id;
+        let reached = async {
+            while prev_log_id >= self.log.purge_point() {
+                let request =
+                    AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: prev_log_id };
+                match self.ask(Body::Append { purpose: Purpose::LogStart, number: 0, request }).await {
+                    Some(Answer::Appended { .. }) => return Ok(SnapshotResponse::new(vote)),
+                    Some(Answer::HigherVote(higher)) if higher > vote => return Ok(SnapshotResponse::new(higher)),
+                    _ => sleep(self.peers.options.heartbeat_interval).await,
+                }
+            }
+            Err(StreamingError::Unreachable(unreachable("the start of the log has moved")))
+        };
+        tokio::select! {
+            biased;
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            result = reached => result,
+        }
+    }
+}
+
+impl NetTransferLeader<Types> for Link {
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        _option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        // The other voters need no notice: the successor's request for votes overrides their leases.
+        if *request.to_node_id() == self.to.id.to_u64() {
+            self.peers.send(&self.to, Lane::Control, 0, Body::Transfer(request));
+        }
+        Ok(Ok(()))
+    }
+}
+
+impl NetBackoff<Types> for Link {
+    /// Short, because `stream_append` and `full_snapshot` pause by themselves.
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(Duration::from_millis(1))))
+    }
+}
+
+impl Link {
+    async fn ask(&self, body: Body) -> Option<Answer> {
+        self.peers.ask(&self.to, body, self.peers.options.election_timeout).await
+    }
+
+    async fn ask_for_vote(&self, is_pre_vote: bool, request: VoteRequest<Types>) -> Option<VoteResponse<Types>> {
+        let Answer::Voted(response) = self.ask(Body::Vote { is_pre_vote, request }).await? else { return None };
+        Some(response)
     }
 }

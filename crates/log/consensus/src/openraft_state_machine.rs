@@ -4,17 +4,20 @@ use std::io::{self, Cursor};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_command::{Entry, Outcome};
+use daybook_command::{Entry, MemberId, Outcome};
 use daybook_state_machine::EntryId;
 use daybook_types::Lsn;
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, SnapshotMeta};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
+use parking_lot::Mutex;
 use thiserror::Error;
 
-use crate::config::{LogId, Snapshot, SnapshotData, StoredMembership, Types, lsn_of, term_of};
+use crate::config::{LogId, Membership, Snapshot, SnapshotData, StoredMembership, Types, lsn_of, term_of};
+use crate::forward::RecentOutcomes;
 use crate::log_store::LogStore;
 use crate::membership::{decode_meta, encode_meta};
+use crate::runtime;
 
 /// Receives committed entries and writes checkpoints. Called on the shard's thread only.
 pub trait ApplyTarget: Send + Sync + 'static {
@@ -33,6 +36,20 @@ pub type Checkpoint = Box<dyn FnOnce(RaftMeta) -> Result<(), CheckpointError> + 
 #[derive(Clone, Debug)]
 pub struct RaftMeta(pub Bytes);
 
+impl RaftMeta {
+    /// The last entry that the checkpoint holds.
+    pub fn lsn(&self) -> io::Result<Option<Lsn>> {
+        Ok(decode_meta(self.0.clone())?.0.as_ref().map(lsn_of))
+    }
+
+    /// The same position, in a group that consists of `member` alone.
+    pub fn with_sole_voter(&self, member: MemberId) -> io::Result<Self> {
+        let (applied, old) = decode_meta(self.0.clone())?;
+        let membership = Membership::new_with_defaults(vec![[member.to_u64()].into()], []);
+        Ok(Self(encode_meta(applied.as_ref(), &StoredMembership::new(*old.log_id(), membership))))
+    }
+}
+
 /// A checkpoint that could not be written. The WAL still has all of it.
 #[derive(Clone, Debug, Error)]
 #[error("can't write a checkpoint: {cause}")]
@@ -47,6 +64,7 @@ pub(crate) struct Machine<M> {
     /// LSN of the last checkpoint.
     checkpoint: Option<(LogId, StoredMembership)>,
     log: LogStore,
+    pub recent: Arc<Mutex<RecentOutcomes>>,
 }
 
 pub(crate) struct Builder {
@@ -60,12 +78,14 @@ impl<M: ApplyTarget> Machine<M> {
     pub fn new(target: M, meta: Option<Bytes>, log: LogStore) -> io::Result<Self> {
         let (applied, membership) = meta.map(decode_meta).transpose()?.unwrap_or_default();
         let checkpoint = applied.map(|applied| (applied, membership.clone()));
-        Ok(Self { target, applied, membership, checkpoint, log })
+        let mut recent = RecentOutcomes::default();
+        recent.note(applied.as_ref().map_or(Lsn(0), lsn_of), &[]);
+        Ok(Self { target, applied, membership, checkpoint, log, recent: Arc::new(Mutex::new(recent)) })
     }
 
     /// The last entry that the checkpoint holds.
-    pub fn applied(&self) -> Option<Lsn> {
-        self.applied.as_ref().map(lsn_of)
+    pub fn applied(&self) -> Option<LogId> {
+        self.applied
     }
 }
 
@@ -85,7 +105,7 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
             let (entry, responder) = item?;
             let at = EntryId { term: term_of(&entry.log_id), lsn: lsn_of(&entry.log_id) };
             let outcomes = match entry.payload {
-                EntryPayload::Normal(commands) => self.target.apply(at, &commands.0)?,
+                EntryPayload::Normal(commands) => self.target.apply(at, &commands.entry)?,
                 EntryPayload::Blank => {
                     self.target.apply_empty(at);
                     Vec::new()
@@ -98,6 +118,7 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
             };
             self.applied = Some(entry.log_id);
             self.log.forget_applied(at.lsn);
+            self.recent.lock().note(at.lsn, &outcomes);
             if let Some(responder) = responder {
                 responder.send(outcomes);
             }
@@ -117,12 +138,13 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMetaOf, _snapshot: SnapshotData) -> Result<(), io::Error> {
-        // Needed only once a group can have several members.
-        Err(io::Error::new(io::ErrorKind::Unsupported, "installing another member's checkpoint is not available"))
+        Err(io::Error::new(io::ErrorKind::Unsupported, "a checkpoint is installed only while the shard is stopped"))
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        Ok(self.checkpoint.as_ref().map(|(applied, membership)| snapshot(Some(*applied), membership.clone())))
+        // A follower need not reach the latest checkpoint, only the entry after which the log begins.
+        let start = self.log.purge_point();
+        Ok(self.checkpoint.as_ref().map(|(applied, membership)| snapshot(start.or(Some(*applied)), membership.clone())))
     }
 }
 
@@ -141,10 +163,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let meta = RaftMeta(encode_meta(self.applied.as_ref(), &self.membership));
         let checkpoint = self.checkpoint.take().ok_or_else(|| io::Error::other("a checkpoint is written once"))?;
-        tokio::task::spawn_blocking(move || checkpoint(meta))
-            .await
-            .map_err(io::Error::other)?
-            .map_err(io::Error::other)?;
+        runtime::blocking(move || checkpoint(meta).map_err(io::Error::other)).await?;
         Ok(snapshot(self.applied, self.membership.clone()))
     }
 }

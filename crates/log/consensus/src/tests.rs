@@ -45,7 +45,7 @@ impl StoreBuilder<Types, LogStore, Machine<Nothing>, TempDir> for OnDisk {
     }
 }
 
-/// `transfer_snapshot` is left out: another member's checkpoint can't be installed before there are other members.
+/// `transfer_snapshot` is left out: another member's checkpoint is installed outside of openraft.
 macro_rules! suite {
     ($($name:ident),* $(,)?) => {$(
         #[tokio::test]

@@ -4,13 +4,15 @@ use std::io;
 use std::sync::Arc;
 
 use daybook_command::{Entry, Outcome};
-use daybook_consensus::{ApplyTarget, Checkpoint};
+use daybook_consensus::{ApplyTarget, Checkpoint, Consensus};
 use daybook_kv::Store;
 use daybook_segment::PartitionStore;
 use daybook_state_machine::{EntryId, StateMachine};
 
 use crate::checkpoint;
 use crate::log_time::LogTime;
+
+pub(crate) type Engine = Consensus<Applier>;
 
 /// The state machine, and the stores that receive its checkpoints.
 pub(crate) struct Applier {

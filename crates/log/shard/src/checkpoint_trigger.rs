@@ -1,77 +1,94 @@
-//! When a checkpoint starts: by the size of the WAL, by age, after files were rewritten, and when the shard stops.
+//! When a checkpoint starts (by the size of the WAL, by age, after files were rewritten, on request), and how much of the
+//! log is kept behind it.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use daybook_consensus::{Consensus, Stopped};
+use daybook_consensus::{Status, Stopped};
+use daybook_segment::PartitionStore;
 use daybook_types::Lsn;
+use daybook_wal::Wal;
 use tokio::time::Instant;
 
-use crate::apply::Applier;
-use crate::proposer::Proposer;
+use crate::apply::Engine;
+use crate::shard::ShardOptions;
 
-/// How often WAL growth is checked when no entry completes.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Checkpoint delay after a rewrite. Until the checkpoint, the replaced files still use disk space.
 const REWRITTEN_INTERVAL: Duration = Duration::from_secs(1);
-/// During a checkpoint, the WAL may grow to this multiple of the checkpoint threshold; then writers wait.
-const WAL_GROWTH_MAX: u64 = 3;
+/// During a checkpoint, the WAL may grow to this multiple of the checkpoint threshold; then appends wait.
+pub(crate) const WAL_GROWTH_MAX: u64 = 3;
+/// For a member that is catching up, the log may grow to this multiple of `log_keep_bytes`.
+const LOG_KEEP_FACTOR_MAX: u64 = 4;
 
-/// When the next checkpoint is due.
-pub(crate) struct CheckpointClock {
-    /// The LSN the running checkpoint must reach.
-    pub running_to: Option<Lsn>,
-    pub last: Instant,
+pub(crate) struct CheckpointTrigger {
+    pub wal: Arc<Wal>,
+    pub files: Arc<PartitionStore>,
+    pub options: ShardOptions,
+    /// The number of [`LogHold`](crate::LogHold)s.
+    pub holds: Arc<AtomicUsize>,
+    /// The last checkpoint that was seen, and when.
+    pub last: (Lsn, Instant),
+    pub is_requested: bool,
 }
 
-impl Proposer {
-    /// Requests a checkpoint if one is due. Returns whether writers must wait for the running one.
-    pub async fn checkpoint_if_due(
-        &self,
-        checkpoint: &mut CheckpointClock,
-        look_at: &mut Instant,
-    ) -> Result<bool, Stopped> {
-        let now = Instant::now();
-        let status = self.consensus.status();
-        if checkpoint.running_to.is_some_and(|lsn| status.checkpoint >= lsn) {
-            checkpoint.running_to = None;
-            checkpoint.last = now;
-            self.status.send_modify(|shown| shown.checkpoint = status.checkpoint);
+impl CheckpointTrigger {
+    /// Frees the log after a checkpoint has completed, and requests the next one if it is due.
+    pub async fn check(&mut self, consensus: &Engine, status: &Status, now: Instant) -> Result<(), Stopped> {
+        if status.checkpoint > self.last.0 {
+            (self.last, self.is_requested) = ((status.checkpoint, now), false);
+            self.purge(consensus, status).await?;
         }
-        let wal_bytes = self.wal.bytes_after(status.checkpoint);
-        if now >= *look_at {
-            *look_at = now + CHECK_INTERVAL;
-            metrics::gauge!("daybook_wal_bytes_since_checkpoint").set(wal_bytes as f64);
-            metrics::gauge!("daybook_applied_lsn").set(status.applied.0 as f64);
+        if self.is_requested || status.applied <= status.checkpoint {
+            return Ok(());
         }
-        let since = now.duration_since(checkpoint.last);
-        let is_due = wal_bytes >= self.options.checkpoint_wal_bytes
+        let since = now.duration_since(self.last.1);
+        self.is_requested = self.wal.bytes_after(status.checkpoint) >= self.options.checkpoint_wal_bytes
             || since >= self.options.checkpoint_interval
             || (since >= REWRITTEN_INTERVAL && self.files.has_rewritten());
-        if is_due && checkpoint.running_to.is_none() && status.applied > status.checkpoint {
-            self.consensus.request_checkpoint().await?;
-            checkpoint.running_to = Some(status.applied);
-        }
-        Ok(wal_bytes >= self.options.checkpoint_wal_bytes.saturating_mul(WAL_GROWTH_MAX))
+        if self.is_requested { consensus.request_checkpoint().await } else { Ok(()) }
     }
 
-    /// The final checkpoint, so that the next start has nothing to replay.
-    pub async fn finish(&self) -> Result<(), Stopped> {
-        loop {
-            let status = self.consensus.status();
-            if status.applied <= status.checkpoint {
-                return Ok(());
-            }
-            // A request is ignored while a checkpoint is being written, so wait for that one and request again.
-            self.consensus.request_checkpoint().await?;
-            self.consensus.checkpointed(status.checkpoint.next()).await?;
+    /// Frees the log behind the checkpoint, except for what other members may need.
+    pub async fn purge(&self, consensus: &Engine, status: &Status) -> Result<(), Stopped> {
+        let keep_bytes = consensus.options().log_keep_bytes;
+        let wanted = if self.holds.load(Ordering::Acquire) > 0 {
+            None
+        } else if status.is_alone {
+            Some(status.checkpoint)
+        } else {
+            let answering = consensus.members(Lsn(0)).into_iter().filter(|member| member.in_sync);
+            answering.map(|member| member.matched).fold(self.last_followed_by(keep_bytes), Option::min)
+        };
+        match wanted.max(self.last_followed_by(keep_bytes.saturating_mul(LOG_KEEP_FACTOR_MAX))) {
+            Some(lsn) => consensus.request_purge(lsn).await,
+            None => Ok(()),
         }
+    }
+
+    /// The last entry that has at least `bytes` of log after it.
+    fn last_followed_by(&self, bytes: u64) -> Option<Lsn> {
+        let (mut low, mut high, mut found) = (self.wal.first()?.0, self.wal.last()?.1.next().0, None);
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.wal.bytes_after(Lsn(middle)) >= bytes {
+                (found, low) = (Some(Lsn(middle)), middle + 1);
+            } else {
+                high = middle;
+            }
+        }
+        found
     }
 }
 
-/// Waits for the running checkpoint. Never completes if there is none.
-pub(crate) async fn checkpointed(consensus: &Consensus<Applier>, running_to: Option<Lsn>) -> Result<(), Stopped> {
-    match running_to {
-        Some(lsn) => consensus.checkpointed(lsn).await,
-        None => std::future::pending().await,
+/// Waits until a checkpoint holds everything that is applied now, and returns its LSN.
+pub(crate) async fn checkpoint_now(consensus: &Engine) -> Result<Lsn, Stopped> {
+    let applied = consensus.applied();
+    let mut checkpoint = consensus.until(|now| now.applied >= applied).await?.checkpoint;
+    while checkpoint < applied {
+        // A request is ignored while a checkpoint is being written, so wait for that one and request again.
+        consensus.request_checkpoint().await?;
+        checkpoint = consensus.until(|now| now.checkpoint > checkpoint).await?.checkpoint;
     }
+    Ok(checkpoint)
 }

@@ -1,62 +1,128 @@
-//! Counts and limits the entries that are proposed but not yet answered.
+//! The entries of one term that are proposed but not yet answered, and the callers that wait for them.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::VecDeque;
+use std::time::Duration;
 
+use daybook_command::{Outcome, ProposeError, Waiter};
+use daybook_types::Lsn;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// With this many entries in flight (one being fsynced, one being written), commands accumulate for the next entry.
 const ENTRIES_SMALL_MAX: usize = 2;
 /// Full entries need not wait for more commands; this many bytes may be in flight.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Size at which an entry counts as full.
-pub(crate) const FULL_BYTES: usize = 256 * 1024;
+const FULL_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct InFlightEntries {
-    entries: AtomicUsize,
-    bytes: AtomicUsize,
+    state: Mutex<State>,
     entry_completed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    begun: u64,
+    entries: VecDeque<InFlight>,
+    bytes: usize,
+    replicating: Vec<Replicating>,
+    has_failed: bool,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    number: u64,
+    bytes: usize,
+    quorum: usize,
+    waiters: Vec<Waiter>,
+}
+
+/// An applied proposal whose caller waits for more replicas than the quorum.
+#[derive(Debug)]
+struct Replicating {
+    waiter: Waiter,
+    lsn: Lsn,
+    first: usize,
+    outcomes: Vec<Outcome>,
+    since: Instant,
 }
 
 impl InFlightEntries {
     /// Whether an entry of `bytes` may be proposed now.
     pub fn has_room_for(&self, bytes: usize) -> bool {
-        let entries = self.entries.load(Ordering::Acquire);
-        if entries < ENTRIES_SMALL_MAX {
-            return true;
-        }
-        bytes >= FULL_BYTES && self.bytes.load(Ordering::Acquire) + bytes <= BYTES_MAX
+        let state = self.state.lock();
+        state.entries.len() < ENTRIES_SMALL_MAX || (bytes >= FULL_BYTES && state.bytes + bytes <= BYTES_MAX)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.entries.load(Ordering::Acquire) == 0
+        let state = self.state.lock();
+        state.entries.is_empty() && state.replicating.is_empty()
     }
 
-    /// Counts an entry as in flight until the returned guard is dropped.
-    pub fn begin_entry(self: &Arc<Self>, bytes: usize) -> InFlightGuard {
-        self.entries.fetch_add(1, Ordering::AcqRel);
-        self.bytes.fetch_add(bytes, Ordering::AcqRel);
-        InFlightGuard { flight: Arc::clone(self), bytes }
+    /// Whether consensus has refused or discarded an entry.
+    pub fn has_failed(&self) -> bool {
+        self.state.lock().has_failed
+    }
+
+    /// Returns the number to pass to [`Self::complete`].
+    pub fn begin(&self, bytes: usize, quorum: usize, waiters: Vec<Waiter>) -> u64 {
+        let mut state = self.state.lock();
+        let number = state.begun;
+        state.begun += 1;
+        state.bytes += bytes;
+        state.entries.push_back(InFlight { number, bytes, quorum, waiters });
+        number
+    }
+
+    pub fn complete(&self, number: u64, result: Result<(Lsn, Vec<Outcome>), ProposeError>) {
+        let mut state = self.state.lock();
+        let found = state.entries.iter().position(|entry| entry.number == number);
+        let Some(entry) = found.and_then(|at| state.entries.remove(at)) else { return };
+        state.bytes -= entry.bytes;
+        match result {
+            Ok((lsn, all)) => {
+                let (mut all, mut first) = (all.into_iter(), 0);
+                for waiter in entry.waiters {
+                    let count = waiter.count;
+                    let outcomes = all.by_ref().take(count).collect();
+                    if waiter.replicas > entry.quorum {
+                        state.replicating.push(Replicating { waiter, lsn, first, outcomes, since: Instant::now() });
+                    } else {
+                        waiter.applied(lsn, first, outcomes);
+                    }
+                    first += count;
+                }
+            }
+            Err(error) => {
+                state.has_failed = true;
+                entry.waiters.into_iter().for_each(|waiter| waiter.fail(error.clone()));
+            }
+        }
+        self.entry_completed.notify_one();
+    }
+
+    /// Answers the callers whose entries have reached enough members.
+    pub fn answer_replicated(&self, replicas_of: impl Fn(Lsn) -> usize) {
+        let mut state = self.state.lock();
+        for done in state.replicating.extract_if(.., |one| replicas_of(one.lsn) >= one.waiter.replicas) {
+            done.waiter.applied(done.lsn, done.first, done.outcomes);
+        }
+    }
+
+    /// Answers `Unknown` to the callers that have waited `limit` for replicas.
+    pub fn expire(&self, limit: Duration) {
+        self.state.lock().replicating.retain(|one| one.since.elapsed() < limit);
+    }
+
+    /// Answers `Unknown` to all callers. Consensus would report an entry only when its fate is known.
+    pub fn abandon(&self) {
+        *self.state.lock() = State::default();
     }
 
     /// Waits until an entry completes. Returns immediately if one has completed since the last call.
     pub async fn entry_completed(&self) {
         self.entry_completed.notified().await;
-    }
-}
-
-/// Dropped when the entry is answered or given up.
-#[derive(Debug)]
-pub(crate) struct InFlightGuard {
-    flight: Arc<InFlightEntries>,
-    bytes: usize,
-}
-
-impl Drop for InFlightGuard {
-    fn drop(&mut self) {
-        self.flight.entries.fetch_sub(1, Ordering::AcqRel);
-        self.flight.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
-        self.flight.entry_completed.notify_one();
     }
 }

@@ -10,13 +10,22 @@
 mod apply;
 mod checkpoint;
 mod checkpoint_trigger;
+mod control;
 mod flight;
+mod forward;
 mod log_time;
 mod proposer;
+mod publish;
+mod queue;
 mod shard;
 mod storage;
 
+pub use control::{LogHold, ShardControl};
 pub use shard::{Shard, ShardOptions, StartShardError};
 pub use storage::{OpenStorageError, Storage, StorageOptions};
 
-pub use daybook_consensus::record_kind;
+pub use daybook_command::{Member, MemberId, MemberStatus, Role, SnapshotNeeded};
+pub use daybook_consensus::{
+    ClusterOptions, ControlError, Execution, Inbound, Lane, MESSAGE_BYTES_MAX, MalformedMessage, StartMode, Transport,
+    record_kind,
+};

@@ -1,215 +1,291 @@
-//! The proposer: combines waiting commands into one entry, passes it to consensus, and answers when it is applied.
+//! The proposer: on the leader, combines waiting commands into one entry and passes it to consensus; on a follower,
+//! forwards them. It is the main task of the shard, so it also publishes the status and triggers checkpoints.
 
 use std::sync::Arc;
 
-use daybook_command::{Applied, Command, Entry, Inbox, Leadership, Proposal, ProposeError, ShardStatus, Stage, Waiter};
-use daybook_consensus::{Consensus, Stopped};
-use daybook_segment::PartitionStore;
-use daybook_types::{ENTRY_BYTES_MAX, Lsn, Term, TimestampMs};
-use daybook_wal::Wal;
+use daybook_command::{Entry, Inbox, Proposal, ProposeError};
+use daybook_consensus::{ROOM_CHECK_INTERVAL, Status, Stopped};
+use daybook_types::{Term, TimestampMs};
 use daybook_world::Clock;
-use tokio::sync::{mpsc, oneshot, watch};
+use futures::future::{BoxFuture, OptionFuture};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-use crate::apply::Applier;
-use crate::checkpoint_trigger::{CheckpointClock, checkpointed};
+use crate::apply::Engine;
+use crate::checkpoint_trigger::{CheckpointTrigger, checkpoint_now};
+use crate::control::{Completion, OPERATIONS_MAX, Operation};
 use crate::flight::InFlightEntries;
+use crate::forward::forward;
 use crate::log_time::LogTime;
-use crate::shard::ShardOptions;
+use crate::publish::Publisher;
+use crate::queue::{ProposalQueue, Queued};
 
 pub(crate) struct Proposer {
-    pub consensus: Consensus<Applier>,
-    pub wal: Arc<Wal>,
-    pub files: Arc<PartitionStore>,
+    pub consensus: Arc<Engine>,
     pub inbox: Inbox,
+    pub requests: mpsc::Receiver<(Operation, Completion)>,
+    pub stop: Stop,
     pub clock: Arc<dyn Clock>,
     pub log_time: LogTime,
-    pub options: ShardOptions,
-    pub status: watch::Sender<ShardStatus>,
-    pub stop: Stop,
-    pub role_changes: mpsc::Receiver<RoleChange>,
+    pub checkpoints: CheckpointTrigger,
+    pub publisher: Publisher,
+    pub status: Status,
+    pub work: Accepted,
 }
 
-/// A request to become the leader or to step down.
-#[derive(Debug)]
-pub(crate) struct RoleChange {
-    pub leads: bool,
-    pub done: oneshot::Sender<()>,
+/// The proposals that were taken from the inbox and are not answered yet.
+#[derive(Default)]
+pub(crate) struct Accepted {
+    queue: ProposalQueue,
+    flight: Arc<InFlightEntries>,
+    forwarding: Option<BoxFuture<'static, Result<(), Vec<Queued>>>>,
+    /// The time of the last proposed entry, which may not be applied yet.
+    time: Option<TimestampMs>,
+    /// When a stop was requested. No more proposals are accepted.
+    closed_at: Option<Instant>,
 }
 
 /// Whether a stop was requested, explicitly or by dropping the shard.
 pub(crate) struct Stop(pub watch::Receiver<bool>);
 
-/// Commands that wait to become an entry.
-#[derive(Default)]
-struct NextEntry {
-    /// The term in which this node leads. Without one, every proposal is refused.
-    term: Option<Term>,
-    commands: Vec<Command>,
-    waiters: Vec<Waiter>,
-    bytes: usize,
-}
-
 impl Proposer {
-    /// Runs until a stop is requested or storage fails. After a failure, refuses proposals until the channel is closed.
+    /// Runs until a stop is requested or storage fails. After a failure, refuses proposals until a stop is requested.
     pub async fn run(mut self) {
-        let served = match self.serve().await {
-            Ok(()) => self.finish().await,
-            Err(stopped) => Err(stopped),
-        };
-        // Callers that wait for a change of role receive an error.
-        self.role_changes.close();
-        while self.role_changes.try_recv().is_ok() {}
-        if let Err(stopped) = served {
-            self.poison(&stopped);
-            self.refuse(&stopped).await;
+        let mut served = self.serve().await;
+        // Callers that wait for an operation receive an error.
+        self.requests.close();
+        while self.requests.try_recv().is_ok() {}
+        if served.is_ok() {
+            served = self.finish().await;
         }
-        self.status.send_modify(|status| status.leadership = None);
+        if let Err(stopped) = &served {
+            self.publisher.publish_failure(stopped);
+        }
+        if !self.status.is_alone {
+            self.publisher.publish_no_leader();
+        }
+        self.work.flight.abandon();
+        self.work.forwarding = None;
         self.consensus.stop().await;
+        if let Err(stopped) = served {
+            self.refuse_all(ProposeError::Poisoned { cause: stopped.cause }).await;
+        }
     }
 
+    /// Returns after a stop was requested and all accepted proposals are answered.
     async fn serve(&mut self) -> Result<(), Stopped> {
-        let flight = Arc::new(InFlightEntries::default());
-        let mut next_entry = NextEntry { term: self.publish_role(), ..NextEntry::default() };
-        let mut time = TimestampMs(0);
-        let mut checkpoint = CheckpointClock { running_to: None, last: Instant::now() };
-        let mut look_at = Instant::now();
-        // A proposal that did not fit the entry before it.
-        let mut left_over: Option<Proposal> = None;
+        let consensus = Arc::clone(&self.consensus);
+        let mut operations = FuturesUnordered::new();
+        let mut tick_at = Instant::now();
+        let mut timer = std::pin::pin!(sleep_until(tick_at));
         loop {
-            next_entry.fill(&mut left_over, &mut self.inbox);
-            let too_far = self.checkpoint_if_due(&mut checkpoint, &mut look_at).await?;
-            if !next_entry.is_empty() && !too_far && flight.has_room_for(next_entry.bytes) {
-                time = self.next_time(time);
-                self.propose(&mut next_entry, time, &flight).await?;
-                continue;
+            let now = Instant::now();
+            self.refresh()?;
+            while let Some(proposal) =
+                self.work.queue.has_room().then(|| self.inbox.proposals.try_recv().ok()).flatten()
+            {
+                self.admit(proposal, now);
             }
-            let may_gather = left_over.is_none() && next_entry.bytes < ENTRY_BYTES_MAX;
-            tokio::select! {
-                biased;
-                () = self.stop.requested() => break,
-                Some(change) = self.role_changes.recv() => self.change_role(change, &mut next_entry, &flight).await?,
-                () = flight.entry_completed() => {}
-                proposal = self.inbox.proposals.recv(), if may_gather => match proposal {
-                    Some(proposal) => next_entry.add(proposal),
-                    None => break,
-                },
-                written = checkpointed(&self.consensus, checkpoint.running_to) => written?,
-                stopped = self.consensus.failed() => return Err(stopped),
-                () = sleep_until(look_at) => {}
+            if now >= tick_at {
+                tick_at = now + consensus.options().heartbeat_interval;
+                self.tick(now);
             }
-        }
-        // Requests that were already accepted are still processed.
-        self.inbox.proposals.close();
-        loop {
-            next_entry.fill(&mut left_over, &mut self.inbox);
-            if next_entry.is_empty() && flight.is_empty() {
+            self.checkpoints.check(&consensus, &self.status, now).await?;
+            let mut wake_at = tick_at;
+            if !self.status.is_leader {
+                self.forward_next();
+            } else if self.is_entry_due() {
+                if consensus.has_room(&self.status) {
+                    self.propose().await?;
+                    continue;
+                }
+                wake_at = now + ROOM_CHECK_INTERVAL;
+            }
+            let Accepted { queue, flight, forwarding, closed_at, .. } = &mut self.work;
+            let (is_open, seen) = (closed_at.is_none(), self.status);
+            if !is_open && queue.first().is_none() && flight.is_empty() && forwarding.is_none() {
                 return Ok(());
             }
-            if !next_entry.is_empty() {
-                time = self.next_time(time);
-                self.propose(&mut next_entry, time, &flight).await?;
-            } else {
-                tokio::select! {
-                    () = flight.entry_completed() => {}
-                    stopped = self.consensus.failed() => return Err(stopped),
+            if timer.deadline() != wake_at {
+                timer.as_mut().reset(wake_at);
+            }
+            let has_changed = |status: &Status| {
+                flight.answer_replicated(|lsn| consensus.replicas_of(lsn));
+                *status != seen
+            };
+            tokio::select! {
+                biased;
+                () = self.stop.requested(), if is_open => self.close(),
+                Some((completion, result)) = operations.next() => {
+                    self.refresh()?;
+                    let _ = Completion::send(completion, result);
                 }
+                Some((operation, completion)) = self.requests.recv(), if operations.len() < OPERATIONS_MAX => {
+                    let (consensus, wal) = (Arc::clone(&consensus), Arc::clone(&self.checkpoints.wal));
+                    operations.push(async move { (completion, operation.run(&consensus, &wal).await) }.boxed());
+                }
+                Some(result) = OptionFuture::from(forwarding.as_mut()) => self.forwarded(result)?,
+                () = flight.entry_completed() => {}
+                Some(proposal) = self.inbox.proposals.recv(), if queue.has_room() => {
+                    self.refresh()?;
+                    self.admit(proposal, Instant::now());
+                }
+                changed = consensus.until(has_changed) => { changed?; }
+                () = &mut timer => {}
             }
         }
     }
 
-    /// The time for a new entry. `proposed` is the time of the last proposed entry, which may not be applied yet.
-    fn next_time(&self, proposed: TimestampMs) -> TimestampMs {
-        TimestampMs(self.clock.now_ms()).max(proposed).max(self.log_time.get())
-    }
-
-    async fn change_role(
-        &self,
-        change: RoleChange,
-        next_entry: &mut NextEntry,
-        flight: &InFlightEntries,
-    ) -> Result<(), Stopped> {
-        if change.leads {
-            self.consensus.campaign().await?;
-        } else {
-            // Entries in flight are decided first, so that every caller learns whether its proposal was applied.
-            while !flight.is_empty() {
-                tokio::select! {
-                    () = flight.entry_completed() => {}
-                    stopped = self.consensus.failed() => return Err(stopped),
-                }
-            }
-            self.consensus.step_down().await?;
+    /// Takes over the status of consensus. When leadership ends, its callers are answered at once.
+    fn refresh(&mut self) -> Result<(), Stopped> {
+        if self.work.flight.has_failed() {
+            // Fenced callers rely on this: after one proposal was refused, no later one of that term succeeds.
+            self.consensus.resign(self.status.term, "a majority of the voters does not answer");
         }
-        let term = self.publish_role();
-        if term != next_entry.term {
-            let stale = std::mem::replace(next_entry, NextEntry { term, ..NextEntry::default() });
-            stale.waiters.into_iter().for_each(|waiter| waiter.answer(Err(ProposeError::NotLeader)));
+        let (before, led) = (self.status, self.leading_term());
+        self.status = self.consensus.status()?;
+        if self.status != (Status { applied: self.status.applied, ..before }) {
+            self.publisher.publish(&self.consensus, &self.status);
         }
-        let _ = change.done.send(());
+        if led != self.leading_term() {
+            std::mem::take(&mut self.work.flight).abandon();
+            let is_alone = self.status.is_alone;
+            self.work.queue.refuse(&ProposeError::NotLeader, |queued| is_alone || queued.proposal.term.is_some());
+        }
         Ok(())
     }
 
-    /// Copies the role from consensus into the status. Returns the term if this node leads.
-    pub fn publish_role(&self) -> Option<Term> {
-        let now = self.consensus.status();
-        let term = now.is_leader.then_some(now.term);
-        self.status.send_modify(|status| {
-            status.term = now.term;
-            if status.leadership.map(|leadership| leadership.term) != term {
-                status.leadership = term.map(|term| Leadership { term, since: now.applied });
-            }
-        });
-        term
+    fn leading_term(&self) -> Option<Term> {
+        self.status.is_leader.then_some(self.status.term)
     }
 
-    async fn propose(
-        &self,
-        next_entry: &mut NextEntry,
-        time: TimestampMs,
-        flight: &Arc<InFlightEntries>,
-    ) -> Result<(), Stopped> {
-        let NextEntry { term, commands, waiters, bytes } = std::mem::take(next_entry);
-        next_entry.term = term;
-        let term = term.expect("only a leader gathers proposals");
+    /// Queues a proposal, or answers it if that is possible at once.
+    fn admit(&mut self, proposal: Proposal, now: Instant) {
+        let is_fenced_out = proposal.term.is_some() && proposal.term != self.leading_term();
+        if proposal.is_barrier && self.status.is_alone && !self.status.is_changing_members {
+            proposal.split().1.applied(self.consensus.applied(), 0, Vec::new());
+        } else if is_fenced_out || (self.status.is_alone && !self.status.is_leader) {
+            proposal.refuse(ProposeError::NotLeader);
+        } else {
+            self.work.queue.push(Queued { proposal, since: now });
+        }
+    }
+
+    fn tick(&mut self, now: Instant) {
+        let wal_bytes = self.checkpoints.wal.bytes_after(self.status.checkpoint);
+        metrics::gauge!("daybook_wal_bytes_since_checkpoint").set(wal_bytes as f64);
+        metrics::gauge!("daybook_applied_lsn").set(self.status.applied.0 as f64);
+        let options = self.consensus.options();
+        // A member that stops does not wait long for other members.
+        let is_overdue = self.work.closed_at.is_some_and(|at| now >= at + options.election_timeout);
+        let limit = if is_overdue { Default::default() } else { options.leader_wait };
+        self.work.flight.expire(limit);
+        if !self.status.is_leader {
+            self.work.queue.refuse(&ProposeError::NotLeader, |queued| now >= queued.since + limit);
+        }
+        if is_overdue {
+            self.work.forwarding = None;
+        }
+        if !self.status.is_alone {
+            self.publisher.publish(&self.consensus, &self.status);
+        }
+    }
+
+    fn is_entry_due(&self) -> bool {
+        // A batch that was forwarded to the previous leader may come back, and must keep its place.
+        let may_propose = !self.status.is_handing_over && self.work.forwarding.is_none();
+        may_propose && self.work.queue.batch_bytes().is_some_and(|bytes| self.work.flight.has_room_for(bytes))
+    }
+
+    async fn propose(&mut self) -> Result<(), Stopped> {
+        let (mut commands, mut waiters, mut written, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+        for Queued { mut proposal, .. } in self.work.queue.take_batch(|_| true) {
+            bytes += proposal.bytes;
+            written.extend(proposal.written.take());
+            let (mut own, waiter) = proposal.split();
+            commands.append(&mut own);
+            waiters.push(waiter);
+        }
         metrics::counter!("daybook_entries_total").increment(1);
         metrics::counter!("daybook_commands_total").increment(commands.len() as u64);
         metrics::counter!("daybook_entry_bytes_total").increment(bytes as u64);
-        let in_flight_guard = flight.begin_entry(bytes);
-        let entry = Entry { time, commands };
-        let done = move |result: Result<(Lsn, Vec<_>), daybook_consensus::ProposalFailure>| {
-            let _in_flight_guard = in_flight_guard;
-            match result {
-                Ok((lsn, outcomes)) => {
-                    let mut outcomes = outcomes.into_iter();
-                    for waiter in waiters {
-                        let answer = outcomes.by_ref().take(waiter.count).collect();
-                        waiter.answer(Ok(Applied { lsn, stage: Stage::Applied, answer }));
-                    }
-                }
-                Err(daybook_consensus::ProposalFailure::NotLeader) => {
-                    waiters.into_iter().for_each(|waiter| waiter.answer(Err(ProposeError::NotLeader)));
-                }
+        let time = TimestampMs(self.clock.now_ms()).max(self.log_time.get());
+        let time = *self.work.time.insert(self.work.time.map_or(time, |last| last.max(time)));
+        let flight = Arc::clone(&self.work.flight);
+        let number = flight.begin(bytes, self.status.quorum, waiters);
+        let done = Box::new(move |result| flight.complete(number, result));
+        self.consensus.propose(self.status.term, Entry { time, commands }, written, done).await
+    }
+
+    fn forward_next(&mut self) {
+        let Some(leader) = self.status.leader.filter(|_| self.work.forwarding.is_none()) else { return };
+        let replicas = self.work.queue.first().map(|first| first.replicas);
+        // An empty batch is a barrier. When it is applied here, this member has caught up.
+        let needs_barrier =
+            !self.publisher.caught_up && self.work.closed_at.is_none() && self.consensus.snapshot_needed().is_none();
+        if replicas.is_some() || needs_barrier {
+            let batch = self.work.queue.take_batch(|proposal| Some(proposal.replicas) == replicas).collect();
+            self.work.forwarding = Some(forward(Arc::clone(&self.consensus), self.status, leader, batch).boxed());
+        }
+    }
+
+    fn forwarded(&mut self, result: Result<(), Vec<Queued>>) -> Result<(), Stopped> {
+        self.work.forwarding = None;
+        match result {
+            Ok(()) if self.publisher.caught_up => {}
+            Ok(()) => {
+                self.publisher.caught_up = true;
+                self.refresh()?;
+                self.publisher.publish(&self.consensus, &self.status);
             }
-        };
-        self.consensus.propose(term, entry, Box::new(done)).await
+            Err(batch) => {
+                self.work.queue.put_back(batch);
+                self.tick(Instant::now());
+            }
+        }
+        Ok(())
     }
 
-    fn poison(&self, stopped: &Stopped) {
-        tracing::error!(cause = %stopped.cause, "the shard no longer accepts writes; reads continue");
-        metrics::gauge!("daybook_shard_failed").set(1.0);
-        self.status.send_modify(|status| status.failure = Some(Arc::clone(&stopped.cause)));
+    /// Proposals that were already accepted are still processed.
+    fn close(&mut self) {
+        self.inbox.proposals.close();
+        self.consensus.abstain();
+        self.work.closed_at = Some(Instant::now());
+        if self.consensus.snapshot_needed().is_some() {
+            self.work.forwarding = None;
+        }
     }
 
-    async fn refuse(&mut self, stopped: &Stopped) {
+    /// Hands over leadership, then writes the final checkpoint, so that the next start has nothing to replay.
+    async fn finish(&mut self) -> Result<(), Stopped> {
+        if self.status.is_leader && !self.status.is_alone {
+            if let Err(error) = self.consensus.transfer_leadership(None).await {
+                tracing::info!(%error, "stopping without a successor");
+                self.consensus.resign(self.status.term, "this member is stopping");
+            }
+            self.refresh()?;
+        }
+        checkpoint_now(&self.consensus).await?;
+        self.refresh()?;
+        self.checkpoints.purge(&self.consensus, &self.status).await?;
+        self.consensus.settle().await
+    }
+
+    async fn refuse_all(&mut self, error: ProposeError) {
         loop {
+            self.work.queue.refuse(&error, |_| true);
             let proposal = tokio::select! {
+                biased;
                 () = self.stop.requested() => return,
                 proposal = self.inbox.proposals.recv() => proposal,
             };
-            let Some(proposal) = proposal else { return };
-            let (_, waiter) = proposal.split();
-            waiter.answer(Err(ProposeError::Poisoned { cause: Arc::clone(&stopped.cause) }));
+            match proposal {
+                Some(proposal) if proposal.is_barrier => self.admit(proposal, Instant::now()),
+                Some(proposal) => proposal.refuse(error.clone()),
+                None => return,
+            }
         }
     }
 }
@@ -218,33 +294,5 @@ impl Stop {
     async fn requested(&mut self) {
         // An error means that the handle was dropped.
         let _ = self.0.wait_for(|requested| *requested).await;
-    }
-}
-
-impl NextEntry {
-    fn is_empty(&self) -> bool {
-        self.commands.is_empty() && self.waiters.is_empty()
-    }
-
-    /// Takes waiting proposals until the entry is full. A larger proposal gets its own entry.
-    fn fill(&mut self, left_over: &mut Option<Proposal>, inbox: &mut Inbox) {
-        while self.bytes < ENTRY_BYTES_MAX {
-            let Some(proposal) = left_over.take().or_else(|| inbox.proposals.try_recv().ok()) else { return };
-            if !self.is_empty() && self.bytes + proposal.bytes > ENTRY_BYTES_MAX {
-                *left_over = Some(proposal);
-                return;
-            }
-            self.add(proposal);
-        }
-    }
-
-    fn add(&mut self, proposal: Proposal) {
-        if self.term.is_none() || proposal.term.is_some_and(|term| Some(term) != self.term) {
-            return proposal.split().1.answer(Err(ProposeError::NotLeader));
-        }
-        self.bytes += proposal.bytes;
-        let (mut commands, waiter) = proposal.split();
-        self.commands.append(&mut commands);
-        self.waiters.push(waiter);
     }
 }

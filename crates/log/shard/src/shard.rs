@@ -1,20 +1,25 @@
 //! A running shard and its thread.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use daybook_command::{Inbox, ProposalSender, ProposeError, ShardStatus, StatusWatch};
-use daybook_consensus::{Consensus, StartError};
+use daybook_command::{ProposalSender, ProposeError, ShardStatus, StatusWatch};
+use daybook_consensus::{ClusterOptions, Consensus, ControlError, Execution, Inbound, Parts, StartError, TaskGroup};
 use daybook_state_machine::StateMachine;
-use daybook_types::{NodeId, ShardId};
+use daybook_types::{Lsn, NodeId, ShardId};
 use daybook_world::Clock;
+use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use crate::apply::Applier;
-use crate::proposer::{Proposer, RoleChange, Stop};
+use crate::checkpoint_trigger::{CheckpointTrigger, WAL_GROWTH_MAX};
+use crate::control::{OPERATIONS_MAX, Operation, ShardControl};
+use crate::proposer::{Accepted, Proposer, Stop};
+use crate::publish::Publisher;
 use crate::storage::Storage;
 
 #[derive(Clone, Debug)]
@@ -32,12 +37,23 @@ pub struct ShardOptions {
 /// A running shard. If it is dropped without `stop`, recovery replays the last writes and nothing is lost.
 #[derive(Debug)]
 pub struct Shard {
-    role_changes: mpsc::Sender<RoleChange>,
+    channels: Channels,
+    tasks: Arc<TaskGroup>,
+    ended: Ended,
+}
+
+/// The caller's ends of the channels to the shard's tasks.
+#[derive(Debug)]
+struct Channels {
     sender: ProposalSender,
+    control: ShardControl,
+    inbound: Inbound,
     status: StatusWatch,
     stop: watch::Sender<bool>,
-    thread: Option<JoinHandle<()>>,
 }
+
+/// Completes when all tasks of the shard have ended and released its files.
+type Ended = oneshot::Receiver<io::Result<()>>;
 
 #[derive(Debug, Error)]
 pub enum StartShardError {
@@ -50,99 +66,134 @@ pub enum StartShardError {
 }
 
 impl Shard {
-    /// Starts the shard over its files and waits until its whole log is applied.
+    /// Starts a shard without peers over its files, and waits until its whole log is applied.
     pub async fn start(
         storage: Storage,
         machine: impl StateMachine,
         clock: Arc<dyn Clock>,
         options: ShardOptions,
     ) -> Result<Self, StartShardError> {
-        let (sender, inbox) = ProposalSender::new(options.in_flight_bytes_max);
-        let (status_sender, status) = watch::channel(ShardStatus::default());
-        let (stop_sender, stop) = watch::channel(false);
-        let (role_sender, role_changes) = mpsc::channel(1);
-        let channels = Channels { inbox, status: status_sender, stop, role_changes };
-        let (ready_sender, ready) = oneshot::channel();
-        let thread = spawn(storage, Box::new(machine), clock, options, channels, ready_sender)
-            .map_err(StartShardError::Thread)?;
-        ready.await.map_err(|_| StartShardError::Gone)??;
-        Ok(Self { role_changes: role_sender, sender, status, stop: stop_sender, thread: Some(thread) })
+        Self::start_member(storage, machine, clock, options, ClusterOptions::default()).await
+    }
+
+    /// Starts one member of a shard. The only voter waits until it leads and its whole log is applied. Any other member
+    /// returns at once with the state of its checkpoint; see [`ShardStatus::caught_up`].
+    pub async fn start_member(
+        storage: Storage,
+        machine: impl StateMachine,
+        clock: Arc<dyn Clock>,
+        options: ShardOptions,
+        cluster: ClusterOptions,
+    ) -> Result<Self, StartShardError> {
+        launch(storage, Box::new(machine), clock, options, cluster).await
     }
 
     pub fn sender(&self) -> ProposalSender {
-        self.sender.clone()
+        self.channels.sender.clone()
     }
 
-    /// Gives up leadership until [`Self::campaign`]. Entries that are in the log are applied first. All other proposals
-    /// fail with `NotLeader`. Returns `Closed` if the shard has failed or stopped.
-    pub async fn step_down(&self) -> Result<(), ProposeError> {
-        self.change_role(false).await
+    pub fn control(&self) -> ShardControl {
+        self.channels.control.clone()
     }
 
-    /// Wins an election for a new term, unless this node already leads. Returns `Closed` if the shard has failed or stopped.
-    pub async fn campaign(&self) -> Result<(), ProposeError> {
-        self.change_role(true).await
-    }
-
-    async fn change_role(&self, leads: bool) -> Result<(), ProposeError> {
-        let (done, changed) = oneshot::channel();
-        self.role_changes.send(RoleChange { leads, done }).await.map_err(|_| ProposeError::Closed)?;
-        changed.await.map_err(|_| ProposeError::Closed)
+    /// Where the transport delivers the messages of other members.
+    pub fn inbound(&self) -> Inbound {
+        self.channels.inbound.clone()
     }
 
     pub fn status(&self) -> StatusWatch {
-        self.status.clone()
+        self.channels.status.clone()
     }
 
-    /// Completes accepted proposals, writes a final checkpoint and stops the thread.
-    pub async fn stop(mut self) {
-        self.stop.send_replace(true);
-        let Some(thread) = self.thread.take() else { return };
-        // A thread can't be awaited; joining it blocks.
-        let joined = tokio::task::spawn_blocking(move || thread.join()).await;
-        if !matches!(joined, Ok(Ok(()))) {
-            tracing::error!("the shard's thread panicked; recovery will replay its log");
+    /// Gives up leadership until [`Self::campaign`]. Entries that are in the log are applied first. Without other members,
+    /// all other proposals fail with `NotLeader`. Returns `Closed` if the shard has failed or stopped.
+    pub async fn step_down(&self) -> Result<(), ProposeError> {
+        self.change_role(Operation::StepDown).await
+    }
+
+    /// Wins an election for a new term, unless this node already leads. Returns `NotLeader` if it does not win, and
+    /// `Closed` if the shard has failed or stopped.
+    pub async fn campaign(&self) -> Result<(), ProposeError> {
+        self.change_role(Operation::Campaign).await
+    }
+
+    async fn change_role(&self, operation: Operation) -> Result<(), ProposeError> {
+        match self.channels.control.request(operation).await {
+            Ok(_) => Ok(()),
+            Err(ControlError::Closed) => Err(ProposeError::Closed),
+            Err(_) => Err(ProposeError::NotLeader),
         }
     }
+
+    /// Completes accepted proposals, hands over leadership, writes a final checkpoint and closes the WAL. The transport
+    /// must work until this returns.
+    pub async fn stop(self) {
+        self.channels.stop.send_replace(true);
+        let _ = self.ended.await;
+    }
+
+    /// Stops as a crash would: every task is dropped where it waits.
+    pub async fn abort(self) {
+        self.tasks.cancel();
+        let _ = self.ended.await;
+    }
 }
 
-/// The ends of the channels that the shard's thread holds.
-struct Channels {
-    inbox: Inbox,
-    status: watch::Sender<ShardStatus>,
-    stop: watch::Receiver<bool>,
-    role_changes: mpsc::Receiver<RoleChange>,
-}
-
-/// Starts the shard's thread. Neither generic nor async, so that openraft is compiled once, in this crate.
-fn spawn(
+/// Neither generic nor async, so that openraft is compiled once, in this crate.
+#[inline(never)]
+fn launch(
     storage: Storage,
     machine: Box<dyn StateMachine>,
     clock: Arc<dyn Clock>,
     options: ShardOptions,
-    channels: Channels,
-    ready_sender: oneshot::Sender<Result<(), StartShardError>>,
-) -> io::Result<JoinHandle<()>> {
-    std::thread::Builder::new().name(format!("shard-{}", options.shard)).spawn(move || {
-        let runtime = match tokio::runtime::Builder::new_current_thread().enable_time().build() {
-            Ok(runtime) => runtime,
-            Err(error) => {
-                let _ = ready_sender.send(Err(StartShardError::Thread(error)));
-                return;
+    cluster: ClusterOptions,
+) -> BoxFuture<'static, Result<Shard, StartShardError>> {
+    let (tasks, thread_name) = match cluster.execution {
+        Execution::Thread => {
+            (TaskGroup::new(RandomState::new().hash_one(options.node), false), Some(format!("shard-{}", options.shard)))
+        }
+        Execution::Inline { seed } => (TaskGroup::new(seed, true), None),
+    };
+    let (ready_sender, ready) = oneshot::channel();
+    let main = Box::pin(async move {
+        match begin(storage, machine, clock, options, cluster).await {
+            Ok((proposer, channels)) => {
+                let _ = ready_sender.send(Ok(channels));
+                proposer.run().await;
             }
-        };
-        runtime.block_on(async move {
-            match begin(storage, machine, clock, options, channels).await {
-                Ok(proposer) => {
-                    let _ = ready_sender.send(Ok(()));
-                    proposer.run().await;
-                }
-                Err(error) => {
-                    let _ = ready_sender.send(Err(error));
-                }
-            }
-        });
+            Err(error) => drop(ready_sender.send(Err(error))),
+        }
+    });
+    Box::pin(async move {
+        let ended = spawn(Arc::clone(&tasks), main, thread_name).map_err(StartShardError::Thread)?;
+        match ready.await.unwrap_or(Err(StartShardError::Gone)) {
+            Ok(channels) => Ok(Shard { channels, tasks, ended }),
+            Err(error) => Err(ended.await.ok().and_then(Result::err).map_or(error, StartShardError::Thread)),
+        }
     })
+}
+
+/// Runs `main` on a new thread, or without a name on the caller's runtime. The other tasks end with it.
+fn spawn(tasks: Arc<TaskGroup>, main: BoxFuture<'static, ()>, thread_name: Option<String>) -> io::Result<Ended> {
+    let (ended_sender, ended) = oneshot::channel();
+    let run = async move {
+        if tasks.spawn(main).await.is_err_and(|error| error.is_panic()) {
+            tracing::error!("the shard panicked; recovery will replay its log");
+        }
+        tasks.close().await;
+    };
+    if let Some(name) = thread_name {
+        std::thread::Builder::new().name(name).spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+            let _ = ended_sender.send(runtime.map(|runtime| runtime.block_on(run)));
+        })?;
+    } else {
+        tokio::spawn(async move {
+            run.await;
+            let _ = ended_sender.send(Ok(()));
+        });
+    }
+    Ok(ended)
 }
 
 async fn begin(
@@ -150,20 +201,31 @@ async fn begin(
     machine: Box<dyn StateMachine>,
     clock: Arc<dyn Clock>,
     options: ShardOptions,
-    channels: Channels,
-) -> Result<Proposer, StartShardError> {
-    let Channels { inbox, status, stop, role_changes } = channels;
+    cluster: ClusterOptions,
+) -> Result<(Proposer, Channels), StartShardError> {
+    let (sender, inbox) = ProposalSender::new(options.in_flight_bytes_max);
     let Storage { kv, files, wal, raft_meta, log_time } = storage;
     let wal = Arc::new(wal);
-    let applier = Applier { machine, kv, files: Arc::clone(&files), log_time: log_time.clone() };
-    let consensus = Consensus::start(options.node, Arc::clone(&wal), applier, raft_meta).await?;
-    let now = consensus.status();
-    status.send_modify(|shown| {
-        shown.serving = true;
-        shown.checkpoint = now.checkpoint;
-    });
-    let proposer =
-        Proposer { consensus, wal, files, inbox, clock, log_time, options, status, stop: Stop(stop), role_changes };
-    proposer.publish_role();
-    Ok(proposer)
+    let parts = Parts {
+        node: options.node,
+        wal: Arc::clone(&wal),
+        target: Applier { machine, kv, files: Arc::clone(&files), log_time: log_time.clone() },
+        meta: raft_meta,
+        proposals: sender.clone(),
+        wal_growth_bytes_max: options.checkpoint_wal_bytes.saturating_mul(WAL_GROWTH_MAX),
+    };
+    let consensus = Consensus::start(parts, cluster).await?;
+    let status = consensus.status().map_err(|stopped| StartError::Engine { cause: stopped.cause.to_string() })?;
+    let (status_sender, status_watch) = watch::channel(ShardStatus::default());
+    let mut publisher = Publisher::new(status_sender);
+    publisher.publish(&consensus, &status);
+
+    let (stop_sender, stop) = watch::channel(false);
+    let (request_sender, requests) = mpsc::channel(OPERATIONS_MAX);
+    let control = ShardControl { requests: request_sender, holds: Arc::default() };
+    let (holds, last) = (Arc::clone(&control.holds), (Lsn(0), Instant::now()));
+    let checkpoints = CheckpointTrigger { wal, files, options, holds, last, is_requested: false };
+    let channels = Channels { sender, control, inbound: consensus.inbound(), status: status_watch, stop: stop_sender };
+    let (stop, work) = (Stop(stop), Accepted::default());
+    Ok((Proposer { consensus, inbox, requests, stop, clock, log_time, checkpoints, publisher, status, work }, channels))
 }

@@ -4,9 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_kv::{KvError, Space, Store};
+use daybook_command::MemberId;
+use daybook_consensus::RaftMeta;
+use daybook_kv::{KvError, Op, Space, Store};
 use daybook_segment::{FileEnds, PartitionStore, RestoreError};
-use daybook_types::{FaultKind, PartitionId, PartitionIndex, ShardId, TopicId};
+use daybook_types::{FaultKind, Lsn, PartitionId, PartitionIndex, ShardId, TopicId};
 use daybook_wal::{Options as WalOptions, Wal};
 use daybook_world::{Disk, DiskError};
 use thiserror::Error;
@@ -66,6 +68,16 @@ impl Storage {
     ) -> Result<Self, OpenStorageError> {
         let (kv, files) = Self::open_derived_state(disk, root, dir, options.kv)?;
         let (wal, _) = Wal::open(Arc::clone(disk), &Self::wal_dir(dir), options.wal)?;
+        Self::assemble(kv, files, wal)
+    }
+
+    /// Like [`Self::open`], with an index store and a WAL that are already open.
+    pub fn from_parts(disk: &Arc<dyn Disk>, dir: &Path, kv: Arc<Store>, wal: Wal) -> Result<Self, OpenStorageError> {
+        let files = Self::open_partitions(disk, dir, &kv)?;
+        Self::assemble(kv, files, wal)
+    }
+
+    fn assemble(kv: Arc<Store>, files: Arc<PartitionStore>, wal: Wal) -> Result<Self, OpenStorageError> {
         let raft_meta = kv.get(Space::Meta, key::RAFT)?;
         let log_time = LogTime::restore(&kv)?;
         Ok(Self { kv, files, wal, raft_meta, log_time })
@@ -82,6 +94,11 @@ impl Storage {
         let index = dir.join("index");
         disk.create_dir_all(&index)?;
         let kv = Store::open(&root.join(index), options)?;
+        let files = Self::open_partitions(disk, dir, &kv)?;
+        Ok((Arc::new(kv), files))
+    }
+
+    fn open_partitions(disk: &Arc<dyn Disk>, dir: &Path, kv: &Store) -> Result<Arc<PartitionStore>, OpenStorageError> {
         let files = PartitionStore::open(Arc::clone(disk), dir)?;
         for item in kv.scan(Space::Partitions, &[]) {
             let (key, value) = item?;
@@ -93,7 +110,19 @@ impl Storage {
             files.restore(partition, &ends)?;
         }
         files.sweep()?;
-        Ok((Arc::new(kv), Arc::new(files)))
+        Ok(Arc::new(files))
+    }
+
+    /// The LSN of the checkpoint in an index store, if it has one.
+    pub fn checkpoint_lsn(kv: &Store) -> Result<Option<Lsn>, KvError> {
+        kv.get(Space::Meta, key::RAFT)?.map_or(Ok(None), |meta| RaftMeta(meta).lsn().map_err(malformed_meta))
+    }
+
+    /// Makes `member` the only member in the checkpoint of a stopped shard, so that a copy of it can start a new group.
+    pub fn make_sole_voter(kv: &Store, member: MemberId) -> Result<(), KvError> {
+        let Some(meta) = kv.get(Space::Meta, key::RAFT)? else { return Ok(()) };
+        let value = RaftMeta(meta).with_sole_voter(member).map_err(malformed_meta)?.0;
+        kv.commit(vec![Op::Put { space: Space::Meta, key: Bytes::from_static(key::RAFT), value }])
     }
 
     /// The directory of a shard, relative to the data directory.
@@ -104,6 +133,10 @@ impl Storage {
     pub fn wal_dir(dir: &Path) -> PathBuf {
         dir.join("wal")
     }
+}
+
+fn malformed_meta(error: std::io::Error) -> KvError {
+    KvError::Malformed { space: Space::Meta, cause: error.to_string() }
 }
 
 /// The key of a partition's file ends.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use daybook_apply::DerivedState;
 use daybook_catalog::Topic;
 use daybook_command::{
-    CreateTopic, Leadership, Pending, Proposable, ProposalSender, ProposeError, ShardStatus, StatusWatch,
+    CreateTopic, Leadership, MemberId, MemberStatus, Pending, Proposable, ProposalSender, ProposeError, ShardStatus,
+    Stage, StatusWatch, Terms,
 };
 use daybook_segment::PartitionStore;
-use daybook_types::{ShardId, Term, TopicId, TopicName};
+use daybook_types::{Lsn, ShardId, Term, TopicId, TopicName};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -19,8 +20,7 @@ pub struct ShardHandle {
     pub(crate) derived: Arc<DerivedState>,
     pub(crate) files: Arc<PartitionStore>,
     log: Arc<LogChannels>,
-    /// If set, proposals are accepted only in this term.
-    term: Option<Term>,
+    terms: Terms,
 }
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl ShardHandle {
     /// A handle to state without a running log. It never leads, and its proposals fail with `Closed`.
     pub fn read_only(id: ShardId, derived: Arc<DerivedState>, files: Arc<PartitionStore>) -> Self {
         let log = LogChannels { sender: ProposalSender::new(0).0, status: watch::channel(ShardStatus::default()).1 };
-        Self { id, derived, files, log: Arc::new(log), term: None }
+        Self { id, derived, files, log: Arc::new(log), terms: Terms::default() }
     }
 
     /// Connects the handle to the running log that applies to its state.
@@ -50,17 +50,46 @@ impl ShardHandle {
         self.log.status.borrow().leadership
     }
 
+    /// The member that leads the shard, if this one is in contact with it.
+    pub fn leader(&self) -> Option<MemberId> {
+        self.log.status.borrow().leader
+    }
+
+    /// The members of the shard, ordered by id.
+    pub fn members(&self) -> Vec<MemberStatus> {
+        self.log.status.borrow().members.clone()
+    }
+
+    /// Makes the following reads linearizable, on any member: waits until every write that was confirmed before the call
+    /// is applied here. Fails with `NotLeader` if no leader with a quorum is reached in time.
+    pub async fn read_barrier(&self) -> Result<Lsn, ProposeError> {
+        self.log.sender.read_barrier().await
+    }
+
     /// The status of the shard, and its changes.
     pub fn status(&self) -> StatusWatch {
         self.log.status.clone()
     }
 
     /// A handle whose proposals fail with `NotLeader` in every other term, even if this node leads again.
+    /// They are never forwarded.
     pub fn fenced(&self, term: Term) -> Self {
-        Self { term: Some(term), ..self.clone() }
+        Self { terms: Terms { term: Some(term), ..self.terms }, ..self.clone() }
+    }
+
+    /// A handle whose answers wait until `replicas` members have the entry. If that takes too long, the answer is
+    /// `Unknown`, although the entry is applied.
+    pub fn with_replicas(&self, replicas: usize) -> Self {
+        Self { terms: Terms { replicas, ..self.terms }, ..self.clone() }
+    }
+
+    /// A handle for callers that pass `stage` to [`Pending::reached`].
+    pub fn acknowledging(&self, stage: Stage) -> Self {
+        Self { terms: Terms { reports_written: stage == Stage::Written, ..self.terms }, ..self.clone() }
     }
 
     /// Appends a command to the log, waits until it is applied, and returns its answer. A refusal by apply is part of the answer.
+    /// A follower forwards the command to the leader, and answers when it has applied the entry itself.
     ///
     /// # Errors
     /// After `Unknown` the command may have been applied. After any other error it was not.
@@ -77,13 +106,13 @@ impl ShardHandle {
     ///
     /// Commands are applied in the order in which these calls return, so a caller can pipeline them.
     pub async fn submit<C: Proposable>(&self, command: C) -> Result<Pending<C::Answer>, ProposeError> {
-        self.log.sender.send(vec![command.into()], self.term, |mut outcomes| C::answer(outcomes.pop()?)).await
+        self.log.sender.send_with(vec![command.into()], self.terms, |mut outcomes| C::answer(outcomes.pop()?)).await
     }
 
     /// Like [`Self::submit`], for commands that become visible together at one LSN.
     pub async fn submit_all<C: Proposable>(&self, commands: Vec<C>) -> Result<Pending<Vec<C::Answer>>, ProposeError> {
         let commands = commands.into_iter().map(Into::into).collect();
-        self.log.sender.send(commands, self.term, |outcomes| outcomes.into_iter().map(C::answer).collect()).await
+        self.log.sender.send_with(commands, self.terms, |outcomes| outcomes.into_iter().map(C::answer).collect()).await
     }
 
     /// Returns the topic. If it does not exist, creates it with these partitions and configs.

@@ -26,7 +26,7 @@ fn start_log(filter: &str) -> anyhow::Result<()> {
     // The consensus library logs every step at INFO and below, and our crates already log the important events. The
     // user's filter can enable it explicitly.
     let filter =
-        EnvFilter::try_new(format!("openraft=error,pg_walstream=warn,{filter}")).context("log.level is invalid")?;
+        EnvFilter::try_new(format!("openraft=off,pg_walstream=warn,{filter}")).context("log.level is invalid")?;
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     log.with_ansi(std::io::stderr().is_terminal()).init();
     Ok(())

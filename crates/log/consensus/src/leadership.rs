@@ -1,0 +1,207 @@
+//! Keeping and giving up leadership: heartbeats, handing over, and resigning without a quorum or a working disk.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_command::{MemberId, Role};
+use daybook_types::{Lsn, Term};
+use openraft::ServerState;
+use openraft::raft::VoteRequest;
+use openraft::rt::Instant as _;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::change_members::ControlError;
+use crate::config::{NO_MEMBER, Vote, log_id};
+use crate::engine::{Consensus, Status};
+use crate::message::{Body, POSITION_MAX};
+use crate::openraft_state_machine::ApplyTarget;
+use crate::options::Lane;
+use crate::runtime;
+
+/// A leader hands over when its fsyncs have been behind the quorum's for this long.
+const SLOW_DISK_MAX: Duration = Duration::from_secs(10);
+/// It does so no earlier than this after its election, so that leadership does not circle among slow members.
+const SLOW_DISK_TERM_MIN: Duration = Duration::from_secs(60);
+
+/// What a leader has observed in its term.
+struct Tenure {
+    term: Term,
+    began: Instant,
+    /// When the WAL last had room for unsynced entries.
+    room_at: Instant,
+    /// Grows while the disk is slow and shrinks while it is not.
+    slow_for: Duration,
+}
+
+/// Proposals wait while it exists.
+struct Paused<'a, M: ApplyTarget>(&'a Consensus<M>);
+
+impl<M: ApplyTarget> Consensus<M> {
+    /// Makes `to` the leader, or else any voter that is up to date. Entries in flight are committed first.
+    pub async fn transfer_leadership(&self, to: Option<MemberId>) -> Result<(), ControlError> {
+        let _turn = self.change_turn.lock().await;
+        if to.is_some() && to == self.status()?.leader {
+            return Ok(());
+        }
+        let term = self.leading()?.term;
+        let refusal = || {
+            let cause = match to {
+                Some(to) => format!("member {to} is not a voter that is up to date; choose another or try again later"),
+                None => "no other voter is up to date; try again later".to_owned(),
+            };
+            ControlError::Refused { cause }
+        };
+        let is_candidate = |id: MemberId| id != self.id() && to.is_none_or(|to| to == id);
+        if !self.voters().iter().any(|voter| is_candidate(voter.id)) {
+            return Err(refusal());
+        }
+        let _paused = Paused::new(self);
+        let paused_at = Instant::now();
+        // Only a voter that answers from now on is known to be running.
+        let successor = |now: &Status| {
+            let mut members =
+                self.members(now.applied).into_iter().filter(|one| one.role == Role::Voter && one.in_sync);
+            members.find(|one| is_candidate(one.id) && one.silent_for <= Some(paused_at.elapsed())).map(|one| one.id)
+        };
+        let ready = async {
+            let _ = self.raft.trigger().heartbeat().await;
+            self.settle().await?;
+            self.until(|now| !now.is_leader || (self.is_drained(now) && successor(now).is_some())).await
+        };
+        timeout(self.options().election_timeout, ready).await.map_err(|_| refusal())??;
+        let successor = successor(&self.leading()?).ok_or_else(refusal)?;
+        self.raft.trigger().transfer_leader(successor.to_u64()).await.map_err(|_| ControlError::Closed)?;
+        let replaced = timeout(self.options().lease(), self.until(|now| now.term > term && now.leader.is_some())).await;
+        // openraft accepts no more writes in this term, even if the successor never received the request.
+        self.resign(term, "the successor did not take over");
+        let leader = replaced.map_err(|_| ControlError::TimedOut)??.leader;
+        if leader.is_some_and(is_candidate) { Ok(()) } else { Err(ControlError::TimedOut) }
+    }
+
+    /// Gives up leadership once the entries in flight are applied, and starts no election until [`Self::campaign`].
+    pub async fn step_down(&self) -> Result<(), ControlError> {
+        let _turn = self.change_turn.lock().await;
+        self.abstain();
+        let _paused = Paused::new(self);
+        self.settle().await?;
+        let status = self.until(|now| !now.is_leader || self.is_drained(now)).await?;
+        if status.is_leader {
+            self.resign(status.term, "requested");
+            self.until(|now| now.term > status.term).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends this member's leadership of `term` at once, if it still has it.
+    pub fn resign(&self, term: Term, reason: &str) {
+        if self.elected_in() != Some(term) {
+            return;
+        }
+        tracing::warn!(term = term.0, reason, "giving up leadership");
+        self.local.lock().resigned = term;
+        self.local_changed.notify_waiters();
+        self.announce_resignation();
+        // openraft's leader steps down only when it sees a higher term.
+        let last_log_id = Some(log_id(term, Lsn(POSITION_MAX)));
+        let request = VoteRequest { vote: Vote::new(term.0 + 1, NO_MEMBER), last_log_id, leadership_transfer: true };
+        let raft = self.raft.clone();
+        runtime::spawn(async move { drop(raft.vote(request).await) });
+    }
+
+    pub(crate) fn announce_resignation(&self) {
+        for voter in self.voters().iter().filter(|voter| voter.id != self.id()) {
+            self.peers.send(voter, Lane::Control, 0, Body::Resigned);
+        }
+    }
+
+    pub(crate) async fn watch_leadership(self: Arc<Self>) {
+        let mut tenure = Tenure::new(Term(0));
+        while let Ok(status) = self.status() {
+            self.log.set_replicated(!status.is_alone);
+            if let Some(term) = self.elected_in().filter(|_| !status.is_alone) {
+                if tenure.term != term {
+                    tenure = Tenure::new(term);
+                }
+                if self.voters().iter().any(|voter| voter.id != self.id()) {
+                    self.check_leadership(&status, &mut tenure);
+                }
+                if self.elected_in().is_some() {
+                    let _ = self.raft.trigger().heartbeat().await;
+                }
+            }
+            sleep(self.options().heartbeat_interval).await;
+        }
+    }
+
+    fn check_leadership(self: &Arc<Self>, status: &Status, tenure: &mut Tenure) {
+        let options = self.options();
+        let silence = self.metrics(|metrics| metrics.last_quorum_acked.as_ref().map(|at| at.elapsed()));
+        if silence.unwrap_or_else(|| tenure.began.elapsed()) >= options.lease() {
+            return self.resign(tenure.term, "a majority of the voters does not answer");
+        }
+        if self.wal.has_room() {
+            tenure.room_at = Instant::now();
+        }
+        let sync_wait = self.log.sync_wait().max(tenure.room_at.elapsed());
+        if sync_wait >= options.election_timeout * 4 {
+            return self.resign(tenure.term, "an fsync of the log does not complete");
+        }
+        tenure.slow_for = if sync_wait >= options.heartbeat_interval && self.wal.durable() < Some(status.applied) {
+            (tenure.slow_for + options.heartbeat_interval).min(SLOW_DISK_MAX)
+        } else {
+            tenure.slow_for.saturating_sub(options.heartbeat_interval)
+        };
+        if !status.is_leader || self.change_turn.try_lock().is_err() {
+            return;
+        }
+        let this = Arc::clone(self);
+        let reason = if status.is_changing_members {
+            runtime::spawn(async move {
+                let _turn = this.change_turn.lock().await;
+                let _ = this.complete_joint_change().await;
+            });
+            return;
+        } else if !self.is_voter(self.id()) {
+            "this member is no longer a voter"
+        } else if sync_wait >= options.election_timeout * 2 {
+            "an fsync of the log does not complete"
+        } else if tenure.slow_for >= SLOW_DISK_MAX && tenure.began.elapsed() >= SLOW_DISK_TERM_MIN {
+            "the disk is slower than those of the other members"
+        } else {
+            return;
+        };
+        tenure.slow_for = Duration::ZERO;
+        tracing::warn!(reason, "handing over leadership");
+        runtime::spawn(async move { drop(this.transfer_leadership(None).await) });
+    }
+
+    /// The term that this member has won and not given up. Its first entry may not be applied yet.
+    fn elected_in(&self) -> Option<Term> {
+        let term = self.metrics(|metrics| (metrics.state == ServerState::Leader).then_some(Term(metrics.current_term)));
+        term.filter(|term| *term > self.local.lock().resigned)
+    }
+
+    fn is_drained(&self, status: &Status) -> bool {
+        self.wal.last().is_none_or(|(_, last)| last <= status.applied)
+    }
+}
+
+impl Tenure {
+    fn new(term: Term) -> Self {
+        Self { term, began: Instant::now(), room_at: Instant::now(), slow_for: Duration::ZERO }
+    }
+}
+
+impl<'a, M: ApplyTarget> Paused<'a, M> {
+    fn new(consensus: &'a Consensus<M>) -> Self {
+        consensus.local.lock().is_handing_over = true;
+        Self(consensus)
+    }
+}
+
+impl<M: ApplyTarget> Drop for Paused<'_, M> {
+    fn drop(&mut self) {
+        self.0.local.lock().is_handing_over = false;
+        self.0.local_changed.notify_waiters();
+    }
+}

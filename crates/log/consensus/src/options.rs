@@ -1,0 +1,97 @@
+//! What a member needs in addition to a single node: a transport, an identity and timeouts.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_command::Member;
+
+/// The default describes a single node without peers.
+#[derive(Clone, Debug)]
+pub struct ClusterOptions {
+    pub incarnation: u32,
+    /// Where other members reach this one. At most 1,024 bytes.
+    pub address: Arc<str>,
+    pub transport: Arc<dyn Transport>,
+    pub mode: StartMode,
+    /// At most half of `election_timeout`.
+    pub heartbeat_interval: Duration,
+    /// A leader without a quorum steps down after 1.5 times this, and a silent leader is replaced after 2.5 to 3 times
+    /// this. It must exceed two network round trips.
+    pub election_timeout: Duration,
+    /// How long a proposal waits for a leader, for the leader's answer, and for replicas beyond the quorum.
+    pub leader_wait: Duration,
+    /// Bytes of log that are kept for other members. Up to four times as many are kept for one that is catching up.
+    pub log_keep_bytes: u64,
+    /// The WAL may lack entries that this member acknowledged, as after a power failure with `wal.sync=os`. Until the
+    /// member has caught up, it votes only for the longest log. Pass it at every start until `caught_up` was reported.
+    pub may_have_lost_writes: bool,
+    pub execution: Execution,
+}
+
+/// Carries one-way messages to other members, where they are passed to [`Inbound::deliver`](crate::Inbound::deliver).
+///
+/// Loss, duplication and reordering are safe, but cost time. Each lane should keep its order and queue at least 64 MiB.
+pub trait Transport: Debug + Send + Sync + 'static {
+    /// Sends the concatenation of `message`. Must not block.
+    fn send(&self, to: &Member, lane: Lane, message: Vec<Bytes>);
+}
+
+/// Messages of one lane must not wait behind those of the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Lane {
+    /// Votes, heartbeats and all answers.
+    Control,
+    /// Entries and forwarded proposals.
+    Log,
+}
+
+/// What a member does if its log is empty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartMode {
+    /// Becomes the only voter of a new group.
+    Found,
+    /// Waits until a leader adds it.
+    Join,
+}
+
+/// Where a shard runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Execution {
+    /// On a thread of its own.
+    Thread,
+    /// On the caller's single-threaded runtime, including disk work. Each start of a member needs another seed.
+    Inline { seed: u64 },
+}
+
+#[derive(Debug)]
+struct NoPeers;
+
+impl Transport for NoPeers {
+    fn send(&self, _to: &Member, _lane: Lane, _message: Vec<Bytes>) {}
+}
+
+impl ClusterOptions {
+    /// For this long after a message of its leader, a member votes for no other.
+    pub(crate) fn lease(&self) -> Duration {
+        self.election_timeout * 3 / 2
+    }
+}
+
+impl Default for ClusterOptions {
+    fn default() -> Self {
+        Self {
+            incarnation: 0,
+            address: "".into(),
+            transport: Arc::new(NoPeers),
+            mode: StartMode::Found,
+            heartbeat_interval: Duration::from_millis(100),
+            election_timeout: Duration::from_secs(1),
+            leader_wait: Duration::from_secs(10),
+            log_keep_bytes: 1 << 30,
+            may_have_lost_writes: false,
+            execution: Execution::Thread,
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Serving the requests of other members. Each runs in a task of its own; tasks start in the order of arrival.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_command::{Member, SnapshotNeeded};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use tokio::sync::mpsc;
+
+use crate::config::{LogId, Types, lsn_of, term_of};
+use crate::engine::Consensus;
+use crate::message::{Answer, Body, Message, Purpose};
+use crate::openraft_state_machine::ApplyTarget;
+use crate::options::Lane;
+use crate::peers::Received;
+use crate::runtime;
+
+/// How often a writer that waits for [`Consensus::has_room`] checks again.
+pub const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+impl<M: ApplyTarget> Consensus<M> {
+    pub(crate) async fn serve_peers(self: Arc<Self>, mut requests: mpsc::UnboundedReceiver<Received>) {
+        while let Some((message, room)) = requests.recv().await {
+            let this = Arc::clone(&self);
+            runtime::spawn(async move {
+                let Message { from, call, body, .. } = message;
+                if let Some(answer) = this.answer(&from, call, body).await {
+                    this.peers.send(&from, Lane::Control, call, Body::Answer(answer));
+                }
+                drop(room);
+            });
+        }
+    }
+
+    async fn answer(&self, from: &Member, call: u64, body: Body) -> Option<Answer> {
+        match body {
+            Body::Append { purpose, number, request } => self.append(from, purpose, number, request).await,
+            Body::Unreadable { cause } => {
+                let cause = format!("can't read the log of member {}: {cause}; upgrade this member", from.id);
+                self.fail(cause).await;
+                None
+            }
+            Body::Vote { request, .. } if !self.may_vote_for(request.last_log_id) => None,
+            Body::Vote { is_pre_vote: true, request } => self.raft.pre_vote(request).await.ok().map(Answer::Voted),
+            Body::Vote { is_pre_vote: false, request } => self.raft.vote(request).await.ok().map(Answer::Voted),
+            Body::Transfer(request) => {
+                // The election starts only if this member has the leader's whole log, so lost writes do not matter.
+                if !self.local.lock().abstains && self.is_voter(self.id()) {
+                    let _ = self.raft.handle_transfer_leader(request).await;
+                }
+                None
+            }
+            Body::Probe => self.status().ok().map(|_| Answer::Probed(self.probed())),
+            Body::Forward(forward) => self.serve_forward(from.id, call, forward).await,
+            Body::Resigned | Body::Answer(_) => None,
+        }
+    }
+
+    async fn append(
+        &self,
+        from: &Member,
+        purpose: Purpose,
+        number: u64,
+        request: AppendEntriesRequest<Types>,
+    ) -> Option<Answer> {
+        if purpose == Purpose::Replicate {
+            // The lock is fair, so appends that had to wait keep their order.
+            let _turn = self.append_turn.lock().await;
+            while !self.has_room(&self.status().ok()?) {
+                tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
+            }
+        }
+        if let Some(id) = self.contradicted_entry(&request) {
+            let cause = format!(
+                "entry {} of the leader, member {}, differs from the one that this member has applied, so the other \
+                 members have lost committed writes; keep a copy of this data directory, then empty it and join again",
+                lsn_of(&id),
+                from.id
+            );
+            self.fail(cause).await;
+            return None;
+        }
+        let prev = request.prev_log_id;
+        match self.raft.append_entries(request).await.ok()? {
+            AppendEntriesResponse::Success => Some(Answer::Appended { number }),
+            AppendEntriesResponse::HigherVote(vote) => Some(Answer::HigherVote(vote)),
+            AppendEntriesResponse::Conflict => {
+                if purpose == Purpose::LogStart {
+                    self.local.lock().snapshot_needed =
+                        Some(SnapshotNeeded { from: from.clone(), lsn: lsn_of(&prev?) });
+                }
+                Some(Answer::Conflict { number })
+            }
+            AppendEntriesResponse::PartialSuccess(_) => None,
+        }
+    }
+
+    /// openraft assumes that committed entries match. That is false if a majority has lost acknowledged writes.
+    fn contradicted_entry(&self, request: &AppendEntriesRequest<Types>) -> Option<LogId> {
+        let committed = self.metrics(|metrics| metrics.local_committed)?;
+        let mut ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+        ids.find(|id| lsn_of(id) <= lsn_of(&committed) && term_of(id) > term_of(&committed))
+    }
+}

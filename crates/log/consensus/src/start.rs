@@ -1,0 +1,152 @@
+//! Starting the engine over a WAL and a checkpoint.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_command::{MemberId, ProposalSender};
+use daybook_types::{Lsn, NodeId};
+use daybook_wal::Wal;
+use openraft::async_runtime::WatchReceiver;
+use openraft::impls::BasicNode;
+use openraft::{Config, Raft, SnapshotPolicy};
+use parking_lot::Mutex;
+use thiserror::Error;
+
+use crate::config::{log_id, lsn_of};
+use crate::engine::{Consensus, Local, Stopped};
+use crate::log_store::LogStore;
+use crate::message::{ADDRESS_BYTES_MAX, APPEND_ENTRIES_MAX};
+use crate::network::Network;
+use crate::openraft_state_machine::{ApplyTarget, Machine};
+use crate::options::{ClusterOptions, StartMode};
+use crate::peers::Peers;
+use crate::runtime;
+
+/// What the shard provides.
+pub struct Parts<M> {
+    pub node: NodeId,
+    pub wal: Arc<Wal>,
+    pub target: M,
+    /// The consensus metadata of the last checkpoint, if any.
+    pub meta: Option<Bytes>,
+    /// Receives the proposals that other members forward.
+    pub proposals: ProposalSender,
+    /// Bytes of WAL after the last checkpoint at which appends wait for the next one.
+    pub wal_growth_bytes_max: u64,
+}
+
+/// Why consensus can't start.
+#[derive(Debug, Error)]
+pub enum StartError {
+    #[error("can't read stored consensus state: {0}")]
+    Storage(#[source] io::Error),
+    #[error(
+        "entries are missing: the derived state needs the log from LSN {next} on, but the log begins at {first}; \
+         restore the data directory from a backup"
+    )]
+    Gap { next: Lsn, first: Lsn },
+    #[error("consensus can't start: {cause}")]
+    Engine { cause: String },
+}
+
+impl<M: ApplyTarget> Consensus<M> {
+    /// Starts a member in the caller's [`TaskGroup`](crate::TaskGroup). A group's only voter waits until it leads and
+    /// has applied its log. Any other member returns at once, with the state of its checkpoint.
+    pub async fn start(parts: Parts<M>, options: ClusterOptions) -> Result<Arc<Self>, StartError> {
+        let Parts { node, wal, target, meta, proposals, wal_growth_bytes_max } = parts;
+        let config = Arc::new(engine_config(&options).map_err(|cause| StartError::Engine { cause })?);
+        let log = LogStore::open(Arc::clone(&wal)).map_err(StartError::Storage)?;
+        let machine = Machine::new(target, meta, log.clone()).map_err(StartError::Storage)?;
+        let next = machine.applied().map_or(Lsn(0), |applied| lsn_of(&applied).next());
+        let first = wal.purged().map_or(Lsn(0), |(_, purged)| purged.next());
+        if first > next {
+            return Err(StartError::Gap { next, first });
+        }
+        if let Some(checkpoint) = machine.applied() {
+            log.continue_from(checkpoint).map_err(StartError::Storage)?;
+        }
+        let (recent, term_at_start) = (Arc::clone(&machine.recent), log.term());
+        let id = MemberId { node, incarnation: options.incarnation };
+        let local = Local { may_have_lost_writes: options.may_have_lost_writes, ..Local::default() };
+        let (peers, requests) = Peers::new(id, options);
+        let network = Network { peers: Arc::clone(&peers), log: log.clone() };
+        let raft = Raft::new(id.to_u64(), config, network, log.clone(), machine).await;
+        let raft = raft.map_err(|error| StartError::Engine { cause: error.to_string() })?;
+        log.set_purge_point(wal.purged().map(|(term, lsn)| log_id(term, lsn)));
+        let this = Arc::new(Self {
+            watched: raft.metrics(),
+            raft,
+            wal,
+            log,
+            peers,
+            proposals,
+            recent,
+            term_at_start,
+            wal_growth_bytes_max,
+            local: Mutex::new(local),
+            local_changed: Default::default(),
+            append_turn: Default::default(),
+            change_turn: Default::default(),
+        });
+        this.lead_if_only_voter().await.map_err(|stopped| StartError::Engine { cause: stopped.cause.to_string() })?;
+        runtime::spawn(Arc::clone(&this).serve_peers(requests));
+        runtime::spawn(Arc::clone(&this).watch_leadership());
+        runtime::spawn(Arc::clone(&this).watch_elections());
+        Ok(this)
+    }
+
+    async fn lead_if_only_voter(&self) -> Result<(), Stopped> {
+        let id = self.id().to_u64();
+        let is_initialized = self.raft.is_initialized().await.map_err(|error| self.stopped(&error))?;
+        if !is_initialized && self.options().mode == StartMode::Found {
+            let members = BTreeMap::from([(id, BasicNode::new(&self.options().address))]);
+            self.raft.initialize(members).await.map_err(|error| self.stopped(&error))?;
+        } else if self.watched.borrow_watched().membership_config.voter_ids().eq([id]) {
+            // No other member can lead, so do not wait for an election timeout.
+            self.raft.trigger().elect(false).await.map_err(|error| self.stopped(&error))?;
+        } else {
+            return Ok(());
+        }
+        self.until(|status| status.is_leader).await.map(drop)
+    }
+}
+
+fn engine_config(options: &ClusterOptions) -> Result<Config, String> {
+    let ClusterOptions { heartbeat_interval, election_timeout, address, .. } = options;
+    if !(Duration::from_millis(1)..=*election_timeout / 2).contains(heartbeat_interval) {
+        return Err(format!(
+            "the heartbeat interval is {heartbeat_interval:?}; set it between 1 ms and half of the election timeout, \
+             which is {election_timeout:?}"
+        ));
+    }
+    if address.len() > ADDRESS_BYTES_MAX {
+        return Err(format!("the member address has {} bytes; use at most {ADDRESS_BYTES_MAX}", address.len()));
+    }
+    let (election_ms, lease_ms) = (election_timeout.as_millis() as u64, options.lease().as_millis() as u64);
+    let config = Config {
+        cluster_name: "daybook".to_owned(),
+        // openraft also uses this interval as the timeout of a heartbeat, so `watch_leadership` triggers them instead.
+        heartbeat_interval: election_ms / 2,
+        enable_heartbeat: false,
+        election_timeout_min: election_ms,
+        election_timeout_max: lease_ms,
+        // `watch_elections` enables them.
+        enable_elect: false,
+        enable_pre_vote: Some(true),
+        quorum_loss_probe_interval: Some(2 * lease_ms),
+        max_payload_entries: APPEND_ENTRIES_MAX.into(),
+        // The shard triggers checkpoints and purges, based on WAL size.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        // With `wal.sync=os`, a follower can lose entries that it has acknowledged.
+        allow_log_reversion: Some(true),
+        // A leader that lost its unsynced tail must not continue in its old term, because other members may have
+        // that tail.
+        enable_leader_restore: Some(false),
+        ..Config::default()
+    };
+    config.validate().map_err(|error| error.to_string())
+}

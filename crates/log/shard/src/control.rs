@@ -1,0 +1,119 @@
+//! Operations on a running shard other than proposals: changes of members and of the leader, checkpoints and purges.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use daybook_command::{Member, MemberId};
+use daybook_consensus::{ControlError, MemberChange};
+use daybook_types::Lsn;
+use daybook_wal::Wal;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use crate::apply::Engine;
+use crate::checkpoint_trigger::checkpoint_now;
+
+/// Operations that run at the same time. As many again may be queued.
+pub(crate) const OPERATIONS_MAX: usize = 64;
+
+/// Controls one shard from any thread. Changes of members must be made on the leader, return when they are committed,
+/// and can be repeated safely.
+#[derive(Clone, Debug)]
+pub struct ShardControl {
+    pub(crate) requests: mpsc::Sender<(Operation, Completion)>,
+    pub(crate) holds: Arc<AtomicUsize>,
+}
+
+/// While it exists, up to four times `log_keep_bytes` of the log are kept.
+#[derive(Debug)]
+pub struct LogHold(Arc<AtomicUsize>);
+
+#[derive(Debug)]
+pub(crate) enum Operation {
+    Change(MemberChange),
+    Transfer(Option<MemberId>),
+    StepDown,
+    Campaign,
+    Checkpoint,
+    Purge,
+}
+
+/// Receives the LSN of the last checkpoint, once the status shows the effect of the operation.
+pub(crate) type Completion = oneshot::Sender<Result<Lsn, ControlError>>;
+
+impl ShardControl {
+    /// Adds a member that does not vote, or changes the address of an existing one. Does not wait until it catches up.
+    pub async fn add_learner(&self, member: Member) -> Result<(), ControlError> {
+        self.request(Operation::Change(MemberChange::AddLearner(member))).await.map(drop)
+    }
+
+    /// Replaces the voters in one joint change; former voters become learners. Refused unless all are members and a
+    /// majority of them is up to date.
+    pub async fn set_voters(&self, voters: BTreeSet<MemberId>) -> Result<(), ControlError> {
+        self.request(Operation::Change(MemberChange::SetVoters(voters))).await.map(drop)
+    }
+
+    /// Removes a voter or a learner. The member may not learn of it.
+    pub async fn remove(&self, member: MemberId) -> Result<(), ControlError> {
+        self.request(Operation::Change(MemberChange::Remove(member))).await.map(drop)
+    }
+
+    /// Returns when `to`, or with `None` any other voter, has been elected. Proposals wait meanwhile.
+    pub async fn transfer_leadership(&self, to: Option<MemberId>) -> Result<(), ControlError> {
+        self.request(Operation::Transfer(to)).await.map(drop)
+    }
+
+    /// Writes a checkpoint of everything that this member has applied, and returns its LSN.
+    pub async fn checkpoint(&self) -> Result<Lsn, ControlError> {
+        self.request(Operation::Checkpoint).await
+    }
+
+    /// Like [`Self::checkpoint`], and frees the log up to it even if other members then need a snapshot.
+    pub async fn purge_log(&self) -> Result<Lsn, ControlError> {
+        self.request(Operation::Purge).await
+    }
+
+    /// Keeps the log for a member that is pulling a checkpoint.
+    pub fn hold_log(&self) -> LogHold {
+        self.holds.fetch_add(1, Ordering::AcqRel);
+        LogHold(Arc::clone(&self.holds))
+    }
+
+    pub(crate) async fn request(&self, operation: Operation) -> Result<Lsn, ControlError> {
+        let (completion, completed) = oneshot::channel();
+        self.requests.send((operation, completion)).await.map_err(|_| ControlError::Closed)?;
+        completed.await.map_err(|_| ControlError::Closed)?
+    }
+}
+
+impl Drop for LogHold {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+impl Operation {
+    pub async fn run(self, consensus: &Engine, wal: &Wal) -> Result<Lsn, ControlError> {
+        match self {
+            Self::Change(change) => consensus.change_members(change).await?,
+            Self::Transfer(to) => consensus.transfer_leadership(to).await?,
+            Self::StepDown => consensus.step_down().await?,
+            Self::Campaign => consensus.campaign().await?,
+            Self::Checkpoint => return Ok(checkpoint_now(consensus).await?),
+            Self::Purge => return purge(consensus, wal).await,
+        }
+        Ok(consensus.status()?.checkpoint)
+    }
+}
+
+async fn purge(consensus: &Engine, wal: &Wal) -> Result<Lsn, ControlError> {
+    let lsn = checkpoint_now(consensus).await?;
+    // A member that is only a moment behind should not need a snapshot.
+    let all_have_it = || consensus.members(Lsn(0)).iter().all(|member| !member.in_sync || member.matched >= Some(lsn));
+    let _ = timeout(consensus.options().election_timeout, consensus.until(|_| all_have_it())).await;
+    consensus.request_purge(lsn).await?;
+    let purged = consensus.until(|_| wal.purged().map_or(Lsn(0), |(_, purged)| purged) >= lsn);
+    timeout(consensus.options().leader_wait, purged).await.map_err(|_| ControlError::TimedOut)??;
+    Ok(lsn)
+}

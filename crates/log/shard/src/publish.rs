@@ -1,0 +1,93 @@
+//! Publishing the status of the shard. A single node publishes only significant changes; with other members, their
+//! progress is also published once per heartbeat.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use daybook_command::{Leadership, MemberId, MemberStatus, ShardStatus};
+use daybook_consensus::{Status, Stopped};
+use daybook_types::Lsn;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::apply::Engine;
+
+pub(crate) struct Publisher {
+    sender: watch::Sender<ShardStatus>,
+    pub caught_up: bool,
+    /// The applied LSN at the last two samples, which are an election timeout apart. A member in sync has the older one.
+    samples: [Lsn; 2],
+    sampled_at: Instant,
+    /// Since when this leader has tried to reach each member that has not answered yet.
+    unreached: BTreeMap<MemberId, Instant>,
+}
+
+impl Publisher {
+    pub fn new(sender: watch::Sender<ShardStatus>) -> Self {
+        Self { sender, caught_up: false, samples: [Lsn(0); 2], sampled_at: Instant::now(), unreached: BTreeMap::new() }
+    }
+
+    pub fn publish(&mut self, consensus: &Engine, status: &Status) {
+        self.caught_up |= status.is_leader;
+        if self.caught_up {
+            consensus.note_caught_up();
+        }
+        let members = self.members(consensus, status);
+        self.sender.send_if_modified(|shown| {
+            let before = shown.clone();
+            let continued = shown.leadership.filter(|leadership| leadership.term == status.term);
+            let leadership = continued.unwrap_or(Leadership { term: status.term, since: status.applied });
+            shown.serving = true;
+            shown.term = status.term;
+            shown.leadership = status.is_leader.then_some(leadership);
+            shown.checkpoint = status.checkpoint;
+            shown.member = consensus.id();
+            shown.leader = status.leader;
+            shown.members = members;
+            shown.changing_members = status.is_changing_members;
+            shown.applied = status.applied;
+            shown.caught_up = self.caught_up;
+            shown.snapshot_needed = consensus.snapshot_needed();
+            if let Some(leader) = shown.leader.filter(|_| !status.is_alone && shown.leader != before.leader) {
+                tracing::info!(leader = leader.node.0, term = status.term.0, "the shard has a leader");
+            }
+            *shown != before
+        });
+    }
+
+    fn members(&mut self, consensus: &Engine, status: &Status) -> Vec<MemberStatus> {
+        let (age, interval) = (self.sampled_at.elapsed(), consensus.options().election_timeout);
+        if age >= interval || self.samples[0] == Lsn(0) {
+            let older = if (interval..2 * interval).contains(&age) { self.samples[1] } else { status.applied };
+            (self.samples, self.sampled_at) = ([older, status.applied], Instant::now());
+        }
+        let unreached = std::mem::take(&mut self.unreached);
+        let mut members = consensus.members(self.samples[0]);
+        for member in &mut members {
+            if !status.is_leader {
+                (member.matched, member.silent_for, member.in_sync) = (None, None, false);
+            } else if member.silent_for.is_none() {
+                let since = unreached.get(&member.id).copied().unwrap_or_else(Instant::now);
+                self.unreached.insert(member.id, since);
+                member.silent_for = Some(since.elapsed());
+            }
+        }
+        members
+    }
+
+    pub fn publish_failure(&self, stopped: &Stopped) {
+        tracing::error!(cause = %stopped.cause, "the shard no longer accepts writes; reads continue");
+        metrics::gauge!("daybook_shard_failed").set(1.0);
+        self.sender.send_modify(|status| status.failure = Some(Arc::clone(&stopped.cause)));
+    }
+
+    pub fn publish_no_leader(&self) {
+        self.sender.send_modify(|status| (status.leadership, status.leader) = (None, None));
+    }
+}
+
+impl Drop for Publisher {
+    fn drop(&mut self) {
+        self.publish_no_leader();
+    }
+}

@@ -1,0 +1,86 @@
+//! Checkpoints of followers, the log that is kept for them, and continuing from another member's checkpoint.
+
+use daybook_command::{ProposeError, Terms};
+use daybook_shard::Storage;
+use daybook_sim::FaultDisk;
+use daybook_types::Lsn;
+
+use crate::group::{Group, id};
+
+async fn keeping_50_entries() -> Group {
+    Group::with(3, |group| (group.options.log_keep_bytes, group.checkpoint_wal_bytes) = (56 << 10, 4 << 10)).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_needs_a_snapshot_only_beyond_the_kept_bytes() {
+    let mut group = keeping_50_entries().await;
+    group.stop(2).await;
+    group.write_all(0, 0..30).await;
+    assert!(group.status(1).checkpoint > Lsn(20), "followers write checkpoints");
+    group.start(2).await;
+    group.agree_on(30).await;
+
+    group.stop(2).await;
+    group.until("it is missed", || !group.status(0).members[2].in_sync).await;
+    group.write_all(0, 30..130).await;
+    group.start(2).await;
+    group.install_snapshot(2).await;
+    group.write_all(2, 130..140).await;
+    group.agree_on(140).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hold_keeps_more_of_the_log_but_not_all() {
+    for (end, is_kept) in [(150, true), (250, false)] {
+        let mut group = keeping_50_entries().await;
+        let _hold = group.control(0).hold_log();
+        group.stop(2).await;
+        group.until("it is missed", || !group.status(0).members[2].in_sync).await;
+        group.write_all(0, 0..end).await;
+        group.start(2).await;
+        if !is_kept {
+            group.install_snapshot(2).await;
+        }
+        group.agree_on(end).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_node_keeps_no_log_so_a_new_member_begins_with_a_snapshot() {
+    let mut group = Group::of(1).await;
+    group.write_all(0, 0..5).await;
+    group.control(0).checkpoint().await.unwrap();
+    group.add_learner().await;
+    group.install_snapshot(1).await;
+    group.write_all(1, 5..6).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_of_a_wholly_purged_log_replaces_a_conflicting_tail() {
+    let mut group = Group::of(3).await;
+    group.isolate(0);
+    let _first = group.submit(0, 98, Terms::default()).await;
+    tokio::time::sleep(crate::group::MS).await;
+    assert_eq!(group.write(0, 99).await, Err(ProposeError::Unknown));
+    let leader = group.leader().await;
+    group.write_all(leader, 0..1).await;
+    group.control(leader).purge_log().await.unwrap();
+    group.heal();
+    group.install_snapshot(0).await;
+    group.write_all(0, 1..3).await;
+    group.agree_on(3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_checkpoint_without_a_log_can_start_a_new_group() {
+    let mut group = Group::of(3).await;
+    group.write_all(1, 0..3).await;
+    let term = group.status(1).term;
+    group.stop(1).await;
+    group.isolate(1);
+    group.nodes[1].disk = FaultDisk::new();
+    Storage::make_sole_voter(&group.nodes[1].kv, id(1)).unwrap();
+    group.start(1).await;
+    assert!(group.status(1).leadership.unwrap().term > term);
+    group.write_all(1, 3..4).await;
+}
