@@ -126,6 +126,7 @@ def refusals(store):
         ("SELEC 1", errors.SyntaxError), ("SELECT * FROM nowhere_at_all", errors.UndefinedTable), ("SELECT nothing", errors.UndefinedColumn),
         ("SELECT no_function(1)", errors.UndefinedFunction), ("SELECT 1/0", errors.DivisionByZero), ("INSERT INTO t VALUES (1)", errors.ReadOnlySqlTransaction),
         ("SELECT 'x'::int", errors.InvalidTextRepresentation), ("SET TimeZone = 'Nowhere/At all'", errors.InvalidParameterValue),
+        ("CREATE MATERIALIZED VIEW reserved WITH (topic = '__consumer_offsets') AS SELECT 1 AS n", errors.InvalidParameterValue),
     ]
     for query, kind in cases:
         try:
