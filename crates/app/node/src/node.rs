@@ -256,6 +256,9 @@ fn coordinator_settings(settings: &Settings) -> daybook_group_coordinator::Setti
         initial_rebalance_delay_ms: settings.group.initial_rebalance_delay_ms.into(),
         session_timeout_min_ms: settings.group.session_timeout_min_ms as i32,
         session_timeout_max_ms: settings.group.session_timeout_max_ms as i32,
+        group_size_max: settings.group.size_max as usize,
+        offsets_retention_ms: u64::from(settings.group.offsets_retention_minutes) * 60_000,
+        offsets_retention_check_interval_ms: settings.group.offsets_retention_check_interval_ms.into(),
         consumer: consumer_settings(settings),
         ..daybook_group_coordinator::Settings::default()
     }
@@ -295,6 +298,7 @@ fn kafka_options(settings: &Settings, data: &DataDir) -> daybook_kafka_api::Opti
         idle_timeout: Duration::from_millis(kafka.idle_timeout_ms),
         transaction_timeout_max_ms: settings.transaction.timeout_max_ms as i32,
         transactional_id_expiration_ms: settings.transaction.id_expiration_ms as i64,
+        groups: coordinator_settings(settings),
         share: share_settings(settings),
         ..daybook_kafka_api::Options::default()
     }

@@ -182,6 +182,13 @@ settings! {
         session_timeout_min_ms: u32 = "6000" in 1 ..= 2147483647;
         /// Longest session timeout a member may ask for.
         session_timeout_max_ms: u32 = "1800000" in 1 ..= 2147483647;
+        /// Maximum members of a classic group; Kafka's group.max.size.
+        size_max: u32 = "2147483647" in 1 ..= 2147483647;
+        /// Minutes for which offsets are kept after their last commit and after their group becomes empty; Kafka's
+        /// offsets.retention.minutes.
+        offsets_retention_minutes: u32 = "10080" in 1 ..= 2147483647;
+        /// Milliseconds between checks for expired offsets and unused groups; Kafka's offsets.retention.check.interval.ms.
+        offsets_retention_check_interval_ms: u32 = "600000" in 100 ..= 2147483647;
         /// Milliseconds without a heartbeat after which a member of a consumer group (KIP-848) is removed; Kafka's
         /// group.consumer.session.timeout.ms.
         consumer_session_timeout_ms: u32 = "45000" in 1000 ..= 2147483647;

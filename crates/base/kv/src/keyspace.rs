@@ -17,6 +17,8 @@ pub enum Space {
     ShareGroups,
     /// Configs of groups.
     GroupConfigs,
+    /// Members, generations and assignments, by group.
+    Memberships,
     /// Event topics: their numbers and indexing progress.
     EventTopics,
     /// Streams by topic and name.
@@ -42,7 +44,7 @@ pub enum Space {
 }
 
 impl Space {
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Meta,
         Self::Topics,
         Self::Partitions,
@@ -51,6 +53,7 @@ impl Space {
         Self::Subscriptions,
         Self::ShareGroups,
         Self::GroupConfigs,
+        Self::Memberships,
         Self::EventTopics,
         Self::Streams,
         Self::Versions,
@@ -85,6 +88,7 @@ impl Space {
             Self::Terms => 11,
             Self::ShareGroups => 20,
             Self::GroupConfigs => 21,
+            Self::Memberships => 40,
             Self::Configs => 22,
             Self::Transactions => 14,
             Self::PendingOffsets => 15,
@@ -106,6 +110,7 @@ impl fmt::Display for Space {
             Self::Subscriptions => "subscriptions",
             Self::ShareGroups => "share groups",
             Self::GroupConfigs => "group configs",
+            Self::Memberships => "memberships",
             Self::EventTopics => "event topics",
             Self::Streams => "streams",
             Self::Versions => "versions",

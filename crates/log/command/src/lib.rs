@@ -11,6 +11,7 @@ mod declare;
 mod definition;
 mod entry;
 mod events;
+mod group_membership;
 mod member_info;
 mod member_status;
 mod offsets;
@@ -36,9 +37,12 @@ pub use events::{
     ActualVersion, AppendCondition, AppendEvents, EventBatch, EventsAppended, EventsRefusal, ExpectedVersion,
     IndexRecords, StreamCheck, StreamConflict, StreamSpan, TermQuery,
 };
+pub use group_membership::{DeleteGroupMembership, PutGroupMembership};
 pub use member_info::{HostPort, Listeners, MemberInfo, MemberRefusal, PutMember, RemoveMember};
 pub use member_status::{Member, MemberId, MemberStatus, Role, SnapshotNeeded};
-pub use offsets::{CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, GroupRefusal, OffsetToCommit};
+pub use offsets::{
+    CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, ExpireOffsets, GroupRefusal, OffsetToCommit,
+};
 pub use producer::{AllocateProducerId, ProducerIdAllocated};
 pub use proposal::{
     Acknowledged, Applied, Inbox, Pending, Proposal, ProposalSender, ProposeError, Stage, Terms, Waiter,
@@ -94,6 +98,9 @@ declare::commands! {
     33 "alter_definition" AlterDefinition -> Result<(), DefinitionRefusal>;
     34 "advance_source" AdvanceSource -> Result<Advanced, AdvanceRefusal>;
     35 "upgrade_rules" UpgradeRules -> Result<(), RulesRefusal>;
+    36 "put_group_membership" PutGroupMembership -> ();
+    37 "delete_group_membership" DeleteGroupMembership -> ();
+    38 "expire_offsets" ExpireOffsets -> ();
     45 "put_member" PutMember -> Result<(), MemberRefusal>;
     46 "remove_member" RemoveMember -> ();
 }

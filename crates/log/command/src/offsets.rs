@@ -45,6 +45,14 @@ pub struct DeleteOffsets {
     pub partitions: Vec<PartitionId>,
 }
 
+/// Deletes offsets whose retention has passed. An offset stays if it was committed after `committed_until`, or if an open
+/// transaction will replace it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpireOffsets {
+    pub offsets: DeleteOffsets,
+    pub committed_until: TimestampMs,
+}
+
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum GroupRefusal {
     #[error("group {group} has no committed offsets")]
@@ -122,5 +130,20 @@ impl Body for DeleteOffsets {
 
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { group: GroupId::new(&from.text()?), partitions: from.list(Reader::partition)? })
+    }
+}
+
+impl Body for ExpireOffsets {
+    fn bytes(&self) -> usize {
+        self.offsets.bytes()
+    }
+
+    fn write(&self, out: &mut Writer) {
+        self.offsets.write(out);
+        out.i64(self.committed_until.0);
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { offsets: DeleteOffsets::read(from)?, committed_until: TimestampMs(from.i64()?) })
     }
 }

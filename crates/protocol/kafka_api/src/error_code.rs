@@ -3,9 +3,7 @@
 //! Kafka defines how clients react: they retry after a retriable code, possibly after refreshing metadata, and report
 //! any other code to the application.
 
-use daybook_command::{
-    AppendRefusal, GroupRefusal, ProposeError, ShareRefusal, TopicRefusal, TransactionRefusal, TrimRefusal,
-};
+use daybook_command::{AppendRefusal, ProposeError, ShareRefusal, TopicRefusal, TransactionRefusal, TrimRefusal};
 use daybook_group_coordinator::GroupError;
 use daybook_record::BatchError;
 use daybook_shards::ReadError;
@@ -120,12 +118,6 @@ pub(crate) fn of_trim(refusal: &TrimRefusal) -> ErrorCode {
     }
 }
 
-pub(crate) fn of_group_refusal(refusal: &GroupRefusal) -> ErrorCode {
-    match refusal {
-        GroupRefusal::Unknown { .. } => ErrorCode::GroupIdNotFound,
-    }
-}
-
 pub(crate) fn of_group(error: GroupError) -> ErrorCode {
     match error {
         GroupError::InvalidGroupId => ErrorCode::InvalidGroupId,
@@ -140,7 +132,8 @@ pub(crate) fn of_group(error: GroupError) -> ErrorCode {
         GroupError::GroupTooLarge => ErrorCode::UnknownServerError,
         GroupError::NonEmptyGroup => ErrorCode::NonEmptyGroup,
         GroupError::CoordinatorNotAvailable => ErrorCode::CoordinatorNotAvailable,
-        GroupError::NotConsumerGroup => ErrorCode::GroupIdNotFound,
+        GroupError::NotCoordinator => ErrorCode::NotCoordinator,
+        GroupError::UnknownGroup | GroupError::NotConsumerGroup => ErrorCode::GroupIdNotFound,
         GroupError::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
         GroupError::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
         GroupError::UnreleasedInstanceId => ErrorCode::UnreleasedInstanceId,

@@ -43,6 +43,8 @@ pub struct Options {
     pub fetch_wait_max: Duration,
     /// `offset.metadata.max.bytes`
     pub offset_metadata_bytes_max: usize,
+    /// The settings of the group coordinator, which DescribeConfigs reports.
+    pub groups: daybook_group_coordinator::Settings,
     /// `group.share.*`
     pub share: daybook_share_coordinator::Settings,
     /// `transaction.max.timeout.ms`
@@ -72,6 +74,7 @@ impl Default for Options {
             fetch_bytes_max: 55 * 1024 * 1024,
             fetch_wait_max: Duration::from_secs(300),
             offset_metadata_bytes_max: 4096,
+            groups: daybook_group_coordinator::Settings::default(),
             share: daybook_share_coordinator::Settings::default(),
             transaction_timeout_max_ms: 900_000,
             transactional_id_expiration_ms: 604_800_000,

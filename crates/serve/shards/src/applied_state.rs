@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_catalog::{Catalog, Members};
 use daybook_command::SharePartitionState;
-use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, SharePartitions};
+use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Memberships, SharePartitions};
 use daybook_definition::{Definitions, Progress};
 use daybook_event_stream::StreamIndex;
 use daybook_partition::{PartitionLog, ProducerWindow};
@@ -151,6 +151,11 @@ impl ShardHandle {
     /// The configs that were set for a group, of any kind.
     pub fn group_configs(&self, group: &GroupId) -> ConfigsOfGroup {
         self.derived.group_configs(group)
+    }
+
+    /// Calls `look` with the stored membership of all groups. Writes are blocked meanwhile, so keep it short.
+    pub fn inspect_memberships<T>(&self, look: impl FnOnce(&Memberships) -> T) -> T {
+        self.derived.inspect_memberships(look)
     }
 
     /// The groups that have configs.

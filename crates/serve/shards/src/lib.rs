@@ -20,7 +20,7 @@ pub use aborted_records::Isolation;
 pub use applied_state::PartitionEnds;
 pub use cut::Cut;
 pub use daybook_catalog::Members;
-pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, SharePartitions};
+pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};
 pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress};
 pub use daybook_event_stream::{EventLocation, Located, Order, Stream, StreamId, StreamIndex};
 pub use daybook_partition::{AbortedTransaction, PartitionCut, ProducerWindow};

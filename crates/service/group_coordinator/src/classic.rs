@@ -16,7 +16,7 @@
 //!   completed rebalance is a new generation.
 //! - Joins wait only in PreparingRebalance, syncs only in CompletingRebalance, and every one of them is answered.
 //! - Members without a waiting request, new members and pending members have a session timer.
-//! - PreparingRebalance has a join timer, CompletingRebalance a sync timer, Empty a retire timer; Dead has none.
+//! - PreparingRebalance has a join timer, CompletingRebalance a sync timer; Dead has none.
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,6 +28,7 @@ use crate::answer::{GroupDescription, GroupKind, JoinRefused, Joined, ListedGrou
 use crate::error::GroupError;
 use crate::ident::{Generation, MemberId, MonotonicMs};
 use crate::settings::Settings;
+use crate::stored::Changes;
 
 mod heartbeat_commit_leave;
 mod join;
@@ -37,6 +38,7 @@ mod migration;
 mod protocols;
 mod rebalance;
 mod session_timeout;
+mod stored;
 mod subscription;
 mod sync;
 mod timers;
@@ -92,6 +94,9 @@ pub struct Group {
     gathering: Option<InitialDelay>,
     timers: Timers,
     effects: Vec<Effect>,
+    changes: Changes,
+    /// A static member will learn a new member id when the next generation begins.
+    has_new_static_id: bool,
 }
 
 /// The first rebalance waits for a delay, and repeats the delay as long as new members joined during the last one
@@ -104,9 +109,7 @@ struct InitialDelay {
 }
 
 impl Group {
-    pub fn new(id: GroupId, settings: Arc<Settings>, now: MonotonicMs) -> Self {
-        let mut timers = Timers::default();
-        timers.set(Timer::Retire, now.plus(settings.empty_group_retention_ms));
+    pub fn new(id: GroupId, settings: Arc<Settings>) -> Self {
         Self {
             id,
             settings,
@@ -116,7 +119,9 @@ impl Group {
             protocol_name: None,
             member_list: MemberList::default(),
             gathering: None,
-            timers,
+            timers: Timers::default(),
+            changes: Changes::default(),
+            has_new_static_id: false,
             effects: Vec::new(),
         }
     }
@@ -132,21 +137,10 @@ impl Group {
             match timer {
                 Timer::Join => self.on_join_time_over(now),
                 Timer::Sync => self.on_sync_timeout(now),
-                Timer::Retire => self.on_retire_time(now),
                 Timer::Session(member) => self.on_session_timeout(&member, now),
             }
         }
         self.take_effects()
-    }
-
-    fn on_retire_time(&mut self, now: MonotonicMs) {
-        if self.is_vacant() {
-            self.state = GroupState::Dead;
-            self.timers.clear();
-        } else {
-            // A pending member may still join. Wait at least a millisecond, so that `tick` terminates.
-            self.timers.set(Timer::Retire, now.plus(self.settings.empty_group_retention_ms.max(1)));
-        }
     }
 
     pub fn state(&self) -> GroupState {

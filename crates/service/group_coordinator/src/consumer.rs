@@ -36,6 +36,7 @@ use crate::classic::IdSource;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
 use crate::settings::Settings;
+use crate::stored::Changes;
 
 mod classic_encoding;
 mod classic_member;
@@ -46,6 +47,7 @@ mod member;
 mod migration;
 mod reconcile;
 mod regexes;
+mod stored;
 mod target_assignment;
 
 pub use commit::CommitPermit;
@@ -81,8 +83,6 @@ pub(crate) enum Timer {
     Sync(MemberId),
     /// The member's session timed out.
     Session(MemberId),
-    /// The retention time of the empty group has passed.
-    Retire,
 }
 
 #[derive(Debug)]
@@ -107,11 +107,12 @@ pub struct ConsumerGroup {
     timers: crate::timers::Timers<Timer>,
     members_bytes: usize,
     is_dead: bool,
+    changes: Changes,
 }
 
 impl ConsumerGroup {
     pub fn new(id: GroupId, settings: Arc<Settings>, now: MonotonicMs) -> Self {
-        let mut group = Self {
+        Self {
             id,
             settings,
             epoch: Generation(0),
@@ -127,9 +128,8 @@ impl ConsumerGroup {
             timers: crate::timers::Timers::default(),
             members_bytes: 0,
             is_dead: false,
-        };
-        group.retire_later(now);
-        group
+            changes: Changes { all: true, ..Changes::default() },
+        }
     }
 
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
@@ -140,13 +140,10 @@ impl ConsumerGroup {
     pub fn tick(&mut self, now: MonotonicMs) {
         while let Some(timer) = self.timers.pop_due(now) {
             match timer {
-                Timer::Rebalance(id) => {
-                    self.fence(&id, "it did not release partitions within its rebalance timeout", now)
-                }
-                Timer::Join(id) => self.fence(&id, "it did not join again within its rebalance timeout", now),
-                Timer::Sync(id) => self.fence(&id, "it did not sync within its rebalance timeout", now),
-                Timer::Session(id) => self.fence(&id, "it sent no heartbeat within its session timeout", now),
-                Timer::Retire => self.is_dead = self.members.is_empty(),
+                Timer::Rebalance(id) => self.fence(&id, "it did not release partitions within its rebalance timeout"),
+                Timer::Join(id) => self.fence(&id, "it did not join again within its rebalance timeout"),
+                Timer::Sync(id) => self.fence(&id, "it did not sync within its rebalance timeout"),
+                Timer::Session(id) => self.fence(&id, "it sent no heartbeat within its session timeout"),
             }
         }
     }
@@ -201,19 +198,15 @@ impl ConsumerGroup {
         Assignor::ALL.into_iter().rev().max_by_key(|assignor| votes(*assignor)).unwrap_or(Assignor::Uniform)
     }
 
-    fn retire_later(&mut self, now: MonotonicMs) {
-        self.timers.set(Timer::Retire, now.plus(self.settings.empty_group_retention_ms.max(1)));
-    }
-
-    fn fence(&mut self, id: &MemberId, reason: &'static str, now: MonotonicMs) {
+    fn fence(&mut self, id: &MemberId, reason: &'static str) {
         if self.members.contains_key(id) {
             info!(group = %self.id, member = %id, reason, "member is fenced");
-            self.remove_member(id, now);
+            self.remove_member(id);
         }
     }
 
     fn insert_member(&mut self, member: Member) {
-        self.timers.cancel(&Timer::Retire);
+        self.changes.members.insert(member.id.clone());
         if let Some(instance) = &member.instance {
             self.by_instance.insert(instance.clone(), member.id.clone());
         }
@@ -222,21 +215,19 @@ impl ConsumerGroup {
     }
 
     /// Removes a member, releases its partitions and starts a new epoch.
-    fn remove_member(&mut self, id: &MemberId, now: MonotonicMs) {
+    fn remove_member(&mut self, id: &MemberId) {
         let Some(member) = self.take_member(id) else { return };
         for partition in member.holds() {
             self.holders.remove(partition);
         }
         self.topics_version = None;
         self.bump_epoch();
-        if self.members.is_empty() {
-            self.retire_later(now);
-        }
     }
 
     /// Removes a member without releasing its partitions.
     fn take_member(&mut self, id: &MemberId) -> Option<Member> {
         let member = self.members.remove(id)?;
+        self.changes.members.insert(id.clone());
         self.members_bytes -= member.bytes();
         if let Some(instance) = &member.instance
             && self.by_instance.get(instance) == Some(id)
@@ -264,6 +255,7 @@ impl ConsumerGroup {
 
     fn bump_epoch(&mut self) {
         self.epoch = self.epoch.next();
+        self.changes.state = true;
         info!(group = %self.id, epoch = %self.epoch, members = self.members.len(), "group has a new epoch");
     }
 

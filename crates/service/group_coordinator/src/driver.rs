@@ -10,8 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use daybook_shards::{Service, ShardHandle, StopSignal};
-use daybook_types::GroupId;
+use daybook_shards::{Membership, Service, ShardHandle, StopSignal};
+use daybook_types::{GroupId, TimestampMs};
+use daybook_world::{Clock, RealClock};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -21,16 +22,25 @@ use uuid::Uuid;
 use crate::answer::{GroupDescription, GroupKind, JoinRefused, Joined, Left, ListedGroup, Synced};
 use crate::assignment::Topics;
 use crate::classic::{IdSource, WaiterId};
-use crate::consumer::{CommitPermit, ConsumerDescription, ConsumerHeartbeat, HeartbeatAnswer};
+use crate::consumer::{ConsumerDescription, ConsumerHeartbeat, HeartbeatAnswer};
 use crate::error::GroupError;
 use crate::ident::{Generation, MemberId, MonotonicMs};
 use crate::kind::AnyGroup;
 use crate::request::{JoinRequest, Leaver, MemberClaim, SyncRequest};
 use crate::settings::Settings;
+use crate::stored::Records;
 
 mod lock_stripe;
+mod offsets;
+mod offsets_retention;
+mod write_queue;
 
 use lock_stripe::{Shard, Waiter};
+pub use write_queue::Propose;
+use write_queue::WriteQueue;
+
+/// Kafka's limit for strings. It also keeps a group id within the size of a key in the index store.
+const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Large enough to make lock contention rare, and small enough that the timer checks all shards in microseconds.
 const SHARDS: usize = 16;
@@ -52,6 +62,7 @@ struct Inner {
     next_waiter: AtomicU64,
     /// Totals over all shards, which are compared with the limits.
     held: Arc<Held>,
+    queue: Arc<WriteQueue>,
     closed: AtomicBool,
     /// When the timer task wakes next; `u64::MAX` while it runs.
     timer_wakes_at: AtomicU64,
@@ -72,7 +83,7 @@ impl IdSource for RandomIds {
     }
 }
 
-/// The service that coordinates classic groups and consumer groups. Members join again in each term.
+/// The service that coordinates classic groups and consumer groups. Each term starts from the stored membership.
 #[derive(Debug, Default)]
 pub struct GroupService(pub Settings);
 
@@ -81,33 +92,61 @@ impl Service for GroupService {
     type Api = Coordinator;
 
     fn start(&self, shard: ShardHandle, stop: StopSignal) -> (Coordinator, impl Future<Output = ()> + Send + 'static) {
-        let coordinator = Coordinator::start(self.0.clone(), Arc::new(move || shard.catalog()));
+        let stored = shard.inspect_memberships(|all| all.groups().clone());
+        let (reader, writer) = (shard.clone(), shard.clone());
+        let propose: Propose = Box::new(move |commands| {
+            let writer = writer.clone();
+            Box::pin(async move { writer.propose_all(commands).await })
+        });
+        let coordinator = Coordinator::start(self.0.clone(), Arc::new(move || reader.catalog()), stored, propose);
+        let interval = Duration::from_millis(self.0.offsets_retention_check_interval_ms);
         (coordinator.clone(), async move {
-            stop.wait().await;
+            while tokio::time::timeout(interval, stop.wait()).await.is_err() {
+                tokio::select! {
+                    () = stop.wait() => {}
+                    // After an error, the next check finds the same offsets.
+                    _ = coordinator.expire_offsets(&shard, TimestampMs(RealClock.now_ms())) => {}
+                }
+            }
             coordinator.close();
         })
     }
 }
 
 impl Coordinator {
-    /// Needs a tokio runtime for its timer task, which ends with the last clone.
-    pub fn start(settings: Settings, topics: TopicsNow) -> Self {
+    /// Starts with the `stored` groups, whose timeouts begin now. Needs a Tokio runtime for its tasks, which end with the
+    /// last clone.
+    pub fn start(
+        settings: Settings,
+        topics: TopicsNow,
+        stored: impl IntoIterator<Item = (GroupId, Membership)>,
+        propose: Propose,
+    ) -> Self {
+        let queue = Arc::new(WriteQueue::default());
         let settings = Arc::new(settings);
         let held = Arc::new(Held::default());
         let timer = Arc::new(Notify::new());
         let inner = Arc::new(Inner {
             shards: (0..SHARDS)
-                .map(|_| Mutex::new(Shard::new(settings.clone(), topics.clone(), held.clone())))
+                .map(|_| Mutex::new(Shard::new(settings.clone(), topics.clone(), held.clone(), queue.clone())))
                 .collect(),
             settings,
             hasher: RandomState::new(),
             start: Instant::now(),
             next_waiter: AtomicU64::new(0),
             held,
+            queue: queue.clone(),
             closed: AtomicBool::new(false),
             timer_wakes_at: AtomicU64::new(u64::MAX),
             timer: timer.clone(),
         });
+        for (id, Membership { state, members, .. }) in stored {
+            // An evicted group has an empty record.
+            if !state.is_empty() {
+                inner.shard(&id).lock().restore(&id, Records { state, members }, inner.now());
+            }
+        }
+        tokio::spawn(queue.run(propose));
         tokio::spawn(keep_time(Arc::downgrade(&inner), timer));
         Self { inner }
     }
@@ -116,7 +155,8 @@ impl Coordinator {
     pub async fn join(&self, request: JoinRequest) -> Result<Joined, JoinRefused> {
         let refused = |error| JoinRefused { error, member: request.member.clone() };
         let answer = self.begin_join(&request).map_err(refused)?;
-        answer.await.unwrap_or_else(|_| Err(refused(GroupError::CoordinatorNotAvailable)))
+        let joined = answer.await.unwrap_or_else(|_| Err(refused(GroupError::CoordinatorNotAvailable)))?;
+        self.once_stored(&request.group, joined).await.map_err(refused)
     }
 
     fn begin_join(&self, request: &JoinRequest) -> Result<oneshot::Receiver<Result<Joined, JoinRefused>>, GroupError> {
@@ -144,10 +184,11 @@ impl Coordinator {
         Ok(answer)
     }
 
-    /// Returns once the leader has submitted the assignments.
+    /// Returns once the leader has submitted the assignments and they are stored.
     pub async fn sync(&self, request: SyncRequest) -> Result<Synced, GroupError> {
         let answer = self.begin_sync(&request)?;
-        answer.await.unwrap_or(Err(GroupError::CoordinatorNotAvailable))
+        let synced = answer.await.unwrap_or(Err(GroupError::CoordinatorNotAvailable))?;
+        self.once_stored(&request.group, synced).await
     }
 
     fn begin_sync(&self, request: &SyncRequest) -> Result<oneshot::Receiver<Result<Synced, GroupError>>, GroupError> {
@@ -178,48 +219,31 @@ impl Coordinator {
     }
 
     /// Returns one result per leaving member, in order.
-    pub fn leave(&self, group: &GroupId, leavers: &[Leaver]) -> Result<Vec<Left>, GroupError> {
+    pub async fn leave(&self, group: &GroupId, leavers: &[Leaver]) -> Result<Vec<Left>, GroupError> {
         self.check_group_id(group)?;
-        self.with_shard(group, |shard, now| {
+        let left = self.with_shard(group, |shard, now| {
             let left = shard.event(group, now, |group, _| group.leave(leavers, now));
             Ok(left.unwrap_or_else(|| leavers.iter().map(left_unknown_group).collect()))
-        })
+        })?;
+        self.once_stored(group, left).await
     }
 
     /// A member of the new protocol (KIP-848) joins, stays or leaves.
-    pub fn consumer_heartbeat(&self, request: &ConsumerHeartbeat) -> Result<HeartbeatAnswer, GroupError> {
+    pub async fn consumer_heartbeat(&self, request: &ConsumerHeartbeat) -> Result<HeartbeatAnswer, GroupError> {
         request.check()?;
+        self.check_group_id(&request.group)?;
         if request.is_joining() {
             self.check_bytes(request.bytes())?;
         }
-        self.with_shard(&request.group, |shard, now| {
+        let answer = self.with_shard(&request.group, |shard, now| {
             if request.is_joining() {
                 shard.open(&request.group, GroupKind::Consumer, now)?;
             }
             shard
                 .event(&request.group, now, |group, scene| group.consumer_heartbeat(request, scene))
                 .unwrap_or(Err(GroupError::UnknownMemberId))
-        })
-    }
-
-    /// The partitions for which the claimed member may commit offsets. Call this before proposing the commit.
-    /// `knows_epochs`: whether the request version supports member epochs.
-    pub fn check_commit(
-        &self,
-        group: &GroupId,
-        claim: &MemberClaim,
-        knows_epochs: bool,
-    ) -> Result<CommitPermit, GroupError> {
-        self.with_shard(group, |shard, now| {
-            let outcome =
-                shard.event(group, now, |group, _| (group.check_commit(claim, knows_epochs, now), Vec::new()));
-            match outcome {
-                Some(outcome) => outcome,
-                // Offsets of a group that has no members, or a member from before a restart.
-                None if claim.generation.is_none() => Ok(CommitPermit::Any),
-                None => Err(GroupError::UnknownMemberId),
-            }
-        })
+        })?;
+        self.once_stored(&request.group, answer).await
     }
 
     /// Whether a client that identifies as a member of a consumer group may fetch its offsets. Other clients are not
@@ -240,19 +264,6 @@ impl Coordinator {
                 Ok(topics.iter().map(|topic| group.is_subscribed_to(topic)).collect())
             }
             None => Ok(vec![false; topics.len()]),
-        })
-    }
-
-    /// Whether the claimed member may commit offsets in a transaction (KIP-447). Call this before proposing the commit.
-    pub fn check_transactional_commit(&self, group: &GroupId, claim: &MemberClaim) -> Result<(), GroupError> {
-        self.with_shard(group, |shard, now| {
-            let outcome =
-                shard.event(group, now, |group, _| (group.check_transactional_commit(claim, now), Vec::new()));
-            match outcome {
-                Some(outcome) => outcome,
-                None if claim.generation.is_none() => Ok(()),
-                None => Err(GroupError::UnknownMemberId),
-            }
         })
     }
 
@@ -283,18 +294,9 @@ impl Coordinator {
         Ok(self.inner.shards.iter().flat_map(|shard| shard.lock().listed()).collect())
     }
 
-    /// Whether the group is unknown or has no members. If a member joins before the deletion completes, `remove` fails.
+    /// Whether the group is unknown or has no members.
     pub fn may_delete(&self, group: &GroupId) -> Result<(), GroupError> {
         self.with_shard(group, |shard, _| shard.get(group).map_or(Ok(()), |group| group.may_delete()))
-    }
-
-    /// Forgets a group that has no members.
-    pub fn remove(&self, group: &GroupId) -> Result<(), GroupError> {
-        self.with_shard(group, |shard, _| {
-            shard.get(group).map_or(Ok(()), |group| group.may_delete())?;
-            shard.close(group);
-            Ok(())
-        })
     }
 
     /// Answers all waiting and future requests with `CoordinatorNotAvailable`.
@@ -303,7 +305,14 @@ impl Coordinator {
         for shard in &self.inner.shards {
             shard.lock().close_all();
         }
+        self.inner.queue.close();
         self.inner.timer.notify_one();
+    }
+
+    /// Returns `answer` after all changes of the group so far are in the log.
+    async fn once_stored<T>(&self, group: &GroupId, answer: T) -> Result<T, GroupError> {
+        let last_write = self.with_shard(group, |shard, _| Ok(shard.last_write(group)))?;
+        self.inner.queue.released(last_write).await.map(|()| answer)
     }
 
     fn with_shard<T>(
@@ -325,17 +334,31 @@ impl Coordinator {
     }
 
     fn check_open(&self) -> Result<(), GroupError> {
-        if self.inner.closed.load(Ordering::SeqCst) { Err(GroupError::CoordinatorNotAvailable) } else { Ok(()) }
+        if self.inner.closed.load(Ordering::SeqCst) || self.inner.queue.is_full() {
+            Err(GroupError::CoordinatorNotAvailable)
+        } else {
+            Ok(())
+        }
     }
 
     fn check_group_id(&self, group: &GroupId) -> Result<(), GroupError> {
-        if group.as_str().is_empty() { Err(GroupError::InvalidGroupId) } else { Ok(()) }
+        if group.as_str().is_empty() || group.as_str().len() > GROUP_ID_BYTES_MAX {
+            Err(GroupError::InvalidGroupId)
+        } else {
+            Ok(())
+        }
     }
 
     /// Concurrent requests may together exceed the limit by their own size; the number of connections is limited
     /// elsewhere.
     fn check_bytes(&self, bytes: usize) -> Result<(), GroupError> {
-        if self.inner.held.bytes.load(Ordering::Relaxed).saturating_add(bytes) > self.inner.settings.total_bytes_max {
+        let is_full = || {
+            self.inner.held.bytes.load(Ordering::Relaxed).saturating_add(bytes) > self.inner.settings.total_bytes_max
+        };
+        for shard in self.inner.shards.iter().take_while(|_| is_full()) {
+            shard.lock().evict_all_empty();
+        }
+        if is_full() {
             warn!(bytes, limit = self.inner.settings.total_bytes_max, "the memory limit for groups is reached");
             return Err(GroupError::CoordinatorNotAvailable);
         }
@@ -378,6 +401,7 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
+        self.queue.close();
         self.timer.notify_one();
     }
 }

@@ -5,7 +5,7 @@ use thiserror::Error;
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Hash)]
 pub enum GroupError {
-    #[error("the group id is empty")]
+    #[error("the group id is empty or longer than 32767 bytes")]
     InvalidGroupId,
     #[error("the session timeout is outside the limits that the server allows")]
     InvalidSessionTimeout,
@@ -30,9 +30,13 @@ pub enum GroupError {
     GroupTooLarge,
     #[error("the group has members")]
     NonEmptyGroup,
-    /// The coordinator is shutting down, or has reached its limit of groups or memory.
+    /// The coordinator is shutting down, cannot write, or has reached its limit of groups or memory.
     #[error("the coordinator is not available; try again")]
     CoordinatorNotAvailable,
+    #[error("this node no longer coordinates the group; find the coordinator again")]
+    NotCoordinator,
+    #[error("the group does not exist")]
+    UnknownGroup,
     #[error("the group is not a consumer group and cannot be converted with its current members")]
     NotConsumerGroup,
     #[error("the member epoch is fenced; release all partitions and join again with epoch 0")]
@@ -60,6 +64,7 @@ impl GroupError {
             | Self::GroupMaxSizeReached
             | Self::GroupTooLarge
             | Self::NonEmptyGroup
+            | Self::UnknownGroup
             | Self::NotConsumerGroup
             | Self::UnreleasedInstanceId
             | Self::UnsupportedAssignor
@@ -71,6 +76,7 @@ impl GroupError {
             | Self::IllegalGeneration
             | Self::FencedMemberEpoch
             | Self::StaleMemberEpoch => FaultKind::Fenced,
+            Self::NotCoordinator => FaultKind::Redirect,
             Self::MemberIdRequired | Self::RebalanceInProgress | Self::CoordinatorNotAvailable => FaultKind::RetryLater,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use daybook_codec::DecodeError;
 use daybook_types::GroupId;
 
 use crate::answer::{GroupKind, Left, ListedGroup, Synced};
@@ -14,6 +15,7 @@ use crate::error::GroupError;
 use crate::ident::MonotonicMs;
 use crate::request::{JoinRequest, Leaver, MemberClaim, SyncRequest};
 use crate::settings::Settings;
+use crate::stored::{self, Records, Storable};
 
 // The size of the variants does not matter: there are at most a few thousand groups, each stored in a map.
 #[allow(clippy::large_enum_variant)]
@@ -33,6 +35,36 @@ pub(crate) struct EventContext<'a> {
 }
 
 impl AnyGroup {
+    pub fn restore(
+        id: GroupId,
+        records: &Records,
+        settings: Arc<Settings>,
+        topics: &dyn Topics,
+        now: MonotonicMs,
+    ) -> Result<Self, DecodeError> {
+        match records.kind()? {
+            stored::CLASSIC => Group::restore(id, records, settings, now).map(Self::Classic),
+            stored::CONSUMER => ConsumerGroup::restore(id, records, settings, topics, now).map(Self::Consumer),
+            tag => Err(DecodeError::UnknownTag { tag }),
+        }
+    }
+
+    pub fn storable(&mut self) -> &mut dyn Storable {
+        match self {
+            Self::Classic(group) => group,
+            Self::Consumer(group) => group,
+        }
+    }
+
+    /// Whether old offsets of the topic may expire although the group has members.
+    pub fn may_expire_offsets_of(&self, topic: &str) -> bool {
+        let knows_subscriptions = match self {
+            Self::Classic(group) => group.is_of_consumers() && group.state() == GroupState::Stable,
+            _ => true,
+        };
+        knows_subscriptions && !self.is_subscribed_to(topic)
+    }
+
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         match self {
             Self::Classic(group) => group.next_deadline(),
@@ -122,7 +154,7 @@ impl AnyGroup {
         match self {
             Self::Classic(group) => group.join(request, waiter, scene.ids, scene.now),
             Self::Consumer(group) if group.is_empty() => {
-                let mut group = Group::new(scene.id.clone(), scene.settings.clone(), scene.now);
+                let mut group = Group::new(scene.id.clone(), scene.settings.clone());
                 let effects = group.join(request, waiter, scene.ids, scene.now);
                 *self = Self::Classic(group);
                 effects
@@ -154,7 +186,7 @@ impl AnyGroup {
     pub fn leave(&mut self, leavers: &[Leaver], now: MonotonicMs) -> (Vec<Left>, Vec<Effect>) {
         match self {
             Self::Classic(group) => group.leave(leavers, now),
-            Self::Consumer(group) => (group.leave_classic(leavers, now), Vec::new()),
+            Self::Consumer(group) => (group.leave_classic(leavers), Vec::new()),
         }
     }
 
@@ -171,16 +203,15 @@ impl AnyGroup {
     }
 
     /// In a transaction (KIP-447). Producers before that name no member.
-    pub fn check_transactional_commit(&mut self, claim: &MemberClaim, now: MonotonicMs) -> Result<(), GroupError> {
+    pub fn check_transactional_commit(
+        &mut self,
+        claim: &MemberClaim,
+        now: MonotonicMs,
+    ) -> Result<CommitPermit, GroupError> {
         match self {
-            Self::Classic(group) => group.check_transactional_commit(claim, now),
-            Self::Consumer(_) if claim.is_anonymous() => Ok(()),
-            Self::Consumer(group) => match group.check_commit(claim, true) {
-                Ok(CommitPermit::Any) => Ok(()),
-                // Transactional responses have no error code for a stale epoch.
-                Ok(CommitPermit::Only(..)) | Err(GroupError::StaleMemberEpoch) => Err(GroupError::IllegalGeneration),
-                Err(error) => Err(error),
-            },
+            Self::Classic(group) => group.check_transactional_commit(claim, now).map(|()| CommitPermit::Any),
+            _ if claim.is_anonymous() => Ok(CommitPermit::Any),
+            _ => self.check_commit(claim, true, now),
         }
     }
 
@@ -194,7 +225,7 @@ impl AnyGroup {
         let mut effects = Vec::new();
         if let Self::Classic(group) = self {
             if !request.is_joining() {
-                // The member is from before a restart, or its group no longer exists. It must join again.
+                // The group of this member no longer exists. It must join again.
                 return (Err(GroupError::UnknownMemberId), effects);
             }
             let consumer = if group.state() == GroupState::Empty {

@@ -4,9 +4,9 @@
 //! deadline come out. [`consumer`] is the same for the new protocol (KIP-848), one [`ConsumerGroup`] a group. `kind.rs` joins
 //! the two and lets a group change from one to the other. [`Coordinator`] drives them: it holds all groups of a node, keeps the waiting requests and runs the one timer.
 //!
-//! Not in this crate: Kafka message types, disk access and offsets. Offsets go through the log; this crate only decides
-//! whether a commit is allowed. Membership is not persistent: after a restart every member receives `UnknownMemberId`
-//! and joins again.
+//! Membership and offsets go through the log in the order in which the coordinator decided them. A member learns an
+//! assignment only after it is stored. Each term starts from the stored groups, with fresh timeouts. Kafka message types are
+//! not in this crate.
 //!
 //! The rules are Apache Kafka 4.x's (KIP-62 rebalance timeout, KIP-134 initial delay, KIP-345 static members, KIP-394
 //! member id first, KIP-389 largest group, KIP-559 protocol in sync, KIP-814 skip assignment). Where this crate goes further:
@@ -25,7 +25,6 @@
 //! - During a rebalance, members are asked to heartbeat more often.
 //! - A static member that was fenced or missed a response may rejoin with its own id; Kafka refuses it until its
 //!   session times out.
-//! - A member from before a restart receives `UnknownMemberId`, whatever the state of the group.
 //! - Heartbeats of classic members also detect topic changes.
 //! - A consumer group whose last member of the new protocol goes, or becomes classic, always rebalances as a classic group.
 
@@ -39,6 +38,7 @@ mod ident;
 mod kind;
 mod request;
 mod settings;
+mod stored;
 mod timers;
 
 pub use answer::{
@@ -49,7 +49,7 @@ pub use consumer::{
     CommitPermit, ConsumerDescription, ConsumerGroup, ConsumerGroupState, ConsumerHeartbeat, ConsumerMemberDescription,
     HeartbeatAnswer,
 };
-pub use driver::{Coordinator, GroupService, TopicsNow};
+pub use driver::{Coordinator, GroupService, Propose, TopicsNow};
 pub use error::GroupError;
 pub use ident::{Generation, InstanceId, MemberId, MonotonicMs};
 pub use request::{JoinRequest, Leaver, MemberClaim, Protocol, SyncRequest};

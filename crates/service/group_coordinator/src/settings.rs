@@ -15,8 +15,10 @@ pub struct Settings {
     /// How long the first join of a member may wait. Such a member cannot heartbeat, so without a limit, clients that
     /// time out and retry would fill the group with stale members.
     pub new_member_join_timeout_ms: u64,
-    /// How long an empty group is kept, to preserve its generation number and protocol type.
-    pub empty_group_retention_ms: u64,
+    /// `offsets.retention.minutes`: how long offsets are kept after their group stops using them.
+    pub offsets_retention_ms: u64,
+    /// `offsets.retention.check.interval.ms`: the time between searches for expired offsets and unused groups.
+    pub offsets_retention_check_interval_ms: u64,
     /// The maximum number of groups in memory, including empty ones.
     pub groups_max: usize,
     /// The maximum size of the member metadata and assignments of one group.
@@ -85,9 +87,10 @@ impl Default for Settings {
             initial_rebalance_delay_ms: 500,
             session_timeout_min_ms: 6_000,
             session_timeout_max_ms: 1_800_000,
-            group_size_max: 5_000,
+            group_size_max: 2_147_483_647,
             new_member_join_timeout_ms: 300_000,
-            empty_group_retention_ms: 600_000,
+            offsets_retention_ms: 7 * 24 * 3_600_000,
+            offsets_retention_check_interval_ms: 600_000,
             groups_max: 10_000,
             group_bytes_max: 16 * 1024 * 1024,
             total_bytes_max: 64 * 1024 * 1024,

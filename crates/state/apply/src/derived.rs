@@ -8,7 +8,7 @@ use bytes::Bytes;
 use daybook_catalog::{Catalog, Members};
 use daybook_command::SharePartitionState;
 use daybook_consumer_group::{
-    ConfigsOfGroup, GroupConfigs, GroupOffsets, Groups, ShareGroups, SharePartitions, Subscriptions,
+    ConfigsOfGroup, GroupConfigs, GroupOffsets, Groups, Memberships, ShareGroups, SharePartitions, Subscriptions,
 };
 use daybook_definition::{Definitions, Progress, SourceProgress};
 use daybook_event_stream::StreamIndex;
@@ -30,6 +30,7 @@ pub struct DerivedState {
     pub(crate) subscriptions: RwLock<Subscriptions>,
     pub(crate) share_groups: RwLock<ShareGroups>,
     pub(crate) group_configs: RwLock<GroupConfigs>,
+    pub(crate) memberships: RwLock<Memberships>,
     pub(crate) transactions: RwLock<Transactions>,
     pub(crate) definitions: watch::Sender<Arc<Definitions>>,
     pub(crate) sources: RwLock<SourceProgress>,
@@ -50,6 +51,7 @@ impl DerivedState {
             subscriptions: RwLock::default(),
             share_groups: RwLock::default(),
             group_configs: RwLock::default(),
+            memberships: RwLock::default(),
             transactions: RwLock::default(),
             definitions: watch::Sender::default(),
             sources: RwLock::default(),
@@ -122,6 +124,11 @@ impl DerivedState {
     /// The configs that were set for a group, of any kind.
     pub fn group_configs(&self, group: &GroupId) -> ConfigsOfGroup {
         self.group_configs.read().group(group).cloned().unwrap_or_default()
+    }
+
+    /// Calls `look` with the stored membership of all groups.
+    pub fn inspect_memberships<T>(&self, look: impl FnOnce(&Memberships) -> T) -> T {
+        look(&self.memberships.read())
     }
 
     /// The groups that have configs.

@@ -7,6 +7,7 @@ mod counters;
 mod definitions;
 mod group_configs;
 mod members;
+mod memberships;
 mod partitions;
 mod pending_offsets;
 mod rules_version;
@@ -42,6 +43,7 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &committed_offsets::CommittedOffsetsKind,
     &pending_offsets::PendingOffsetsKind,
     &group_configs::GroupConfigsKind,
+    &memberships::MembershipsKind,
     &share_groups::ShareGroupsKind,
     &subscriptions::SubscriptionsKind,
     &transactions::TransactionsKind,

@@ -209,6 +209,18 @@ impl ShardState {
             Command::DeleteShareState(delete) => {
                 Outcome::DeleteShareState(self.derived.share_groups.write().delete(delete))
             }
+            Command::PutGroupMembership(put) => {
+                self.derived.memberships.write().put(put, time);
+                Outcome::PutGroupMembership(())
+            }
+            Command::DeleteGroupMembership(delete) => {
+                self.derived.memberships.write().delete(&delete.group);
+                Outcome::DeleteGroupMembership(())
+            }
+            Command::ExpireOffsets(expire) => {
+                self.derived.groups.write().expire(expire);
+                Outcome::ExpireOffsets(())
+            }
             Command::AlterGroupConfigs(alter) => {
                 Outcome::AlterGroupConfigs(self.derived.group_configs.write().alter(alter))
             }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_command::{CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, GroupRefusal};
+use daybook_command::{CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, ExpireOffsets, GroupRefusal};
 use daybook_types::{GroupId, PartitionId, TimestampMs, TopicId};
 
 use crate::pending::Pending;
@@ -85,6 +85,22 @@ impl Groups {
         self.drop_offsets(|group, partition| *group == command.group && command.partitions.contains(&partition));
         self.pending.forget_partitions(&command.group, &command.partitions);
         Ok(())
+    }
+
+    /// Deletes those of the command's offsets that are still expired.
+    pub fn expire(&mut self, command: &ExpireOffsets) {
+        let id = &command.offsets.group;
+        let unstable = self.unstable(id);
+        let Some(group) = self.groups.get_mut(id) else { return };
+        for partition in command.offsets.partitions.iter().filter(|partition| !unstable.contains(partition)) {
+            if group.offsets.get(partition).is_some_and(|offset| offset.committed_at <= command.committed_until) {
+                group.offsets.remove(partition);
+                self.changed.insert((id.clone(), *partition));
+            }
+        }
+        if group.offsets.is_empty() {
+            self.groups.remove(id);
+        }
     }
 
     /// Removes the committed offsets of a deleted topic.

@@ -1,5 +1,4 @@
-//! Committed offsets of consumer groups, and the configs of groups of any type. Membership is soft state of the group
-//! coordinator.
+//! Committed offsets and membership of consumer groups, and the configs of groups of any type.
 //!
 //! Share groups and persistent subscriptions store their progress here as well.
 //!
@@ -7,6 +6,7 @@
 
 mod configs;
 mod groups;
+mod memberships;
 mod pending;
 mod share_groups;
 mod stored;
@@ -14,6 +14,7 @@ mod subscriptions;
 
 pub use configs::{ConfigsOfGroup, GroupConfigs};
 pub use groups::{Change, GroupOffsets, Groups};
+pub use memberships::{Membership, Memberships};
 pub use pending::{PendingChange, PendingOffset};
 pub use share_groups::stored::{decode_share_partition, encode_share_partition};
 pub use share_groups::{ShareChange, ShareGroups, SharePartitions};

@@ -136,7 +136,7 @@ impl Workload {
                 total: self.random.random_range(1..PARTITIONS + 2),
             }),
             10..13 => Command::AllocateProducerId(AllocateProducerId),
-            13..15 => self.share(),
+            13..15 => self.group_state(),
             22..25 => self.advance(),
             15..22 => {
                 let group = self.group();
@@ -201,8 +201,8 @@ impl Workload {
         CommitOffsets { group, protocol_type: "consumer".to_owned(), offsets }
     }
 
-    /// A share group state command. Apply validates these and refuses most, so both paths are tested.
-    fn share(&mut self) -> Command {
+    /// A command for share groups or membership. Apply refuses many of these, so both paths are tested.
+    fn group_state(&mut self) -> Command {
         let (group, partition) = (self.group(), self.partition());
         match self.random.random_range(0..8) {
             0 => Command::DeleteShareState(DeleteShareState { group, partitions: None }),
@@ -210,6 +210,12 @@ impl Workload {
                 group,
                 changes: vec![("share.record.lock.duration.ms".to_owned(), Some(format!("{}", 15_000 + self.sent)))],
             }),
+            2 => {
+                let record = self.random.random_bool(0.7).then(|| self.sent.to_string().into());
+                let members = vec![(partition.index.0.to_string(), record.clone())];
+                Command::PutGroupMembership(daybook_command::PutGroupMembership { group, state: record, members })
+            }
+            3 => Command::DeleteGroupMembership(daybook_command::DeleteGroupMembership { group }),
             way => {
                 let start = self.random.random_range(0..1000);
                 let run = ShareRun { first: Offset(start), last: Offset(start + 2), is_done: way > 4, deliveries: 1 };

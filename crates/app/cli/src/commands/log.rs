@@ -178,6 +178,11 @@ fn describe(command: &Command) -> String {
             format!("{name} group {} {}", commit.group, offsets.join(" "))
         }
         Command::DeleteGroup(delete) => format!("{name} group {}", delete.group),
+        Command::PutGroupMembership(put) => format!("{name} group {} {} members", put.group, put.members.len()),
+        Command::DeleteGroupMembership(delete) => format!("{name} group {}", delete.group),
+        Command::ExpireOffsets(expire) => {
+            format!("{name} group {} {} partitions", expire.offsets.group, expire.offsets.partitions.len())
+        }
         Command::DeleteOffsets(delete) => {
             format!("{name} group {} {} partitions", delete.group, delete.partitions.len())
         }

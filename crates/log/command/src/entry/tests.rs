@@ -229,6 +229,25 @@ fn bytes_of_transactions_are_those_of_the_format() {
     assert_eq!(body(Command::SweepTransaction(hanging)), (19, expected));
 }
 
+#[test]
+fn membership_and_expiry_have_the_documented_encoding() {
+    let group = daybook_types::GroupId::new("g");
+    let put =
+        crate::PutGroupMembership { group: group.clone(), state: Some("s".into()), members: vec![("m".into(), None)] };
+    let offsets = crate::DeleteOffsets { group: group.clone(), partitions: Vec::new() };
+    let expire = crate::ExpireOffsets { offsets, committed_until: TimestampMs(7) };
+    let cases: [(Command, u8, &[u8]); 3] = [
+        (put.into(), 36, &[1, 0, 0, 0, 1, b's', 0, 0, 0, 1, 0, 0, 0, 1, b'm', 0]),
+        (crate::DeleteGroupMembership { group }.into(), 37, &[]),
+        (expire.into(), 38, &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7]),
+    ];
+    for (command, tag, rest) in cases {
+        let bytes = written(vec![command.clone()]);
+        assert!(bytes.ends_with(&[&[tag, 0, 0, 0, 5 + rest.len() as u8, 0, 0, 0, 1, b'g'], rest].concat()));
+        assert_eq!(Entry::decode(bytes).unwrap().commands, [command]);
+    }
+}
+
 /// A flag is 0 or 1; an epoch has 16 bits, though it takes 32.
 #[test]
 fn what_no_version_writes_is_malformed() {

@@ -25,7 +25,8 @@ pub(super) async fn handle(
     if broker.is_share_group(&asked.group) {
         return refused(GroupError::NotConsumerGroup);
     }
-    match broker.coordinator().and_then(|coordinator| coordinator.consumer_heartbeat(&asked)) {
+    let answer = async { broker.coordinator()?.consumer_heartbeat(&asked).await };
+    match answer.await {
         Ok(answer) => accepted(&answer),
         Err(error) => refused(error),
     }

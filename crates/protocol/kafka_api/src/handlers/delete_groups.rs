@@ -1,6 +1,5 @@
 //! DeleteGroups: deletes empty groups and their offsets.
 
-use daybook_command::DeleteGroup;
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
@@ -24,22 +23,7 @@ async fn delete(broker: &Broker, group: GroupId) -> Result<(), ErrorCode> {
             .map_err(|error| error_code::of_share(&error));
     }
     let coordinator = broker.coordinator().map_err(error_code::of_group)?;
-    coordinator.may_delete(&group).map_err(error_code::of_group)?;
-    let was_remembered = coordinator.listed(&group).map_err(error_code::of_group)?.is_some();
-    let command = DeleteGroup { group: group.clone() };
-    let outcome = broker
-        .shards
-        .of_group(&command.group)
-        .propose(command)
-        .await
-        .map_err(|error| error_code::of_propose_to_coordinator(&error))?;
-    // If a member joined meanwhile, the group remains, without offsets.
-    coordinator.remove(&group).map_err(error_code::of_group)?;
-    match outcome {
-        Ok(()) => Ok(()),
-        Err(_) if was_remembered => Ok(()),
-        Err(refusal) => Err(error_code::of_group_refusal(&refusal)),
-    }
+    coordinator.delete(&group).await.map_err(error_code::of_group)
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

@@ -243,6 +243,24 @@ fn of_broker(broker: &Broker, catalog: &Catalog, name: &str) -> Result<Vec<Entry
             "The maximum number of fetch sessions.",
         ),
         own(
+            "group.max.size",
+            ConfigKind::Int,
+            options.groups.group_size_max.to_string(),
+            "The maximum number of members of a classic group.",
+        ),
+        own(
+            "offsets.retention.minutes",
+            ConfigKind::Int,
+            (options.groups.offsets_retention_ms / 60_000).to_string(),
+            "How long offsets are kept after their group stops using them.",
+        ),
+        own(
+            "offsets.retention.check.interval.ms",
+            ConfigKind::Long,
+            options.groups.offsets_retention_check_interval_ms.to_string(),
+            "The time between checks for expired offsets.",
+        ),
+        own(
             "offset.metadata.max.bytes",
             ConfigKind::Int,
             options.offset_metadata_bytes_max.to_string(),

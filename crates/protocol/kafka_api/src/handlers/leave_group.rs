@@ -13,9 +13,8 @@ use crate::wire::messages::{LeaveGroupRequest, LeaveGroupResponse};
 const SEVERAL_MEMBERS_VERSION: i16 = 3;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: LeaveGroupRequest) -> LeaveGroupResponse {
-    let left = broker
-        .coordinator()
-        .and_then(|coordinator| coordinator.leave(&group_id(&request.group_id), &leavers(caller.version, &request)));
+    let leavers = leavers(caller.version, &request);
+    let left = async { broker.coordinator()?.leave(&group_id(&request.group_id), &leavers).await }.await;
     answer(caller.version, left)
 }
 

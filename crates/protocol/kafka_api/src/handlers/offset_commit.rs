@@ -1,12 +1,12 @@
 //! OffsetCommit: stores the offsets of a group.
 
-use daybook_command::{CommitOffsets, OffsetToCommit};
+use daybook_command::CommitOffsets;
 use daybook_group_coordinator::{Generation, InstanceId, MemberClaim, MemberId};
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
-use crate::error_code::{self, ErrorCode};
-use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, check_kind, protocol_type, sort};
+use crate::error_code;
+use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, check_kind, sort};
 use crate::wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::wire::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use crate::wire::messages::{OffsetCommitRequest, OffsetCommitResponse};
@@ -21,12 +21,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetComm
         instance: request.group_instance_id.as_deref().map(InstanceId::new),
         generation: Generation(request.generation_id_or_member_epoch),
     };
-    let permit = check_kind(broker, &group).and_then(|()| {
-        let permit = broker
-            .coordinator()
-            .and_then(|coordinator| coordinator.check_commit(&group, &claim, caller.version >= EPOCHS_FROM));
-        permit.map_err(error_code::of_group)
-    });
+    let kind = check_kind(broker, &group);
     let topics = request.topics.into_iter().map(|OffsetCommitRequestTopic { name, partitions, .. }| {
         let asked = |partition: OffsetCommitRequestPartition| AskedOffset {
             index: partition.partition_index,
@@ -36,21 +31,15 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetComm
         };
         (name, partitions.into_iter().map(asked))
     });
-    let (outcomes, offsets) =
-        sort(broker, topics, |id| permit.as_ref().map_err(|error| *error)?.check(id).map_err(error_code::of_group));
-    let committed = if offsets.is_empty() { Ok(()) } else { commit(broker, group, offsets).await };
+    let (outcomes, offsets) = sort(broker, topics, kind);
+    let committed = if offsets.is_empty() {
+        Ok(())
+    } else {
+        let command = CommitOffsets { group, protocol_type: String::new(), offsets };
+        let commit = async { broker.coordinator()?.commit(&claim, caller.version >= EPOCHS_FROM, command).await };
+        commit.await.map_err(error_code::of_group)
+    };
     OffsetCommitResponse::default().with_topics(outcomes.after(committed).map(response).collect())
-}
-
-async fn commit(broker: &Broker, group: GroupId, offsets: Vec<OffsetToCommit>) -> Result<(), ErrorCode> {
-    let protocol_type = protocol_type(broker, &group);
-    let command = CommitOffsets { group, protocol_type, offsets };
-    broker
-        .shards
-        .of_group(&command.group)
-        .propose(command)
-        .await
-        .map_err(|error| error_code::of_propose_to_coordinator(&error))
 }
 
 fn response((name, partitions): TopicOutcomes) -> OffsetCommitResponseTopic {

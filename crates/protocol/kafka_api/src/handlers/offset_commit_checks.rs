@@ -22,12 +22,11 @@ pub(super) struct Outcomes(Vec<TopicOutcomes>);
 
 pub(super) type TopicOutcomes = (TopicName, Vec<(i32, Option<ErrorCode>)>);
 
-/// Separates the offsets that can be committed from the errors. `check` makes the final decision for an existing
-/// partition.
+/// Separates the offsets that can be committed from the errors. `kind` is the result of [`check_kind`].
 pub(super) fn sort<T: IntoIterator<Item = AskedOffset>>(
     broker: &Broker,
     topics: impl IntoIterator<Item = (TopicName, T)>,
-    check: impl Fn(PartitionId) -> Result<(), ErrorCode>,
+    kind: Result<(), ErrorCode>,
 ) -> (Outcomes, Vec<OffsetToCommit>) {
     let catalog = broker.shards.catalog();
     let mut offsets = Vec::new();
@@ -40,7 +39,7 @@ pub(super) fn sort<T: IntoIterator<Item = AskedOffset>>(
             let id = topic.and_then(|topic| topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition));
             let sorted = id.and_then(|id| {
                 let offset = to_commit(broker, id, asked)?;
-                check(id).map(|()| offset)
+                kind.map(|()| offset)
             });
             partitions.push((index, sorted.as_ref().err().copied()));
             offsets.extend(sorted.ok());
@@ -75,12 +74,4 @@ impl Outcomes {
 /// Share groups do not commit offsets; their progress is stored separately.
 pub(super) fn check_kind(broker: &Broker, group: &GroupId) -> Result<(), ErrorCode> {
     if broker.is_share_group(group) { Err(ErrorCode::GroupIdNotFound) } else { Ok(()) }
-}
-
-/// The protocol type to store with the group's offsets, so that it can be listed when the group is empty.
-pub(super) fn protocol_type(broker: &Broker, group: &GroupId) -> String {
-    match broker.coordinator().and_then(|coordinator| coordinator.listed(group)) {
-        Ok(Some(listed)) => listed.protocol_type.to_string(),
-        _ => String::new(),
-    }
 }

@@ -54,12 +54,8 @@ async fn delete(broker: &Broker, group: GroupId, partitions: Vec<PartitionId>) -
     if partitions.is_empty() {
         return Ok(());
     }
-    let command = DeleteOffsets { group, partitions };
-    match broker.shards.of_group(&command.group).propose(command).await {
-        // A group with members but no offsets has nothing to delete.
-        Ok(_) => Ok(()),
-        Err(error) => Err(error_code::of_propose_to_coordinator(&error)),
-    }
+    let coordinator = broker.coordinator().map_err(error_code::of_group)?;
+    coordinator.delete_offsets(DeleteOffsets { group, partitions }).await.map_err(error_code::of_group)
 }
 
 /// A requested partition index, with its id or an error.

@@ -6,7 +6,7 @@ use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, check_kind, protocol_type, sort};
+use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, check_kind, sort};
 use crate::handlers::transactional;
 use crate::wire::messages::txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
 use crate::wire::messages::txn_offset_commit_response::{
@@ -40,15 +40,14 @@ pub(super) async fn handle(
         };
         (name, partitions.into_iter().map(asked))
     });
-    let (outcomes, offsets) = sort(broker, topics, |_| kind);
+    let (outcomes, offsets) = sort(broker, topics, kind);
     let committed = if offsets.is_empty() {
         Ok(())
     } else {
-        let protocol_type = protocol_type(broker, &group);
         let command = CommitOffsetsInTransaction {
             producer: transactional::producer(&request.transactional_id, request.producer_id, request.producer_epoch),
             joins: caller.version >= JOINS_FROM,
-            commit: CommitOffsets { group, protocol_type, offsets },
+            commit: CommitOffsets { group, protocol_type: String::new(), offsets },
         };
         commit(broker, caller.version, &claim, command).await
     };
@@ -61,13 +60,9 @@ async fn commit(
     claim: &MemberClaim,
     command: CommitOffsetsInTransaction,
 ) -> Result<(), ErrorCode> {
-    let group = &command.commit.group;
-    broker
-        .coordinator()
-        .and_then(|coordinator| coordinator.check_transactional_commit(group, claim))
-        .map_err(error_code::of_group)?;
-    let result = transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), command).await;
-    result.map_err(|error| match error {
+    let coordinator = broker.coordinator().map_err(error_code::of_group)?;
+    let result = coordinator.commit_in_transaction(claim, command).await.map_err(error_code::of_group)?;
+    result.map_err(|refusal| match error_code::of_transaction(&refusal) {
         // Kafka's group coordinator reports a fenced producer with this code.
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => ErrorCode::InvalidTxnState,

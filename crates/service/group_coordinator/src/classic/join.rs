@@ -46,6 +46,7 @@ impl Group {
         let name = request.instance.as_ref().map_or(&*request.client_id, InstanceId::as_str);
         let prefix = &name[..name.floor_char_boundary(ID_PREFIX_BYTES_MAX)];
         let id = MemberId::new(&format!("{prefix}-{}", ids.draw()));
+        self.has_new_static_id |= request.instance.is_some();
         match &request.instance {
             Some(instance) => match self.member_list.of_instance(instance).cloned() {
                 Some(old) => self.replace_static(&old, id, request, waiter, now),
@@ -184,6 +185,7 @@ impl Group {
     /// KIP-814 are sent the old id as the leader instead.
     fn answer_returned_static(&mut self, id: &MemberId, old_leader: Option<MemberId>, knows_skip_assignment: bool) {
         let Some(waiter) = self.member_list.take_join_waiter(id) else { return };
+        self.changes.all |= std::mem::take(&mut self.has_new_static_id);
         let mut joined = self.joined(id);
         if knows_skip_assignment {
             joined.skip_assignment = self.member_list.is_leader(id);

@@ -53,8 +53,8 @@ impl Group {
 
     /// A classic group of these members, which must rejoin.
     pub(crate) fn take_over(given: HandOver, settings: Arc<Settings>, now: MonotonicMs) -> Self {
-        let mut group = Self::new(given.group.clone(), settings, now);
-        group.timers.clear();
+        let mut group = Self::new(given.group.clone(), settings);
+        group.changes.all = true;
         group.generation = given.generation;
         group.protocol_type = Some(CONSUMER_PROTOCOL.into());
         group.state = GroupState::Stable;

@@ -38,7 +38,6 @@ impl Group {
         let delay_ms = self.settings.initial_rebalance_delay_ms;
         let remaining_ms = self.member_list.rebalance_timeout_ms().saturating_sub(delay_ms);
         self.gathering = Some(InitialDelay { remaining_ms, member_came: false });
-        self.timers.cancel(&Timer::Retire);
         self.timers.set(Timer::Join, now.plus(delay_ms));
     }
 
@@ -87,7 +86,7 @@ impl Group {
             self.timers.cancel(&Timer::Session(id));
         }
         if self.member_list.is_empty() {
-            self.become_empty(now);
+            self.become_empty();
         } else if self.member_list.elect_joined_leader() {
             self.begin_generation(now);
         } else {
@@ -99,12 +98,12 @@ impl Group {
         }
     }
 
-    fn become_empty(&mut self, now: MonotonicMs) {
+    fn become_empty(&mut self) {
+        self.changes.all = true;
         self.generation = self.generation.next();
         self.protocol_name = None;
         self.state = GroupState::Empty;
         self.timers.cancel(&Timer::Sync);
-        self.timers.set(Timer::Retire, now.plus(self.settings.empty_group_retention_ms));
         info!(group = %self.id, generation = %self.generation, "group is empty");
     }
 
@@ -112,6 +111,7 @@ impl Group {
         self.generation = self.generation.next();
         self.protocol_name = self.member_list.elect_protocol();
         self.state = GroupState::CompletingRebalance;
+        self.changes.all |= std::mem::take(&mut self.has_new_static_id);
         info!(
             group = %self.id, generation = %self.generation, members = self.member_list.len(),
             "generation begins"

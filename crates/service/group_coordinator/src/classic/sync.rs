@@ -68,6 +68,7 @@ impl Group {
     fn stabilise(&mut self, assignments: &[(MemberId, Bytes)], now: MonotonicMs) {
         let assignments: HashMap<&MemberId, &Bytes> = assignments.iter().map(|(id, bytes)| (id, bytes)).collect();
         self.state = GroupState::Stable;
+        self.changes.all = true;
         info!(group = %self.id, generation = %self.generation, members = self.member_list.len(), "group is stable");
         for id in self.member_list.ids() {
             // Copied, so that one member does not keep the leader's whole request buffer alive.

@@ -14,6 +14,7 @@ use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
 use crate::request::{JoinRequest, Leaver, MemberClaim, Protocol, SyncRequest};
 use crate::settings::Settings;
+use crate::stored::Records;
 
 const CLIENTS: usize = 5;
 /// The first clients are static.
@@ -40,6 +41,7 @@ enum Op {
     Leave {
         clients: Vec<usize>,
     },
+    NewTerm,
     /// Time passes, with or without a call to `tick`.
     Pass {
         duration_ms: u64,
@@ -55,6 +57,7 @@ fn op() -> impl Strategy<Value = Op> {
                 client, forgot, id_first, protocols, rebalance_timeout_ms
             }),
         4 => client.clone().prop_map(|client| Op::Sync { client }),
+        1 => Just(Op::NewTerm),
         2 => client.clone().prop_map(|client| Op::Heartbeat { client }),
         1 => client.clone().prop_map(|client| Op::Commit { client }),
         1 => prop::collection::vec(client, 1..3).prop_map(|clients| Op::Leave { clients }),
@@ -74,6 +77,7 @@ impl IdSource for Counter {
 
 struct World {
     group: Group,
+    records: Records,
     settings: Arc<Settings>,
     ids: Counter,
     now: MonotonicMs,
@@ -87,7 +91,8 @@ impl World {
     fn new(settings: Settings) -> Self {
         let settings = Arc::new(settings);
         Self {
-            group: Group::new(GroupId::new("g"), settings.clone(), MonotonicMs(0)),
+            group: Group::new(GroupId::new("g"), settings.clone()),
+            records: Records::default(),
             settings,
             ids: Counter(0),
             now: MonotonicMs(0),
@@ -159,6 +164,12 @@ impl World {
                 assert_eq!(left.len(), leavers.len());
                 effects
             }
+            Op::NewTerm if self.records.state.is_empty() => Vec::new(),
+            Op::NewTerm => {
+                self.group = self.restored();
+                self.waiting.clear();
+                Vec::new()
+            }
             Op::Pass { duration_ms, ticks } => {
                 self.now = self.now.plus(duration_ms);
                 if ticks { self.group.tick(self.now) } else { Vec::new() }
@@ -184,15 +195,29 @@ impl World {
         }
     }
 
+    fn restored(&self) -> Group {
+        Group::restore(GroupId::new("g"), &self.records, self.settings.clone(), self.now).unwrap()
+    }
+
     fn receive(&mut self, effects: Vec<Effect>) {
+        self.records.update(&GroupId::new("g"), &mut self.group);
         for effect in effects {
             let (Effect::AnswerJoin { waiter, .. } | Effect::AnswerSync { waiter, .. }) = &effect;
             let place = *self.waiting.iter().find(|(id, _)| id == waiter).expect("one answer per request");
             self.waiting.remove(&place);
+            if let Effect::AnswerSync { answer: Ok(synced), .. } = &effect {
+                let stored = self.restored();
+                assert_eq!(stored.generation, self.group.generation);
+                assert_eq!(stored.member_list.leader(), self.group.member_list.leader());
+                assert!(stored.member_list.iter().any(|member| member.assignment == synced.assignment));
+            }
             if let Effect::AnswerJoin { answer, .. } = effect {
                 match answer {
                     Ok(joined) => {
                         assert!(joined.skip_assignment || joined.members.is_empty() || joined.leader == joined.member);
+                        if let Some(instance) = Self::instance(place.1) {
+                            assert_eq!(self.restored().member_list.of_instance(&instance), Some(&joined.member));
+                        }
                         self.members[place.1] = joined.member;
                         self.generations[place.1] = joined.generation;
                     }
@@ -217,7 +242,7 @@ impl World {
             self.receive(effects);
             check(&self.group);
         }
-        assert_eq!(self.group.state, GroupState::Dead);
+        assert!(self.group.is_vacant());
         assert!(self.waiting.is_empty(), "never answered: {:?}", self.waiting);
     }
 }
@@ -228,7 +253,6 @@ fn check(group: &Group) {
     let state = group.state;
     assert_eq!(group.member_list.is_empty(), matches!(state, GroupState::Empty | GroupState::Dead));
     assert_eq!(set(Timer::Join), state == GroupState::PreparingRebalance);
-    assert_eq!(set(Timer::Retire), state == GroupState::Empty);
     assert!(set(Timer::Sync) || state != GroupState::CompletingRebalance);
     assert!(!set(Timer::Sync) || matches!(state, GroupState::CompletingRebalance | GroupState::Stable));
     assert!(group.gathering.is_none() || state == GroupState::PreparingRebalance);
@@ -283,14 +307,10 @@ proptest! {
         let mut world = World::new(settings);
         let mut generation = world.group.generation;
         for op in ops {
-            if world.group.state == GroupState::Dead {
-                prop_assert!(world.waiting.is_empty());
-                world.group = Group::new(GroupId::new("g"), world.settings.clone(), world.now);
-                generation = Generation(0);
-            }
+            let is_new_term = matches!(op, Op::NewTerm);
             world.perform(op);
             check(&world.group);
-            prop_assert!(world.group.generation >= generation);
+            prop_assert!(is_new_term || world.group.generation >= generation);
             generation = world.group.generation;
             prop_assert!(world.group.member_list.bytes() <= group_bytes_max + group_bytes_max / 2);
         }

@@ -9,8 +9,6 @@ pub(crate) enum Timer {
     Join,
     /// The sync phase timed out.
     Sync,
-    /// The retention time of the empty group has passed.
-    Retire,
     /// The session of a member or pending member timed out.
     Session(MemberId),
 }

@@ -111,16 +111,16 @@ impl ConsumerGroup {
     }
 
     /// Returns one result per leaving member, in order.
-    pub fn leave_classic(&mut self, leavers: &[Leaver], now: MonotonicMs) -> Vec<Left> {
+    pub fn leave_classic(&mut self, leavers: &[Leaver]) -> Vec<Left> {
         let leave = |leaver: &Leaver| Left {
             member: leaver.member.clone(),
             instance: leaver.instance.clone(),
-            outcome: self.leave_one_classic(leaver, now),
+            outcome: self.leave_one_classic(leaver),
         };
         leavers.iter().map(leave).collect()
     }
 
-    fn leave_one_classic(&mut self, leaver: &Leaver, now: MonotonicMs) -> Result<(), GroupError> {
+    fn leave_one_classic(&mut self, leaver: &Leaver) -> Result<(), GroupError> {
         let id = match &leaver.instance {
             // An administrator names the instance only.
             Some(instance) if leaver.member.is_none() => {
@@ -137,7 +137,7 @@ impl ConsumerGroup {
             return Err(GroupError::UnknownMemberId);
         }
         info!(group = %self.id, member = %id, "member leaves");
-        self.remove_member(&id, now);
+        self.remove_member(&id);
         Ok(())
     }
 

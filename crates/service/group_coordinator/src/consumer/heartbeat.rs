@@ -127,7 +127,7 @@ impl ConsumerGroup {
     ) -> Result<HeartbeatAnswer, GroupError> {
         request.check()?;
         if request.is_leaving() {
-            return self.leave(request, now);
+            return self.leave(request);
         }
         self.check_room(request)?;
         let standing = self.standing(request)?;
@@ -153,7 +153,8 @@ impl ConsumerGroup {
         let session_timeout_ms = request.session_timeout_ms.unwrap_or(self.settings.consumer.session_timeout_ms);
         self.timers.set(Timer::Session(id.clone()), now.plus(session_timeout_ms));
         let interval_ms = self.interval_ms(request, now);
-        let member = self.members.get(&id).ok_or(GroupError::UnknownMemberId)?;
+        let member = self.members.get_mut(&id).ok_or(GroupError::UnknownMemberId)?;
+        member.session_timeout_ms = session_timeout_ms;
         // A member that joins or has lost its state is sent the full assignment.
         let is_notified = request.epoch == Generation::JOINING
             || request.is_full()
@@ -189,7 +190,7 @@ impl ConsumerGroup {
         self.reconcile(id, owned, subscription_changed, now);
     }
 
-    fn leave(&mut self, request: &ConsumerHeartbeat, now: MonotonicMs) -> Result<HeartbeatAnswer, GroupError> {
+    fn leave(&mut self, request: &ConsumerHeartbeat) -> Result<HeartbeatAnswer, GroupError> {
         let id = &request.member;
         if let Some(instance) = &request.instance {
             self.check_instance(instance, id)?;
@@ -198,13 +199,14 @@ impl ConsumerGroup {
         if request.epoch == Generation::AWAY {
             info!(group = %self.id, member = %id, "static member leaves temporarily");
             member.epoch = Generation::AWAY;
+            self.changes.members.insert(id.clone());
             for partition in std::mem::take(&mut member.to_revoke).keys() {
                 self.holders.remove(partition);
             }
             self.timers.cancel(&Timer::Rebalance(id.clone()));
         } else {
             info!(group = %self.id, member = %id, "member leaves");
-            self.remove_member(id, now);
+            self.remove_member(id);
         }
         Ok(HeartbeatAnswer { member: id.clone(), epoch: request.epoch, interval_ms: 0, assignment: None })
     }
@@ -306,6 +308,7 @@ impl ConsumerGroup {
         let Some(member) = self.members.get_mut(id) else { return false };
         self.members_bytes -= member.bytes();
         let changed = change(member);
+        self.changes.members.insert(id.clone());
         self.members_bytes += member.bytes();
         changed
     }

@@ -27,13 +27,15 @@ pub(super) enum MemberState {
 /// Each partition with the epoch in which the member was given it.
 pub(super) type Held = BTreeMap<PartitionId, Generation>;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub id: MemberId,
     pub instance: Option<InstanceId>,
     pub rack: Option<Arc<str>>,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
+    /// As of its last heartbeat of the new protocol.
+    pub session_timeout_ms: u64,
     pub rebalance_timeout_ms: u64,
     pub assignor: Option<Assignor>,
     pub subscription: Arc<Subscription>,
@@ -65,6 +67,7 @@ impl Member {
             client_id: "".into(),
             client_host: "".into(),
             rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
+            session_timeout_ms: 0,
             assignor: None,
             subscription: Arc::default(),
             epoch: Generation(0),

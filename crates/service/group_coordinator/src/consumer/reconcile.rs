@@ -71,6 +71,7 @@ impl ConsumerGroup {
         for partition in member.holds() {
             self.holders.remove(partition);
         }
+        self.changes.members.insert(id.clone());
         member.state = state;
         member.assigned = assigned;
         member.to_revoke = to_revoke;

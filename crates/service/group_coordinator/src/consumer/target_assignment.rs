@@ -42,6 +42,7 @@ impl ConsumerGroup {
         self.target_epoch = self.epoch;
         self.target_made_at = Some(now);
         self.changed_at = now;
+        self.changes.state = true;
         // Members with the same subscription share it.
         let mut by_subscription: HashMap<*const Subscription, Arc<[(TopicId, i32)]>> = HashMap::new();
         for member in self.members.values() {
@@ -62,6 +63,9 @@ impl ConsumerGroup {
         let targets = assignor.assign(&assigned);
         info!(group = %self.id, epoch = %self.epoch, members = self.members.len(), %assignor, "new target assignment");
         for (member, target) in self.members.values_mut().zip(targets) {
+            if !Arc::ptr_eq(&member.target, &target) {
+                self.changes.members.insert(member.id.clone());
+            }
             member.target = target;
         }
     }

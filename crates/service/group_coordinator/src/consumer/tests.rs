@@ -15,6 +15,7 @@ use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
 use crate::request::{JoinRequest, Leaver, MemberClaim, Protocol, SyncRequest};
 use crate::settings::Settings;
+use crate::stored::Records;
 
 const CLIENTS: usize = 6;
 /// The first clients are static.
@@ -208,7 +209,7 @@ impl World {
     fn leave(&mut self, client: usize, away: bool) {
         if client >= CLASSIC_FROM {
             let member = MemberId::new(&self.clients[client].member);
-            self.group.leave_classic(&[Leaver { member, instance: None }], self.now);
+            self.group.leave_classic(&[Leaver { member, instance: None }]);
         } else {
             let epoch = if away && client < STATIC_CLIENTS { Generation::AWAY } else { Generation::LEAVING };
             let request = ConsumerHeartbeat { epoch, ..self.request(client) };
@@ -276,6 +277,16 @@ impl World {
         out.into()
     }
 
+    /// Stores only what the group marked as changed, and checks that this restores all of it.
+    fn store_and_restore(&mut self, records: &mut Records) -> ConsumerGroup {
+        let (id, group) = (GroupId::new("g"), &mut self.group);
+        records.update(&id, group);
+        let restored = ConsumerGroup::restore(id, records, group.settings.clone(), &self.topics, self.now).unwrap();
+        assert_eq!((restored.epoch, restored.target_epoch), (group.epoch, group.target_epoch));
+        assert_eq!((&restored.members, &restored.topics), (&group.members, &group.topics));
+        restored
+    }
+
     fn check(&self) {
         let group = &self.group;
         let mut holders: BTreeMap<PartitionId, &MemberId> = BTreeMap::new();
@@ -294,7 +305,6 @@ impl World {
         assert_eq!(known, holders);
         assert!(group.target_epoch <= group.epoch);
         assert_eq!(group.members_bytes, group.members.values().map(|member| member.bytes()).sum::<usize>());
-        assert_eq!(group.timers.is_set(&Timer::Retire), group.members.is_empty() && !group.is_dead);
         for (instance, id) in &group.by_instance {
             assert_eq!(group.members[id].instance.as_ref(), Some(instance));
         }
@@ -337,26 +347,22 @@ proptest! {
 
     #[test]
     fn no_partition_has_two_holders_and_all_are_given_in_the_end(
-        ops in prop::collection::vec(op(), 1..120),
+        ops in prop::collection::vec((op(), prop::bool::weighted(0.1)), 1..120),
         assignment_interval_ms in prop::sample::select(vec![0, 1_000]),
     ) {
         let mut world = World::new(assignment_interval_ms);
         let mut epoch = Generation(0);
-        for op in ops {
-            if world.group.is_dead {
-                let interval_ms = world.group.settings.consumer.assignment_interval_ms;
-                let (topics, now) = (world.topics.clone(), world.now);
-                world = World { topics, now, ..World::new(interval_ms) };
-                world.group.timers.set(Timer::Retire, now.plus(600_000));
-                epoch = Generation(0);
-            }
+        let mut records = Records::default();
+        for (op, new_term) in ops {
             world.perform(op);
+            let restored = world.store_and_restore(&mut records);
+            if new_term {
+                world.group = restored;
+            }
             world.check();
             prop_assert!(world.group.epoch >= epoch, "the group's epoch fell");
             epoch = world.group.epoch;
         }
-        if !world.group.is_dead {
-            world.settle();
-        }
+        world.settle();
     }
 }

@@ -7,10 +7,13 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+use daybook_command::{DeleteGroupMembership, PutGroupMembership};
 use daybook_types::GroupId;
 use tokio::sync::oneshot;
 use tracing::warn;
 
+use super::write_queue::{Sequence, WriteQueue};
 use super::{Held, RandomIds, TopicsNow};
 use crate::answer::{GroupKind, JoinRefused, Joined, ListedGroup, Synced};
 use crate::classic::{Effect, Group, WaiterId};
@@ -19,6 +22,7 @@ use crate::error::GroupError;
 use crate::ident::MonotonicMs;
 use crate::kind::{AnyGroup, EventContext};
 use crate::settings::Settings;
+use crate::stored::Records;
 
 pub(super) enum Waiter {
     Join(oneshot::Sender<Result<Joined, JoinRefused>>),
@@ -29,6 +33,7 @@ pub(super) struct Shard {
     settings: Arc<Settings>,
     topics: TopicsNow,
     held: Arc<Held>,
+    queue: Arc<WriteQueue>,
     groups: HashMap<GroupId, Entry>,
     due: BTreeSet<(MonotonicMs, GroupId)>,
     waiters: HashMap<WaiterId, Waiter>,
@@ -38,11 +43,13 @@ struct Entry {
     group: AnyGroup,
     deadline: Option<MonotonicMs>,
     bytes: usize,
+    records: Records,
+    last_write: Sequence,
 }
 
 impl Shard {
-    pub fn new(settings: Arc<Settings>, topics: TopicsNow, held: Arc<Held>) -> Self {
-        Self { settings, topics, held, groups: HashMap::new(), due: BTreeSet::new(), waiters: HashMap::new() }
+    pub fn new(settings: Arc<Settings>, topics: TopicsNow, held: Arc<Held>, queue: Arc<WriteQueue>) -> Self {
+        Self { settings, topics, held, queue, groups: HashMap::new(), due: BTreeSet::new(), waiters: HashMap::new() }
     }
 
     pub fn get(&self, id: &GroupId) -> Option<&AnyGroup> {
@@ -63,14 +70,57 @@ impl Shard {
             return Ok(());
         }
         self.make_room()?;
-        self.held.groups.fetch_add(1, Ordering::Relaxed);
         let group = match kind {
-            GroupKind::Classic => AnyGroup::Classic(Group::new(id.clone(), self.settings.clone(), now)),
+            GroupKind::Classic => AnyGroup::Classic(Group::new(id.clone(), self.settings.clone())),
             GroupKind::Consumer => AnyGroup::Consumer(ConsumerGroup::new(id.clone(), self.settings.clone(), now)),
         };
-        self.groups.insert(id.clone(), Entry { group, deadline: None, bytes: 0 });
-        self.settle(id, Vec::new());
+        self.insert(id, group, Records::default());
         Ok(())
+    }
+
+    /// Adds a stored group. Limits do not apply, because its members were already accepted.
+    pub fn restore(&mut self, id: &GroupId, records: Records, now: MonotonicMs) {
+        match AnyGroup::restore(id.clone(), &records, self.settings.clone(), &*(self.topics)(), now) {
+            Ok(group) => {
+                self.insert(id, group, records);
+                self.settle(id, Vec::new());
+            }
+            Err(error) => {
+                warn!(group = %id, %error, "the stored membership of a group is unreadable; its members must join again");
+                self.delete(id);
+            }
+        }
+    }
+
+    fn insert(&mut self, id: &GroupId, group: AnyGroup, records: Records) {
+        self.held.groups.fetch_add(1, Ordering::Relaxed);
+        self.groups
+            .insert(id.clone(), Entry { group, deadline: None, bytes: 0, records, last_write: Sequence::default() });
+    }
+
+    /// The last change of the group that was queued for the log.
+    pub fn last_write(&self, id: &GroupId) -> Sequence {
+        self.groups.get(id).map(|entry| entry.last_write).unwrap_or_default()
+    }
+
+    /// Removes a group from memory, and its membership from the log.
+    pub fn delete(&mut self, id: &GroupId) {
+        self.close(id);
+        self.queue.store(DeleteGroupMembership { group: id.clone() });
+    }
+
+    /// Removes an empty group from memory. The log keeps an empty record, whose time starts the retention of the offsets.
+    pub fn evict(&mut self, id: &GroupId) {
+        self.close(id);
+        self.queue.store(PutGroupMembership { group: id.clone(), state: Some(Bytes::new()), members: Vec::new() });
+    }
+
+    pub fn evict_all_empty(&mut self) {
+        let empty = self.groups.iter().filter(|(_, entry)| entry.group.is_vacant());
+        let empty: Vec<GroupId> = empty.map(|(id, _)| id.clone()).collect();
+        for id in &empty {
+            self.evict(id);
+        }
     }
 
     /// Evicts an empty group when the group limit is reached. Only this shard is searched, because another shard's lock
@@ -81,7 +131,7 @@ impl Shard {
         }
         match self.groups.iter().find(|(_, entry)| entry.group.is_vacant()).map(|(id, _)| id.clone()) {
             Some(id) => {
-                self.close(&id);
+                self.evict(&id);
                 Ok(())
             }
             None => {
@@ -126,7 +176,7 @@ impl Shard {
         self.waiters.remove(&id);
     }
 
-    pub fn close(&mut self, id: &GroupId) {
+    fn close(&mut self, id: &GroupId) {
         if let Some(entry) = self.groups.get_mut(id) {
             let effects = entry.group.close(GroupError::CoordinatorNotAvailable);
             self.settle(id, effects);
@@ -140,13 +190,16 @@ impl Shard {
         }
     }
 
-    /// Runs after every event: sends responses and updates deadlines and counters.
+    /// Runs after every event: queues its changes for the log, sends responses, and updates deadlines and counters.
     fn settle(&mut self, id: &GroupId, effects: Vec<Effect>) {
         for effect in effects {
             self.answer(effect);
         }
         let Some(entry) = self.groups.get_mut(id) else { return };
         let is_dead = entry.group.is_dead();
+        if !is_dead && let Some(command) = entry.records.update(id, entry.group.storable()) {
+            entry.last_write = self.queue.store(command);
+        }
         let deadline = entry.group.next_deadline();
         let bytes = if is_dead { 0 } else { entry.group.bytes() };
         if entry.deadline != deadline {

@@ -114,8 +114,8 @@ impl Stage {
                 return vec![outcome.map_or_else(|error| format!("refused: {error:?}"), |()| "ok".into())];
             }
             "old-leave" => {
-                let (member, now) = (MemberId::new(&self.clients[plain[0]].id), self.now);
-                let left = self.group().leave_classic(&[Leaver { member, instance: None }], now);
+                let member = MemberId::new(&self.clients[plain[0]].id);
+                let left = self.group().leave_classic(&[Leaver { member, instance: None }]);
                 return vec![format!("{:?}", left[0].outcome)];
             }
             "wait" => {

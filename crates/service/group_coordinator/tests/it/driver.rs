@@ -5,27 +5,45 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use daybook_command::{Command, CommitOffsets, Outcome, ProposeError};
 use daybook_group_coordinator::assignment::{FixedTopics, KnownTopic};
 use daybook_group_coordinator::{
-    CommitPermit, ConsumerHeartbeat, Coordinator, Generation, GroupError, GroupState, InstanceId, JoinRequest, Joined,
-    Leaver, MemberClaim, MemberId, Protocol, Settings, SyncRequest,
+    ConsumerHeartbeat, Coordinator, Generation, GroupError, GroupState, InstanceId, JoinRequest, Joined, Leaver,
+    MemberClaim, MemberId, Protocol, Settings, SyncRequest,
 };
 use daybook_types::{GroupId, TopicId};
 use tokio::time::Instant;
 
-fn group(name: &str) -> GroupId {
+pub fn group(name: &str) -> GroupId {
     GroupId::new(name)
 }
 
 /// A coordinator of a node with topic `t` of four partitions.
 fn start(settings: Settings) -> Coordinator {
+    start_with_log(settings, || Ok(()))
+}
+
+/// `append` decides whether a proposal succeeds. It takes no time.
+fn start_with_log(settings: Settings, append: impl Fn() -> Result<(), ProposeError> + Send + 'static) -> Coordinator {
     let mut topics = FixedTopics::default();
     topics.put("t", KnownTopic { id: TopicId::from_bytes([1; 16]), partitions: 4 });
     let topics = Arc::new(topics);
-    Coordinator::start(settings, Arc::new(move || topics.clone()))
+    let outcome = |command: &Command| match command {
+        Command::CommitOffsets(_) => Outcome::CommitOffsets(()),
+        Command::DeleteGroup(_) => Outcome::DeleteGroup(Ok(())),
+        _ => Outcome::PutGroupMembership(()),
+    };
+    let propose: daybook_group_coordinator::Propose = Box::new(move |commands| {
+        Box::pin(std::future::ready(append().map(|()| commands.iter().map(outcome).collect())))
+    });
+    Coordinator::start(settings, Arc::new(move || topics.clone()), [], propose)
 }
 
-fn join_request(name: &str) -> JoinRequest {
+fn no_offsets() -> CommitOffsets {
+    CommitOffsets { group: group("g"), protocol_type: String::new(), offsets: Vec::new() }
+}
+
+pub fn join_request(name: &str) -> JoinRequest {
     JoinRequest {
         group: group(name),
         member: MemberId::none(),
@@ -41,15 +59,15 @@ fn join_request(name: &str) -> JoinRequest {
     }
 }
 
-fn claim(joined: &Joined) -> MemberClaim {
+pub fn claim(joined: &Joined) -> MemberClaim {
     MemberClaim { member: joined.member.clone(), instance: None, generation: joined.generation }
 }
 
-fn no_member() -> MemberClaim {
+pub fn no_member() -> MemberClaim {
     MemberClaim { member: MemberId::none(), instance: None, generation: Generation::NONE }
 }
 
-fn sync_request(name: &str, joined: &Joined, assignments: &[(&MemberId, &'static str)]) -> SyncRequest {
+pub fn sync_request(name: &str, joined: &Joined, assignments: &[(&MemberId, &'static str)]) -> SyncRequest {
     SyncRequest {
         group: group(name),
         claim: claim(joined),
@@ -59,7 +77,7 @@ fn sync_request(name: &str, joined: &Joined, assignments: &[(&MemberId, &'static
     }
 }
 
-async fn sole_member(coordinator: &Coordinator, name: &str) -> Joined {
+pub async fn sole_member(coordinator: &Coordinator, name: &str) -> Joined {
     let joined = coordinator.join(join_request(name)).await.unwrap();
     coordinator.sync(sync_request(name, &joined, &[(&joined.member, "all")])).await.unwrap();
     joined
@@ -107,7 +125,7 @@ async fn members_get_different_ids_and_come_back_with_them() {
     assert_eq!(first.error, GroupError::MemberIdRequired);
     assert_ne!(first.member, second.member);
     assert!(first.member.as_str().starts_with("client-"));
-    let left = coordinator.leave(&group("g"), &[Leaver { member: second.member, instance: None }]).unwrap();
+    let left = coordinator.leave(&group("g"), &[Leaver { member: second.member, instance: None }]).await.unwrap();
     assert_eq!(left[0].outcome, Ok(()));
     let joined = coordinator.join(JoinRequest { member: first.member.clone(), ..join_request("g") }).await.unwrap();
     assert_eq!(joined.member, first.member);
@@ -123,7 +141,7 @@ async fn ids_fit_the_wire_however_long_the_name() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_empties_a_group_and_time_forgets_it() {
+async fn silence_empties_a_group() {
     let coordinator = start(Settings::default());
     let joined = sole_member(&coordinator, "g").await;
     for _ in 0..10 {
@@ -136,8 +154,6 @@ async fn silence_empties_a_group_and_time_forgets_it() {
     assert_eq!(state(&coordinator, "g"), Some(GroupState::Empty));
     assert_eq!(coordinator.heartbeat(&group("g"), &claim(&joined)), Err(GroupError::UnknownMemberId));
     assert_eq!(coordinator.may_delete(&group("g")), Ok(()));
-    tokio::time::sleep(Duration::from_millis(600_000)).await;
-    assert_eq!(state(&coordinator, "g"), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -168,13 +184,13 @@ async fn unknown_groups() {
     let refused = coordinator.join(JoinRequest { member: MemberId::new("x"), ..join_request("g") }).await.unwrap_err();
     assert_eq!((refused.error, refused.member), (GroupError::UnknownMemberId, MemberId::new("x")));
     assert_eq!(coordinator.heartbeat(&group("g"), &stranger), Err(GroupError::UnknownMemberId));
-    assert_eq!(coordinator.check_commit(&group("g"), &stranger, true), Err(GroupError::UnknownMemberId));
-    assert_eq!(coordinator.check_commit(&group("g"), &no_member(), true), Ok(CommitPermit::Any));
+    assert_eq!(coordinator.commit(&stranger, true, no_offsets()).await, Err(GroupError::UnknownMemberId));
+    assert_eq!(coordinator.commit(&no_member(), true, no_offsets()).await, Ok(()));
     let leaver = Leaver { member: MemberId::none(), instance: Some(InstanceId::new("i")) };
-    let left = coordinator.leave(&group("g"), &[leaver]).unwrap();
+    let left = coordinator.leave(&group("g"), &[leaver]).await.unwrap();
     assert_eq!(left[0].outcome, Err(GroupError::UnknownMemberId));
     assert_eq!(coordinator.may_delete(&group("g")), Ok(()));
-    assert_eq!(coordinator.remove(&group("g")), Ok(()));
+    assert_eq!(coordinator.delete(&group("g")).await, Ok(()));
     let sync = SyncRequest {
         group: group("g"),
         claim: stranger,
@@ -210,10 +226,10 @@ async fn session_timeouts_have_limits() {
 async fn removing_takes_empty_groups_only() {
     let coordinator = start(Settings::default());
     let joined = sole_member(&coordinator, "g").await;
-    assert_eq!(coordinator.remove(&group("g")), Err(GroupError::NonEmptyGroup));
-    coordinator.leave(&group("g"), &[Leaver { member: joined.member.clone(), instance: None }]).unwrap();
+    assert_eq!(coordinator.delete(&group("g")).await, Err(GroupError::NonEmptyGroup));
+    coordinator.leave(&group("g"), &[Leaver { member: joined.member.clone(), instance: None }]).await.unwrap();
     assert_eq!(state(&coordinator, "g"), Some(GroupState::Empty));
-    assert_eq!(coordinator.remove(&group("g")), Ok(()));
+    assert_eq!(coordinator.delete(&group("g")).await, Ok(()));
     assert_eq!(state(&coordinator, "g"), None);
     assert_eq!(sole_member(&coordinator, "g").await.generation, Generation(1));
 }
@@ -230,7 +246,7 @@ async fn closing_answers_everyone() {
     assert_eq!(waits.await.unwrap().unwrap_err().error, GroupError::CoordinatorNotAvailable);
     let refused = coordinator.join(join_request("h")).await.unwrap_err();
     assert_eq!(refused.error, GroupError::CoordinatorNotAvailable);
-    assert_eq!(coordinator.check_commit(&group("g"), &no_member(), true), Err(GroupError::CoordinatorNotAvailable));
+    assert_eq!(coordinator.commit(&no_member(), true, no_offsets()).await, Err(GroupError::CoordinatorNotAvailable));
     assert_eq!(coordinator.list(), Err(GroupError::CoordinatorNotAvailable));
 }
 
@@ -248,7 +264,7 @@ async fn groups_are_limited_and_empty_ones_are_evicted() {
     let refused = coordinator.join(join_request("one more")).await.unwrap_err();
     assert_eq!(refused.error, GroupError::CoordinatorNotAvailable);
     for (joined, name) in &members {
-        coordinator.leave(&group(name), &[Leaver { member: joined.member.clone(), instance: None }]).unwrap();
+        coordinator.leave(&group(name), &[Leaver { member: joined.member.clone(), instance: None }]).await.unwrap();
     }
     assert_eq!(coordinator.list().unwrap().len(), 40);
     // Only an empty group in the same shard is evicted, and the shard of a group is random.
@@ -276,7 +292,7 @@ async fn bytes_over_all_groups_are_limited() {
     // An existing member may rejoin.
     let again = JoinRequest { member: first.member.clone(), ..large("a") };
     assert_eq!(coordinator.join(again).await.unwrap().member, first.member);
-    coordinator.leave(&group("a"), &[Leaver { member: first.member, instance: None }]).unwrap();
+    coordinator.leave(&group("a"), &[Leaver { member: first.member, instance: None }]).await.unwrap();
     coordinator.join(large("c")).await.unwrap();
 }
 
@@ -299,7 +315,7 @@ async fn many_groups_at_once() {
                         joined = coordinator.join(again).await.unwrap();
                     }
                 }
-                coordinator.leave(&group(&name), &[Leaver { member: joined.member, instance: None }]).unwrap()
+                coordinator.leave(&group(&name), &[Leaver { member: joined.member, instance: None }]).await.unwrap()
             })
         })
         .collect();
@@ -310,7 +326,7 @@ async fn many_groups_at_once() {
 }
 
 /// Topic `t`, subscribed to by name; nothing owned.
-fn heartbeat(name: &str, member: &str, epoch: i32) -> ConsumerHeartbeat {
+pub fn heartbeat(name: &str, member: &str, epoch: i32) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         group: group(name),
         member: MemberId::new(member),
@@ -341,12 +357,12 @@ fn consumer_join_request(name: &str) -> JoinRequest {
 #[tokio::test(start_paused = true)]
 async fn a_silent_member_of_a_consumer_group_is_gone_after_its_session_timeout() {
     let coordinator = start(Settings::default());
-    let answer = coordinator.consumer_heartbeat(&heartbeat("g", "m", 0)).unwrap();
+    let answer = coordinator.consumer_heartbeat(&heartbeat("g", "m", 0)).await.unwrap();
     assert_eq!((answer.epoch, answer.assignment.unwrap().len()), (Generation(1), 4));
     assert_eq!(coordinator.may_delete(&group("g")), Err(GroupError::NonEmptyGroup));
     tokio::time::sleep(Duration::from_secs(46)).await;
     assert_eq!(coordinator.may_delete(&group("g")), Ok(()));
-    let late = coordinator.consumer_heartbeat(&heartbeat("g", "m", 1));
+    let late = coordinator.consumer_heartbeat(&heartbeat("g", "m", 1)).await;
     assert_eq!(late, Err(GroupError::UnknownMemberId));
 }
 
@@ -360,7 +376,7 @@ async fn a_group_changes_to_the_new_protocol_and_back_with_members_in_it() {
         async move { coordinator.join(consumer_join_request("g")).await }
     });
     tokio::time::sleep(Duration::from_millis(1)).await;
-    let answer = coordinator.consumer_heartbeat(&heartbeat("g", "new", 0)).unwrap();
+    let answer = coordinator.consumer_heartbeat(&heartbeat("g", "new", 0)).await.unwrap();
     assert!(answer.epoch > classic.generation);
     assert_eq!(waiting.await.unwrap().unwrap_err().error, GroupError::RebalanceInProgress);
     let described = coordinator.describe_consumer(&group("g")).unwrap().unwrap();
@@ -377,12 +393,12 @@ async fn a_group_changes_to_the_new_protocol_and_back_with_members_in_it() {
     assert!(!synced.assignment.is_empty());
 
     // The last of the new protocol leaves: the group is classic again, and rebalances.
-    coordinator.consumer_heartbeat(&heartbeat("g", "new", -1)).unwrap();
+    coordinator.consumer_heartbeat(&heartbeat("g", "new", -1)).await.unwrap();
     assert_eq!(state(&coordinator, "g"), Some(GroupState::PreparingRebalance));
     assert_eq!(coordinator.describe_consumer(&group("g")), Ok(None));
     // The member is still in its generation, so that it can commit before it joins again.
     assert_eq!(coordinator.heartbeat(&group("g"), &claim(&rejoined)), Err(GroupError::RebalanceInProgress));
-    assert_eq!(coordinator.check_commit(&group("g"), &claim(&rejoined), false), Ok(CommitPermit::Any));
+    assert_eq!(coordinator.commit(&claim(&rejoined), false, no_offsets()).await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -390,7 +406,7 @@ async fn a_group_of_other_clients_does_not_change_its_protocol() {
     let coordinator = start(Settings::default());
     let connect = JoinRequest { protocol_type: "connect".into(), ..join_request("g") };
     coordinator.join(connect).await.unwrap();
-    let refused = coordinator.consumer_heartbeat(&heartbeat("g", "new", 0));
+    let refused = coordinator.consumer_heartbeat(&heartbeat("g", "new", 0)).await;
     assert_eq!(refused, Err(GroupError::NotConsumerGroup));
     assert_eq!(state(&coordinator, "g"), Some(GroupState::CompletingRebalance));
 }
@@ -398,12 +414,38 @@ async fn a_group_of_other_clients_does_not_change_its_protocol() {
 #[tokio::test(start_paused = true)]
 async fn an_empty_group_takes_the_protocol_of_the_next_member() {
     let coordinator = start(Settings::default());
-    coordinator.consumer_heartbeat(&heartbeat("g", "m", 0)).unwrap();
-    coordinator.consumer_heartbeat(&heartbeat("g", "m", -1)).unwrap();
+    coordinator.consumer_heartbeat(&heartbeat("g", "m", 0)).await.unwrap();
+    coordinator.consumer_heartbeat(&heartbeat("g", "m", -1)).await.unwrap();
     sole_member(&coordinator, "g").await;
     assert_eq!(state(&coordinator, "g"), Some(GroupState::Stable));
     let joined = coordinator.describe(&group("g")).unwrap().unwrap().members.remove(0);
-    coordinator.leave(&group("g"), &[Leaver { member: joined.member, instance: None }]).unwrap();
-    coordinator.consumer_heartbeat(&heartbeat("g", "m", 0)).unwrap();
+    coordinator.leave(&group("g"), &[Leaver { member: joined.member, instance: None }]).await.unwrap();
+    coordinator.consumer_heartbeat(&heartbeat("g", "m", 0)).await.unwrap();
     assert_eq!(coordinator.describe_consumer(&group("g")).unwrap().unwrap().members.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_assignment_is_withheld_until_a_retry_stores_it() {
+    let (log, outcome) = tokio::sync::watch::channel(Err(ProposeError::Unknown));
+    let coordinator = start_with_log(Settings::default(), move || outcome.borrow().clone());
+    let joined = coordinator.join(join_request("g")).await.unwrap();
+    let sync = sync_request("g", &joined, &[(&joined.member, "all")]);
+    // The second requests change nothing, but would reveal the change of the first.
+    for _ in 0..2 {
+        assert_eq!(coordinator.sync(sync.clone()).await, Err(GroupError::CoordinatorNotAvailable));
+        assert_eq!(
+            coordinator.consumer_heartbeat(&heartbeat("h", "m", 0)).await,
+            Err(GroupError::CoordinatorNotAvailable)
+        );
+    }
+    log.send(Ok(())).unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(coordinator.sync(sync).await.unwrap().assignment, "all");
+}
+
+#[tokio::test(start_paused = true)]
+async fn on_a_full_disk_groups_form_but_cannot_commit() {
+    let coordinator = start_with_log(Settings::default(), || Err(ProposeError::Poisoned { cause: "full".into() }));
+    let joined = sole_member(&coordinator, "g").await;
+    assert_eq!(coordinator.commit(&claim(&joined), true, no_offsets()).await, Err(GroupError::CoordinatorNotAvailable));
 }

@@ -5,4 +5,5 @@
 
 mod consumer_script;
 mod driver;
+mod on_a_shard;
 mod script;

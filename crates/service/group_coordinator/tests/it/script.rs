@@ -77,8 +77,8 @@ impl Stage {
     }
 
     fn group(&mut self) -> &mut Group {
-        let (settings, now) = (self.settings.clone(), self.now);
-        self.group.get_or_insert_with(|| Group::new(GroupId::new("g"), Arc::new(settings), now))
+        let settings = self.settings.clone();
+        self.group.get_or_insert_with(|| Group::new(GroupId::new("g"), Arc::new(settings)))
     }
 
     fn perform(&mut self, line: &str) -> Vec<String> {
@@ -123,7 +123,6 @@ impl Stage {
                 "group_size_max" => self.settings.group_size_max = number as usize,
                 "group_bytes_max" => self.settings.group_bytes_max = number as usize,
                 "new_member_join_timeout" => self.settings.new_member_join_timeout_ms = number,
-                "retention" => self.settings.empty_group_retention_ms = number,
                 other => panic!("no such setting: {other}"),
             }
         }

@@ -16,6 +16,7 @@ import org.apache.kafka.clients.admin.RemoveMembersFromConsumerGroupOptions;
 import org.apache.kafka.clients.consumer.CommitFailedException;
 import org.apache.kafka.clients.consumer.NoOffsetForPartitionException;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.GroupState;
 import org.apache.kafka.common.GroupType;
 import org.apache.kafka.common.TopicPartition;
@@ -31,6 +32,48 @@ final class CommitScenarios {
         scenarios.put("commits_refused", CommitScenarios::commitsRefused);
         scenarios.put("auto_commit", CommitScenarios::autoCommit);
         scenarios.put("group_admin", CommitScenarios::groupAdmin);
+        scenarios.put("members_restart", CommitScenarios::membersRestart);
+    }
+
+    /** The server is killed. Dynamic and static members of both protocols then commit without joining again. */
+    private static void membersRestart(Session session) throws Exception {
+        String topic = session.topic(1);
+        String output = session.topic(1);
+        session.fill(topic, 0, 10);
+        var partition = new TopicPartition(topic, 0);
+        var producer = session.producer("transactional.id", session.name());
+        producer.initTransactions();
+        var commits = new ArrayList<Check.Action>();
+        var checks = new ArrayList<Check.Action>();
+        for (String protocol : List.of("classic", "consumer")) {
+            for (String identity : List.of("client.id", "group.instance.id")) {
+                var consumer = session.consumer("group.id", session.name(), "group.protocol", protocol, identity, session.name());
+                consumer.subscribe(List.of(topic));
+                Session.poll(consumer, 10);
+                var member = consumer.groupMetadata();
+                commits.add(() -> {
+                    consumer.commitSync(Map.of(partition, new OffsetAndMetadata(5)));
+                    producer.sendOffsetsToTransaction(Map.of(partition, new OffsetAndMetadata(10)), member);
+                });
+                checks.add(() -> {
+                    Check.equal(10L, consumer.committed(Set.of(partition)).get(partition).offset(), "the offset of " + member);
+                    Check.equal(10L, Session.poll(consumer, 1).get(0).offset(), "the next record of " + member);
+                    Check.equal(member, consumer.groupMetadata(), "member id and generation");
+                });
+            }
+        }
+        producer.beginTransaction();
+        producer.send(new ProducerRecord<>(output, Session.bytes("once"))).get();
+        Server.restart();
+        for (var commit : commits) {
+            commit.run();
+        }
+        producer.commitTransaction();
+        session.fill(topic, 0, 1);
+        for (var check : checks) {
+            check.run();
+        }
+        Check.equal(List.of("once"), Session.values(session.readAll(output, "isolation.level", "read_committed")), "the output");
     }
 
     private static void commits(Session session) throws Exception {

@@ -1,0 +1,90 @@
+//! Commits and deletions of offsets. Each is checked and queued under one lock, and proposed only in the coordinator's term.
+
+use daybook_command::{CommitOffsets, CommitOffsetsInTransaction, DeleteGroup, DeleteOffsets, TransactionRefusal};
+use daybook_types::GroupId;
+
+use super::lock_stripe::Shard;
+use super::{Coordinator, GROUP_ID_BYTES_MAX};
+use crate::consumer::CommitPermit;
+use crate::error::GroupError;
+use crate::ident::MonotonicMs;
+use crate::kind::AnyGroup;
+use crate::request::MemberClaim;
+
+impl Coordinator {
+    /// Commits all offsets or none, and waits until they are applied. Sets the command's protocol type to that of the group.
+    /// `knows_epochs`: whether the request version supports member epochs.
+    ///
+    /// # Errors
+    /// A fencing error if the claimed member may not commit one of the offsets, and `NotCoordinator` if the term has ended.
+    /// After `CoordinatorNotAvailable` the offsets may have been committed.
+    pub async fn commit(
+        &self,
+        claim: &MemberClaim,
+        knows_epochs: bool,
+        mut commit: CommitOffsets,
+    ) -> Result<(), GroupError> {
+        let group = commit.group.clone();
+        let answer = self.with_shard(&group, |shard, now| {
+            admit(shard, claim, &mut commit, now, |group| group.check_commit(claim, knows_epochs, now))?;
+            Ok(self.inner.queue.propose(commit))
+        })?;
+        answer.await
+    }
+
+    /// Like [`Self::commit`], in a transaction (KIP-447). The inner error is the refusal by apply.
+    pub async fn commit_in_transaction(
+        &self,
+        claim: &MemberClaim,
+        mut command: CommitOffsetsInTransaction,
+    ) -> Result<Result<(), TransactionRefusal>, GroupError> {
+        let group = command.commit.group.clone();
+        let answer = self.with_shard(&group, |shard, now| {
+            match admit(shard, claim, &mut command.commit, now, |group| group.check_transactional_commit(claim, now)) {
+                Ok(()) => Ok(self.inner.queue.propose(command)),
+                // Transactional responses have no error code for a stale epoch.
+                Err(GroupError::StaleMemberEpoch) => Err(GroupError::IllegalGeneration),
+                Err(error) => Err(error),
+            }
+        })?;
+        answer.await
+    }
+
+    /// Deletes offsets that [`Self::subscribed`] reported as unused. It is not an error if they do not exist.
+    pub async fn delete_offsets(&self, command: DeleteOffsets) -> Result<(), GroupError> {
+        let group = command.group.clone();
+        self.with_shard(&group, |_, _| Ok(self.inner.queue.propose(command)))?.await.map(drop)
+    }
+
+    /// Deletes a group and its offsets.
+    ///
+    /// # Errors
+    /// `NonEmptyGroup` if it has members, and `UnknownGroup` if it does not exist.
+    pub async fn delete(&self, group: &GroupId) -> Result<(), GroupError> {
+        let (was_known, answer) = self.with_shard(group, |shard, _| {
+            let was_known = shard.get(group).map(AnyGroup::may_delete).transpose()?.is_some();
+            shard.delete(group);
+            Ok((was_known, self.inner.queue.propose(DeleteGroup { group: group.clone() })))
+        })?;
+        if answer.await?.is_ok() || was_known { Ok(()) } else { Err(GroupError::UnknownGroup) }
+    }
+}
+
+fn admit(
+    shard: &mut Shard,
+    claim: &MemberClaim,
+    commit: &mut CommitOffsets,
+    now: MonotonicMs,
+    check: impl FnOnce(&mut AnyGroup) -> Result<CommitPermit, GroupError>,
+) -> Result<(), GroupError> {
+    if commit.group.as_str().len() > GROUP_ID_BYTES_MAX {
+        return Err(GroupError::InvalidGroupId);
+    }
+    let checked = shard.event(&commit.group, now, |group, scene| ((check(group), group.listed(scene.id)), Vec::new()));
+    let Some((permit, listed)) = checked else {
+        return if claim.generation.is_none() { Ok(()) } else { Err(GroupError::UnknownMemberId) };
+    };
+    let permit = permit?;
+    commit.protocol_type = listed.protocol_type.to_string();
+    commit.offsets.iter().try_for_each(|offset| permit.check(offset.partition))
+}
