@@ -133,7 +133,11 @@ pub(crate) fn of_group(error: GroupError) -> ErrorCode {
         GroupError::NonEmptyGroup => ErrorCode::NonEmptyGroup,
         GroupError::CoordinatorNotAvailable => ErrorCode::CoordinatorNotAvailable,
         GroupError::NotCoordinator => ErrorCode::NotCoordinator,
-        GroupError::UnknownGroup | GroupError::NotConsumerGroup => ErrorCode::GroupIdNotFound,
+        GroupError::InvalidTopology { .. } => ErrorCode::StreamsInvalidTopology,
+        GroupError::OtherTopology => ErrorCode::StreamsInvalidTopologyEpoch,
+        GroupError::UnknownGroup | GroupError::NotStreamsGroup | GroupError::NotConsumerGroup => {
+            ErrorCode::GroupIdNotFound
+        }
         GroupError::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
         GroupError::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
         GroupError::UnreleasedInstanceId => ErrorCode::UnreleasedInstanceId,

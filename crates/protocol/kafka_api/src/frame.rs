@@ -80,9 +80,9 @@ pub fn open(request: Bytes) -> Result<Opened, FrameError> {
     let correlation_id = i32::from_be_bytes(*correlation_id);
     let row = find_api(key).ok_or(FrameError::UnknownApi { key })?;
     if !row.answers(version) {
-        return match row.api {
-            ApiKey::ApiVersions => Ok(Opened::UnsupportedApiVersions { correlation_id }),
-            _ => Err(FrameError::UnsupportedVersion { row, version }),
+        return match row.api == ApiKey::ApiVersions {
+            true => Ok(Opened::UnsupportedApiVersions { correlation_id }),
+            false => Err(FrameError::UnsupportedVersion { row, version }),
         };
     }
     let mut body = request.slice(request.len() - rest.len()..);

@@ -1,7 +1,7 @@
 //! The table of supported Kafka APIs and versions, and one handler module per API.
 //!
 //! The ApiVersions response, request validation, dispatch, metric labels and the tests of every version are derived from the
-//! table. See "Add a Kafka API" in `CONTRIBUTING.md`.
+//! table. See "Add a Kafka API" in `CONTRIBUTING.md`. The two APIs that the message library lacks are listed in `dispatch.rs`.
 
 mod acl;
 mod add_offsets_to_txn;
@@ -68,6 +68,8 @@ mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
 mod share_request;
+mod streams_group_describe;
+mod streams_group_heartbeat;
 mod sync_group;
 mod topic_change;
 mod transactional;
@@ -76,7 +78,7 @@ mod unregister_broker;
 mod update_features;
 mod write_txn_markers;
 
-pub(crate) use self::dispatch::{RequestError, answer, decode, layout_of, unsupported_api_versions};
+pub(crate) use self::dispatch::{RequestError, answer, decode, layout_of, rows, unsupported_api_versions};
 pub use self::dispatch::{Row, TABLE, decode_request, find_api};
 pub(crate) use self::refusal::Refusal;
 

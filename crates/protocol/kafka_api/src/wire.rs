@@ -1,6 +1,8 @@
 //! Kafka's message structs, and the only place that names the library they come from.
 
+pub(crate) mod reader;
 pub(crate) mod share_v2;
+pub(crate) mod streams;
 
 pub(crate) use kafka_protocol::ResponseError;
 pub(crate) use kafka_protocol::messages::{self, ApiKey};
@@ -79,6 +81,10 @@ impl Writer {
         Self { out: BytesMut::with_capacity(256), flexible }
     }
 
+    pub fn i8(&mut self, value: i8) {
+        self.out.put_i8(value);
+    }
+
     pub fn i16(&mut self, value: i16) {
         self.out.put_i16(value);
     }
@@ -111,6 +117,32 @@ impl Writer {
         } else {
             self.out.put_i32(count(length) as i32);
         }
+    }
+
+    pub fn optional_text(&mut self, value: Option<&str>) {
+        match value {
+            Some(value) => self.text(value),
+            None if self.flexible => self.varint(0),
+            None => self.i16(-1),
+        }
+    }
+
+    pub fn list<I: IntoIterator<IntoIter: ExactSizeIterator>>(&mut self, items: I, write: impl Fn(&mut Self, I::Item)) {
+        let items = items.into_iter();
+        self.length(items.len());
+        items.for_each(|item| write(self, item));
+    }
+
+    /// A list of structs that have no tagged fields.
+    pub fn structs<I: IntoIterator<IntoIter: ExactSizeIterator>>(
+        &mut self,
+        items: I,
+        write: impl Fn(&mut Self, I::Item),
+    ) {
+        self.list(items, |out, item| {
+            write(out, item);
+            out.no_tags();
+        });
     }
 
     pub fn null_list(&mut self) {

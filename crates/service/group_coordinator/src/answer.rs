@@ -8,6 +8,7 @@ use daybook_types::GroupId;
 use crate::classic::GroupState;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId};
+use crate::request::Leaver;
 
 /// A successful join.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +61,8 @@ pub enum GroupKind {
     Classic,
     /// KIP-848
     Consumer,
+    /// KIP-1071
+    Streams,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,12 +98,23 @@ pub struct MemberDescription {
     pub assignment: Bytes,
 }
 
+impl Left {
+    pub(crate) fn unknown(leaver: &Leaver) -> Self {
+        Self {
+            member: leaver.member.clone(),
+            instance: leaver.instance.clone(),
+            outcome: Err(GroupError::UnknownMemberId),
+        }
+    }
+}
+
 impl GroupKind {
     /// Kafka's name of the type.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Streams => "streams",
         }
     }
 }

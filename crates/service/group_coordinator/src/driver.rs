@@ -29,6 +29,7 @@ use crate::kind::AnyGroup;
 use crate::request::{JoinRequest, Leaver, MemberClaim, SyncRequest};
 use crate::settings::Settings;
 use crate::stored::Records;
+use crate::streams::{StreamsAnswer, StreamsDescription, StreamsHeartbeat};
 
 mod lock_stripe;
 mod offsets;
@@ -83,7 +84,7 @@ impl IdSource for RandomIds {
     }
 }
 
-/// The service that coordinates classic groups and consumer groups. Each term starts from the stored membership.
+/// The service that coordinates classic, consumer and streams groups. Each term starts from the stored membership.
 #[derive(Debug, Default)]
 pub struct GroupService(pub Settings);
 
@@ -223,7 +224,7 @@ impl Coordinator {
         self.check_group_id(group)?;
         let left = self.with_shard(group, |shard, now| {
             let left = shard.event(group, now, |group, _| group.leave(leavers, now));
-            Ok(left.unwrap_or_else(|| leavers.iter().map(left_unknown_group).collect()))
+            Ok(left.unwrap_or_else(|| leavers.iter().map(Left::unknown).collect()))
         })?;
         self.once_stored(group, left).await
     }
@@ -246,11 +247,35 @@ impl Coordinator {
         self.once_stored(&request.group, answer).await
     }
 
+    /// A member of a streams group (KIP-1071) joins, stays or leaves. The caller creates the internal topics that the
+    /// answer reports as missing.
+    pub async fn streams_heartbeat(
+        &self,
+        group: &GroupId,
+        request: &StreamsHeartbeat,
+    ) -> Result<StreamsAnswer, GroupError> {
+        self.check_group_id(group)?;
+        request.check()?;
+        if request.is_joining() {
+            self.check_bytes(request.bytes())?;
+        }
+        let answer = self.with_shard(group, |shard, now| {
+            if request.is_joining() {
+                shard.open(group, GroupKind::Streams, now)?;
+            }
+            shard
+                .event(group, now, |group, scene| (group.streams_heartbeat(request, scene), Vec::new()))
+                .unwrap_or(Err(GroupError::UnknownMemberId))
+        })?;
+        self.once_stored(group, answer).await
+    }
+
     /// Whether a client that identifies as a member of a consumer group may fetch its offsets. Other clients are not
     /// checked. `None` if the group is unknown.
     pub fn check_fetch(&self, group: &GroupId, member: &MemberId, epoch: Generation) -> Result<Option<()>, GroupError> {
         self.with_shard(group, |shard, _| match shard.get(group) {
             Some(AnyGroup::Consumer(group)) => group.check_fetch(member, epoch).map(Some),
+            Some(AnyGroup::Streams(group)) => group.check_fetch(member, epoch).map(Some),
             Some(AnyGroup::Classic(_)) => Ok(Some(())),
             None => Ok(None),
         })
@@ -271,7 +296,7 @@ impl Coordinator {
     pub fn describe(&self, group: &GroupId) -> Result<Option<GroupDescription>, GroupError> {
         self.with_shard(group, |shard, _| match shard.get(group) {
             Some(AnyGroup::Classic(group)) => Ok(Some(group.describe())),
-            Some(AnyGroup::Consumer(_)) | None => Ok(None),
+            _ => Ok(None),
         })
     }
 
@@ -279,7 +304,16 @@ impl Coordinator {
     pub fn describe_consumer(&self, group: &GroupId) -> Result<Option<ConsumerDescription>, GroupError> {
         self.with_shard(group, |shard, _| match shard.get(group) {
             Some(AnyGroup::Consumer(group)) => Ok(Some(group.describe())),
-            Some(AnyGroup::Classic(_)) | None => Ok(None),
+            _ => Ok(None),
+        })
+    }
+
+    /// Fails with `UnknownGroup` or `NotStreamsGroup` if no streams group has this id.
+    pub fn describe_streams(&self, group: &GroupId) -> Result<StreamsDescription, GroupError> {
+        self.with_shard(group, |shard, _| match shard.get(group) {
+            Some(AnyGroup::Streams(group)) => Ok(group.describe()),
+            Some(_) => Err(GroupError::NotStreamsGroup),
+            None => Err(GroupError::UnknownGroup),
         })
     }
 
@@ -423,8 +457,4 @@ async fn keep_time(inner: Weak<Inner>, notify: Arc<Notify>) {
             None => notify.notified().await,
         }
     }
-}
-
-fn left_unknown_group(leaver: &Leaver) -> Left {
-    Left { member: leaver.member.clone(), instance: leaver.instance.clone(), outcome: Err(GroupError::UnknownMemberId) }
 }

@@ -39,6 +39,12 @@ pub enum GroupError {
     UnknownGroup,
     #[error("the group is not a consumer group and cannot be converted with its current members")]
     NotConsumerGroup,
+    #[error("the group is not a streams group; to change its protocol, stop all members and wait until it is empty")]
+    NotStreamsGroup,
+    #[error("the topology is invalid: {reason}")]
+    InvalidTopology { reason: &'static str },
+    #[error("the group runs another topology; to change it, stop all members and wait until the group is empty")]
+    OtherTopology,
     #[error("the member epoch is fenced; release all partitions and join again with epoch 0")]
     FencedMemberEpoch,
     #[error("the member epoch is stale; try again with the epoch from the next heartbeat")]
@@ -66,6 +72,9 @@ impl GroupError {
             | Self::NonEmptyGroup
             | Self::UnknownGroup
             | Self::NotConsumerGroup
+            | Self::NotStreamsGroup
+            | Self::InvalidTopology { .. }
+            | Self::OtherTopology
             | Self::UnreleasedInstanceId
             | Self::UnsupportedAssignor
             | Self::InvalidRegex

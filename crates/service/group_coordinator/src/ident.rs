@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// Name of a member in its group, made by the coordinator. Empty where the member has none yet.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub Arc<str>);
 
 /// Kafka's `group.instance.id`: the name that a static member keeps over its restarts (KIP-345).

@@ -1,11 +1,11 @@
-//! A group of either protocol, and how it changes from one to the other.
+//! A group of any protocol, and how it changes its protocol.
 
 use std::sync::Arc;
 
 use daybook_codec::DecodeError;
 use daybook_types::GroupId;
 
-use crate::answer::{GroupKind, Left, ListedGroup, Synced};
+use crate::answer::{GroupKind, JoinRefused, Left, ListedGroup, Synced};
 use crate::assignment::Topics;
 use crate::classic::{CONSUMER_PROTOCOL, Effect, Group, GroupState, IdSource, WaiterId};
 use crate::consumer::{
@@ -16,6 +16,7 @@ use crate::ident::MonotonicMs;
 use crate::request::{JoinRequest, Leaver, MemberClaim, SyncRequest};
 use crate::settings::Settings;
 use crate::stored::{self, Records, Storable};
+use crate::streams::{StreamsAnswer, StreamsGroup, StreamsHeartbeat};
 
 // The size of the variants does not matter: there are at most a few thousand groups, each stored in a map.
 #[allow(clippy::large_enum_variant)]
@@ -23,6 +24,7 @@ use crate::stored::{self, Records, Storable};
 pub(crate) enum AnyGroup {
     Classic(Group),
     Consumer(ConsumerGroup),
+    Streams(StreamsGroup),
 }
 
 /// The context that is available to an event of a group.
@@ -45,6 +47,7 @@ impl AnyGroup {
         match records.kind()? {
             stored::CLASSIC => Group::restore(id, records, settings, now).map(Self::Classic),
             stored::CONSUMER => ConsumerGroup::restore(id, records, settings, topics, now).map(Self::Consumer),
+            stored::STREAMS => StreamsGroup::restore(id, records, settings, topics, now).map(Self::Streams),
             tag => Err(DecodeError::UnknownTag { tag }),
         }
     }
@@ -53,6 +56,7 @@ impl AnyGroup {
         match self {
             Self::Classic(group) => group,
             Self::Consumer(group) => group,
+            Self::Streams(group) => group,
         }
     }
 
@@ -69,12 +73,17 @@ impl AnyGroup {
         match self {
             Self::Classic(group) => group.next_deadline(),
             Self::Consumer(group) => group.next_deadline(),
+            Self::Streams(group) => group.next_deadline(),
         }
     }
 
     pub fn tick(&mut self, now: MonotonicMs) -> Vec<Effect> {
         match self {
             Self::Classic(group) => group.tick(now),
+            Self::Streams(group) => {
+                group.tick(now);
+                Vec::new()
+            }
             Self::Consumer(group) => {
                 group.tick(now);
                 Vec::new()
@@ -86,6 +95,7 @@ impl AnyGroup {
         match self {
             Self::Classic(group) => group.state() == GroupState::Dead,
             Self::Consumer(group) => group.state() == ConsumerGroupState::Dead,
+            Self::Streams(group) => group.is_dead(),
         }
     }
 
@@ -94,6 +104,7 @@ impl AnyGroup {
         match self {
             Self::Classic(group) => group.is_vacant(),
             Self::Consumer(group) => group.is_empty(),
+            Self::Streams(group) => group.is_empty(),
         }
     }
 
@@ -101,6 +112,7 @@ impl AnyGroup {
         match self {
             Self::Classic(group) => group.bytes(),
             Self::Consumer(group) => group.bytes(),
+            Self::Streams(group) => group.bytes(),
         }
     }
 
@@ -108,12 +120,20 @@ impl AnyGroup {
         match self {
             Self::Classic(group) => group.may_delete(),
             Self::Consumer(group) => group.may_delete(),
+            Self::Streams(group) if group.is_empty() => Ok(()),
+            Self::Streams(_) => Err(GroupError::NonEmptyGroup),
         }
     }
 
     pub fn listed(&self, id: &GroupId) -> ListedGroup {
         match self {
             Self::Classic(group) => group.listed(),
+            Self::Streams(group) => ListedGroup {
+                group: id.clone(),
+                kind: GroupKind::Streams,
+                state: group.state(),
+                protocol_type: GroupKind::Streams.as_str().into(),
+            },
             Self::Consumer(group) => ListedGroup {
                 group: id.clone(),
                 kind: GroupKind::Consumer,
@@ -127,6 +147,10 @@ impl AnyGroup {
     pub fn close(&mut self, error: GroupError) -> Vec<Effect> {
         match self {
             Self::Classic(group) => group.close(error),
+            Self::Streams(group) => {
+                group.close();
+                Vec::new()
+            }
             Self::Consumer(group) => {
                 group.close();
                 Vec::new()
@@ -139,6 +163,7 @@ impl AnyGroup {
         match self {
             Self::Classic(group) => group.is_subscribed_to(topic),
             Self::Consumer(group) => group.is_subscribed_to(topic),
+            Self::Streams(group) => group.is_subscribed_to(topic),
         }
     }
 
@@ -146,18 +171,20 @@ impl AnyGroup {
     pub fn may_delete_offsets(&self) -> Result<(), GroupError> {
         match self {
             Self::Classic(group) if !group.is_of_consumers() => group.may_delete(),
-            Self::Classic(_) | Self::Consumer(_) => Ok(()),
+            _ => Ok(()),
         }
     }
 
     pub fn join(&mut self, request: &JoinRequest, waiter: WaiterId, scene: EventContext<'_>) -> Vec<Effect> {
+        if !matches!(self, Self::Classic(_)) && self.is_vacant() {
+            *self = Self::Classic(Group::new(scene.id.clone(), scene.settings.clone()));
+        }
         match self {
             Self::Classic(group) => group.join(request, waiter, scene.ids, scene.now),
-            Self::Consumer(group) if group.is_empty() => {
-                let mut group = Group::new(scene.id.clone(), scene.settings.clone());
-                let effects = group.join(request, waiter, scene.ids, scene.now);
-                *self = Self::Classic(group);
-                effects
+            Self::Streams(_) => {
+                let refused =
+                    JoinRefused { error: GroupError::InconsistentGroupProtocol, member: request.member.clone() };
+                vec![Effect::AnswerJoin { waiter, answer: Err(refused) }]
             }
             Self::Consumer(group) => {
                 let answer = group.join_classic(request, scene.topics, scene.ids, scene.now);
@@ -169,6 +196,7 @@ impl AnyGroup {
     pub fn sync(&mut self, request: &SyncRequest, waiter: WaiterId, scene: EventContext<'_>) -> Vec<Effect> {
         match self {
             Self::Classic(group) => group.sync(request, waiter, scene.now),
+            Self::Streams(_) => vec![Effect::AnswerSync { waiter, answer: Err(GroupError::UnknownMemberId) }],
             Self::Consumer(group) => {
                 let answer: Result<Synced, GroupError> = group.sync_classic(request, scene.topics, scene.now);
                 vec![Effect::AnswerSync { waiter, answer }]
@@ -179,6 +207,7 @@ impl AnyGroup {
     pub fn heartbeat(&mut self, claim: &MemberClaim, scene: EventContext<'_>) -> Result<(), GroupError> {
         match self {
             Self::Classic(group) => group.heartbeat(claim, scene.now),
+            Self::Streams(_) => Err(GroupError::UnknownMemberId),
             Self::Consumer(group) => group.heartbeat_classic(claim, scene.topics, scene.now),
         }
     }
@@ -186,6 +215,7 @@ impl AnyGroup {
     pub fn leave(&mut self, leavers: &[Leaver], now: MonotonicMs) -> (Vec<Left>, Vec<Effect>) {
         match self {
             Self::Classic(group) => group.leave(leavers, now),
+            Self::Streams(_) => (leavers.iter().map(Left::unknown).collect(), Vec::new()),
             Self::Consumer(group) => (group.leave_classic(leavers), Vec::new()),
         }
     }
@@ -199,6 +229,7 @@ impl AnyGroup {
         match self {
             Self::Classic(group) => group.check_commit(claim, now).map(|()| CommitPermit::Any),
             Self::Consumer(group) => group.check_commit(claim, knows_epochs),
+            Self::Streams(group) => group.check_commit(claim, knows_epochs),
         }
     }
 
@@ -222,6 +253,9 @@ impl AnyGroup {
         request: &ConsumerHeartbeat,
         scene: EventContext<'_>,
     ) -> (Result<HeartbeatAnswer, GroupError>, Vec<Effect>) {
+        if request.is_joining() && matches!(self, Self::Streams(group) if group.is_empty()) {
+            *self = Self::Consumer(ConsumerGroup::new(scene.id.clone(), scene.settings.clone(), scene.now));
+        }
         let mut effects = Vec::new();
         if let Self::Classic(group) = self {
             if !request.is_joining() {
@@ -241,7 +275,22 @@ impl AnyGroup {
         }
         match self {
             Self::Consumer(group) => (group.heartbeat(request, scene.topics, scene.ids, scene.now), effects),
-            Self::Classic(_) => (Err(GroupError::NotConsumerGroup), effects),
+            Self::Classic(_) | Self::Streams(_) => (Err(GroupError::NotConsumerGroup), effects),
+        }
+    }
+
+    /// Handles a heartbeat of Kafka Streams. A group of another protocol is converted if it is empty.
+    pub fn streams_heartbeat(
+        &mut self,
+        request: &StreamsHeartbeat,
+        scene: EventContext<'_>,
+    ) -> Result<StreamsAnswer, GroupError> {
+        if request.is_joining() && !matches!(self, Self::Streams(_)) && self.may_delete().is_ok() {
+            *self = Self::Streams(StreamsGroup::new(scene.id.clone(), scene.settings.clone()));
+        }
+        match self {
+            Self::Streams(group) => group.heartbeat(request, scene.topics, scene.now),
+            _ => Err(GroupError::NotStreamsGroup),
         }
     }
 

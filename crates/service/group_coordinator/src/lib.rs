@@ -1,8 +1,9 @@
-//! Kafka's consumer groups of both protocols: membership, generations and epochs, leaders, and permission to commit.
+//! Kafka's classic, consumer and streams groups: membership, generations and epochs, leaders, and permission to commit.
 //!
 //! [`classic`] is the classic protocol as a pure state machine, one [`Group`] a group: events and a time go in, effects and a next
-//! deadline come out. [`consumer`] is the same for the new protocol (KIP-848), one [`ConsumerGroup`] a group. `kind.rs` joins
-//! the two and lets a group change from one to the other. [`Coordinator`] drives them: it holds all groups of a node, keeps the waiting requests and runs the one timer.
+//! deadline come out. [`consumer`] is the same for the new protocol (KIP-848), one [`ConsumerGroup`] a group. [`streams`] is
+//! the protocol of Kafka Streams (KIP-1071). `kind.rs` joins them and lets a group change its protocol.
+//! [`Coordinator`] drives them: it holds all groups of a node, keeps the waiting requests and runs the one timer.
 //!
 //! Membership and offsets go through the log in the order in which the coordinator decided them. A member learns an
 //! assignment only after it is stored. Each term starts from the stored groups, with fresh timeouts. Kafka message types are
@@ -39,6 +40,7 @@ mod kind;
 mod request;
 mod settings;
 mod stored;
+pub mod streams;
 mod timers;
 
 pub use answer::{

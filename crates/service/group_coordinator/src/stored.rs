@@ -19,6 +19,7 @@ const FORMAT_VERSION: u8 = 1;
 /// The tags of the kinds of groups.
 pub(crate) const CLASSIC: u8 = 0;
 pub(crate) const CONSUMER: u8 = 1;
+pub(crate) const STREAMS: u8 = 2;
 
 /// The records of a group that may have changed since its last write.
 #[derive(Debug, Default)]

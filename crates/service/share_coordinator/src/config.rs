@@ -147,6 +147,34 @@ pub const TABLE: &[Definition] = &[
         documentation: "A member of a share group is removed if it sends no heartbeat for this long.",
         value: Value::Number { default: |settings| settings.session_timeout_ms, min: |_| 45_000, max: |_| 60_000 },
     },
+    Definition {
+        name: "streams.heartbeat.interval.ms",
+        kind: Kind::Int,
+        synonym: Some("group.streams.heartbeat.interval.ms"),
+        documentation: "The heartbeat interval for members of a streams group.",
+        value: Value::Number { default: |_| 5_000, min: |_| 5_000, max: |_| 15_000 },
+    },
+    Definition {
+        name: "streams.initial.rebalance.delay.ms",
+        kind: Kind::Int,
+        synonym: Some("group.streams.initial.rebalance.delay.ms"),
+        documentation: "How long the first assignment of a streams group waits for more members.",
+        value: Value::Number { default: |_| 3_000, min: |_| 0, max: |_| 2_147_483_647 },
+    },
+    Definition {
+        name: "streams.num.standby.replicas",
+        kind: Kind::Int,
+        synonym: Some("group.streams.num.standby.replicas"),
+        documentation: "The number of standbys of each stateful task.",
+        value: Value::Number { default: |_| 0, min: |_| 0, max: |_| 2 },
+    },
+    Definition {
+        name: "streams.session.timeout.ms",
+        kind: Kind::Int,
+        synonym: Some("group.streams.session.timeout.ms"),
+        documentation: "A member of a streams group is removed if it sends no heartbeat for this long.",
+        value: Value::Number { default: |_| 45_000, min: |_| 45_000, max: |_| 60_000 },
+    },
 ];
 
 impl Definition {

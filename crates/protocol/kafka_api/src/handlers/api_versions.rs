@@ -5,13 +5,14 @@ use tracing::debug;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::{Row, TABLE};
+use crate::handlers::{Row, rows};
 use crate::wire::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use crate::wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::{ApiKey, text};
 
 /// Kafka's features at the level that is in force here; they can't be changed.
-pub(super) const FEATURES: &[(&str, i16)] = &[("group.version", 1), ("share.version", 1), ("transaction.version", 2)];
+pub(super) const FEATURES: &[(&str, i16)] =
+    &[("group.version", 1), ("share.version", 1), ("streams.version", 1), ("transaction.version", 2)];
 
 /// From this version on clients name their software (KIP-511).
 const SOFTWARE_FROM: i16 = 3;
@@ -37,7 +38,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ApiVersion
     // A client that finds the telemetry APIs calls them and logs the result, even if no metrics are wanted.
     let wants_metrics = broker.shards.catalog().dynamic_configs().of_kind(ResourceKind::ClientMetrics).next().is_some();
     let telemetry = [ApiKey::GetTelemetrySubscriptions as i16, ApiKey::PushTelemetry as i16];
-    let advertised = TABLE.iter().filter(|row| wants_metrics || !telemetry.contains(&row.key()));
+    let advertised = rows().filter(|row| wants_metrics || !telemetry.contains(&row.key()));
     ApiVersionsResponse::default()
         .with_api_keys(advertised.map(api_version).collect())
         .with_supported_features(supported_here.map(|(name, level)| supported(name, *level)).collect())
@@ -53,7 +54,7 @@ fn software(name: &str, version: &str) -> Option<(String, String)> {
 
 /// An error response. It lists only the versions that the client needs for a retry.
 pub(super) fn refusal(error: ErrorCode) -> ApiVersionsResponse {
-    let own = TABLE.iter().filter(|row| error == ErrorCode::UnsupportedVersion && row.api == ApiKey::ApiVersions);
+    let own = rows().filter(|row| error == ErrorCode::UnsupportedVersion && row.api == ApiKey::ApiVersions);
     ApiVersionsResponse::default()
         .with_error_code(error_code::code(Some(error)))
         .with_api_keys(own.map(api_version).collect())

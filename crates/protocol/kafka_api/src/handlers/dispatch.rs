@@ -3,19 +3,39 @@
 use bytes::Bytes;
 use thiserror::Error;
 
-use super::api_versions;
+use super::{api_versions, streams_group_describe, streams_group_heartbeat};
 use crate::answer::Answer;
 use crate::broker::{Caller, SharedBroker};
 use crate::error_code::ErrorCode;
 use crate::frame::{FrameError, Head, Opened, open};
 use crate::handler_time::busy;
 use crate::layout::Layout;
+use crate::wire::reader::Reader;
 use crate::wire::{self, ApiKey, BodyError, EncodeError, Request, messages};
+
+/// The APIs that the message library lacks. Their modules decode with a [`Reader`] and respond with a [`wire::Writer`].
+const WITH_OWN_CODEC: &[Row] = &[
+    Row::new(Api::StreamsGroupHeartbeat, "streams_group_heartbeat", 0, 0),
+    Row::new(Api::StreamsGroupDescribe, "streams_group_describe", 0, 0),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Api {
+    Library(ApiKey),
+    StreamsGroupHeartbeat,
+    StreamsGroupDescribe,
+}
+
+impl PartialEq<ApiKey> for Api {
+    fn eq(&self, key: &ApiKey) -> bool {
+        *self == Self::Library(*key)
+    }
+}
 
 /// One API and its supported versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
-    pub(crate) api: ApiKey,
+    pub(crate) api: Api,
     pub name: &'static str,
     pub first_version: i16,
     pub last_version: i16,
@@ -24,14 +44,23 @@ pub struct Row {
 }
 
 impl Row {
-    const fn new(api: ApiKey, name: &'static str, first_version: i16, last_version: i16) -> Self {
+    const fn new(api: Api, name: &'static str, first_version: i16, last_version: i16) -> Self {
         // librdkafka assumes that a broker without Produce version 0 does not support record batches (KAFKA-18659).
-        let advertised_first_version = if matches!(api, ApiKey::Produce) { 0 } else { first_version };
+        let advertised_first_version = if matches!(api, Api::Library(ApiKey::Produce)) { 0 } else { first_version };
         Self { api, name, first_version, last_version, advertised_first_version }
     }
 
     pub fn key(&self) -> i16 {
-        self.api as i16
+        match self.api {
+            Api::Library(key) => key as i16,
+            Api::StreamsGroupHeartbeat => 88,
+            Api::StreamsGroupDescribe => 89,
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn library_key(&self) -> ApiKey {
+        ApiKey::try_from(self.key()).expect("a row of TABLE")
     }
 
     pub fn answers(&self, version: i16) -> bool {
@@ -40,13 +69,18 @@ impl Row {
 
     /// From which version on integers are varints and structs end in tagged fields.
     pub(crate) fn is_flexible(&self, version: i16) -> bool {
-        self.api.request_header_version(version) >= 2
+        !matches!(self.api, Api::Library(key) if key.request_header_version(version) < 2)
     }
+}
+
+/// All supported APIs.
+pub(crate) fn rows() -> impl Iterator<Item = &'static Row> {
+    TABLE.iter().chain(WITH_OWN_CODEC)
 }
 
 /// The API with this key, if it is supported.
 pub fn find_api(key: i16) -> Option<&'static Row> {
-    TABLE.iter().find(|row| row.key() == key)
+    rows().find(|row| row.key() == key)
 }
 
 /// An error that closes the connection without a response.
@@ -61,6 +95,10 @@ pub(crate) enum RequestError {
 /// Reads the body of a request of type `R`.
 pub(crate) fn decode<R: Request>(head: &Head, body: Bytes) -> Result<R, FrameError> {
     wire::decode(head.version, body).map_err(|source| bad_body(head, source))
+}
+
+fn read<T>(head: &Head, body: &[u8], fields: fn(&mut Reader<'_>) -> Result<T, BodyError>) -> Result<T, FrameError> {
+    Reader::new(body).fields(fields).map_err(|source| bad_body(head, source))
 }
 
 fn bad_body(head: &Head, source: BodyError) -> FrameError {
@@ -109,10 +147,20 @@ macro_rules! call_handler {
     };
 }
 
+macro_rules! call_with_own_codec {
+    ($module:ident, $broker:ident, $caller:ident, $head:ident, $body:ident) => {{
+        let (request, mut out) = (read($head, &$body, $module::decode)?, wire::Writer::new(true));
+        let handled = busy($module::handle($broker, $caller, request, &mut out)).await;
+        let throttle_ms = $broker.throttle_request($caller, handled.busy);
+        let response = wire::streams::response($head.correlation_id, throttle_ms, &out.split());
+        Ok(Answer::from(response).throttled(throttle_ms))
+    }};
+}
+
 macro_rules! expand_table {
     ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident;)*) => {
-        /// The supported APIs, ordered by API key.
-        pub const TABLE: &[Row] = &[$(Row::new(ApiKey::$api, stringify!($module), $first, $last)),*];
+        /// The supported APIs that the message library knows, ordered by API key.
+        pub const TABLE: &[Row] = &[$(Row::new(Api::Library(ApiKey::$api), stringify!($module), $first, $last)),*];
 
         /// The layout of a request, or `None` for an unsupported API, whose requests are never decoded.
         pub(crate) fn layout_of(api: ApiKey) -> Option<Layout> {
@@ -130,7 +178,9 @@ macro_rules! expand_table {
             body: Bytes,
         ) -> Result<Answer, RequestError> {
             match head.row.api {
-                $(ApiKey::$api => call_handler!(
+                Api::StreamsGroupHeartbeat => call_with_own_codec!(streams_group_heartbeat, broker, caller, head, body),
+                Api::StreamsGroupDescribe => call_with_own_codec!(streams_group_describe, broker, caller, head, body),
+                $(Api::Library(ApiKey::$api) => call_handler!(
                     $style, $module, broker, caller, head, decode_body!($style, $module, $request, head, body)?
                 ),)*
                 _ => Err(FrameError::UnknownApi { key: head.row.key() }.into()),
@@ -139,7 +189,9 @@ macro_rules! expand_table {
 
         fn decode_and_drop(head: &Head, body: Bytes) -> Result<(), FrameError> {
             match head.row.api {
-                $(ApiKey::$api => decode_body!($style, $module, $request, head, body).map(drop),)*
+                Api::StreamsGroupHeartbeat => read(head, &body, streams_group_heartbeat::decode).map(drop),
+                Api::StreamsGroupDescribe => read(head, &body, streams_group_describe::decode).map(drop),
+                $(Api::Library(ApiKey::$api) => decode_body!($style, $module, $request, head, body).map(drop),)*
                 _ => Err(FrameError::UnknownApi { key: head.row.key() }),
             }
         }

@@ -42,9 +42,13 @@ fn the_documentation_lists_the_same_apis_and_versions() {
         let apis = cells[1].split(", ").zip(cells[2].split(", ").cycle());
         documented.extend(apis.map(|(name, versions)| format!("{name} {versions}")));
     }
-    for row in TABLE {
-        let (api, first, last) = (row.api, row.first_version, row.last_version);
-        let expected = if first == last { format!("{api:?} {first}") } else { format!("{api:?} {first}–{last}") };
+    for row in super::rows() {
+        let api = match row.api {
+            super::dispatch::Api::Library(key) => format!("{key:?}"),
+            own => format!("{own:?}"),
+        };
+        let (first, last) = (row.first_version, row.last_version);
+        let expected = if first == last { format!("{api} {first}") } else { format!("{api} {first}–{last}") };
         let index = documented.iter().position(|entry| *entry == expected);
         documented.remove(index.unwrap_or_else(|| panic!("docs/kafka.md does not list {expected}")));
     }
@@ -83,7 +87,7 @@ fn rows_are_unique_and_sorted_by_key() {
 #[test]
 fn only_produce_is_advertised_older_than_it_is_answered() {
     for row in TABLE {
-        let advertised = if row.api == ApiKey::Produce { 0 } else { row.first_version };
+        let advertised = if row.library_key() == ApiKey::Produce { 0 } else { row.first_version };
         assert_eq!(row.advertised_first_version, advertised, "{}", row.name);
         assert!(row.first_version <= row.last_version, "{}", row.name);
     }
@@ -91,7 +95,7 @@ fn only_produce_is_advertised_older_than_it_is_answered() {
 
 #[test]
 fn finds_by_key() {
-    assert_eq!(find_api(18).map(|row| row.api), Some(ApiKey::ApiVersions));
+    assert_eq!(find_api(18).map(|row| row.library_key()), Some(ApiKey::ApiVersions));
     assert_eq!(find_api(-1), None);
     assert_eq!(find_api(4), None);
 }

@@ -66,8 +66,8 @@ fn the_message_library_reads_exactly_what_each_layout_describes() {
 fn walks_every_request_to_its_last_byte() {
     for row in TABLE {
         for version in row.first_version..=row.last_version {
-            let body = sample_requests::body(row.api, version);
-            assert_eq!(check(row.api, version, &body), Ok(0), "{} {version}", row.name);
+            let body = sample_requests::body(row.library_key(), version);
+            assert_eq!(check(row.library_key(), version, &body), Ok(0), "{} {version}", row.name);
         }
     }
 }
@@ -76,9 +76,9 @@ fn walks_every_request_to_its_last_byte() {
 fn refuses_every_request_cut_short() {
     for row in TABLE {
         for version in [row.first_version, row.last_version] {
-            let body = sample_requests::body(row.api, version);
+            let body = sample_requests::body(row.library_key(), version);
             for end in 0..body.len() {
-                let outcome = check(row.api, version, &body[..end]);
+                let outcome = check(row.library_key(), version, &body[..end]);
                 assert!(outcome.is_err(), "{} {version} cut at {end} of {}", row.name, body.len());
             }
         }
@@ -124,7 +124,7 @@ proptest! {
     #[test]
     fn arbitrary_bytes_are_an_error_or_a_request(row in 0..TABLE.len(), version in 0i16..20, body: Vec<u8>) {
         let row = &TABLE[row];
-        if let Ok(left) = check(row.api, version.clamp(row.first_version, row.last_version), &body) {
+        if let Ok(left) = check(row.library_key(), version.clamp(row.first_version, row.last_version), &body) {
             prop_assert!(left <= body.len());
         }
     }
@@ -138,7 +138,7 @@ proptest! {
     ) {
         let row = &TABLE[row];
         let version = if newest { row.last_version } else { row.first_version };
-        let mut request = sample_requests::frame(row.api, version, 1).slice(4..).to_vec();
+        let mut request = sample_requests::frame(row.library_key(), version, 1).slice(4..).to_vec();
         for (at, value) in damage {
             let at = at.index(request.len());
             request[at] = value;

@@ -215,7 +215,10 @@ impl World {
                 match answer {
                     Ok(joined) => {
                         assert!(joined.skip_assignment || joined.members.is_empty() || joined.leader == joined.member);
-                        if let Some(instance) = Self::instance(place.1) {
+                        // With a rebalance timeout of zero, the same tick removes the member again.
+                        if let Some(instance) = Self::instance(place.1)
+                            && self.group.member_list.contains(&joined.member)
+                        {
                             assert_eq!(self.restored().member_list.of_instance(&instance), Some(&joined.member));
                         }
                         self.members[place.1] = joined.member;

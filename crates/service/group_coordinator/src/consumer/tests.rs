@@ -277,10 +277,9 @@ impl World {
         out.into()
     }
 
-    /// Stores only what the group marked as changed, and checks that this restores all of it.
-    fn store_and_restore(&mut self, records: &mut Records) -> ConsumerGroup {
-        let (id, group) = (GroupId::new("g"), &mut self.group);
-        records.update(&id, group);
+    /// Checks that the changes which the group marked are enough to restore all of it.
+    fn restored(&self, records: &Records) -> ConsumerGroup {
+        let (id, group) = (GroupId::new("g"), &self.group);
         let restored = ConsumerGroup::restore(id, records, group.settings.clone(), &self.topics, self.now).unwrap();
         assert_eq!((restored.epoch, restored.target_epoch), (group.epoch, group.target_epoch));
         assert_eq!((&restored.members, &restored.topics), (&group.members, &group.topics));
@@ -355,9 +354,9 @@ proptest! {
         let mut records = Records::default();
         for (op, new_term) in ops {
             world.perform(op);
-            let restored = world.store_and_restore(&mut records);
+            records.update(&GroupId::new("g"), &mut world.group);
             if new_term {
-                world.group = restored;
+                world.group = world.restored(&records);
             }
             world.check();
             prop_assert!(world.group.epoch >= epoch, "the group's epoch fell");

@@ -23,6 +23,7 @@ use crate::ident::MonotonicMs;
 use crate::kind::{AnyGroup, EventContext};
 use crate::settings::Settings;
 use crate::stored::Records;
+use crate::streams::StreamsGroup;
 
 pub(super) enum Waiter {
     Join(oneshot::Sender<Result<Joined, JoinRefused>>),
@@ -72,6 +73,7 @@ impl Shard {
         self.make_room()?;
         let group = match kind {
             GroupKind::Classic => AnyGroup::Classic(Group::new(id.clone(), self.settings.clone())),
+            GroupKind::Streams => AnyGroup::Streams(StreamsGroup::new(id.clone(), self.settings.clone())),
             GroupKind::Consumer => AnyGroup::Consumer(ConsumerGroup::new(id.clone(), self.settings.clone(), now)),
         };
         self.insert(id, group, Records::default());

@@ -62,7 +62,7 @@ final class StreamsApp {
         return builder.build();
     }
 
-    static KafkaStreams start(Topology topology, String bootstrap, String application, String directory) {
+    static KafkaStreams start(Topology topology, String bootstrap, String application, String directory, String... configs) {
         var config = new Properties();
         config.put("bootstrap.servers", bootstrap);
         config.put("application.id", application);
@@ -72,9 +72,12 @@ final class StreamsApp {
         config.put("statestore.cache.max.bytes", "0");
         // Long enough for a transaction to be found open.
         config.put("commit.interval.ms", "500");
-        // A killed member blocks its group for this time.
-        config.put("consumer.session.timeout.ms", "6000");
-        config.put("consumer.heartbeat.interval.ms", "500");
+        config.putAll(Session.pairs(configs));
+        if (!"streams".equals(config.get("group.protocol"))) {
+            // A killed member blocks its group for this time.
+            config.put("consumer.session.timeout.ms", "6000");
+            config.put("consumer.heartbeat.interval.ms", "500");
+        }
         config.put("consumer.auto.offset.reset", "earliest");
         var streams = new KafkaStreams(topology, config);
         streams.setUncaughtExceptionHandler(thrown -> {

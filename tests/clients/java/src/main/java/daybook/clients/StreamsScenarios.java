@@ -9,7 +9,15 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.stream.IntStream;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
+import org.apache.kafka.clients.admin.ListGroupsOptions;
+import org.apache.kafka.clients.admin.StreamsGroupDescription;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.GroupState;
+import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.errors.GroupIdNotFoundException;
+import org.apache.kafka.common.errors.GroupNotEmptyException;
 import org.apache.kafka.common.protocol.ApiKeys;
 import org.apache.kafka.streams.KafkaStreams;
 
@@ -20,6 +28,69 @@ final class StreamsScenarios {
     static void add(Map<String, Main.Scenario> scenarios) {
         scenarios.put("word_count", StreamsScenarios::wordCount);
         scenarios.put("join", StreamsScenarios::join);
+        scenarios.put("streams_protocol", StreamsScenarios::streamsProtocol);
+    }
+
+    /** KIP-1071: a second instance takes over tasks and keeps standbys, the server is killed, and the first instance leaves. */
+    private static void streamsProtocol(Session session) throws Exception {
+        session.needs(ApiKeys.STREAMS_GROUP_HEARTBEAT, ApiKeys.STREAMS_GROUP_DESCRIBE);
+        String lines = session.topic(4);
+        String counts = session.topic(1);
+        String group = session.name();
+        var standbys = new AlterConfigOp(new ConfigEntry("streams.num.standby.replicas", "1"), AlterConfigOp.OpType.SET);
+        session.admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, group), List.of(standbys))).all().get();
+        Map<String, Integer> want = new HashMap<>();
+        var instances = new ArrayList<KafkaStreams>();
+        Check.Action countMore = () -> {
+            writeLines(session, lines, 0, 30, want);
+            awaitCommitted(session, counts, want.values().stream().mapToInt(Integer::intValue).sum(), () -> instances.forEach(
+                    instance -> Check.that(!instance.state().hasCompletedShutdown(), "an instance is " + instance.state())));
+        };
+        try {
+            for (int port = 1; port <= 2; port++) {
+                instances.add(StreamsApp.start(StreamsApp.wordCount(lines, counts), session.bootstrap, group,
+                        directory(session).toString(), "group.protocol", "streams", "application.server", "instance:" + port));
+                countMore.run();
+            }
+            Check.eventually("each instance knows that both have four active tasks and two standbys", () -> instances.stream().allMatch(
+                    instance -> instance.state() == KafkaStreams.State.RUNNING && instance.metadataForAllStreamsClients().stream()
+                            .filter(host -> host.topicPartitions().size() == 4 && host.standbyTopicPartitions().size() == 2).count() == 2));
+            var before = describe(session, group);
+            Check.equal(GroupState.STABLE, before.groupState(), "the state");
+            Check.equal(2, before.members().size(), "members");
+            Check.equal(List.of(4), before.subtopologies().stream().flatMap(part -> part.stateChangelogTopics().values().stream())
+                    .map(topic -> topic.partitions()).toList(), "partitions of the changelog");
+            var changelog = new ConfigResource(ConfigResource.Type.TOPIC, group + "-counts-changelog");
+            Check.equal("compact", session.admin.describeConfigs(List.of(changelog)).all().get().get(changelog)
+                    .get("cleanup.policy").value(), "the policy of the changelog");
+            Check.fails(GroupNotEmptyException.class, "delete a running application",
+                    () -> session.admin.deleteStreamsGroups(List.of(group)).all().get());
+
+            writeLines(session, lines, 0, 30, want);
+            Server.restart();
+            countMore.run();
+            var after = describe(session, group);
+            Check.equal(before.groupEpoch(), after.groupEpoch(), "the epoch after the restart");
+            Check.equal(List.copyOf(before.members()), List.copyOf(after.members()), "members and tasks after the restart");
+
+            instances.remove(0).close(Check.PATIENCE);
+            countMore.run();
+        } finally {
+            instances.forEach(instance -> instance.close(Check.PATIENCE));
+        }
+        checkCounts(session, counts, want);
+        Check.eventually("the group is empty", () -> describe(session, group).groupState() == GroupState.EMPTY);
+        Check.that(session.admin.listGroups(ListGroupsOptions.forStreamsGroups()).all().get().stream()
+                .anyMatch(listed -> listed.groupId().equals(group)), "the group is listed as a streams group");
+        Tool.ok("", "streams.StreamsGroupCommand", "--bootstrap-server", session.bootstrap,
+                "--delete", "--group", group, "--delete-all-internal-topics");
+        Check.fails(GroupIdNotFoundException.class, "describe a deleted group", () -> describe(session, group));
+        Check.eventually("the internal topics are deleted",
+                () -> session.admin.listTopics().names().get().stream().noneMatch(topic -> topic.startsWith(group + "-")));
+    }
+
+    private static StreamsGroupDescription describe(Session session, String group) throws Exception {
+        return session.admin.describeStreamsGroups(List.of(group)).all().get().get(group);
     }
 
     /** The application is killed inside a transaction. The result after its restart must not be affected. */

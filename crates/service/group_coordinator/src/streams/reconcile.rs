@@ -1,0 +1,87 @@
+//! Keeps the target assignment current, and moves one member towards it.
+
+use std::collections::BTreeMap;
+
+use tracing::info;
+
+use super::member::Held;
+use super::{Role, StreamsConfigs, StreamsGroup, Task, Tasks, Timer, assignor};
+use crate::assignment::Topics;
+use crate::ident::{MemberId, MonotonicMs};
+
+impl StreamsGroup {
+    /// Starts a new epoch if the tasks or the number of standbys changed.
+    pub(super) fn update_tasks(&mut self, configs: &StreamsConfigs, topics: &dyn Topics, now: MonotonicMs) {
+        if self.resolved.version != Some(topics.version()) {
+            self.resolved = self.topology.resolve(topics);
+            self.endpoints = None;
+        }
+        self.gathering_since.take_if(|since| since.plus(configs.initial_rebalance_delay_ms) <= now);
+        let task_counts = if self.gathering_since.is_some() { &BTreeMap::new() } else { &self.resolved.task_counts };
+        if *task_counts != self.task_counts || configs.standby_replicas != self.standby_replicas {
+            self.task_counts = task_counts.clone();
+            self.standby_replicas = configs.standby_replicas;
+            self.target_made_at = None;
+            self.bump_epoch();
+        }
+    }
+
+    /// Computes the target assignment for the group epoch, unless the last one is too recent.
+    pub(super) fn maybe_make_target(&mut self, now: MonotonicMs) {
+        let is_recent =
+            self.target_made_at.is_some_and(|at| now < at.plus(self.settings.consumer.assignment_interval_ms));
+        if self.epoch == self.target_epoch || (is_recent && self.members.len() > 1) {
+            return;
+        }
+        let (mut stateful, mut stateless) = (Vec::new(), Vec::new());
+        for (id, count) in &self.task_counts {
+            let has_state = self.topology.0.get(id).is_some_and(|part| !part.changelogs.is_empty());
+            let tasks = if has_state { &mut stateful } else { &mut stateless };
+            tasks.extend((0..*count).map(|partition| Task { subtopology: id.clone(), partition }));
+        }
+        let members: Vec<_> = self.members.values().collect();
+        let targets = assignor::assign(&members, &stateful, &stateless, self.standby_replicas);
+        for (member, target) in self.members.values_mut().zip(targets) {
+            member.target = target;
+        }
+        self.target_epoch = self.epoch;
+        self.target_made_at = Some(now);
+        self.changes.all = true;
+        info!(group = %self.id, epoch = %self.epoch, members = self.members.len(), "new target assignment");
+    }
+
+    /// The member first releases what is not in its target. It then receives the target's epoch, and each task as soon as
+    /// that task is free. A member that does not report its tasks is assumed to own all that it holds.
+    pub(super) fn reconcile(&mut self, id: &MemberId, owned: Option<&Tasks>, now: MonotonicMs) {
+        let Some(member) = self.members.get_mut(id) else { return };
+        let owns_any =
+            |tasks: &BTreeMap<Task, Held>| tasks.keys().any(|task| owned.is_none_or(|owned| owned.contains_key(task)));
+        if member.is_reconciled_to(self.target_epoch) || owns_any(&member.to_revoke) {
+            return;
+        }
+        self.endpoints = None;
+        member.to_revoke =
+            member.assigned.extract_if(.., |task, held| member.target.get(task) != Some(&held.role)).collect();
+        if owns_any(&member.to_revoke) {
+            return self.timers.set(Timer::Rebalance(id.clone()), now.plus(member.rebalance_timeout_ms));
+        }
+        member.to_revoke.clear();
+        self.timers.cancel(&Timer::Rebalance(id.clone()));
+        if member.epoch != self.target_epoch {
+            member.previous_epoch = std::mem::replace(&mut member.epoch, self.target_epoch);
+        }
+        let (mut free, process) = (member.target.clone(), member.process.clone());
+        for holder in self.members.values() {
+            for (task, held) in holder.holds() {
+                if holder.process == process || (held.role == Role::Active && free.get(task) == Some(&Role::Active)) {
+                    free.remove(task);
+                }
+            }
+        }
+        if let Some(member) = self.members.get_mut(id) {
+            member
+                .assigned
+                .extend(free.into_iter().map(|(task, role)| (task, Held { role, since: self.target_epoch })));
+        }
+    }
+}
