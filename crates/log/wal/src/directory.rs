@@ -10,7 +10,7 @@ use crate::find_log_end::FoundSegment;
 use crate::format::{FORMAT_VERSION, HeaderFault, SEGMENT_HEADER_BYTES, SegmentHeader, Seq};
 use crate::segment_reader::Source;
 
-const SEGMENT_SUFFIX: &str = ".wal";
+pub(crate) const SEGMENT_SUFFIX: &str = ".wal";
 const SPARE_SUFFIX: &str = ".spare";
 pub(crate) const HARD_STATE: &str = "hard_state";
 pub(crate) const HARD_STATE_NEW: &str = "hard_state.new";
@@ -22,6 +22,11 @@ pub(crate) fn segment_path(dir: &Path, first_lsn: Lsn, first_seq: Option<Seq>) -
         None => dir.join(format!("{:020}{SEGMENT_SUFFIX}", first_lsn.0)),
         Some(seq) => dir.join(format!("{:020}-{:020}{SEGMENT_SUFFIX}", first_lsn.0, seq.0)),
     }
+}
+
+/// The LSN in the name of a segment.
+pub(crate) fn named_lsn(path: &Path) -> Option<Lsn> {
+    path.file_name()?.to_str()?.get(..20)?.parse().ok().map(Lsn)
 }
 
 pub(crate) fn spare_path(dir: &Path, number: u64) -> PathBuf {
@@ -80,14 +85,10 @@ pub(crate) fn find_segments(disk: &dyn Disk, paths: &[PathBuf]) -> Result<Vec<Fo
 
 /// A segment is named only after its header and length are durable, so a mismatch here is damage, never a torn tail.
 pub(crate) fn inspect<'a>(path: &Path, source: Source<'a>) -> Result<FoundSegment<'a>, OpenError> {
-    let named_lsn = || {
-        let name = path.file_name()?.to_str()?;
-        name.get(..20)?.parse().ok().map(Lsn)
-    };
     let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];
     source.read_at(&mut bytes, 0)?;
     let (header, seed) = SegmentHeader::decode(&bytes).map_err(|fault| match fault {
-        HeaderFault::Damaged => OpenError::from(Damage::new(path, 0, named_lsn(), DamageReason::SegmentHeader)),
+        HeaderFault::Damaged => OpenError::from(Damage::new(path, 0, named_lsn(path), DamageReason::SegmentHeader)),
         HeaderFault::Version(version) => OpenError::Version { file: path.to_owned(), version, known: FORMAT_VERSION },
     })?;
     let (length, expected_bytes) = (source.len()?, u64::from(header.capacity));

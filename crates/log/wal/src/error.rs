@@ -72,8 +72,7 @@ pub enum DamageReason {
     #[error("the file ends there, but should have {expected_bytes} bytes")]
     CutShort { expected_bytes: u64 },
     #[error(
-        "a record that was durable is missing or damaged, according to {} at byte {proof_byte}; restore the file from \
-         a backup",
+        "a record that was durable is missing or damaged, according to {} at byte {proof_byte}",
         proof_file.display()
     )]
     RecordLost { proof_file: PathBuf, proof_byte: u64 },

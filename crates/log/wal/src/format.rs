@@ -46,7 +46,7 @@ impl Seq {
 pub(crate) struct Seed(Digest);
 
 impl Seed {
-    fn new(header_crc: u32) -> Self {
+    pub(crate) fn new(header_crc: u32) -> Self {
         let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
         digest.update(&header_crc.to_le_bytes());
         Self(digest)

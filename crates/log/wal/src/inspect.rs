@@ -56,6 +56,11 @@ pub fn scan(disk: &dyn Disk, dir: &Path) -> Scan {
 }
 
 impl Scan {
+    /// The end of the log so far. Before the first item, this is the entry that precedes the oldest segment.
+    pub fn last_entry(&self) -> Option<(Term, Lsn)> {
+        self.walk.as_ref()?.last()
+    }
+
     /// After the last item: the torn tail that the next opening would cut.
     pub fn torn(&self) -> Option<&Cut> {
         self.torn.as_ref()

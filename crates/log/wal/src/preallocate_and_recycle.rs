@@ -13,9 +13,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use daybook_world::{Disk, DiskError, DiskFile, Verb};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::directory::{Listing, spare_path};
+use crate::error::Failure;
 use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader, Seq};
 use crate::index::SegmentFile;
 
@@ -23,6 +24,10 @@ use crate::index::SegmentFile;
 const PIECE_BYTES: usize = 256 * 1024;
 /// …and synced after this many pieces, so that syncs of records do not wait behind a long queue.
 const PIECES_PER_SYNC: usize = 16;
+/// The length of segments on a nearly full disk, and of the segment that begins an erasure.
+const SHORT_SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
+/// A disk is nearly full if it has no room for this many segments. Checkpoints need the remaining space.
+const FREE_SEGMENTS_MIN: u64 = 4;
 
 #[derive(Debug)]
 pub(crate) struct Spare {
@@ -51,6 +56,8 @@ struct State {
     stuck: bool,
     /// A directory sync failed. It is unknown which names are durable, so no more are removed.
     broken: bool,
+    /// Segments that begin before this record are removed instead of reused.
+    erase_before: Seq,
     stopping: bool,
 }
 
@@ -89,6 +96,49 @@ impl Spares {
         })
     }
 
+    /// The length for the next segment.
+    pub(crate) fn next_bytes(&self) -> u64 {
+        let has_spare = {
+            let state = self.state.lock();
+            state.making || !state.ready.is_empty()
+        };
+        if !has_spare && self.is_space_low() { SHORT_SEGMENT_BYTES } else { self.segment_bytes }
+    }
+
+    fn is_space_low(&self) -> bool {
+        self.segment_bytes > SHORT_SEGMENT_BYTES
+            && self.disk.bytes_free().is_ok_and(|free| free < FREE_SEGMENTS_MIN * self.segment_bytes)
+    }
+
+    /// Removes all spares, and calls `begin` with a short file of zeros and its length. `begin` returns the number of the
+    /// first record in that file. Earlier segments are never reused.
+    pub(crate) fn begin_erasure(&self, begin: impl FnOnce(Spare, u64) -> Result<Seq, Failure>) -> Result<(), Failure> {
+        let earlier = std::mem::replace(&mut self.state.lock().erase_before, Seq(u64::MAX));
+        let bytes = self.segment_bytes.min(SHORT_SEGMENT_BYTES);
+        let spare = self.remove_ready().and_then(|()| self.take(bytes));
+        let begun = spare.map_err(Failure::from).and_then(|spare| begin(spare, bytes));
+        self.state.lock().erase_before = *begun.as_ref().unwrap_or(&earlier);
+        begun.map(drop)
+    }
+
+    /// Whether the files before the last erasure are removed. `oldest` begins the oldest segment that was not given back.
+    pub(crate) fn is_erased(&self, oldest: Seq) -> bool {
+        let state = self.wait_until_recycled();
+        state.free.is_empty() && oldest >= state.erase_before
+    }
+
+    fn remove_ready(&self) -> Result<(), DiskError> {
+        let ready = std::mem::take(&mut self.wait_until_recycled().ready);
+        ready.iter().try_for_each(|spare| self.disk.remove(&spare.path))?;
+        self.disk.sync_dir(&self.dir)
+    }
+
+    fn wait_until_recycled(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, |state| !state.free.is_empty() && !state.stuck && !state.stopping);
+        state
+    }
+
     /// A file of `bytes` to write a segment in.
     pub(crate) fn take(&self, bytes: u64) -> Result<Spare, DiskError> {
         let number = {
@@ -108,7 +158,7 @@ impl Spares {
 
     /// Requests a spare from the background thread if there is none.
     pub(crate) fn ask(&self) {
-        if self.spares_max > 0 {
+        if self.spares_max > 0 && !self.is_space_low() {
             self.state.lock().wanted = true;
             self.changed.notify_all();
         }
@@ -144,7 +194,9 @@ impl Spares {
             if !state.stuck
                 && let Some(oldest) = state.free.front().cloned()
             {
-                let keep = oldest.capacity == self.segment_bytes && state.ready.len() < self.spares_max;
+                let keep = oldest.capacity == self.segment_bytes
+                    && oldest.first_seq >= state.erase_before
+                    && state.ready.len() < self.spares_max;
                 let number = keep.then(|| state.number());
                 drop(state);
                 let taken_back = self.recycle(&oldest, number);

@@ -118,7 +118,6 @@ impl Wal {
         let shared = Shared {
             disk: disk.clone(),
             dir: dir.to_owned(),
-            segment_bytes: options.segment_bytes,
             index: index.clone(),
             syncer: syncer.clone(),
             spares: spares.clone(),
@@ -272,6 +271,26 @@ impl Wal {
                 spares.give(free);
             }
         }))
+    }
+
+    /// Continues in a new file, and stops reusing the earlier files. Purging the entries appended so far then removes
+    /// their bytes from the directory. Only for a log with threads, and for one caller at a time.
+    pub fn begin_erasure(&self) -> Result<(), Failure> {
+        self.spares.begin_erasure(|spare, bytes| {
+            let mut writer = self.writer.lock();
+            self.syncer.check()?;
+            writer.continue_in(spare, bytes)
+        })
+    }
+
+    /// Waits for the removal of purged files. Returns whether all files from before [`Self::begin_erasure`] are gone.
+    pub fn finish_erasure(&self) -> Result<bool, Failure> {
+        // The lock waits for a running purge, and the sync for its callback.
+        let writer = self.writer.lock();
+        let oldest = self.index.read().segments().next().map(|segment| segment.first_seq);
+        drop(writer);
+        self.sync()?;
+        Ok(self.spares.is_erased(oldest.unwrap_or_default()))
     }
 
     /// An entry's term with its LSN.

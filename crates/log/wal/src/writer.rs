@@ -5,7 +5,7 @@
 //! its name only once its header is durable; the index learns of a record only once its write has succeeded.
 
 use std::io::IoSlice;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -52,7 +52,6 @@ static ZEROS: [u8; PAGE_BYTES as usize] = [0; PAGE_BYTES as usize];
 pub(crate) struct Shared {
     pub disk: Arc<dyn Disk>,
     pub dir: PathBuf,
-    pub segment_bytes: u64,
     pub index: Arc<RwLock<Index>>,
     pub syncer: Arc<Syncer>,
     pub spares: Arc<Spares>,
@@ -254,24 +253,35 @@ impl Writer {
 
     /// Continues in a new segment with room for a record of at least `least` bytes.
     fn next_segment(&mut self, least: u64) -> Result<(), Failure> {
+        let bytes = self.shared.spares.next_bytes().max(SEGMENT_HEADER_BYTES + least);
+        let spare = self.shared.spares.take(bytes).map_err(|error| self.shared.syncer.fail(error))?;
+        self.continue_in(spare, bytes).map(drop)
+    }
+
+    /// Continues in `spare`, a file of `bytes`. Returns the number of its first record.
+    pub(crate) fn continue_in(&mut self, spare: Spare, bytes: u64) -> Result<Seq, Failure> {
         if self.at == SEGMENT_HEADER_BYTES {
             // Otherwise two segments would begin with the same number, and their order would be ambiguous.
             self.control(RecordType::Mark, None, || {})?;
         }
-        let bytes = self.shared.segment_bytes.max(SEGMENT_HEADER_BYTES + least);
-        let made = begin_segment(&self.shared, bytes, self.next_seq, self.prev);
+        let made = begin_segment(&self.shared, spare, bytes, self.next_seq, self.prev);
         self.active = made.map_err(|error| self.shared.syncer.fail(error))?;
         self.at = SEGMENT_HEADER_BYTES;
         self.asked_for_next = false;
         self.shared.syncer.note_name();
         self.shared.index.write().add_segment(self.active.clone());
-        Ok(())
+        Ok(self.next_seq)
     }
 }
 
 /// Puts a header in a spare file and names it. The name is durable with the next sync of the directory.
-fn begin_segment(shared: &Shared, bytes: u64, first_seq: Seq, prev: u32) -> Result<Arc<SegmentFile>, DiskError> {
-    let spare = shared.spares.take(bytes)?;
+fn begin_segment(
+    shared: &Shared,
+    spare: Spare,
+    bytes: u64,
+    first_seq: Seq,
+    prev: u32,
+) -> Result<Arc<SegmentFile>, DiskError> {
     let before = shared.index.read().last();
     let place = NewSegment { bytes, first_seq, synced: shared.syncer.durable_seq(), before, prev };
     activate(&*shared.disk, &shared.dir, spare, &place)
@@ -289,7 +299,7 @@ pub(crate) struct NewSegment {
 
 pub(crate) fn activate(
     disk: &dyn Disk,
-    dir: &std::path::Path,
+    dir: &Path,
     spare: Spare,
     new: &NewSegment,
 ) -> Result<Arc<SegmentFile>, DiskError> {
@@ -305,12 +315,24 @@ pub(crate) fn activate(
     let (bytes, seed) = header.encode();
     spare.file.write_all_at(&[IoSlice::new(&bytes)], 0)?;
     spare.file.sync_data()?;
-    let mut path = segment_path(dir, first_lsn, None);
-    if disk.exists(&path)? {
-        path = segment_path(dir, first_lsn, Some(new.first_seq));
-    }
-    disk.rename(&spare.path, &path)?;
+    let path = name_segment(disk, dir, &spare.path, first_lsn, new.first_seq)?;
     // Reopen the file, so that errors report its new name.
     let file = disk.open(&path)?;
     Ok(Arc::new(SegmentFile { path, file, seed, first_seq: new.first_seq, capacity: new.bytes }))
+}
+
+/// Makes the file at `from` a segment of the log, and returns its new path.
+pub(crate) fn name_segment(
+    disk: &dyn Disk,
+    dir: &Path,
+    from: &Path,
+    first_lsn: Lsn,
+    first_seq: Seq,
+) -> Result<PathBuf, DiskError> {
+    let mut path = segment_path(dir, first_lsn, None);
+    if disk.exists(&path)? {
+        path = segment_path(dir, first_lsn, Some(first_seq));
+    }
+    disk.rename(from, &path)?;
+    Ok(path)
 }

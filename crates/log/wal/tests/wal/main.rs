@@ -8,5 +8,6 @@ mod fixture;
 mod garbage;
 mod power_cut;
 mod round_trip;
+mod salvage;
 mod segments;
 mod without_threads;
