@@ -6,9 +6,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use daybook_types::TimestampMs;
+use daybook_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use crate::header::{LENGTH_FROM, set_crc};
+use crate::header::{Attributes, LENGTH_FROM, NO_SEQUENCE, crc_of, set_crc};
 use crate::{BatchError, BatchHeader, HEADER_BYTES, Record, TimestampType, compression, records};
 
 /// A batch whose records were filtered.
@@ -41,6 +41,26 @@ pub fn filter_batch<E: From<BatchError>>(
         }
     }
     Ok(filtered)
+}
+
+/// A batch without records at `offset`, as Kafka's log cleaner leaves them. A consumer continues after it.
+pub fn empty_batch(offset: Offset, leader_epoch: LeaderEpoch) -> (BatchHeader, [u8; HEADER_BYTES]) {
+    let mut header = BatchHeader {
+        base_offset: offset,
+        batch_bytes: HEADER_BYTES,
+        leader_epoch,
+        crc: 0,
+        attributes: Attributes::default(),
+        last_offset_delta: 0,
+        base_timestamp: TimestampMs::NONE,
+        max_timestamp: TimestampMs::NONE,
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch(-1),
+        base_sequence: NO_SEQUENCE,
+        record_count: 0,
+    };
+    header.crc = crc_of(&header.to_bytes());
+    (header, header.to_bytes())
 }
 
 impl FilteredBatch {

@@ -29,7 +29,7 @@ pub use builder::BatchBuilder;
 pub use check::{Batches, CheckedRecords, CrcCheck, WITHOUT_KEY_MAX, batches, check, check_records, verify};
 pub use compression::Compression;
 pub use error::{BatchError, RecordFault};
-pub use filter::{FilteredBatch, filter_batch};
+pub use filter::{FilteredBatch, empty_batch, filter_batch};
 pub use header::{
     Attributes, BatchHeader, HEADER_BYTES, NO_SEQUENCE, STAMP_BYTES, TimestampType, sequence_plus, stamp,
 };

@@ -36,6 +36,6 @@ pub use file_names::PARTITIONS_DIR;
 pub use files::PartitionFiles;
 pub use open_file_cache::FILES_OPEN_MAX;
 pub use read::FileSlice;
-pub use rewrite::{BatchDecision, RewriteError, RewriteFilter, Rewritten};
+pub use rewrite::{BatchDecision, DamagedSegment, RewriteError, RewriteFilter, Rewritten};
 pub use store::PartitionStore;
 pub use verify::Verified;

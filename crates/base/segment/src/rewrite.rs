@@ -3,12 +3,13 @@
 //!
 //! A rewritten segment is a new pair of files with the next generation number. It spans its first to its last batch, so
 //! it is read, checked and indexed like any other. Removed records leave gaps between segments, between batches or
-//! within a batch. A segment with no records left is deleted. The partition's last batch is kept complete, so the end
+//! within a batch. A segment with no records left is deleted. The partition's last batch is never removed, so the end
 //! offset does not change. Adjacent segments can be merged, so that small segments do not accumulate.
 //!
 //! A segment is closed while it is rewritten; concurrent appends start a new segment.
 
 mod progress;
+mod repair;
 mod writer;
 
 use std::ops::Range;
@@ -21,6 +22,7 @@ use thiserror::Error;
 
 use self::progress::Replacement;
 pub(crate) use self::progress::Rewrites;
+pub use self::repair::DamagedSegment;
 use self::writer::Writer;
 use crate::append::SEGMENT_BYTES_MAX;
 use crate::file_names::SegmentName;
@@ -49,6 +51,11 @@ pub trait RewriteFilter {
 
     /// Whether to rewrite even if the segment would shrink only slightly.
     fn is_thorough(&self) -> bool {
+        false
+    }
+
+    /// Whether to filter the partition's last batch too. Its last record is always kept.
+    fn filters_last_batch(&self) -> bool {
         false
     }
 
@@ -352,18 +359,24 @@ fn each_batch<S: RewriteFilter>(
         let bytes = view.batch(placed)?;
         // Verify the exact bytes to be written, so that damaged data does not get a valid checksum.
         let header = verify(&bytes).map_err(|fault| damaged(view, placed, fault))?;
-        let is_last = placed.end() == view.ends.data_bytes;
-        let fate = if keeps_last && is_last {
-            BatchDecision::KeepBatch
-        } else {
+        let is_last = keeps_last && placed.end() == view.ends.data_bytes;
+        let fate = if !is_last {
             record_filter.batch(&header).map_err(RewriteError::RewriteFilter)?
+        } else if record_filter.filters_last_batch() {
+            BatchDecision::FilterRecords
+        } else {
+            BatchDecision::KeepBatch
+        };
+        let mut records_left = header.record_count;
+        let keep = |record: &Record| {
+            records_left -= 1;
+            Ok((is_last && records_left == 0) || record_filter.keep(record).map_err(Stop::RewriteFilter)?)
         };
         let left = match fate {
             BatchDecision::KeepBatch => BatchRemainder::All(header, bytes),
             BatchDecision::RemoveBatch => BatchRemainder::Nothing(u64::from(header.record_count.unsigned_abs())),
             BatchDecision::FilterRecords => {
-                let filtered = filter_batch(&bytes, |record| record_filter.keep(record).map_err(Stop::RewriteFilter))
-                    .map_err(|stop| match stop {
+                let filtered = filter_batch(&bytes, keep).map_err(|stop| match stop {
                     Stop::Batch(fault) => RewriteError::Read(damaged(view, placed, fault)),
                     Stop::RewriteFilter(error) => RewriteError::RewriteFilter(error),
                 })?;

@@ -18,7 +18,7 @@ use crate::{FileEnds, PartitionFiles, RestoreError, SegmentEnds};
 /// All partitions of one shard that have, or will have, files.
 #[derive(Debug)]
 pub struct PartitionStore {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     partitions: RwLock<HashMap<PartitionId, Arc<PartitionFiles>>>,
 }
 

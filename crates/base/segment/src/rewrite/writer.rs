@@ -77,7 +77,7 @@ impl<'a> Writer<'a> {
         Ok(removed)
     }
 
-    fn push(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<(), DiskError> {
+    pub fn push(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<(), DiskError> {
         let ends = match &mut self.ends {
             Some(ends) => ends,
             none => {
