@@ -37,6 +37,8 @@ impl Default for ClusterOptions {
 
 /// How long to wait for an automatically created topic.
 const CREATION_TIMEOUT_MS: u64 = 3_000;
+/// How long to wait for another broker to take over from one that cannot write.
+const FAILOVER_TIMEOUT_MS: u64 = 10_000;
 
 #[derive(Debug)]
 pub struct Cluster {
@@ -129,7 +131,7 @@ impl Cluster {
             .with_transaction_timeout_ms(i32::MAX)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
-        let mut retry = Retry::new(self.options.retry_timeout_ms);
+        let mut retry = Retry::new(self.options.retry_timeout_ms.min(FAILOVER_TIMEOUT_MS));
         loop {
             let answer = self.call_any(&request).await?;
             match KafkaCode::check(answer.error_code) {
@@ -155,11 +157,15 @@ impl Cluster {
         records: &[u8],
     ) -> Result<Option<Offset>, ClientError> {
         let mut retry = Retry::new(self.options.retry_timeout_ms);
+        // After a storage error, only a change of leader can help.
+        let mut storage_retry = Retry::new(if self.view.brokers.len() > 1 { FAILOVER_TIMEOUT_MS } else { 0 });
         loop {
             let error = match self.produce_once(topic, partition, acks, records).await {
                 Ok(offset) => return Ok(offset),
                 Err(error) => error,
             };
+            let retry =
+                if error.code() == Some(KafkaCode::KAFKA_STORAGE_ERROR) { &mut storage_retry } else { &mut retry };
             if !error.may_pass() || !retry.back_off().await {
                 return Err(error);
             }
@@ -207,7 +213,7 @@ impl Cluster {
             let sent = self.wire_to(*leader).await?.send_fetch(limits, &asked).await;
             self.keep_or_drop(*leader, sent)?;
         }
-        let mut fetched = Vec::new();
+        let (mut fetched, mut failed) = (Vec::new(), None);
         for (leader, of_leader) in &by_leader {
             let wire = self.wires.get_mut(leader).expect("a request has just been sent on it");
             let answer = receive_fetch(wire).await;
@@ -217,19 +223,28 @@ impl Cluster {
                     asked.partition == row.partition
                         && (asked.topic == row.topic || (row.topic.is_empty() && *id == row.topic_id))
                 };
-                let Some((partition, ..)) = of_leader.iter().find(is_row) else { continue };
+                let Some((partition, _, offset)) = of_leader.iter().find(is_row) else { continue };
                 match KafkaCode::check(row.code.0) {
                     Ok(()) if row.records.is_empty() => {}
                     Ok(()) => fetched.push(((*partition).clone(), row.records)),
-                    Err(code) if code.is_retriable() => self.forget_topic(&partition.topic),
                     Err(code) => {
+                        self.forget_topic(&partition.topic);
                         let TopicPartition { topic, partition } = (*partition).clone();
-                        return Err(ClientError::Partition { topic, partition, code, message: None });
+                        let error = ClientError::Partition {
+                            topic,
+                            partition,
+                            code,
+                            message: Some(format!("at offset {offset}")),
+                        };
+                        if !error.may_pass() {
+                            return Err(error);
+                        }
+                        failed = Some(error);
                     }
                 }
             }
         }
-        Ok(fetched)
+        failed.filter(|_| fetched.is_empty()).map_or(Ok(fetched), Err)
     }
 
     async fn produce_once(

@@ -14,11 +14,13 @@ pub struct KafkaCode(pub i16);
 impl KafkaCode {
     pub const NONE: Self = Self(0);
     pub const OFFSET_OUT_OF_RANGE: Self = Self(1);
+    pub const CORRUPT_MESSAGE: Self = Self(2);
     pub const UNKNOWN_TOPIC_OR_PARTITION: Self = Self(3);
     pub const NOT_LEADER_OR_FOLLOWER: Self = Self(6);
     pub const UNSUPPORTED_VERSION: Self = Self(35);
     pub const TOPIC_ALREADY_EXISTS: Self = Self(36);
     pub const DUPLICATE_SEQUENCE_NUMBER: Self = Self(46);
+    pub const KAFKA_STORAGE_ERROR: Self = Self(56);
     pub const GROUP_ID_NOT_FOUND: Self = Self(69);
 
     /// `Ok` for code 0.
@@ -37,6 +39,8 @@ impl KafkaCode {
             6 | 16 | 41 => FaultKind::Redirect,
             // INVALID_PRODUCER_EPOCH, PRODUCER_FENCED, FENCED_LEADER_EPOCH.
             47 | 90 | 74 => FaultKind::Fenced,
+            // CORRUPT_MESSAGE. Kafka lists it as retriable, but its consumers stop.
+            2 => FaultKind::Corrupt,
             _ if self.is_retriable() => FaultKind::RetryLater,
             _ => FaultKind::Reject,
         }

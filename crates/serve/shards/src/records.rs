@@ -216,9 +216,13 @@ impl ShardHandle {
         until: Offset,
         bytes_max: usize,
     ) -> Result<Option<FileSlice>, ReadError> {
-        match self.files.get(id) {
-            Some(files) => Ok(files.read_below(from, until, bytes_max)?),
-            None => Ok(None),
+        let Some(files) = self.files.get(id) else { return Ok(None) };
+        match files.read_below(from, until, bytes_max) {
+            // Serve the batches before the damage, so that the reader fails exactly there.
+            Err(daybook_segment::ReadError::Damaged { .. }) if bytes_max > 0 => {
+                self.read_files(id, from, until, bytes_max / 4)
+            }
+            read => Ok(read?),
         }
     }
 }

@@ -39,7 +39,9 @@ async fn keep_indexing(shard: ShardHandle) {
             for (index, from) in found.pending {
                 let partition = PartitionId { topic, index };
                 if let Err(cause) = advance(&shard, partition, from).await {
-                    tracing::warn!(%partition, offset = from.0, %cause, "can't build the index of streams; trying again");
+                    if daybook_shards::is_new_error(&cause) {
+                        tracing::warn!(%partition, offset = from.0, %cause, "can't build the index of streams; trying again");
+                    }
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             }

@@ -105,7 +105,9 @@ impl Runner {
                     }
                 }
                 Err(RunError::Blocked(reason)) => {
-                    tracing::error!(view = %self.shared.name, %reason, "view stalled; retrying");
+                    if daybook_shards::is_new_error(&format_args!("{}: {reason}", self.shared.name)) {
+                        tracing::error!(view = %self.shared.name, %reason, "view stalled; retrying");
+                    }
                     let reason = format!("{reason}; the view resumes automatically once this is fixed");
                     if self.rest(ViewState::Stalled { reason }, self.options.retry_pause * BLOCKED_PAUSE_FACTOR) {
                         return Err(RunError::Stopped);

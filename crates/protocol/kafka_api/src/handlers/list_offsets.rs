@@ -143,7 +143,9 @@ async fn look_up(
         Ok(Ok(Some((offset, timestamp)))) => Ok(Found { offset: offset.0, timestamp: timestamp.0, leader_epoch }),
         Ok(Ok(None)) => Ok(NOTHING),
         Ok(Err(fault)) => {
-            error!(%partition, %fault, "an offset can't be looked up");
+            if daybook_shards::is_new_error(&fault) {
+                error!(%partition, %fault, "an offset can't be looked up");
+            }
             Err(error_code::of_read(&fault))
         }
         Err(fault) => {

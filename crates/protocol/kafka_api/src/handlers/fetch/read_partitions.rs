@@ -177,7 +177,9 @@ fn read(
             // Return the records read so far; the consumer gets the error with its next fetch.
             Err(_) if gathered.bytes > 0 => return gathered,
             Err(fault) => {
-                if !matches!(fault, ReadError::UnknownPartition { .. } | ReadError::OffsetOutOfRange { .. }) {
+                if !matches!(fault, ReadError::UnknownPartition { .. } | ReadError::OffsetOutOfRange { .. })
+                    && daybook_shards::is_new_error(&fault)
+                {
                     error!(%partition, offset = from.0, %fault, "cannot read records for a fetch");
                 }
                 return PartitionReadResult::nothing(error_code::of_read(&fault));

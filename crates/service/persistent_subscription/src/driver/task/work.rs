@@ -89,7 +89,9 @@ impl Task {
             self.source_due = None;
             return;
         }
-        warn!(subscription = %self.name, %error, "cannot read events for a subscription; trying again");
+        if daybook_shards::is_new_error(&format_args!("{}: {error}", self.name)) {
+            warn!(subscription = %self.name, %error, "cannot read events for a subscription; trying again");
+        }
         self.source_due = Some(Instant::now() + self.source_pause);
         self.source_pause = (self.source_pause * 2).min(SOURCE_PAUSE_MAX);
     }
