@@ -22,6 +22,8 @@ pub use daybook_event::{NewEvent, StreamName, StreamSettings};
 pub use daybook_shards::Token;
 pub use indexer::IndexBuilder;
 pub use read::{AllFrom, Direction, Filter, Page, ReadError, Recorded, StreamFrom, StreamInfo, StreamPage};
-pub use scavenge::{SCAVENGE_BYTES_PER_SECOND_MAX, ScavengeReport, ScavengeService, ScavengeState, StartScavengeError};
+pub use scavenge::{
+    LocalStorage, SCAVENGE_BYTES_PER_SECOND_MAX, ScavengeReport, ScavengeService, ScavengeState, StartScavengeError,
+};
 pub use store::{EventStore, Options};
 pub use subscribe::{FollowFrom, Followed, Subscription, Target};

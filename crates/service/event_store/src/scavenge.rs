@@ -1,14 +1,15 @@
-//! Frees the disk space of events that their streams no longer keep. Runs on request, one run at a time, on its own
-//! thread.
+//! Erases the events that their streams no longer keep. Runs on request, one run at a time, on its own thread. A run
+//! begins with a checkpoint, so that all events are in segments, and ends by removing the old files of the WAL.
 //!
 //! Segments are rewritten without them, one at a time ([`daybook_segment::PartitionFiles::rewrite`]). Completed
 //! rewrites survive an interruption. Offsets, versions and positions never change. [`filter`] selects the records to
 //! keep from the local stream index, so a run is local to this member and needs neither the log nor a command
 //! (docs/decisions/0011-scavenge.md).
 
+mod erasure;
 mod filter;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,6 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+pub use self::erasure::LocalStorage;
 use self::filter::ScavengeFilter;
 use crate::append::now;
 use crate::store::EventStore;
@@ -54,6 +56,8 @@ pub struct ScavengeReport {
     pub bytes_read: u64,
     /// The reduction in file size.
     pub bytes_freed: u64,
+    /// Where data of deleted events remains, one sentence per place. Empty unless the run has finished.
+    pub still_stored: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +91,7 @@ pub enum StartScavengeError {
     Running { id: String },
     #[error("can't start a thread for the scavenge: {cause}; try again")]
     Thread { cause: String },
-    #[error("this node does not lead the shard; start the scavenge on the leader")]
+    #[error("the shard has no leader; start the scavenge again when it has one")]
     NotLeader,
 }
 
@@ -96,11 +100,12 @@ pub enum StartScavengeError {
 pub(crate) struct Scavenger {
     report: watch::Sender<Option<ScavengeReport>>,
     stop: Stop,
+    storage: OnceLock<Box<dyn LocalStorage>>,
 }
 
 impl Default for Scavenger {
     fn default() -> Self {
-        Self { report: watch::Sender::new(None), stop: Stop::default() }
+        Self { report: watch::Sender::new(None), stop: Stop::default(), storage: OnceLock::new() }
     }
 }
 
@@ -122,12 +127,22 @@ impl Service for ScavengeService {
 }
 
 impl EventStore {
-    /// Starts a run.
+    /// Lets runs reach the events that are not in segments yet, and the WAL. Only the first call has an effect.
+    pub fn scavenge_with(&self, storage: impl LocalStorage) {
+        let _ = self.scavenger.storage.set(Box::new(storage));
+    }
+
+    /// Starts a run on the files of this member.
     ///
     /// # Panics
     /// If called outside a tokio runtime.
     pub fn start_scavenge(&self) -> Result<ScavengeReport, StartScavengeError> {
-        let term = self.shard.leads().ok_or(StartScavengeError::NotLeader)?.term;
+        let shard = match self.shard.leads() {
+            Some(leadership) => self.shard.fenced(leadership.term),
+            // A run proposes only empty entries, which a follower can forward.
+            None if self.shard.leader().is_some() && self.shard.members().len() > 1 => self.shard.clone(),
+            None => return Err(StartScavengeError::NotLeader),
+        };
         let new = ScavengeReport {
             id: Uuid::new_v4().to_string(),
             state: ScavengeState::Running,
@@ -141,6 +156,7 @@ impl EventStore {
             events_removed: 0,
             bytes_read: 0,
             bytes_freed: 0,
+            still_stored: Vec::new(),
         };
         let mut running = None;
         self.scavenger.report.send_if_modified(|report| match report {
@@ -157,8 +173,8 @@ impl EventStore {
         if let Some(id) = running {
             return Err(StartScavengeError::Running { id });
         }
-        let takeover = Takeover::new(self.shard.fenced(term), Handle::current(), self.scavenger.stop.clone());
-        let run = Run { store: self.clone(), takeover };
+        let takeover = Takeover::new(shard, Handle::current(), self.scavenger.stop.clone());
+        let run = Run { store: self.clone(), takeover, runtime: Handle::current() };
         match thread::Builder::new().name("scavenge".to_owned()).spawn(move || run.run()) {
             Ok(_) => Ok(new),
             Err(error) => {
@@ -213,6 +229,7 @@ pub(crate) enum ScavengeError {
 struct Run {
     store: EventStore,
     takeover: Takeover,
+    runtime: Handle,
 }
 
 impl Run {
@@ -220,8 +237,7 @@ impl Run {
         let began = Instant::now();
         tracing::info!("scavenge started");
         metrics::gauge!("daybook_scavenge_running").set(1.0);
-        let result = self.every_topic().and_then(|()| Ok(self.takeover.wait()?));
-        let state = match result {
+        let state = match self.erase() {
             Ok(()) => ScavengeState::Finished,
             // A closed shard also stops the run.
             Err(ScavengeError::Stopped(_) | ScavengeError::Takeover(TakeoverError::Stopped(_))) => {
@@ -253,6 +269,21 @@ impl Run {
                 (report.state, report.ended) = (state, Some(now()));
             }
         });
+    }
+
+    fn erase(&mut self) -> Result<(), ScavengeError> {
+        let scavenger = Arc::clone(&self.store.scavenger);
+        let storage = scavenger.storage.get().map(Box::as_ref);
+        storage.map_or(Ok(()), |storage| storage.checkpoint(&self.runtime)).map_err(ScavengeError::Files)?;
+        let is_indexing = *self.store.shard.streams().building().borrow();
+        self.every_topic()?;
+        self.takeover.wait()?;
+        scavenger.stop.sleep(Duration::ZERO)?;
+        storage.map_or(Ok(()), |storage| storage.erase_log(&self.runtime)).map_err(ScavengeError::Files)?;
+        let has_skipped = self.store.scavenge_report().is_some_and(|report| report.segments_skipped > 0);
+        let places = erasure::still_stored(&self.store.shard, storage, is_indexing || has_skipped);
+        self.report(|report| report.still_stored = places);
+        Ok(())
     }
 
     fn every_topic(&mut self) -> Result<(), ScavengeError> {

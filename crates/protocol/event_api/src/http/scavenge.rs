@@ -36,6 +36,7 @@ struct RunOut<'a> {
     events_removed: u64,
     bytes_read: u64,
     bytes_freed: u64,
+    still_stored: &'a [String],
 }
 
 impl<'a> ScavengeOut<'a> {
@@ -56,6 +57,7 @@ impl<'a> ScavengeOut<'a> {
             events_removed: report.events_removed,
             bytes_read: report.bytes_read,
             bytes_freed: report.bytes_freed,
+            still_stored: &report.still_stored,
         });
         Self { state: report.map_or("none", |report| report.state.name()), run }
     }

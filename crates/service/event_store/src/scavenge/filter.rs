@@ -129,6 +129,15 @@ impl RewriteFilter for ScavengeFilter<'_> {
         Ok(self.floor(name)?.keeps(record) || Facts::of(record).is_ok_and(|facts| facts.is_tombstone()))
     }
 
+    /// A single event may have to be erased.
+    fn is_thorough(&self) -> bool {
+        true
+    }
+
+    fn filters_last_batch(&self) -> bool {
+        true
+    }
+
     fn worked(&mut self, bytes: u64) -> Result<(), ScavengeError> {
         Ok(self.pace.worked(bytes)?)
     }

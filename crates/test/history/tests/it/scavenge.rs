@@ -329,9 +329,7 @@ async fn scavenge_removes_only_unretained_events() {
     assert_eq!(report.events_removed, removed as u64);
     assert_eq!((report.partitions, report.partitions_done), (1, 1));
     assert!(report.segments >= report.segments_rewritten && report.segments_rewritten > 5, "{report:?}");
-    // Nearly all garbage was removed. Less than 5% of a segment may remain.
-    let garbage = before.len() - stays.len();
-    assert!(removed * 10 > garbage * 9, "{removed} of {garbage}");
+    assert_eq!(removed, before.len() - stays.len());
     assert_eq!(files.bytes(), bytes - report.bytes_freed);
     assert!(disk - shop.bytes_on_disk() >= report.bytes_freed, "the files are still there");
     assert!(report.bytes_freed * 2 > bytes, "{report:?} of {bytes}");
