@@ -55,6 +55,7 @@ fn for_http(error: &HttpError) -> Option<&'static str> {
                 Some("`daybook stream list` shows the existing streams")
             }
             "conflict" => Some("`daybook stream read` shows the current version; retry with it, or use --expected any"),
+            "backup-stale" => Some("--allow-stale copies the server's last checkpoint instead"),
             "too-large" => Some("append fewer lines at once"),
             _ => None,
         },
@@ -81,7 +82,12 @@ fn for_code(code: KafkaCode) -> Option<&'static str> {
             Some("`daybook topic list` shows the existing topics, `daybook topic create` creates one")
         }
         // COORDINATOR_NOT_AVAILABLE, KAFKA_STORAGE_ERROR.
-        KafkaCode(15 | 56) => Some("the server may be refusing writes; check its log and GET /readyz on its HTTP port"),
+        KafkaCode(15 | 56) => {
+            Some("the server may be refusing writes; check its log, its disk space and GET /readyz on its HTTP port")
+        }
+        KafkaCode::CORRUPT_MESSAGE => Some(
+            "the records are damaged, and the server's log names the file; stop the server and run `daybook log repair`",
+        ),
         KafkaCode::TOPIC_ALREADY_EXISTS => Some("use --if-not-exists to accept an existing topic"),
         KafkaCode::GROUP_ID_NOT_FOUND => Some("`daybook group list` shows the existing groups"),
         // NON_EMPTY_GROUP, UNKNOWN_MEMBER_ID, REBALANCE_IN_PROGRESS, ILLEGAL_GENERATION.

@@ -3,6 +3,7 @@
 use clap::{Parser, Subcommand};
 
 use crate::bench::BenchArguments;
+use crate::commands::backup::{BackupArguments, RestoreArguments};
 use crate::commands::category::CategoryArguments;
 use crate::commands::completions::CompletionsArguments;
 use crate::commands::config::ConfigArguments;
@@ -61,7 +62,11 @@ pub enum Command {
     Category(CategoryArguments),
     /// Run SQL interactively, from the command line or from a file.
     Sql(SqlArguments),
-    /// Inspect the data directory of a stopped node.
+    /// Back up a running server to a directory, or update that backup.
+    Backup(BackupArguments),
+    /// Create a data directory from a backup.
+    Restore(RestoreArguments),
+    /// Inspect and repair the data directory of a stopped node.
     Log(LogArguments),
     /// Benchmark Daybook or another Kafka server with the same client code.
     Bench(BenchArguments),

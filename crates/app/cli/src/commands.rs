@@ -1,5 +1,6 @@
 //! The commands, one per file. `bench` has its own folder.
 
+pub mod backup;
 pub mod category;
 pub mod completions;
 pub mod config;

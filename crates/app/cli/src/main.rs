@@ -50,6 +50,8 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Serve(arguments) => commands::serve::run(&arguments),
         Command::Config(arguments) => commands::config::run(&session, &arguments),
         Command::Bench(arguments) => bench::run(&session, &arguments),
+        Command::Backup(arguments) => commands::backup::backup(&session, &arguments),
+        Command::Restore(arguments) => commands::backup::restore(&session, &arguments),
         Command::Log(arguments) => commands::log::run(&session, &arguments),
         Command::Stream(arguments) => commands::stream::run(&session, arguments),
         Command::Category(arguments) => commands::category::run(&session, &arguments),

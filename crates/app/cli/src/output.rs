@@ -18,6 +18,22 @@ pub fn print_line(line: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A number and a noun in the matching form: `1 batch`, `2 batches`.
+pub fn counted(count: u64, noun: &str) -> String {
+    match noun.strip_suffix("ry") {
+        _ if count == 1 => format!("1 {noun}"),
+        Some(stem) => format!("{count} {stem}ries"),
+        None if noun.ends_with("ch") => format!("{count} {noun}es"),
+        None => format!("{count} {noun}s"),
+    }
+}
+
+/// Milliseconds since 1970 in the form of RFC 3339.
+pub fn time_text(time_ms: i64) -> String {
+    let time = chrono::DateTime::from_timestamp_millis(time_ms).unwrap_or_default();
+    time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true)
+}
+
 /// Text columns sized to fit their contents.
 #[derive(Debug)]
 pub struct Table {

@@ -9,7 +9,7 @@ use daybook_event_store::{
     AllFrom, Append, AppendError, Appended, Delete, Direction, EventStore, Filter, FollowFrom, IndexBuilder, Page,
     ReadError, ScavengeService, StreamFrom, StreamInfo, StreamName, StreamPage, Subscription, Target,
 };
-use daybook_shard::{Shard, Storage};
+use daybook_shard::{DiskSpace, Shard, ShardControl, Storage};
 use daybook_shards::{Services, ShardHandle, Shards};
 use daybook_snapshot::Pins;
 use daybook_types::Position;
@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 
 use crate::data_dir::{DataDir, SHARD};
 use crate::error::OpenError;
+use crate::local_storage::EngineStorage;
 use crate::options::Options;
 use crate::upgrade::upgrade_rules;
 
@@ -97,13 +98,16 @@ impl Daybook {
             let data = DataDir::open(&directory, node_id)?;
             let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&data.path)?);
             let path = data.path.join(Storage::shard_dir(SHARD));
-            let storage = Storage::open(&disk, &data.path, &Storage::shard_dir(SHARD), storage_options)
+            let space = DiskSpace::open(&disk, &Storage::shard_dir(SHARD))?;
+            let mut storage = Storage::open(&disk, &data.path, &Storage::shard_dir(SHARD), storage_options)
                 .map_err(|source| OpenError::Storage { path: path.clone(), source })?;
+            storage.space = space;
             let state = ShardState::restore(&storage.kv).map_err(|source| OpenError::Checkpoint { path, source })?;
             Ok::<_, OpenError>((data, storage, state))
         });
         let (data, storage, state) =
             opening.await.map_err(|error| OpenError::OpenInterrupted { cause: error.to_string() })??;
+        let wal = Arc::downgrade(&storage.wal);
         let pins = Pins::new(&data.path.join(Storage::shard_dir(SHARD)), &storage.kv);
         let handle = ShardHandle::read_only(SHARD, state.derived(), Arc::clone(&storage.files));
         let shard = Shard::start(storage, state, Arc::new(RealClock), options.shard()).await?;
@@ -113,6 +117,13 @@ impl Daybook {
             return Err(OpenError::UpgradeRules(error));
         }
         let store = EventStore::new(handle, options.store());
+        store.scavenge_with(EngineStorage {
+            shard: store.shard().clone(),
+            control: shard.control(),
+            wal,
+            pins: pins.clone(),
+            data: data.path.clone(),
+        });
         let mut services = Services::new(store.shard().clone());
         services.add(IndexBuilder);
         services.add(ScavengeService(store.clone()));
@@ -341,6 +352,11 @@ impl Daybook {
         if let Some(running) = self.running.take() {
             running.stop().await;
         }
+    }
+
+    /// Checkpoints and membership changes of the shard.
+    pub fn control(&self) -> ShardControl {
+        self.running().shard.control()
     }
 
     /// Pins checkpoints for backups and for other members. Closing the engine releases them.

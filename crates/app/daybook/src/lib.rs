@@ -37,6 +37,7 @@
 mod data_dir;
 mod daybook;
 mod error;
+mod local_storage;
 mod options;
 mod upgrade;
 
@@ -55,4 +56,5 @@ pub use daybook_wal::SyncPolicy;
 pub use crate::data_dir::{DataDir, DataDirError, SHARD};
 pub use crate::daybook::Daybook;
 pub use crate::error::OpenError;
+pub use crate::local_storage::DAMAGED_PREFIX;
 pub use crate::options::Options;

@@ -7,11 +7,12 @@ use anyhow::{Context, ensure};
 use daybook::{DataDir, SHARD};
 use daybook_apply::{DerivedState, ShardState};
 use daybook_command::{Command, Entry};
-use daybook_kv::Store;
+use daybook_kv::{Space, Store};
 use daybook_segment::PartitionStore;
-use daybook_shard::{Storage, record_kind};
+use daybook_shard::{OpenStorageError, Storage, record_kind};
 use daybook_shards::Order;
-use daybook_types::{Lsn, Position, StreamVersion, Term};
+use daybook_state_machine::{EntryId, StateMachine};
+use daybook_types::{Lsn, Position, StreamVersion, Term, TimestampMs};
 use daybook_wal::{Content, Record, scan};
 use daybook_world::{Disk, RealDisk};
 
@@ -22,6 +23,8 @@ pub struct Verified {
     pub wal_bytes: u64,
     /// Bytes after the last complete record; the next start truncates them.
     pub wal_torn_bytes: u64,
+    /// Damage in a part of the log that is no longer needed; the next start removes it.
+    pub wal_harmless_damage: Option<String>,
     pub first_lsn: Option<Lsn>,
     pub last_lsn: Option<Lsn>,
     /// LSN of the last checkpoint.
@@ -54,25 +57,29 @@ pub enum Said {
     Members,
 }
 
-/// Reads the whole data directory at `path` and fails at the first damage. `progress` receives byte counts.
+/// Reads the whole data directory at `path` and replays its log in memory, as a start does. Fails at the first damage
+/// that would stop a start or a read. `progress` receives byte counts.
 pub fn verify(path: &Path, mut progress: impl FnMut(u64)) -> anyhow::Result<Verified> {
     let data = DataDir::open_existing(path)?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&data.path)?);
     let mut verified = Verified::default();
-    verify_wal(&*disk, &mut verified, &mut progress)?;
-
-    let shard = data.path.join(Storage::shard_dir(SHARD));
-    let (kv, files) =
-        Storage::open_derived_state(&disk, &data.path, &Storage::shard_dir(SHARD), daybook_kv::Options::default())
-            .with_context(|| format!("can't open {}", shard.display()))?;
-    verify_derived_state(&kv, &files, &mut verified, &mut progress)?;
-    if let Some(first) = verified.first_lsn {
-        ensure!(
-            first <= verified.checkpoint.next(),
-            "the log begins at LSN {first}, but the last checkpoint ends at {}: entries between are missing",
-            verified.checkpoint
-        );
-    }
+    let shard = Storage::shard_dir(SHARD);
+    let kv = Arc::new(Storage::open_index(&disk, &data.path, &shard, daybook_kv::Options::default())?);
+    let mut state = read_index(&kv)?;
+    let checkpoint = Storage::checkpoint_id(&kv)?;
+    let entries = match read_log(&*disk, checkpoint, &mut verified, &mut progress) {
+        Err(OpenStorageError::Damaged { damage }) => {
+            verified.wal_harmless_damage = Some(damage.to_string());
+            let entries: Vec<_> =
+                Storage::salvage(&*disk, &shard, checkpoint, damage)?.entries().collect::<Result<_, _>>()?;
+            verified.last_lsn = entries.last().map(|entry| entry.lsn).or(checkpoint.map(|(_, lsn)| lsn));
+            entries
+        }
+        entries => entries?,
+    };
+    let files = Storage::open_partitions(&disk, &shard, &kv)?;
+    verify_derived_state(&state, &files, &mut verified, &mut progress)?;
+    entries.into_iter().try_for_each(|entry| apply(&mut state, entry).map(drop))?;
     Ok(verified)
 }
 
@@ -99,31 +106,66 @@ pub fn dump(
     Ok(())
 }
 
-fn verify_wal(disk: &dyn Disk, verified: &mut Verified, progress: &mut impl FnMut(u64)) -> anyhow::Result<()> {
+/// Reads every entry of the index store, and returns the checkpoint's state.
+pub(crate) fn read_index(kv: &Arc<Store>) -> anyhow::Result<ShardState> {
+    Space::ALL.into_iter().flat_map(|space| kv.scan(space, &[])).try_for_each(|entry| entry.map(drop))?;
+    Storage::checkpoint_time(kv)?;
+    ShardState::restore(kv).context("can't read the checkpoint's state")
+}
+
+/// Checks the whole log, and returns the entries that a start applies to `checkpoint`.
+pub(crate) fn read_log(
+    disk: &dyn Disk,
+    checkpoint: Option<(Term, Lsn)>,
+    verified: &mut Verified,
+    progress: &mut impl FnMut(u64),
+) -> Result<Vec<Record>, OpenStorageError> {
+    let lsn = |id: Option<(Term, Lsn)>| id.map(|(_, lsn)| lsn);
     let mut scan = scan(disk, &Storage::wal_dir(&Storage::shard_dir(SHARD)));
+    let (mut entries, mut purged) = (Vec::<Record>::new(), lsn(scan.last_entry()));
     for scanned in scan.by_ref() {
-        let scanned = scanned?;
-        verified.wal_records += 1;
-        if let Content::Entry(record) = scanned.content {
-            let lsn = record.lsn;
-            verified.wal_bytes += record.payload.len() as u64;
-            progress(record.payload.len() as u64);
-            decode(record).with_context(|| format!("{} byte {}, LSN {lsn}", scanned.file.display(), scanned.byte))?;
-            verified.first_lsn = verified.first_lsn.or(Some(lsn));
-            verified.last_lsn = Some(lsn);
+        match scanned?.content {
+            Content::Entry(record) => {
+                verified.wal_bytes += record.payload.len() as u64;
+                progress(record.payload.len() as u64);
+                verified.first_lsn = verified.first_lsn.or(Some(record.lsn));
+                verified.last_lsn = Some(record.lsn);
+                if Some(record.lsn) > lsn(checkpoint) {
+                    entries.push(record);
+                }
+            }
+            Content::Truncated { last } => {
+                entries.retain(|entry| Some(entry.lsn) <= lsn(last));
+                purged = purged.min(lsn(last));
+            }
+            Content::Purged { through } => purged = purged.max(Some(through.1)),
+            Content::Mark => {}
         }
+        verified.wal_records += 1;
     }
     verified.wal_torn_bytes = scan.torn().map_or(0, |cut| cut.bytes);
-    Ok(())
+    Storage::check_continuity(lsn(checkpoint), purged)?;
+    Ok(entries)
+}
+
+/// Applies an entry in memory. Returns its time, if it has commands.
+pub(crate) fn apply(state: &mut ShardState, record: Record) -> anyhow::Result<Option<TimestampMs>> {
+    let at = EntryId { term: record.term, lsn: record.lsn };
+    let place = || format!("can't apply the entry at LSN {}", at.lsn);
+    let Said::Commands(entry) = decode(record).with_context(place)? else {
+        state.apply_empty(at);
+        return Ok(None);
+    };
+    state.apply(at, &entry).with_context(place)?;
+    Ok(Some(entry.time))
 }
 
 fn verify_derived_state(
-    kv: &Arc<Store>,
+    state: &ShardState,
     files: &PartitionStore,
     verified: &mut Verified,
     progress: &mut impl FnMut(u64),
 ) -> anyhow::Result<()> {
-    let state = ShardState::restore(kv).context("can't read the checkpoint's state")?;
     let derived = state.derived();
     verified.checkpoint = *derived.applied().borrow();
     for topic in derived.catalog().topics() {
@@ -141,7 +183,9 @@ fn verify_derived_state(
                 );
                 continue;
             };
-            let found = partition.verify(&mut *progress)?;
+            let found = partition
+                .verify(&mut *progress)
+                .map_err(|error| anyhow::anyhow!("{error}; run `daybook log repair`"))?;
             // If all records were deleted, there is no file.
             let file_end = partition.next_offset().unwrap_or(start);
             ensure!(
@@ -216,7 +260,7 @@ fn verify_streams(derived: &DerivedState, verified: &mut Verified) -> anyhow::Re
     Ok(())
 }
 
-fn decode(record: Record) -> anyhow::Result<Said> {
+pub(crate) fn decode(record: Record) -> anyhow::Result<Said> {
     Ok(match record.kind {
         record_kind::COMMANDS => {
             let entry = Entry::decode(record.payload)?;

@@ -1,9 +1,13 @@
 //! One node: starts the engine and its listeners, and stops them in order. Wiring only.
 
+mod backup_routes;
 mod event_routes;
 pub mod inspect;
 mod node;
 mod node_metrics;
+pub mod repair;
+mod restore;
 mod sql_frontend;
 
 pub use node::{Node, serve};
+pub use restore::restore;

@@ -87,6 +87,7 @@ impl Node {
             addresses: Addresses { kafka: kafka.local_addr(), http: http.local_addr(), sql: sql_frontend.address() },
         };
         let routes = daybook_admin_api::routes(operator)
+            .merge(crate::backup_routes::routes(&engine))
             .merge(event_routes::routes(store, subscriptions.clone(), &stopped))
             .merge(sql_frontend.routes(settings, &stopped));
 

@@ -43,6 +43,10 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     }
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, bytes: u64) -> Result<(), DiskError>;
+    /// Extends the file to `bytes` and assigns disk space to it, without writing.
+    fn allocate(&self, bytes: u64) -> Result<(), DiskError> {
+        self.set_len(bytes)
+    }
     /// The file descriptor, if there is one, for sendfile.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
 }

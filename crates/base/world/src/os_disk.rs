@@ -178,6 +178,11 @@ impl DiskFile for RealFile {
         self.file.set_len(bytes).map_err(fail(Verb::Resize, &self.path))
     }
 
+    fn allocate(&self, bytes: u64) -> Result<(), DiskError> {
+        rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, bytes)
+            .map_err(|errno| fail(Verb::Resize, &self.path)(errno.into()))
+    }
+
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         Some(self.file.as_fd())
     }

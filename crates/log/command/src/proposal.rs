@@ -109,6 +109,8 @@ pub enum ProposeError {
     Closed,
     #[error("the shard does not accept writes: {cause}. Reads continue; free space or replace the disk, then restart")]
     Poisoned { cause: Arc<str> },
+    #[error("the server's disk is full; delete a topic or free other space, then try again")]
+    DiskFull,
     #[error("this node does not lead the shard")]
     NotLeader,
     #[error("the shard stopped or lost its leader before this proposal was confirmed; it may or may not take effect")]
@@ -119,7 +121,7 @@ impl ProposeError {
     pub fn kind(&self) -> FaultKind {
         match self {
             Self::Closed => FaultKind::Closed,
-            Self::Poisoned { .. } | Self::Unknown => FaultKind::RetryLater,
+            Self::Poisoned { .. } | Self::DiskFull | Self::Unknown => FaultKind::RetryLater,
             Self::NotLeader => FaultKind::Redirect,
         }
     }

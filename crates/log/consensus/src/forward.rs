@@ -37,7 +37,7 @@ impl<M: ApplyTarget> Consensus<M> {
     /// Has `leader` commit the commands in `term`, and waits until this member has applied them. Calls must not overlap.
     ///
     /// # Errors
-    /// `NotLeader` if the commands were not appended, otherwise `Unknown`.
+    /// `NotLeader` or `DiskFull` if the commands were not appended, otherwise `Unknown`.
     pub async fn forward(
         &self,
         leader: MemberId,
@@ -75,6 +75,7 @@ impl<M: ApplyTarget> Consensus<M> {
             match timeout(options.heartbeat_interval, call.answers.recv()).await {
                 Ok(Some(Answer::Committed { lsn, first })) => return Ok((lsn, first as usize)),
                 Ok(Some(Answer::Refused)) => return Err(ProposeError::NotLeader),
+                Ok(Some(Answer::DiskFull)) => return Err(ProposeError::DiskFull),
                 Ok(_) => break,
                 Err(_) if self.status().is_ok_and(|now| now.term == term && now.leader.is_some()) => {}
                 // A leader that has handed over still answers.
@@ -97,6 +98,7 @@ impl<M: ApplyTarget> Consensus<M> {
         Some(match committed.await {
             Ok((lsn, first)) => Answer::Committed { lsn, first: first as u32 },
             Err(ProposeError::Unknown) => Answer::Unknown,
+            Err(ProposeError::DiskFull) => Answer::DiskFull,
             Err(_) => Answer::Refused,
         })
     }

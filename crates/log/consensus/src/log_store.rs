@@ -71,13 +71,19 @@ impl LogStore {
     pub fn continue_from(&self, checkpoint: LogId) -> io::Result<()> {
         let (term, lsn) = (term_of(&checkpoint), lsn_of(&checkpoint));
         // Otherwise this member would acknowledge the entries of a leader that was replaced before the checkpoint.
+        self.raise_term(term)?;
+        if self.id_at(lsn)? != Some(checkpoint) {
+            self.wal.truncate_from(lsn).and_then(|()| self.wal.skip_to(term, lsn)).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    /// Stores a vote in `term`, unless there is one in that term or a later one.
+    pub fn raise_term(&self, term: Term) -> io::Result<()> {
         if self.term() < term {
             let vote = Vote::new(term.0, NO_MEMBER);
             self.wal.save_hard_state(&encode_vote(&vote)).map_err(io::Error::other)?;
             self.state.lock().vote = Some(vote);
-        }
-        if self.id_at(lsn)? != Some(checkpoint) {
-            self.wal.truncate_from(lsn).and_then(|()| self.wal.skip_to(term, lsn)).map_err(io::Error::other)?;
         }
         Ok(())
     }

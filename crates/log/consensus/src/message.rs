@@ -93,6 +93,8 @@ pub(crate) enum Answer {
     Refused,
     /// The forwarded commands may have been appended.
     Unknown,
+    /// The forwarded commands were not appended, because the leader's disk is full.
+    DiskFull,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -263,6 +265,7 @@ fn write_answer(out: &mut Writer, answer: &Answer) {
         }
         Answer::Refused => out.u8(22),
         Answer::Unknown => out.u8(23),
+        Answer::DiskFull => out.u8(24),
     }
 }
 
@@ -281,6 +284,7 @@ fn read_answer(from: &mut Reader, tag: u8) -> Result<Answer, DecodeError> {
         21 => Answer::Committed { lsn: Lsn(read_position(from)?), first: from.u32()? },
         22 => Answer::Refused,
         23 => Answer::Unknown,
+        24 => Answer::DiskFull,
         tag => return Err(DecodeError::UnknownTag { tag }),
     })
 }

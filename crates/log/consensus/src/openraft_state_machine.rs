@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_command::{Entry, MemberId, Outcome};
 use daybook_state_machine::EntryId;
-use daybook_types::Lsn;
+use daybook_types::{Lsn, Term};
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, SnapshotMeta};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
@@ -38,8 +38,8 @@ pub struct RaftMeta(pub Bytes);
 
 impl RaftMeta {
     /// The last entry that the checkpoint holds.
-    pub fn lsn(&self) -> io::Result<Option<Lsn>> {
-        Ok(decode_meta(self.0.clone())?.0.as_ref().map(lsn_of))
+    pub fn last_entry(&self) -> io::Result<Option<(Term, Lsn)>> {
+        Ok(decode_meta(self.0.clone())?.0.map(|id| (term_of(&id), lsn_of(&id))))
     }
 
     /// The same position, in a group that consists of `member` alone.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_command::{MemberId, ProposalSender};
-use daybook_types::{Lsn, NodeId};
+use daybook_types::NodeId;
 use daybook_wal::Wal;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::BasicNode;
@@ -15,7 +15,7 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use thiserror::Error;
 
-use crate::config::{log_id, lsn_of};
+use crate::config::log_id;
 use crate::engine::{Consensus, Local, Stopped};
 use crate::log_store::LogStore;
 use crate::message::{ADDRESS_BYTES_MAX, APPEND_ENTRIES_MAX};
@@ -43,11 +43,6 @@ pub struct Parts<M> {
 pub enum StartError {
     #[error("can't read stored consensus state: {0}")]
     Storage(#[source] io::Error),
-    #[error(
-        "entries are missing: the derived state needs the log from LSN {next} on, but the log begins at {first}; \
-         restore the data directory from a backup"
-    )]
-    Gap { next: Lsn, first: Lsn },
     #[error("consensus can't start: {cause}")]
     Engine { cause: String },
 }
@@ -60,10 +55,9 @@ impl<M: ApplyTarget> Consensus<M> {
         let config = Arc::new(engine_config(&options).map_err(|cause| StartError::Engine { cause })?);
         let log = LogStore::open(Arc::clone(&wal)).map_err(StartError::Storage)?;
         let machine = Machine::new(target, meta, log.clone()).map_err(StartError::Storage)?;
-        let next = machine.applied().map_or(Lsn(0), |applied| lsn_of(&applied).next());
-        let first = wal.purged().map_or(Lsn(0), |(_, purged)| purged.next());
-        if first > next {
-            return Err(StartError::Gap { next, first });
+        // A repair can have removed the vote. A new term must still be above those in the log.
+        if let Some((term, _)) = wal.last() {
+            log.raise_term(term).map_err(StartError::Storage)?;
         }
         if let Some(checkpoint) = machine.applied() {
             log.continue_from(checkpoint).map_err(StartError::Storage)?;

@@ -7,11 +7,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use daybook_consensus::{Checkpoint, CheckpointError, RaftMeta};
 use daybook_kv::{Op, Space, Store};
-use daybook_segment::{PartitionFiles, PartitionStore};
+use daybook_segment::{FileEnds, PartitionFiles, PartitionStore};
 use daybook_state_machine::CheckpointContent;
 use daybook_types::{Offset, PartitionId};
 
-use crate::storage::{ends_key, key};
+use crate::storage::key;
 
 /// Called between two entries. Returns the work of writing `content`, which runs on another thread.
 pub(crate) fn begin(content: CheckpointContent, kv: Arc<Store>, files: Arc<PartitionStore>) -> Checkpoint {
@@ -70,10 +70,10 @@ fn write(
         partition.sync().map_err(|error| fail(&error))?;
         let start = starts.get(&partition.id()).copied().unwrap_or_default();
         let value = partition.ends().trimmed(start).encode().into();
-        ops.push(Op::Put { space: Space::Partitions, key: ends_key(partition.id()), value });
+        ops.push(Op::Put { space: Space::Partitions, key: FileEnds::key(partition.id()), value });
     }
     for partition in &removed {
-        ops.push(Op::Remove { space: Space::Partitions, key: ends_key(*partition) });
+        ops.push(Op::Remove { space: Space::Partitions, key: FileEnds::key(*partition) });
     }
     ops.push(Op::Put { space: Space::Meta, key: Bytes::from_static(key::RAFT), value: meta.0.clone() });
     for deferred in deferred_ops {

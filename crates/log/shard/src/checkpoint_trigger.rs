@@ -12,9 +12,10 @@ use daybook_wal::Wal;
 use tokio::time::Instant;
 
 use crate::apply::Engine;
+use crate::disk_space::DiskSpace;
 use crate::shard::ShardOptions;
 
-/// Checkpoint delay after a rewrite. Until the checkpoint, the replaced files still use disk space.
+/// Checkpoint delay after a rewrite, and on a full disk. Replaced and deleted files use space until the checkpoint.
 const REWRITTEN_INTERVAL: Duration = Duration::from_secs(1);
 /// During a checkpoint, the WAL may grow to this multiple of the checkpoint threshold; then appends wait.
 pub(crate) const WAL_GROWTH_MAX: u64 = 3;
@@ -24,6 +25,7 @@ const LOG_KEEP_FACTOR_MAX: u64 = 4;
 pub(crate) struct CheckpointTrigger {
     pub wal: Arc<Wal>,
     pub files: Arc<PartitionStore>,
+    pub space: DiskSpace,
     pub options: ShardOptions,
     /// The number of [`LogHold`](crate::LogHold)s.
     pub holds: Arc<AtomicUsize>,
@@ -35,23 +37,26 @@ pub(crate) struct CheckpointTrigger {
 impl CheckpointTrigger {
     /// Frees the log after a checkpoint has completed, and requests the next one if it is due.
     pub async fn check(&mut self, consensus: &Engine, status: &Status, now: Instant) -> Result<(), Stopped> {
+        let wal_bytes = self.wal.bytes_after(status.checkpoint);
+        self.space.follow(wal_bytes);
         if status.checkpoint > self.last.0 {
             (self.last, self.is_requested) = ((status.checkpoint, now), false);
             self.purge(consensus, status).await?;
         }
-        if self.is_requested || status.applied <= status.checkpoint {
+        if self.is_requested || status.applied <= status.checkpoint || !self.space.fits_checkpoint() {
             return Ok(());
         }
         let since = now.duration_since(self.last.1);
-        self.is_requested = self.wal.bytes_after(status.checkpoint) >= self.options.checkpoint_wal_bytes
+        self.is_requested = wal_bytes >= self.options.checkpoint_wal_bytes
+            || self.space.needs_checkpoint()
             || since >= self.options.checkpoint_interval
-            || (since >= REWRITTEN_INTERVAL && self.files.has_rewritten());
+            || (since >= REWRITTEN_INTERVAL && (self.files.has_rewritten() || self.space.is_full()));
         if self.is_requested { consensus.request_checkpoint().await } else { Ok(()) }
     }
 
     /// Frees the log behind the checkpoint, except for what other members may need.
     pub async fn purge(&self, consensus: &Engine, status: &Status) -> Result<(), Stopped> {
-        let keep_bytes = consensus.options().log_keep_bytes;
+        let keep_bytes = self.space.limit_kept_log(consensus.options().log_keep_bytes);
         let wanted = if self.holds.load(Ordering::Acquire) > 0 {
             None
         } else if status.is_alone {

@@ -11,6 +11,7 @@ mod apply;
 mod checkpoint;
 mod checkpoint_trigger;
 mod control;
+mod disk_space;
 mod flight;
 mod forward;
 mod log_time;
@@ -21,6 +22,7 @@ mod shard;
 mod storage;
 
 pub use control::{LogHold, ShardControl};
+pub use disk_space::DiskSpace;
 pub use shard::{Shard, ShardOptions, StartShardError};
 pub use storage::{OpenStorageError, Storage, StorageOptions};
 

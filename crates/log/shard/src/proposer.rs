@@ -168,6 +168,8 @@ impl Proposer {
             proposal.split().1.applied(self.consensus.applied(), 0, Vec::new());
         } else if is_fenced_out || (self.status.is_alone && !self.status.is_leader) {
             proposal.refuse(ProposeError::NotLeader);
+        } else if self.checkpoints.space.refuses(&proposal.commands) {
+            proposal.refuse(ProposeError::DiskFull);
         } else {
             self.work.queue.push(Queued { proposal, since: now });
         }
@@ -175,6 +177,7 @@ impl Proposer {
 
     fn tick(&mut self, now: Instant) {
         let wal_bytes = self.checkpoints.wal.bytes_after(self.status.checkpoint);
+        self.checkpoints.space.measure(wal_bytes);
         metrics::gauge!("daybook_wal_bytes_since_checkpoint").set(wal_bytes as f64);
         metrics::gauge!("daybook_applied_lsn").set(self.status.applied.0 as f64);
         let options = self.consensus.options();

@@ -204,8 +204,7 @@ async fn begin(
     cluster: ClusterOptions,
 ) -> Result<(Proposer, Channels), StartShardError> {
     let (sender, inbox) = ProposalSender::new(options.in_flight_bytes_max);
-    let Storage { kv, files, wal, raft_meta, log_time } = storage;
-    let wal = Arc::new(wal);
+    let Storage { kv, files, wal, space, raft_meta, log_time } = storage;
     let parts = Parts {
         node: options.node,
         wal: Arc::clone(&wal),
@@ -224,7 +223,7 @@ async fn begin(
     let (request_sender, requests) = mpsc::channel(OPERATIONS_MAX);
     let control = ShardControl { requests: request_sender, holds: Arc::default() };
     let (holds, last) = (Arc::clone(&control.holds), (Lsn(0), Instant::now()));
-    let checkpoints = CheckpointTrigger { wal, files, options, holds, last, is_requested: false };
+    let checkpoints = CheckpointTrigger { wal, files, space, options, holds, last, is_requested: false };
     let channels = Channels { sender, control, inbound: consensus.inbound(), status: status_watch, stop: stop_sender };
     let (stop, work) = (Stop(stop), Accepted::default());
     Ok((Proposer { consensus, inbox, requests, stop, clock, log_time, checkpoints, publisher, status, work }, channels))

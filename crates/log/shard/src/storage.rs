@@ -8,11 +8,12 @@ use daybook_command::MemberId;
 use daybook_consensus::RaftMeta;
 use daybook_kv::{KvError, Op, Space, Store};
 use daybook_segment::{FileEnds, PartitionStore, RestoreError};
-use daybook_types::{FaultKind, Lsn, PartitionId, PartitionIndex, ShardId, TopicId};
-use daybook_wal::{Options as WalOptions, Wal};
+use daybook_types::{FaultKind, Lsn, PartitionId, ShardId, Term, TimestampMs};
+use daybook_wal::{Damage, Options as WalOptions, Salvage, Wal};
 use daybook_world::{Disk, DiskError};
 use thiserror::Error;
 
+use crate::disk_space::DiskSpace;
 use crate::log_time::LogTime;
 
 /// Keys of the index store that belong to the shard itself. Disk format.
@@ -21,8 +22,6 @@ pub(crate) mod key {
     pub const RAFT: &[u8] = b"raft";
     /// The latest time of an entry that the checkpoint covers.
     pub const TIME: &[u8] = b"time";
-    /// Suffix after a partition id, in the space of partitions, for the partition's file ends.
-    pub const ENDS: u8 = 1;
 }
 
 #[derive(Clone, Debug)]
@@ -36,7 +35,9 @@ pub struct StorageOptions {
 pub struct Storage {
     pub kv: Arc<Store>,
     pub files: Arc<PartitionStore>,
-    pub(crate) wal: Wal,
+    pub wal: Arc<Wal>,
+    /// Does not measure, unless the caller replaces it.
+    pub space: DiskSpace,
     pub(crate) raft_meta: Option<Bytes>,
     pub(crate) log_time: LogTime,
 }
@@ -44,17 +45,22 @@ pub struct Storage {
 #[derive(Debug, Error)]
 pub enum OpenStorageError {
     #[error(transparent)]
-    Wal(#[from] daybook_wal::OpenError),
+    Wal(daybook_wal::OpenError),
+    #[error("{damage}; run `daybook log repair` to see what is lost")]
+    Damaged { damage: Damage },
+    #[error(
+        "entries are missing: the checkpoint needs the log from LSN {next} on, but the log begins at {first}; \
+         run `daybook log repair`, or restore a backup"
+    )]
+    Gap { next: Lsn, first: Lsn },
     #[error(transparent)]
     Index(#[from] KvError),
-    #[error(transparent)]
-    Segment(#[from] RestoreError),
+    #[error("{0}; run `daybook log repair` to see what is lost")]
+    Segment(RestoreError),
     #[error(transparent)]
     Disk(#[from] DiskError),
     #[error("can't read the file ends of partition {partition} from the index store")]
     Ends { partition: PartitionId },
-    #[error("the index store has a malformed key in the space of partitions")]
-    Key,
 }
 
 impl Storage {
@@ -66,56 +72,97 @@ impl Storage {
         dir: &Path,
         options: StorageOptions,
     ) -> Result<Self, OpenStorageError> {
-        let (kv, files) = Self::open_derived_state(disk, root, dir, options.kv)?;
-        let (wal, _) = Wal::open(Arc::clone(disk), &Self::wal_dir(dir), options.wal)?;
-        Self::assemble(kv, files, wal)
+        let kv = Self::open_index(disk, root, dir, options.kv)?;
+        let open_wal = || Wal::open(Arc::clone(disk), &Self::wal_dir(dir), options.wal.clone());
+        let (wal, _) = match open_wal() {
+            Err(daybook_wal::OpenError::Damage(damage)) => {
+                Self::salvage(&**disk, dir, Self::checkpoint_id(&kv)?, damage.clone())?.rewrite(&**disk)?;
+                tracing::warn!(%damage, "removed damage from the log; nothing is lost, but check the disk");
+                open_wal()?
+            }
+            opened => opened?,
+        };
+        Self::from_parts(disk, dir, Arc::new(kv), wal)
     }
 
     /// Like [`Self::open`], with an index store and a WAL that are already open.
     pub fn from_parts(disk: &Arc<dyn Disk>, dir: &Path, kv: Arc<Store>, wal: Wal) -> Result<Self, OpenStorageError> {
-        let files = Self::open_partitions(disk, dir, &kv)?;
-        Self::assemble(kv, files, wal)
-    }
-
-    fn assemble(kv: Arc<Store>, files: Arc<PartitionStore>, wal: Wal) -> Result<Self, OpenStorageError> {
+        // First, because an index store that has lost a checkpoint would have the only copy of records truncated.
+        Self::check_continuity(Self::checkpoint_lsn(&kv)?, wal.purged().map(|(_, lsn)| lsn))?;
+        let files = Arc::new(Self::open_partitions(disk, dir, &kv)?);
         let raft_meta = kv.get(Space::Meta, key::RAFT)?;
         let log_time = LogTime::restore(&kv)?;
-        Ok(Self { kv, files, wal, raft_meta, log_time })
+        Ok(Self { kv, files, wal: Arc::new(wal), space: DiskSpace::default(), raft_meta, log_time })
     }
 
-    /// Opens only the derived state: the index store, and the partition files truncated to the last checkpoint.
-    pub fn open_derived_state(
+    /// Opens only the index store.
+    pub fn open_index(
         disk: &Arc<dyn Disk>,
         root: &Path,
         dir: &Path,
         options: daybook_kv::Options,
-    ) -> Result<(Arc<Store>, Arc<PartitionStore>), OpenStorageError> {
+    ) -> Result<Store, OpenStorageError> {
         // The store makes its files durable, not the name of its directory.
         let index = dir.join("index");
         disk.create_dir_all(&index)?;
-        let kv = Store::open(&root.join(index), options)?;
-        let files = Self::open_partitions(disk, dir, &kv)?;
-        Ok((Arc::new(kv), files))
+        Ok(Store::open(&root.join(index), options)?)
     }
 
-    fn open_partitions(disk: &Arc<dyn Disk>, dir: &Path, kv: &Store) -> Result<Arc<PartitionStore>, OpenStorageError> {
+    /// Plans the removal of `damage` from the WAL. Fails with `Damaged` if that would lose anything.
+    pub fn salvage(
+        disk: &dyn Disk,
+        dir: &Path,
+        checkpoint: Option<(Term, Lsn)>,
+        damage: Damage,
+    ) -> Result<Salvage, OpenStorageError> {
+        let salvage = Salvage::plan(disk, &Self::wal_dir(dir), checkpoint)?;
+        if salvage.is_complete() { Ok(salvage) } else { Err(OpenStorageError::Damaged { damage }) }
+    }
+
+    /// Fails with `Gap` if the log was purged beyond the checkpoint.
+    pub fn check_continuity(checkpoint: Option<Lsn>, purged: Option<Lsn>) -> Result<(), OpenStorageError> {
+        let [next, first] = [checkpoint, purged].map(|last| last.map_or(Lsn(0), Lsn::next));
+        if first > next { Err(OpenStorageError::Gap { next, first }) } else { Ok(()) }
+    }
+
+    /// Opens the partition files, and truncates them to the checkpoint in `kv`.
+    pub fn open_partitions(disk: &Arc<dyn Disk>, dir: &Path, kv: &Store) -> Result<PartitionStore, OpenStorageError> {
         let files = PartitionStore::open(Arc::clone(disk), dir)?;
-        for item in kv.scan(Space::Partitions, &[]) {
-            let (key, value) = item?;
-            let (partition, which) = split_key(&key).ok_or(OpenStorageError::Key)?;
-            if which != key::ENDS {
-                continue;
-            }
-            let ends = FileEnds::decode(&value).map_err(|_| OpenStorageError::Ends { partition })?;
-            files.restore(partition, &ends)?;
+        for (partition, ends) in Self::file_ends(kv)? {
+            files.restore(partition, &ends).map_err(|error| match error {
+                RestoreError::Disk(error) => error.into(),
+                damage => OpenStorageError::Segment(damage),
+            })?;
         }
         files.sweep()?;
-        Ok(Arc::new(files))
+        Ok(files)
+    }
+
+    /// The files that the checkpoint in `kv` records for each partition.
+    pub fn file_ends(kv: &Store) -> Result<Vec<(PartitionId, FileEnds)>, OpenStorageError> {
+        let mut all = Vec::new();
+        for item in kv.scan(Space::Partitions, &[]) {
+            let (key, value) = item?;
+            if let Some(partition) = FileEnds::partition_of(&key) {
+                all.push((partition, FileEnds::decode(&value).map_err(|_| OpenStorageError::Ends { partition })?));
+            }
+        }
+        Ok(all)
     }
 
     /// The LSN of the checkpoint in an index store, if it has one.
     pub fn checkpoint_lsn(kv: &Store) -> Result<Option<Lsn>, KvError> {
-        kv.get(Space::Meta, key::RAFT)?.map_or(Ok(None), |meta| RaftMeta(meta).lsn().map_err(malformed_meta))
+        Ok(Self::checkpoint_id(kv)?.map(|(_, lsn)| lsn))
+    }
+
+    /// The same, with the term of that entry.
+    pub fn checkpoint_id(kv: &Store) -> Result<Option<(Term, Lsn)>, KvError> {
+        kv.get(Space::Meta, key::RAFT)?.map_or(Ok(None), |meta| RaftMeta(meta).last_entry().map_err(malformed_meta))
+    }
+
+    /// The latest time of an entry in the checkpoint; 0 if there is none.
+    pub fn checkpoint_time(kv: &Store) -> Result<TimestampMs, KvError> {
+        Ok(LogTime::restore(kv)?.get())
     }
 
     /// Makes `member` the only member in the checkpoint of a stopped shard, so that a copy of it can start a new group.
@@ -139,23 +186,13 @@ fn malformed_meta(error: std::io::Error) -> KvError {
     KvError::Malformed { space: Space::Meta, cause: error.to_string() }
 }
 
-/// The key of a partition's file ends.
-pub(crate) fn ends_key(partition: PartitionId) -> Bytes {
-    let mut key = Vec::with_capacity(21);
-    key.extend_from_slice(partition.topic.as_bytes());
-    key.extend_from_slice(&partition.index.0.to_be_bytes());
-    key.push(key::ENDS);
-    key.into()
-}
-
-/// A key in the space of partitions: the partition, and which of its values.
-fn split_key(key: &[u8]) -> Option<(PartitionId, u8)> {
-    let (topic, rest) = key.split_first_chunk::<16>()?;
-    let (index, rest) = rest.split_first_chunk::<4>()?;
-    let [which] = rest else { return None };
-    let partition =
-        PartitionId { topic: TopicId::from_bytes(*topic), index: PartitionIndex(i32::from_be_bytes(*index)) };
-    Some((partition, *which))
+impl From<daybook_wal::OpenError> for OpenStorageError {
+    fn from(error: daybook_wal::OpenError) -> Self {
+        match error {
+            daybook_wal::OpenError::Damage(damage) => Self::Damaged { damage },
+            other => Self::Wal(other),
+        }
+    }
 }
 
 impl OpenStorageError {
@@ -165,7 +202,7 @@ impl OpenStorageError {
             Self::Index(error) => error.kind(),
             Self::Segment(error) => error.kind(),
             Self::Disk(_) => FaultKind::RetryLater,
-            Self::Ends { .. } | Self::Key => FaultKind::Corrupt,
+            Self::Ends { .. } | Self::Damaged { .. } | Self::Gap { .. } => FaultKind::Corrupt,
         }
     }
 }

@@ -38,7 +38,7 @@ use axum::routing::{MethodRouter, get, post};
 use daybook_event_store::EventStore;
 use tokio::sync::{Semaphore, watch};
 
-use self::problem::Problem;
+pub use self::problem::Problem;
 
 /// The OpenAPI 3.1 description of this API.
 const OPENAPI: &str = include_str!("../openapi.json");

@@ -18,7 +18,7 @@ pub(crate) fn of_propose(error: &ProposeError) -> ErrorCode {
     match error {
         // All retriable: the client refreshes its metadata and retries at the current leader.
         ProposeError::Closed | ProposeError::NotLeader => ErrorCode::NotLeaderOrFollower,
-        ProposeError::Poisoned { .. } => ErrorCode::KafkaStorageError,
+        ProposeError::Poisoned { .. } | ProposeError::DiskFull => ErrorCode::KafkaStorageError,
         // The write may have been applied. This code allows a retry, which is safe only for an idempotent producer.
         ProposeError::Unknown => ErrorCode::RequestTimedOut,
     }
@@ -35,7 +35,9 @@ pub(crate) fn of_propose_to_controller(error: &ProposeError) -> ErrorCode {
 /// A write for a group, which clients send to its coordinator.
 pub(crate) fn of_propose_to_coordinator(error: &ProposeError) -> ErrorCode {
     match error {
-        ProposeError::Closed | ProposeError::Poisoned { .. } => ErrorCode::CoordinatorNotAvailable,
+        ProposeError::Closed | ProposeError::Poisoned { .. } | ProposeError::DiskFull => {
+            ErrorCode::CoordinatorNotAvailable
+        }
         ProposeError::NotLeader => ErrorCode::NotCoordinator,
         ProposeError::Unknown => ErrorCode::RequestTimedOut,
     }

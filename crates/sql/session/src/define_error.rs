@@ -22,6 +22,7 @@ pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
 pub(crate) fn propose(error: &ProposeError) -> SqlError {
     match error {
         ProposeError::Closed => SqlError::new("57P01", error.to_string()),
+        ProposeError::DiskFull => SqlError::new("53100", error.to_string()),
         ProposeError::Poisoned { .. } => SqlError::new("25006", error.to_string()),
         ProposeError::NotLeader => SqlError::new("25006", error.to_string()),
         ProposeError::Unknown => SqlError::new("08007", error.to_string()),

@@ -255,6 +255,9 @@ fn check_appended(
     changelog: &Changelog,
     applied: Result<Vec<Result<Appended, AppendRefusal>>, ProposeError>,
 ) -> Result<(), RunError> {
+    if applied == Err(ProposeError::DiskFull) {
+        return Err(RunError::Blocked("its changelog topic can't be written because the disk is full".to_owned()));
+    }
     let applied = applied.map_err(|error| {
         RunError::Stalled(format!(
             "its changelog topic can't be written: {error}; the view resumes when the server is restarted"

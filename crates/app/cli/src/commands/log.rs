@@ -1,4 +1,6 @@
-//! `daybook log verify` and `daybook log dump`: inspect the data directory of a stopped node.
+//! `daybook log`: inspect and repair the data directory of a stopped node.
+
+mod repair;
 
 use std::path::PathBuf;
 
@@ -8,7 +10,7 @@ use daybook_node::inspect::{self, Dumped, Said};
 use daybook_types::Lsn;
 use serde_json::{Value, json};
 
-use crate::output::{print_json, print_line};
+use crate::output::{counted, print_json, print_line};
 use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
 
@@ -20,8 +22,10 @@ pub struct LogArguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Read the write-ahead log, the segments and the indexes, and report the first damage with file, byte and LSN.
+    /// Check that a server can start and read all records, and report the first damage with file, byte and LSN.
     Verify(DataArgument),
+    /// Remove damage from the write-ahead log and the segments, and report what is lost.
+    Repair(repair::RepairArguments),
     /// Print the log's entries: LSN, term, commands.
     Dump(DumpArguments),
 }
@@ -48,6 +52,7 @@ struct DumpArguments {
 pub fn run(session: &Session, arguments: &LogArguments) -> anyhow::Result<()> {
     match &arguments.action {
         Action::Verify(data) => verify(session, data),
+        Action::Repair(arguments) => repair::run(session, arguments),
         Action::Dump(arguments) => dump(session, arguments),
     }
 }
@@ -64,6 +69,7 @@ fn verify(session: &Session, arguments: &DataArgument) -> anyhow::Result<()> {
                 "records": verified.wal_records,
                 "bytes": verified.wal_bytes,
                 "torn_bytes": verified.wal_torn_bytes,
+                "harmless_damage": verified.wal_harmless_damage,
                 "first_lsn": lsn(verified.first_lsn),
                 "last_lsn": lsn(verified.last_lsn),
             },
@@ -83,25 +89,37 @@ fn verify(session: &Session, arguments: &DataArgument) -> anyhow::Result<()> {
         (Some(first), Some(last)) => format!("LSN {first} to {last}"),
         _ => "empty".to_owned(),
     };
-    print_line(&format!("log         {range}, {} records, {} bytes", verified.wal_records, verified.wal_bytes))?;
+    print_line(&format!(
+        "log         {range}, {}",
+        list(&[(verified.wal_records, "record"), (verified.wal_bytes, "byte")])
+    ))?;
     if verified.wal_torn_bytes > 0 {
         print_line(&format!(
             "            {} bytes of an unfinished write at its end, which the next start removes",
             verified.wal_torn_bytes
         ))?;
     }
-    print_line(&format!(
-        "checkpoint  LSN {}, {} topics, {} partitions",
-        verified.checkpoint, verified.topics, verified.partitions
-    ))?;
-    print_line(&format!(
-        "segments    {} files, {} batches, {} records, {} bytes, {} index entries",
-        verified.segments, verified.batches, verified.records, verified.segment_bytes, verified.index_entries
-    ))?;
+    let topics = list(&[(verified.topics, "topic"), (verified.partitions, "partition")]);
+    print_line(&format!("checkpoint  LSN {}, {topics}", verified.checkpoint))?;
+    let segments = list(&[
+        (verified.segments, "file"),
+        (verified.batches, "batch"),
+        (verified.records, "record"),
+        (verified.segment_bytes, "byte"),
+        (verified.index_entries, "index entry"),
+    ]);
+    print_line(&format!("segments    {segments}"))?;
     if verified.events > 0 {
-        print_line(&format!("streams     {} streams, {} events", verified.streams, verified.events))?;
+        print_line(&format!("streams     {}", list(&[(verified.streams, "stream"), (verified.events, "event")])))?;
     }
-    print_line("no damage found")
+    match verified.wal_harmless_damage {
+        Some(damage) => print_line(&format!("{damage}\nnothing is lost, and the next start removes this damage")),
+        None => print_line("no damage found"),
+    }
+}
+
+fn list(counts: &[(u64, &str)]) -> String {
+    counts.iter().map(|(count, noun)| counted(*count, noun)).collect::<Vec<_>>().join(", ")
 }
 
 fn dump(session: &Session, arguments: &DumpArguments) -> anyhow::Result<()> {
@@ -184,7 +202,7 @@ fn describe(command: &Command) -> String {
             format!("{name} group {} {} partitions", expire.offsets.group, expire.offsets.partitions.len())
         }
         Command::DeleteOffsets(delete) => {
-            format!("{name} group {} {} partitions", delete.group, delete.partitions.len())
+            format!("{name} group {} {}", delete.group, counted(delete.partitions.len() as u64, "partition"))
         }
         Command::AppendEvents(append) => {
             let stream = |check: &StreamCheck| {
@@ -214,7 +232,7 @@ fn describe(command: &Command) -> String {
         }
         Command::DeleteShareState(delete) => {
             let partitions = delete.partitions.as_ref().map(Vec::len);
-            let which = partitions.map_or("all partitions".to_owned(), |count| format!("{count} partitions"));
+            let which = partitions.map_or("all partitions".to_owned(), |count| counted(count as u64, "partition"));
             format!("{name} group {} {which}", delete.group)
         }
         Command::AlterGroupConfigs(alter) => format!("{name} group {} {:?}", alter.group, alter.changes),

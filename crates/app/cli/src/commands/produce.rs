@@ -16,10 +16,12 @@ use serde::Serialize;
 
 use self::lines::Lines;
 use self::writer::{PartitionEnd, RecordWriter, WriterOptions};
-use crate::output::{print_json, print_line};
+use crate::output::{counted, print_json, print_line};
 use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
 use crate::values::{self, Pair};
+
+const NOTHING_WRITTEN: &str = "stopped with 0 lines written";
 
 #[derive(Debug, Args)]
 pub struct ProduceArguments {
@@ -62,7 +64,7 @@ struct Summary {
 pub async fn run(session: &Session, arguments: ProduceArguments) -> anyhow::Result<()> {
     let started = Instant::now();
     let mut cluster = session.connect_with_retries().await?;
-    let topic = cluster.topic(&arguments.topic, true).await?;
+    let topic = cluster.topic(&arguments.topic, true).await.context(NOTHING_WRITTEN)?;
     let options = WriterOptions {
         acks: arguments.acks,
         compression: arguments.compression,
@@ -70,7 +72,7 @@ pub async fn run(session: &Session, arguments: ProduceArguments) -> anyhow::Resu
         batch_bytes: usize::try_from(arguments.batch_bytes).unwrap_or(usize::MAX),
         headers: arguments.headers.into_iter().map(|Pair { key, value }| (key.into(), Some(value.into()))).collect(),
     };
-    let mut writer = RecordWriter::open(&mut cluster, &topic, options).await?;
+    let mut writer = RecordWriter::open(&mut cluster, &topic, options).await.context(NOTHING_WRITTEN)?;
     let total = match &arguments.file {
         Some(path) => Some(std::fs::metadata(path).with_context(|| format!("reading {}", path.display()))?.len()),
         None => None,
@@ -78,27 +80,39 @@ pub async fn run(session: &Session, arguments: ProduceArguments) -> anyhow::Resu
     let mut lines = Lines::open(arguments.file.as_deref())?;
     let mut progress = ProgressDisplay::new(Unit::Bytes, total);
     let mut bytes = 0;
-    while let Some(chunk) = lines.next().await? {
-        for line in &chunk.lines {
-            let (key, value) = split(line, arguments.key_separator.as_deref());
-            let value = (!(arguments.empty_is_null && value.is_empty())).then_some(value);
-            writer.write(key, value).await?;
+    let written = async {
+        while let Some(chunk) = lines.next().await? {
+            for line in &chunk.lines {
+                let (key, value) = split(line, arguments.key_separator.as_deref());
+                let value = (!(arguments.empty_is_null && value.is_empty())).then_some(value);
+                writer.write(key, value).await?;
+            }
+            bytes += chunk.bytes;
+            progress.advance(chunk.bytes);
+            // No more input is ready, so send the buffered records.
+            if lines.is_idle() {
+                writer.flush().await?;
+            }
         }
-        bytes += chunk.bytes;
-        progress.advance(chunk.bytes);
-        // No more input is ready, so send the buffered records.
-        if lines.is_idle() {
-            writer.flush().await?;
-        }
+        writer.flush().await
     }
-    writer.flush().await?;
+    .await;
     progress.finish();
+    if let Err(error) = written {
+        let progress = writer.describe_progress(&error);
+        return Err(error.context(progress));
+    }
     let seconds = started.elapsed().as_secs_f64();
     let (records, partitions) = writer.finish();
     if session.is_json {
         return print_json(&Summary { topic: arguments.topic, records, bytes, seconds, partitions });
     }
-    print_line(&format!("{}: {records} records, {bytes} bytes in {seconds:.2} s", arguments.topic))
+    print_line(&format!(
+        "{}: {}, {} in {seconds:.2} s",
+        arguments.topic,
+        counted(records, "record"),
+        counted(bytes, "byte")
+    ))
 }
 
 /// Key and value of a line.

@@ -11,7 +11,7 @@ use daybook_kafka_client::{
 use daybook_types::NodeId;
 use serde::Serialize;
 
-use crate::output::{Column, Table, print_json, print_line};
+use crate::output::{Column, Table, counted, print_json, print_line};
 use crate::session::Session;
 use crate::values::Pair;
 
@@ -274,7 +274,7 @@ fn config_row(config: ConfigEntry) -> ConfigRow {
 
 fn print_description(description: &Description) -> anyhow::Result<()> {
     let Description { topic, id, partitions, configs, .. } = description;
-    print_line(&format!("topic {topic}, id {id}, {} partitions\n", partitions.len()))?;
+    print_line(&format!("topic {topic}, id {id}, {}\n", counted(partitions.len() as u64, "partition")))?;
     let columns = [
         Column::Number("PARTITION"),
         Column::Number("LEADER"),

@@ -85,7 +85,11 @@ impl Server {
     }
 
     pub fn start_with(data: &Path, more: &[&str]) -> Self {
-        let mut command = daybook();
+        Self::start_by(&mut daybook(), data, more)
+    }
+
+    /// `command` runs the binary with the arguments that are added to it.
+    pub fn start_by(command: &mut Command, data: &Path, more: &[&str]) -> Self {
         command.args([
             "serve",
             "--kafka",
@@ -98,7 +102,7 @@ impl Server {
             "log.level=warn",
         ]);
         command.arg("--data").arg(data).args(more);
-        let mut running = Running::start(&mut command);
+        let mut running = Running::start(command);
         let ready = running.line();
         let field = |name: &str| {
             let found = ready.split(' ').find_map(|field| field.strip_prefix(name)?.strip_prefix('='));

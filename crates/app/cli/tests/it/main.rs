@@ -9,6 +9,7 @@ mod monitoring;
 mod records;
 mod serving;
 mod sql;
+mod storage;
 mod streams;
 mod tables;
 mod topics;

@@ -60,7 +60,7 @@ fn every_codec_and_a_small_batch_give_the_same_lines() {
             server.run_with(&produce, input.as_bytes());
             // Unacknowledged records may still be in flight, so send an acknowledged one after them.
             let last = server.run_with(&["produce", &topic], b"end\n");
-            assert!(last.contains("1 records"), "{last}");
+            assert!(last.contains("1 record,"), "{last}");
             let lines = server.run(&["consume", &topic]);
             // Acks 0 uses a separate connection, so only the order of its own records is guaranteed.
             let expected = input.clone();

@@ -11,6 +11,7 @@ const TYPE_PREFIX: &str = "urn:daybook:problem:";
 /// The Retry-After value for temporary errors.
 const RETRY_AFTER_SECONDS: &str = "1";
 
+/// An error response of the HTTP port.
 #[derive(Debug)]
 pub struct Problem {
     status: StatusCode,

@@ -41,7 +41,7 @@ pub(super) fn of_append(error: AppendError) -> Status {
         AppendError::Indexing { .. } => unavailable(error.to_string()),
         AppendError::Propose(ref cause) => match cause {
             // The write may have been applied, so this must not look like a transport error, which clients retry.
-            ProposeError::Unknown | ProposeError::Poisoned { .. } => {
+            ProposeError::Unknown | ProposeError::Poisoned { .. } | ProposeError::DiskFull => {
                 status(Code::Internal, ErrorType::Io, error.to_string())
             }
             ProposeError::Closed | ProposeError::NotLeader => unavailable(error.to_string()),

@@ -1,10 +1,14 @@
 //! Collects records into one batch per partition and sends them.
 
 use anyhow::{Context, bail};
-use daybook_kafka_client::{Acks, ClientError, Cluster, ProducerIdentity, TopicView, WireError, partition_of_key};
+use daybook_kafka_client::{
+    Acks, ClientError, Cluster, KafkaCode, ProducerIdentity, TopicView, WireError, partition_of_key,
+};
 use daybook_record::{BatchBuilder, Compression, RecordHeader, sequence_plus};
 use daybook_types::{PartitionIndex, TimestampMs};
 use serde::Serialize;
+
+use crate::output::counted;
 
 #[derive(Debug)]
 pub struct WriterOptions {
@@ -30,6 +34,8 @@ pub struct PartitionEnd {
 struct Lane {
     partition: PartitionIndex,
     batch: Option<BatchBuilder>,
+    /// The first line for this partition that is not acknowledged, counting from 1.
+    first_open_line: Option<u64>,
     next_sequence: i32,
     records: u64,
     last_offset: Option<i64>,
@@ -46,6 +52,8 @@ pub struct RecordWriter<'a> {
     lanes: Vec<Lane>,
     /// Where records without a key go until that batch is sent.
     current: usize,
+    /// Lines that were added to a batch.
+    lines: u64,
 }
 
 impl<'a> RecordWriter<'a> {
@@ -65,12 +73,13 @@ impl<'a> RecordWriter<'a> {
         let lanes = topic.partitions.iter().map(|p| Lane {
             partition: p.partition,
             batch: None,
+            first_open_line: None,
             next_sequence: 0,
             records: 0,
             last_offset: None,
         });
         let lanes = lanes.collect();
-        Ok(Self { cluster, topic: topic.name.clone(), options, identity, lanes, current: 0 })
+        Ok(Self { cluster, topic: topic.name.clone(), options, identity, lanes, current: 0, lines: 0 })
     }
 
     pub async fn write(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> anyhow::Result<()> {
@@ -95,6 +104,8 @@ impl<'a> RecordWriter<'a> {
             }
         });
         batch.push(now(), key, value, &self.options.headers);
+        self.lines += 1;
+        lane.first_open_line.get_or_insert(self.lines);
         Ok(())
     }
 
@@ -112,6 +123,7 @@ impl<'a> RecordWriter<'a> {
         let count = i32::try_from(batch.len()).context("counting a batch's records")?;
         let bytes = batch.build().context("building a batch")?;
         let base = self.cluster.produce(&self.topic, lane.partition, self.options.acks, &bytes).await?;
+        lane.first_open_line = None;
         lane.next_sequence = sequence_plus(lane.next_sequence, count);
         lane.records += u64::from(count.unsigned_abs());
         lane.last_offset = base.filter(|base| base.0 >= 0).map(|base| base.0 + i64::from(count) - 1);
@@ -119,6 +131,24 @@ impl<'a> RecordWriter<'a> {
             self.current = (self.current + 1) % self.lanes.len();
         }
         Ok(())
+    }
+
+    /// Says which lines were written before `error`, so that the user can continue.
+    pub fn describe_progress(&self, error: &anyhow::Error) -> String {
+        let written: u64 = self.lanes.iter().map(|lane| lane.records).sum();
+        if self.options.acks == Acks::None {
+            return format!("stopped with {} sent without acknowledgement", counted(written, "line"));
+        }
+        let next = self.lanes.iter().filter_map(|lane| lane.first_open_line).min().unwrap_or(self.lines + 1);
+        let mut text = format!("stopped with {} written; continue at line {next}", counted(written, "line"));
+        if written >= next {
+            text += &format!(", which repeats {} of other partitions", counted(written + 1 - next, "line"));
+        }
+        let is_unknown = |error: &ClientError| error.may_pass() && error.code() != Some(KafkaCode::KAFKA_STORAGE_ERROR);
+        if error.downcast_ref().is_some_and(is_unknown) {
+            text += " (the last batch was not acknowledged, but may have been written)";
+        }
+        text
     }
 
     /// Returns the total number of records written, and a summary for each partition written to.

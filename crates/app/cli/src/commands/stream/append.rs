@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::client::{Client, HttpError, Target};
 use crate::commands::produce::lines::Lines;
-use crate::output::{print_json, print_line};
+use crate::output::{counted, print_json, print_line};
 use crate::session::Session;
 
 /// An append is sent when it reaches this many events or data bytes, unless it must be atomic.
@@ -211,8 +211,10 @@ impl Writer<'_> {
         match &self.last {
             Some(answer) => {
                 let (count, last) = (self.count, answer.last_version);
-                anyhow::Error::from(error)
-                    .context(format!("after {count} events were appended, the last one as version {last}"))
+                anyhow::Error::from(error).context(format!(
+                    "after appending {}, the last one as version {last}",
+                    counted(count as u64, "event")
+                ))
             }
             None => error.into(),
         }

@@ -100,6 +100,17 @@ impl Client {
         self.answer(request.send(body))
     }
 
+    pub fn post_bytes(&self, path: &str, body: &[u8]) -> Result<Vec<u8>, HttpError> {
+        let request = self.agent.post(self.url(path)).config().timeout_recv_body(Some(ANSWER_TIMEOUT)).build();
+        let mut response = self.checked(request.header("content-type", "application/octet-stream").send(body))?;
+        response
+            .body_mut()
+            .with_config()
+            .limit(ANSWER_BYTES_MAX)
+            .read_to_vec()
+            .map_err(|source| self.unreachable(source))
+    }
+
     pub fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, HttpError> {
         self.answer(self.agent.delete(self.url(path)).call())
     }

@@ -41,7 +41,7 @@ impl Event {
         };
         match std::str::from_utf8(&bytes) {
             Ok(text) => one_line(text),
-            Err(_) => format!("<{} bytes of {}>", bytes.len(), self.content_type),
+            Err(_) => format!("<{} of {}>", crate::output::counted(bytes.len() as u64, "byte"), self.content_type),
         }
     }
 }

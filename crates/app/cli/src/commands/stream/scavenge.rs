@@ -8,7 +8,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 
 use super::client::Client;
-use crate::output::{print_json, print_line};
+use crate::output::{counted, print_json, print_line};
 use crate::session::Session;
 
 const PATH: &str = "/scavenge";
@@ -49,6 +49,8 @@ struct Run {
     events_removed: u64,
     bytes_read: u64,
     bytes_freed: u64,
+    #[serde(default)]
+    still_stored: Vec<String>,
 }
 
 pub fn run(session: &Session, client: &Client, arguments: &ScavengeArguments) -> anyhow::Result<()> {
@@ -77,18 +79,21 @@ pub fn run(session: &Session, client: &Client, arguments: &ScavengeArguments) ->
 fn text(report: &Report) -> String {
     let Some(run) = &report.run else { return "no scavenge since the server started".to_owned() };
     let mut text = format!(
-        "scavenge {}: {}, {} events removed, {} bytes freed, {} of {} segments rewritten, {} of {} partitions done",
+        "scavenge {}: {}, {} removed, {} freed, {} of {} rewritten, {} of {} done",
         run.id,
         report.state,
-        run.events_removed,
-        run.bytes_freed,
+        counted(run.events_removed, "event"),
+        counted(run.bytes_freed, "byte"),
         run.segments_rewritten,
-        run.segments,
+        counted(run.segments, "segment"),
         run.partitions_done,
-        run.partitions
+        counted(run.partitions, "partition")
     );
     if run.segments_skipped > 0 {
-        text.push_str(&format!(", {} segments left for the next run", run.segments_skipped));
+        text.push_str(&format!(", {} left for the next run", counted(run.segments_skipped, "segment")));
+    }
+    for place in &run.still_stored {
+        text.push_str(&format!("\nstill stored: {place}"));
     }
     text
 }

@@ -1,0 +1,104 @@
+//! `daybook backup` and `daybook restore`.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use clap::Args;
+use daybook_snapshot::{Backup, Origin, PinId};
+use daybook_types::{Lsn, TimestampMs};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::stream::client::{Client, HttpArguments};
+use crate::output::{counted, print_json, print_line, time_text};
+use crate::progress::{ProgressDisplay, Unit};
+use crate::session::Session;
+
+#[derive(Debug, Args)]
+pub struct BackupArguments {
+    /// A directory on this machine. An earlier backup in it is replaced once the new one is verified.
+    dir: PathBuf,
+    /// Only compare the backup in the directory with its checksums. This needs no server.
+    #[arg(long)]
+    verify: bool,
+    /// Accept that the latest writes may be missing, for a server that cannot write or has no quorum.
+    #[arg(long, conflicts_with = "verify")]
+    allow_stale: bool,
+    #[command(flatten)]
+    server: HttpArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct RestoreArguments {
+    /// The directory that `daybook backup` wrote. It is only read.
+    backup: PathBuf,
+    /// The new data directory; it must be missing or empty.
+    #[arg(long, value_name = "DIR", default_value = "./data")]
+    data: PathBuf,
+    /// The node.id with which the server will be started.
+    #[arg(long, value_name = "ID", default_value_t = 1, value_parser = clap::value_parser!(u32).range(..=i64::from(i32::MAX)))]
+    node_id: u32,
+}
+
+#[derive(Deserialize)]
+struct Pinned {
+    pin: u64,
+    cluster_id: String,
+    lsn: u64,
+    time_ms: i64,
+}
+
+pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<()> {
+    let dir = &arguments.dir;
+    if arguments.verify {
+        let backup = Backup::open(dir)?;
+        with_progress(|progress| backup.verify(progress))?;
+        return print(session, backup.origin(), json!({}), "no damage found");
+    }
+    let client = Client::new(&arguments.server);
+    let pinned: Pinned = client.post(if arguments.allow_stale { "/backup/pin-stale" } else { "/backup/pin" }, "")?;
+    let origin = Origin { cluster_id: pinned.cluster_id, lsn: Lsn(pinned.lsn), time: TimestampMs(pinned.time_ms) };
+    let transferred = with_progress(|progress| {
+        Backup::update(dir, origin.clone(), PinId(pinned.pin), &mut |request| {
+            let answer = client.post_bytes("/backup/read", &request).map_err(|error| error.to_string())?;
+            progress(answer.len() as u64);
+            Ok(Bytes::from(answer))
+        })
+    })?;
+    let (received, reused) = (transferred.bytes_received, transferred.bytes_reused);
+    let result = format!(
+        "written to {} and verified, {} copied, {} unchanged",
+        dir.display(),
+        counted(received, "byte"),
+        counted(reused, "byte")
+    );
+    print(session, &origin, json!({ "bytes_copied": received, "bytes_unchanged": reused }), &result)
+}
+
+pub fn restore(session: &Session, arguments: &RestoreArguments) -> anyhow::Result<()> {
+    let backup = Backup::open(&arguments.backup)?;
+    with_progress(|progress| daybook_node::restore(&backup, &arguments.data, arguments.node_id, progress))?;
+    let data = arguments.data.display();
+    let node = if arguments.node_id == 1 { String::new() } else { format!(" --set node.id={}", arguments.node_id) };
+    let result = format!(
+        "verified and restored to {data}\n\
+         start it with `daybook serve --data {data}{node}`; add --without-sources if the original is still running\n\
+         materialized views are rebuilt from the restored records"
+    );
+    print(session, backup.origin(), json!({ "node_id": arguments.node_id }), &result)
+}
+
+fn with_progress<T>(work: impl FnOnce(&mut dyn FnMut(u64)) -> T) -> T {
+    let mut progress = ProgressDisplay::new(Unit::Bytes, None);
+    let result = work(&mut |bytes| progress.advance(bytes));
+    progress.finish();
+    result
+}
+
+fn print(session: &Session, origin: &Origin, mut document: serde_json::Value, result: &str) -> anyhow::Result<()> {
+    if session.is_json {
+        document["backup"] = json!({ "cluster_id": origin.cluster_id, "lsn": origin.lsn.0, "time_ms": origin.time.0 });
+        return print_json(&document);
+    }
+    print_line(&format!("backup of {} at LSN {}: {result}", time_text(origin.time.0), origin.lsn))
+}

@@ -1,0 +1,100 @@
+//! `daybook log repair`.
+
+use std::ops::Range;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use daybook_node::inspect;
+use daybook_node::repair::{LogDamage, Loss, Report, SegmentDamage, repair};
+use daybook_types::Offset;
+use serde_json::{Value, json};
+
+use super::DataArgument;
+use crate::output::{counted, print_json, print_line, time_text};
+use crate::progress::{ProgressDisplay, Unit};
+use crate::session::Session;
+
+const NOTHING_LOST: &str = "  lost: nothing";
+
+#[derive(Debug, Args)]
+pub struct RepairArguments {
+    #[command(flatten)]
+    data: DataArgument,
+    /// Repair even if data is lost. Without this flag, the loss is only reported.
+    #[arg(long)]
+    accept_loss: bool,
+}
+
+pub fn run(session: &Session, arguments: &RepairArguments) -> anyhow::Result<()> {
+    let data = &arguments.data.data;
+    let mut progress = ProgressDisplay::new(Unit::Bytes, None);
+    let report = repair(data, arguments.accept_loss, |bytes| progress.advance(bytes));
+    progress.finish();
+    let report = report?;
+    if session.is_json {
+        print_json(&to_json(&report))?;
+    } else {
+        let mut lines = report.log.iter().flat_map(log_lines).chain(report.segments.iter().flat_map(segment_lines));
+        lines.try_for_each(|line| print_line(&line))?;
+    }
+    let result = match &report.saved_in {
+        Some(dir) => format!("repaired; the damaged files are in {}, which you can delete", dir.display()),
+        None if !report.is_damaged() => "no damage found".to_owned(),
+        None if report.is_in_cluster => {
+            bail!(
+                "nothing was changed, because this node is in a cluster; remove it with `daybook cluster remove`, and join again with an empty directory"
+            )
+        }
+        None => {
+            bail!("nothing was changed, because data would be lost; restore a backup, or repeat with --accept-loss")
+        }
+    };
+    inspect::verify(data, |_| {}).context("the directory has damage that cannot be repaired; restore a backup")?;
+    if session.is_json { Ok(()) } else { print_line(&result) }
+}
+
+fn log_lines(log: &LogDamage) -> Vec<String> {
+    let entries = match log.loss {
+        None => return vec![log.cause.clone(), NOTHING_LOST.to_owned()],
+        Some(Loss { first, last: Some(last) }) => format!("the entries from LSN {first} to {last}"),
+        Some(Loss { first, last: None }) => format!("the entries from LSN {first} on, if there were any"),
+    };
+    let mut lines =
+        vec![log.cause.clone(), format!("  lost: {entries}: all writes after {}", time_text(log.kept_until_ms))];
+    lines.extend(
+        log.lost_commands.iter().map(|(name, count)| format!("    including {}: {name}", counted(*count, "command"))),
+    );
+    lines
+}
+
+fn segment_lines(segment: &SegmentDamage) -> Vec<String> {
+    let SegmentDamage { cause, topic, partition, lost } = segment;
+    let line = |offsets: &Range<Offset>| {
+        format!("  lost: topic {topic} partition {partition}, offsets {} to {}", offsets.start, offsets.end.0 - 1)
+    };
+    let nothing = lost.is_empty().then(|| NOTHING_LOST.to_owned());
+    std::iter::once(cause.clone()).chain(lost.iter().map(line)).chain(nothing).collect()
+}
+
+fn to_json(report: &Report) -> Value {
+    let log = report.log.as_ref().map(|log| {
+        json!({
+            "cause": log.cause,
+            "first_lost_lsn": log.loss.map(|loss| loss.first.0),
+            "last_lost_lsn": log.loss.and_then(|loss| loss.last).map(|lsn| lsn.0),
+            "kept_until_ms": log.kept_until_ms,
+            "lost_commands": log.lost_commands,
+        })
+    });
+    let segment = |found: &SegmentDamage| {
+        let lost: Vec<_> =
+            found.lost.iter().map(|lost| json!({ "first": lost.start.0, "last": lost.end.0 - 1 })).collect();
+        json!({ "cause": found.cause, "topic": found.topic, "partition": found.partition.0, "lost_offsets": lost })
+    };
+    json!({
+        "log": log,
+        "segments": report.segments.iter().map(segment).collect::<Vec<_>>(),
+        "repaired": report.saved_in.is_some(),
+        "damaged_files_in": report.saved_in.as_ref().map(|dir| dir.display().to_string()),
+    })
+}

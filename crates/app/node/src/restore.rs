@@ -1,0 +1,55 @@
+//! Builds the data directory of a single node from a backup.
+//!
+//! The directory is assembled in a subdirectory and moved up with `node.toml` last. A server refuses a directory that
+//! has files but no `node.toml`, so it never starts on an incomplete one.
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use daybook::{DataDir, SHARD};
+use daybook_kv::{Op, Space};
+use daybook_shard::{MemberId, Storage};
+use daybook_snapshot::Backup;
+use daybook_types::NodeId;
+
+const STAGING_DIR: &str = "restoring";
+/// The key of the cluster's members, in the space of single values.
+const MEMBERS_KEY: &str = "members";
+
+/// Restores `backup` to `path`, which must be missing or empty. The node gets a new cluster id and is its only member.
+/// `progress` receives byte counts. After an error, the call can be repeated.
+pub fn restore(backup: &Backup, path: &Path, node_id: u32, mut progress: impl FnMut(u64)) -> anyhow::Result<()> {
+    let cannot_write = || format!("can't write to {}", path.display());
+    DirBuilder::new().recursive(true).mode(0o750).create(path).with_context(cannot_write)?;
+    let directory = File::open(path).with_context(cannot_write)?;
+    ensure!(directory.try_lock().is_ok(), "{} is in use by another restore; wait until it ends", path.display());
+    let is_empty =
+        names(path).with_context(cannot_write)?.iter().all(|name| name == STAGING_DIR || name == "lost+found");
+    ensure!(is_empty, "{} is not empty; move it away, or restore to another directory with --data", path.display());
+    let staging = path.join(STAGING_DIR);
+    if staging.exists() {
+        fs::remove_dir_all(&staging).with_context(cannot_write)?;
+    }
+    let data = DataDir::open(&staging, node_id)?;
+    let kv = backup.restore(&staging.join(Storage::shard_dir(SHARD)), &mut progress)?;
+    kv.commit(vec![Op::Remove { space: Space::Meta, key: MEMBERS_KEY.into() }])?;
+    Storage::make_sole_voter(&kv, MemberId { node: NodeId(node_id), incarnation: 0 })?;
+    drop((kv, data));
+
+    let mut names = names(&staging).with_context(cannot_write)?;
+    names.sort_by_key(|name| name == "node.toml");
+    for name in names {
+        fs::rename(staging.join(&name), path.join(&name))
+            .and_then(|()| directory.sync_all())
+            .with_context(cannot_write)?;
+    }
+    fs::remove_dir(&staging).with_context(cannot_write)
+}
+
+fn names(dir: &Path) -> io::Result<Vec<OsString>> {
+    fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name())).collect()
+}
