@@ -5,6 +5,7 @@ use clap::{Parser, Subcommand};
 use crate::bench::BenchArguments;
 use crate::commands::backup::{BackupArguments, RestoreArguments};
 use crate::commands::category::CategoryArguments;
+use crate::commands::cluster::ClusterArguments;
 use crate::commands::completions::CompletionsArguments;
 use crate::commands::config::ConfigArguments;
 use crate::commands::consume::ConsumeArguments;
@@ -48,6 +49,8 @@ pub enum Command {
     Serve(ServeArguments),
     /// Show the effective configuration and where each value came from.
     Config(ConfigArguments),
+    /// Show and change the members of a cluster.
+    Cluster(ClusterArguments),
     /// Create, list, describe, alter and delete topics.
     Topic(TopicArguments),
     /// Write lines as records.

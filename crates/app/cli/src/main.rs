@@ -48,6 +48,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     let session = session::Session { bootstrap: arguments.bootstrap, is_json: arguments.json };
     match arguments.command {
         Command::Serve(arguments) => commands::serve::run(&arguments),
+        Command::Cluster(arguments) => commands::cluster::run(&session, arguments),
         Command::Config(arguments) => commands::config::run(&session, &arguments),
         Command::Bench(arguments) => bench::run(&session, &arguments),
         Command::Backup(arguments) => commands::backup::backup(&session, &arguments),

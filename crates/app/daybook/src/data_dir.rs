@@ -20,7 +20,10 @@ pub const SHARD: ShardId = ShardId(0);
 
 /// Permissions of a new data directory: other users have no access.
 const DIRECTORY_MODE: u32 = 0o750;
-const NODE_FILE: &str = "node.toml";
+/// The identity of the node. A directory without this file is new.
+pub const NODE_FILE: &str = "node.toml";
+/// What the server remembers about its cluster. The engine does not read it.
+pub const MEMBER_FILE: &str = "member.toml";
 const LOCK_FILE: &str = "lock";
 /// How long a process may take to end.
 const PROCESS_EXIT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -32,7 +35,24 @@ pub struct DataDir {
     pub node_id: u32,
     /// Kafka's cluster id: 22 characters of URL-safe base 64.
     pub cluster_id: String,
-    lock: File,
+    /// 0 if this directory founded its log; a random number if it joined a cluster.
+    pub incarnation: u32,
+    _lock: DataDirLock,
+}
+
+/// A locked directory, which may not have an identity yet.
+#[derive(Debug)]
+pub struct DataDirLock {
+    path: PathBuf,
+    file: File,
+}
+
+/// The content of the node file. The fields are those of [`DataDir`], and never change.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    pub node_id: u32,
+    pub incarnation: u32,
+    pub cluster_id: String,
 }
 
 #[derive(Debug, Error)]
@@ -60,71 +80,76 @@ pub enum DataDirError {
 }
 
 impl DataDir {
-    /// Locks the directory for this process, creating it if necessary. `node_id` is written at the first start and must
-    /// never change.
+    /// [`DataDirLock::acquire`] followed by [`DataDirLock::open`].
     pub fn open(path: &Path, node_id: u32) -> Result<Self, DataDirError> {
-        let fail = |verb, path: &Path| {
-            let path = path.to_owned();
-            move |source| DataDirError::Io { verb, path, source }
-        };
-        create_private(path).map_err(fail("create directory", path))?;
-        let node_file = path.join(NODE_FILE);
-        let is_new = !node_file.try_exists().map_err(fail("inspect", &node_file))?;
-        if is_new && Self::has_unknown_files(path).map_err(fail("list", path))? {
-            return Err(DataDirError::Foreign { path: path.to_owned() });
-        }
-        let lock = Self::lock(path)?;
-        if is_new {
-            let cluster_id = new_cluster_id();
-            let text = format!(
-                "# Written by daybook at the first start. Don't edit.\nformat_version = {FORMAT_VERSION}\nnode_id = {node_id}\ncluster_id = \"{cluster_id}\"\n"
-            );
-            write_durably(path, &node_file, &text).map_err(fail("write", &node_file))?;
-            sync_name(path).map_err(fail("sync", path))?;
-        }
-        let text = fs::read_to_string(&node_file).map_err(fail("read", &node_file))?;
-        let malformed = |cause: String| DataDirError::Malformed { path: node_file.clone(), cause };
-        let table: toml::Table =
-            text.parse().map_err(|error: toml::de::Error| malformed(error.message().to_owned()))?;
-        let number = |key: &str| {
-            table
-                .get(key)
-                .and_then(toml::Value::as_integer)
-                .ok_or_else(|| malformed(format!("{key} is missing or not a number")))
-        };
-        let found = number("format_version")?;
-        if found > i64::from(FORMAT_VERSION) {
-            return Err(DataDirError::NewerFormat { path: path.to_owned(), found });
-        }
-        let found = number("node_id")?;
-        if found != i64::from(node_id) {
-            return Err(DataDirError::OtherNode { path: path.to_owned(), found, configured: node_id });
-        }
-        let cluster_id = table
-            .get("cluster_id")
-            .and_then(toml::Value::as_str)
-            .ok_or_else(|| malformed("cluster_id is missing or not a string".to_owned()))?;
-        Ok(Self { path: path.to_owned(), node_id, cluster_id: cluster_id.to_owned(), lock })
+        DataDirLock::acquire(path)?.open(node_id)
     }
 
-    /// Locks an existing data directory for offline inspection.
+    /// Locks an existing data directory for offline inspection. Its format version is not raised.
     pub fn open_existing(path: &Path) -> Result<Self, DataDirError> {
+        let (identity, _) = read_node_file(path)?;
+        DataDirLock::acquire(path)?.into_data_dir(identity)
+    }
+}
+
+impl DataDirLock {
+    /// Locks the directory for this process, creating it if necessary. Blocks for a few seconds if it is in use.
+    pub fn acquire(path: &Path) -> Result<Self, DataDirError> {
+        create_private(path).map_err(io_error("create directory", path))?;
         let node_file = path.join(NODE_FILE);
-        let text = fs::read_to_string(&node_file).map_err(|source| DataDirError::Io {
-            verb: "read",
-            path: node_file.clone(),
-            source,
-        })?;
-        let node_id = text
-            .parse::<toml::Table>()
-            .ok()
-            .and_then(|table| table.get("node_id").and_then(toml::Value::as_integer))
-            .and_then(|id| u32::try_from(id).ok())
-            .ok_or_else(|| DataDirError::Malformed {
-                path: node_file,
-                cause: "node_id is missing or not a number".to_owned(),
-            })?;
-        Self::open(path, node_id)
+        let is_new = !node_file.try_exists().map_err(io_error("inspect", &node_file))?;
+        if is_new && Self::has_unknown_files(path).map_err(io_error("list", path))? {
+            return Err(DataDirError::Foreign { path: path.to_owned() });
+        }
+        Ok(Self { path: path.to_owned(), file: Self::lock(path)? })
+    }
+
+    /// Whether the directory has no identity yet.
+    pub fn is_new(&self) -> bool {
+        matches!(self.path.join(NODE_FILE).try_exists(), Ok(false))
+    }
+
+    /// Writes the identity durably, with the current format version.
+    pub fn initialize(&self, identity: &Identity) -> Result<(), DataDirError> {
+        let Identity { node_id, incarnation, cluster_id } = identity;
+        let text = format!(
+            "# Written by daybook. Don't edit.\nformat_version = {FORMAT_VERSION}\nnode_id = {node_id}\n\
+             incarnation = {incarnation}\ncluster_id = {cluster_id:?}\n"
+        );
+        let node_file = self.path.join(NODE_FILE);
+        write_durably(&self.path, &node_file, &text).map_err(io_error("write", &node_file))?;
+        sync_name(&self.path).map_err(io_error("sync", &self.path))
+    }
+
+    /// Opens the directory for writing. A new one founds its own log as `node_id`, which must never change afterwards. A
+    /// directory that has joined a cluster keeps the id that it was given.
+    pub fn open(self, node_id: u32) -> Result<DataDir, DataDirError> {
+        if self.is_new() {
+            self.initialize(&Identity { node_id, incarnation: 0, cluster_id: new_cluster_id() })?;
+        }
+        let (identity, format_version) = read_node_file(&self.path)?;
+        if identity.incarnation == 0 && identity.node_id != node_id {
+            return Err(DataDirError::OtherNode {
+                path: self.path.clone(),
+                found: identity.node_id.into(),
+                configured: node_id,
+            });
+        }
+        // Before anything else is written: an older program would ignore the parts of a checkpoint that it does not know.
+        if format_version < FORMAT_VERSION {
+            self.initialize(&identity)?;
+            tracing::info!(
+                from = format_version,
+                to = FORMAT_VERSION,
+                "raised the format version of the data directory"
+            );
+        }
+        self.into_data_dir(identity)
+    }
+
+    fn into_data_dir(self, Identity { node_id, incarnation, cluster_id }: Identity) -> Result<DataDir, DataDirError> {
+        crate::install_snapshot::complete(&self.path).map_err(io_error("install the snapshot in", &self.path))?;
+        Ok(DataDir { path: self.path.clone(), node_id, cluster_id, incarnation, _lock: self })
     }
 
     fn lock(path: &Path) -> Result<File, DataDirError> {
@@ -157,9 +182,9 @@ impl DataDir {
         for entry in fs::read_dir(path)? {
             let name = entry?.file_name();
             // A fresh file system has `lost+found`; the other files remain from an interrupted first start.
-            let is_known = name
-                .to_str()
-                .is_some_and(|name| matches!(name, LOCK_FILE | "lost+found") || name.starts_with(NODE_FILE));
+            let is_known = name.to_str().is_some_and(|name| {
+                matches!(name, LOCK_FILE | "lost+found") || name.starts_with(NODE_FILE) || name.starts_with(MEMBER_FILE)
+            });
             if !is_known {
                 return Ok(true);
             }
@@ -168,11 +193,36 @@ impl DataDir {
     }
 }
 
-impl Drop for DataDir {
+impl Drop for DataDirLock {
     /// Clears the pid: it will be reused, and an operator might kill the wrong process.
     fn drop(&mut self) {
-        let _ = self.lock.set_len(0);
+        let _ = self.file.set_len(0);
     }
+}
+
+/// Returns the identity and the format version of the directory `path`.
+fn read_node_file(path: &Path) -> Result<(Identity, u32), DataDirError> {
+    let node_file = path.join(NODE_FILE);
+    let text = fs::read_to_string(&node_file).map_err(io_error("read", &node_file))?;
+    let malformed = |cause: String| DataDirError::Malformed { path: node_file.clone(), cause };
+    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| malformed(error.message().to_owned()))?;
+    let number = |key: &str| {
+        let number = table.get(key).and_then(|value| u32::try_from(value.as_integer()?).ok());
+        number.ok_or_else(|| malformed(format!("{key} is missing or not a number")))
+    };
+    let format_version = number("format_version")?;
+    if format_version > FORMAT_VERSION {
+        return Err(DataDirError::NewerFormat { path: path.to_owned(), found: format_version.into() });
+    }
+    let node_id = number("node_id")?;
+    let incarnation = if table.contains_key("incarnation") { number("incarnation")? } else { 0 };
+    let cluster_id = table.get("cluster_id").and_then(toml::Value::as_str);
+    let cluster_id = cluster_id.ok_or_else(|| malformed("cluster_id is missing or not a string".to_owned()))?;
+    Ok((Identity { node_id, incarnation, cluster_id: cluster_id.to_owned() }, format_version))
+}
+
+pub(crate) fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
+    move |source| DataDirError::Io { verb, path: path.to_owned(), source }
 }
 
 /// Creates the directory unless it exists. Missing parents get the default permissions.

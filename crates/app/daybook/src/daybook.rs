@@ -9,7 +9,7 @@ use daybook_event_store::{
     AllFrom, Append, AppendError, Appended, Delete, Direction, EventStore, Filter, FollowFrom, IndexBuilder, Page,
     ReadError, ScavengeService, StreamFrom, StreamInfo, StreamName, StreamPage, Subscription, Target,
 };
-use daybook_shard::{DiskSpace, Shard, ShardControl, Storage};
+use daybook_shard::{ClusterOptions, DiskSpace, Shard, ShardControl, StartMode, Storage};
 use daybook_shards::{Services, ShardHandle, Shards};
 use daybook_snapshot::Pins;
 use daybook_types::Position;
@@ -44,7 +44,7 @@ struct Running {
     shard: Shard,
     pins: Pins,
     // Must be last: the directory is unlocked after all its users are dropped.
-    data: DataDir,
+    data: Arc<DataDir>,
 }
 
 impl Daybook {
@@ -93,9 +93,26 @@ impl Daybook {
             return Err(OpenError::NoRuntime);
         }
         let directory = directory.as_ref().to_owned();
-        let (node_id, storage_options) = (options.node_id, options.storage());
+        let node_id = options.node_id;
+        let data = tokio::task::spawn_blocking(move || DataDir::open(&directory, node_id)).await;
+        let data = data.map_err(|error| OpenError::OpenInterrupted { cause: error.to_string() })??;
+        let path = data.path.clone();
+        let daybook = Self::open_member(Arc::new(data), options, ClusterOptions::default()).await?;
+        if !is_alone(daybook.store.shard()) {
+            daybook.close().await;
+            return Err(OpenError::ClusterMember { path });
+        }
+        Ok(daybook)
+    }
+
+    /// Starts the engine as a member of a cluster, as the server does. The node id, the incarnation and the start mode are
+    /// taken from `data`. Unless this is the only voter, the state is that of the last checkpoint until a leader is found.
+    pub async fn open_member(data: Arc<DataDir>, options: Options, cluster: ClusterOptions) -> Result<Self, OpenError> {
+        let options = Options { node_id: data.node_id, ..options };
+        let mode = if data.incarnation == 0 { StartMode::Found } else { StartMode::Join };
+        let cluster = ClusterOptions { incarnation: data.incarnation, mode, ..cluster };
+        let storage_options = options.storage();
         let opening = tokio::task::spawn_blocking(move || {
-            let data = DataDir::open(&directory, node_id)?;
             let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&data.path)?);
             let path = data.path.join(Storage::shard_dir(SHARD));
             let space = DiskSpace::open(&disk, &Storage::shard_dir(SHARD))?;
@@ -110,9 +127,12 @@ impl Daybook {
         let wal = Arc::downgrade(&storage.wal);
         let pins = Pins::new(&data.path.join(Storage::shard_dir(SHARD)), &storage.kv);
         let handle = ShardHandle::read_only(SHARD, state.derived(), Arc::clone(&storage.files));
-        let shard = Shard::start(storage, state, Arc::new(RealClock), options.shard()).await?;
+        let shard = Shard::start_member(storage, state, Arc::new(RealClock), options.shard(), cluster).await?;
         let handle = handle.connected(shard.sender(), shard.status());
-        if let Err(error) = upgrade_rules(&handle).await {
+        // In a cluster the operator decides, after all members have been upgraded.
+        if is_alone(&handle)
+            && let Err(error) = upgrade_rules(&handle).await
+        {
             shard.stop().await;
             return Err(OpenError::UpgradeRules(error));
         }
@@ -379,9 +399,19 @@ impl Daybook {
         self.running().shard.campaign().await
     }
 
+    /// The running log, to connect it to other members.
+    pub fn log(&self) -> &Shard {
+        &self.running().shard
+    }
+
     fn running(&self) -> &Running {
         self.running.as_ref().expect("only close and drop take it, and both consume the handle")
     }
+}
+
+fn is_alone(shard: &ShardHandle) -> bool {
+    let own = shard.status().borrow().member;
+    matches!(shard.members().as_slice(), [only] if only.id == own)
 }
 
 impl Running {

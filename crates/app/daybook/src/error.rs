@@ -26,6 +26,8 @@ pub enum OpenError {
     Start(#[from] StartShardError),
     #[error("cannot upgrade the apply rules: {0}")]
     UpgradeRules(#[source] ProposeError),
+    #[error("{} belongs to a member of a cluster; run it with `daybook serve`", path.display())]
+    ClusterMember { path: PathBuf },
     #[error("opening was interrupted: {cause}; try again")]
     OpenInterrupted { cause: String },
 }

@@ -37,6 +37,7 @@
 mod data_dir;
 mod daybook;
 mod error;
+mod install_snapshot;
 mod local_storage;
 mod options;
 mod upgrade;
@@ -53,8 +54,9 @@ pub use daybook_event_store::{
 pub use daybook_types::{Lsn, Position, StreamVersion};
 pub use daybook_wal::SyncPolicy;
 
-pub use crate::data_dir::{DataDir, DataDirError, SHARD};
+pub use crate::data_dir::{DataDir, DataDirError, DataDirLock, Identity, MEMBER_FILE, NODE_FILE, SHARD};
 pub use crate::daybook::Daybook;
 pub use crate::error::OpenError;
+pub use crate::install_snapshot::incoming_snapshot_dir;
 pub use crate::local_storage::DAMAGED_PREFIX;
 pub use crate::options::Options;

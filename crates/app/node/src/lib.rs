@@ -7,7 +7,9 @@ mod node;
 mod node_metrics;
 pub mod repair;
 mod restore;
+mod serve;
 mod sql_frontend;
 
-pub use node::{Node, serve};
+pub use node::Node;
 pub use restore::restore;
+pub use serve::{AfterServe, ServeOptions, serve, stop_requested};

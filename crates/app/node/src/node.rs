@@ -1,19 +1,18 @@
 //! Start and stop.
 
-use std::io::Write;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use daybook::{DataDir, Daybook, SyncPolicy};
+use daybook::{DataDir, SyncPolicy};
 use daybook_admin_api::{Addresses, HttpPort, OperatorOptions, PortOptions, ShardView};
 use daybook_capture::Sources;
 use daybook_group_coordinator::{GroupService, MigrationPolicy};
 use daybook_kafka_api::Coordinators;
+use daybook_member::{Ending, LocalMember, Port};
 use daybook_persistent_subscription::{SubscriptionService, Subscriptions};
-use daybook_session::STACK_BYTES;
-use daybook_settings::{Address, GroupMigration, Settings, SourceSettings, WalSync};
+use daybook_settings::{GroupMigration, Settings, SourceSettings, WalSync};
 use daybook_shards::{ServiceHandle, Services};
 use daybook_share_coordinator::ShareService;
 use daybook_source::SourceDefinition;
@@ -39,7 +38,7 @@ pub struct Node {
     pub subscriptions: ServiceHandle<Subscriptions>,
     services: Services,
     sql_frontend: SqlFrontend,
-    engine: Daybook,
+    pub(crate) member: LocalMember,
     listener_tasks: Vec<JoinHandle<()>>,
     stop: watch::Sender<bool>,
 }
@@ -48,7 +47,21 @@ impl Node {
     /// Opens the data directory and starts everything. When this returns, every listener accepts.
     pub async fn start(settings: &Settings) -> anyhow::Result<Self> {
         let metrics = install_metrics()?;
-        let engine = Daybook::open_with(&settings.data, engine_options(settings)).await?;
+        let member = LocalMember::open(settings, engine_options(settings), false).await?;
+        tokio::select! {
+            caught_up = catch_up(settings, &member, &metrics) => caught_up?,
+            () = member.must_stop() => anyhow::bail!("this member needs a restart, or was removed; run it with `daybook serve`"),
+        }
+        Self::serve_clients(settings, member, metrics).await
+    }
+
+    /// Starts the services and the client listeners of a member that has caught up.
+    pub(crate) async fn serve_clients(
+        settings: &Settings,
+        member: LocalMember,
+        metrics: PrometheusHandle,
+    ) -> anyhow::Result<Self> {
+        let engine = member.engine();
         let store = engine.store();
 
         let (stop, stopped) = watch::channel(false);
@@ -58,36 +71,24 @@ impl Node {
             groups: services.add(GroupService(coordinator_settings(settings))),
             share: services.add(ShareService(share_settings(settings))),
         };
-        let kafka = daybook_kafka_api::Server::bind(
-            resolve(&settings.kafka.listen)?,
-            kafka_options(settings, engine.directory()),
-            shards.clone(),
-            coordinators,
-        )
-        .await
-        .with_context(|| format!("can't listen for Kafka clients on {}", settings.kafka.listen))?;
-        let port_options = PortOptions { host_name: Some(settings.http.listen.host.clone()), ..PortOptions::default() };
-        let http = HttpPort::bind(resolve(&settings.http.listen)?, port_options)
-            .await
-            .with_context(|| format!("can't listen for HTTP on {}", settings.http.listen))?;
-        let shard_view = ShardView { status: engine.status(), wal_sync: wal_sync_name(settings.wal.sync) };
+        let bind_kafka = |address| {
+            let options = kafka_options(settings, engine.directory());
+            daybook_kafka_api::Server::bind(address, options, shards.clone(), coordinators.clone())
+        };
+        let kafka = member.bind(Port::Kafka, bind_kafka).await?;
+        let http = bind_http(settings, &member).await?;
         let subscriptions = services.add(SubscriptionService(store.clone()));
         let sources = Sources::new(store.clone()).context("can't start the sources")?;
         sources.declare(defined_sources(settings)?).await?;
-        let sql_frontend = SqlFrontend::open(settings, shards.of_metadata().clone(), sources.clone(), &stopped).await?;
+        let sql_frontend = SqlFrontend::open(settings, &member, sources.clone(), &stopped).await?;
         let node_metrics = NodeMetrics {
             recorded: metrics.clone(),
             shards: shards.clone(),
             views: sql_frontend.views(),
             data: settings.data.clone(),
         };
-        let operator = OperatorOptions {
-            shards: vec![shard_view],
-            metrics: Arc::new(move || node_metrics.render()),
-            addresses: Addresses { kafka: kafka.local_addr(), http: http.local_addr(), sql: sql_frontend.address() },
-        };
-        let routes = daybook_admin_api::routes(operator)
-            .merge(crate::backup_routes::routes(&engine))
+        let addresses = Addresses { kafka: kafka.local_addr(), http: http.local_addr(), sql: sql_frontend.address() };
+        let routes = operator_routes(settings, &member, Some(addresses), move || node_metrics.render())
             .merge(event_routes::routes(store, subscriptions.clone(), &stopped))
             .merge(sql_frontend.routes(settings, &stopped));
 
@@ -105,6 +106,7 @@ impl Node {
             tokio::spawn(http.run(routes, until_stopped(stopped.clone()))),
             tokio::spawn(keep_up_metrics(metrics, stopped)),
         ];
+        member.announce(kafka_addr.port(), http_addr.port(), sql_addr.port()).await?;
         Ok(Self {
             kafka: kafka_addr,
             http: http_addr,
@@ -112,14 +114,17 @@ impl Node {
             subscriptions,
             services,
             sql_frontend,
-            engine,
+            member,
             listener_tasks,
             stop,
         })
     }
 
-    /// Closes the listeners, completes accepted requests and writes a final checkpoint.
-    pub async fn stop(self) {
+    /// Hands over leadership, closes the listeners, completes accepted requests and writes a final checkpoint. Returns
+    /// the member's own reason to stop, if it has one.
+    pub async fn stop(self) -> anyhow::Result<Option<Ending>> {
+        // First, so that clients can continue on the new leader while the connections here are drained.
+        self.member.hand_over().await;
         self.stop.send_replace(true);
         for task in self.listener_tasks {
             if let Err(error) = task.await {
@@ -129,58 +134,49 @@ impl Node {
         self.sql_frontend.close().await;
         // Before the log closes, so that services can save their progress.
         self.services.stop().await;
-        self.engine.close().await;
+        self.member.close().await
     }
 }
 
-/// `daybook serve`: runs until SIGTERM or SIGINT.
-pub fn serve(settings: &Settings) -> anyhow::Result<()> {
-    // Queries that come by HTTP are planned on these threads.
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .thread_name("protocol")
-        .thread_stack_size(STACK_BYTES)
-        .build()?;
-    runtime.block_on(async {
-        use tokio::signal::unix::{SignalKind, signal};
-        let mut terminate = signal(SignalKind::terminate())?;
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let node = tokio::select! {
-            node = Node::start(settings) => node?,
-            // An interrupted recovery is repeated at the next start.
-            _ = terminate.recv() => return Ok(()),
-            _ = interrupt.recv() => return Ok(()),
-        };
-        announce(&node, settings)?;
-        let signal = tokio::select! {
-            _ = terminate.recv() => "SIGTERM",
-            _ = interrupt.recv() => "SIGINT",
-        };
-        tracing::info!(signal, "stopping");
-        node.stop().await;
-        tracing::info!("stopped");
-        Ok(())
-    })
+/// Waits until the member has caught up. Meanwhile, the HTTP port serves only the routes for operators.
+pub(crate) async fn catch_up(
+    settings: &Settings,
+    member: &LocalMember,
+    metrics: &PrometheusHandle,
+) -> anyhow::Result<()> {
+    if !member.engine().status().borrow().caught_up {
+        let http = bind_http(settings, member).await?;
+        tracing::info!(http = %http.local_addr(), cluster = member.address(), "waiting to catch up with a leader");
+        let metrics = metrics.clone();
+        let routes =
+            operator_routes(settings, member, None, move || metrics.render()).fallback(daybook_member::starting);
+        // Dropping the listener closes its connections without a grace period.
+        tokio::select! {
+            caught_up = member.catch_up() => return caught_up,
+            () = http.run(routes, std::future::pending()) => {}
+        }
+    }
+    member.catch_up().await
 }
 
-/// Prints the ready line, the only line on standard output. Scripts wait for it.
-fn announce(node: &Node, settings: &Settings) -> anyhow::Result<()> {
-    let status = node.engine.status().borrow().clone();
-    tracing::info!(
-        version = env!("CARGO_PKG_VERSION"),
-        wal_sync = ?settings.wal.sync,
-        term = status.term.0,
-        checkpoint_lsn = status.checkpoint.0,
-        "serving"
-    );
-    let mut out = std::io::stdout().lock();
-    let Node { kafka, http, sql, .. } = node;
-    writeln!(out, "daybook ready kafka={kafka} http={http} sql={sql} data={}", settings.data.display())
-        .and_then(|()| out.flush())
-        .context("can't write the ready line to standard output")
+async fn bind_http(settings: &Settings, member: &LocalMember) -> anyhow::Result<HttpPort> {
+    let options = PortOptions { host_name: Some(settings.http.listen.host.clone()), ..PortOptions::default() };
+    member.bind(Port::Http, |address| HttpPort::bind(address, options.clone())).await
 }
 
-fn install_metrics() -> anyhow::Result<PrometheusHandle> {
+fn operator_routes(
+    settings: &Settings,
+    member: &LocalMember,
+    addresses: Option<Addresses>,
+    metrics: impl Fn() -> String + Send + Sync + 'static,
+) -> axum::Router {
+    let shard_view = ShardView { status: member.engine().status(), wal_sync: wal_sync_name(settings.wal.sync) };
+    daybook_admin_api::routes(OperatorOptions { shards: vec![shard_view], metrics: Arc::new(metrics), addresses })
+        .merge(member.routes())
+        .merge(crate::backup_routes::routes(member.engine()))
+}
+
+pub(crate) fn install_metrics() -> anyhow::Result<PrometheusHandle> {
     const BUCKETS_SECONDS: &[f64] =
         &[0.0001, 0.000_25, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
     let recorder = PrometheusBuilder::new().set_buckets(BUCKETS_SECONDS)?.build_recorder();
@@ -197,15 +193,6 @@ async fn keep_up_metrics(metrics: PrometheusHandle, mut stopped: watch::Receiver
             () = tokio::time::sleep(METRICS_UPKEEP) => metrics.run_upkeep(),
         }
     }
-}
-
-pub(crate) fn resolve(address: &Address) -> anyhow::Result<SocketAddr> {
-    address
-        .to_string()
-        .to_socket_addrs()
-        .ok()
-        .and_then(|mut found| found.next())
-        .with_context(|| format!("{address} is not an address of this machine; use HOST:PORT"))
 }
 
 /// The sources defined in the configuration file.
@@ -226,7 +213,7 @@ fn wal_sync_name(sync: WalSync) -> &'static str {
     }
 }
 
-fn engine_options(settings: &Settings) -> daybook::Options {
+pub(crate) fn engine_options(settings: &Settings) -> daybook::Options {
     daybook::Options {
         node_id: settings.node.id,
         sync: match settings.wal.sync {
@@ -287,7 +274,7 @@ fn kafka_options(settings: &Settings, data: &DataDir) -> daybook_kafka_api::Opti
     let advertised = kafka.advertised.as_ref().unwrap_or(&kafka.listen);
     daybook_kafka_api::Options {
         advertised_host: advertised.host.clone(),
-        advertised_port: (advertised.port != 0).then_some(advertised.port),
+        advertised_port: kafka.advertised.as_ref().map(|address| address.port).filter(|port| *port != 0),
         node_id: data.node_id as i32,
         cluster_id: data.cluster_id.clone(),
         log_dir: std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone()).display().to_string(),

@@ -7,18 +7,16 @@ use std::time::Duration;
 use anyhow::Context;
 use axum::Router;
 use daybook_capture::Sources;
+use daybook_member::{LocalMember, Port};
 use daybook_session::{STACK_BYTES, Sql, SqlOptions, SqlParts};
 use daybook_settings::Settings;
 use daybook_shard::Storage;
-use daybook_shards::ShardHandle;
 use daybook_sql_api::{Options, Server, subscribe};
 use daybook_view::{ViewOptions, Views};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-
-use crate::node::resolve;
 
 /// Where the state of views is kept, in the directory of their shard.
 const VIEWS_DIR: &str = "views";
@@ -83,10 +81,11 @@ impl SqlFrontend {
     /// On return, the listener accepts connections. It stops when `stopped` is signalled.
     pub async fn open(
         settings: &Settings,
-        shard: ShardHandle,
+        member: &LocalMember,
         sources: Sources,
         stopped: &watch::Receiver<bool>,
     ) -> anyhow::Result<Self> {
+        let shard = member.engine().shards().of_metadata().clone();
         let (threads, runtime) = Threads::start()?;
         let directory = settings.data.join(Storage::shard_dir(shard.id())).join(VIEWS_DIR);
         let views = runtime
@@ -96,11 +95,11 @@ impl SqlFrontend {
         let options =
             SqlOptions { memory_bytes_max: settings.sql.memory_bytes_max.0 as usize, ..SqlOptions::default() };
         let sql = Sql::new(SqlParts { shard, views: views.clone(), sources: Some(Arc::new(sources)), options });
-        let address = resolve(&settings.sql.listen)?;
-        let server = runtime
-            .spawn(Server::bind(address, listener_options(settings), sql.clone()))
-            .await?
-            .with_context(|| format!("can't listen for SQL clients on {}", settings.sql.listen))?;
+        let bind = |address| {
+            let binding = runtime.spawn(Server::bind(address, listener_options(settings), sql.clone()));
+            async { binding.await? }
+        };
+        let server = member.bind(Port::Sql, bind).await?;
         let address = server.local_addr();
         let mut stopped = stopped.clone();
         let server = runtime.spawn(server.run(async move {

@@ -54,7 +54,7 @@ impl fmt::Display for Source {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub key: &'static str,
-    /// In its normal form, e.g. `64MiB`.
+    /// In its normal form, e.g. `64MiB`, with any secret hidden.
     pub value: String,
     pub source: Source,
 }

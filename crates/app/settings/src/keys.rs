@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 
 use crate::key::{Entry, KeyInfo, Source};
+use crate::secret::{ClusterSecret, JoinToken};
 use crate::value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, WalSync};
 
 macro_rules! settings {
@@ -88,8 +89,30 @@ settings! {
 
     /// This node.
     node: NodeSettings {
-        /// Number of this node; Kafka's broker id. Written into the data directory at the first start.
+        /// Rack or availability zone of this node; Kafka's broker.rack.
+        rack: Option<String> = "";
+        /// Number of this node; Kafka's broker id. Written into the data directory at the first start. A node that
+        /// joins a cluster gets its number from the leader instead.
         id: u32 = "1" in 0 ..= 2147483647;
+    }
+
+    /// Replication to other nodes.
+    cluster: ClusterSettings {
+        /// Address on which other members are served; port 0 picks a free one. The default port is replaced by a free one
+        /// if HTTP does not use its default port.
+        listen: Address = "127.0.0.1:2114";
+        /// Address that other members should connect to. If empty, the listen address is used.
+        advertised: Option<Address> = "";
+        /// Members of the cluster that a node with an empty data directory joins. Has no effect on a member.
+        join: Option<JoinToken> = "";
+        /// Secret that all members share. If empty, the first member generates one; see `daybook cluster token`.
+        secret: Option<ClusterSecret> = "";
+        /// A leader that is silent for two to three times this many milliseconds is replaced.
+        election_timeout_ms: u64 = "1000" in 100 ..= 60000;
+        /// Milliseconds after which an unreachable voter is replaced by a learner that has caught up, if there is one.
+        replace_after_ms: u64 = "1800000" in 1000 ..= 9223372036854775807;
+        /// Bytes of log kept for members that are behind. A member that is further behind pulls a snapshot.
+        log_keep_bytes: ByteSize = "1GiB" in 1048576 ..= 1099511627776;
     }
 
     /// The Kafka listener.
@@ -116,12 +139,18 @@ settings! {
     http: HttpSettings {
         /// Address on which HTTP is served; port 0 picks a free one.
         listen: Address = "127.0.0.1:2113";
+        /// Address that other members name to clients. If empty, the listen address is used, with the host of
+        /// kafka.advertised in place of 0.0.0.0.
+        advertised: Option<Address> = "";
     }
 
     /// The SQL listener: PostgreSQL's wire protocol.
     sql: SqlSettings {
         /// Address on which SQL clients are served; port 0 picks a free one.
         listen: Address = "127.0.0.1:5433";
+        /// Address that other members name to clients. If empty, the listen address is used, with the host of
+        /// kafka.advertised in place of 0.0.0.0.
+        advertised: Option<Address> = "";
         /// Maximum concurrent connections. Further connections receive an error and are closed.
         connections_max: u32 = "1000" in 1 ..= 100000;
         /// Maximum message size; a larger message closes its connection.

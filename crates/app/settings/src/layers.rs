@@ -9,6 +9,7 @@ use crate::file::{self, Form};
 use crate::key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
 use crate::keys::{KEYS, Settings, SourceOption, SourceSettings};
 use crate::kubernetes::is_service_link;
+use crate::secret::without_secret;
 
 /// The configuration inputs of a process. `Default` has none, so all keys keep their defaults.
 #[derive(Clone, Debug, Default)]
@@ -100,6 +101,7 @@ impl Layers {
         let mut settings =
             Settings::from_entries(entries).expect("every entry was accepted by its key when it was set");
         settings.sources = sources.into_iter().map(|(name, options)| SourceSettings { name, options }).collect();
+        settings.entries.iter_mut().for_each(|entry| entry.value = without_secret(entry.key, &entry.value));
         check_together(&settings)?;
         Ok(settings)
     }
@@ -133,7 +135,7 @@ fn set(entries: &mut [Entry], key: &str, value: &str, form: Form, source: Source
         }
         None => Err(SettingsError::BadValue {
             key: info.name,
-            value: value.to_owned(),
+            value: without_secret(key, value),
             from: source,
             accepted: (info.accepted)(),
         }),
@@ -164,6 +166,11 @@ fn check_together(settings: &Settings) -> Result<(), SettingsError> {
         let problem = "means every interface, which clients can't connect to; set kafka.advertised to the address \
                        that clients should use";
         return conflict("kafka.listen", problem.to_owned());
+    }
+    if settings.cluster.advertised.is_none() && settings.cluster.listen.is_wildcard() {
+        let problem = "means every interface, which other members can't connect to; set cluster.advertised to the \
+                       address that they should use";
+        return conflict("cluster.listen", problem.to_owned());
     }
     let (min, max) = (settings.group.session_timeout_min_ms, settings.group.session_timeout_max_ms);
     if min > max {

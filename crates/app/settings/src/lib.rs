@@ -13,6 +13,7 @@ mod key;
 mod keys;
 mod kubernetes;
 mod layers;
+mod secret;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -24,4 +25,5 @@ pub use keys::{
     SourceOption, SourceSettings, SqlSettings, WalSettings,
 };
 pub use layers::Layers;
+pub use secret::{ClusterSecret, JoinToken};
 pub use value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, WalSync};

@@ -191,3 +191,17 @@ fn service_link_variables_of_kubernetes_are_ignored() {
         assert!(message(with_environment(&[(mistake, "9092")])).contains(mistake));
     }
 }
+
+#[test]
+fn the_cluster_secret_is_used_but_never_shown() {
+    const SECRET: &str = "0123456789@abcdef";
+    let mut layers = Layers::default();
+    layers.set_flag("cluster.secret", SECRET, "--set");
+    layers.set_flag("cluster.join", &format!("{SECRET}@a:1,[::1]:2"), "--join");
+    let settings = layers.resolve_settings().unwrap();
+    assert!(!format!("{settings:?}").contains(SECRET));
+    let token = settings.cluster.join.unwrap();
+    assert_eq!((token.secret.unwrap().0.as_str(), token.addresses.len()), (SECRET, 2));
+    layers.set_flag("cluster.join", &format!("{SECRET}@no-port"), "--join");
+    assert!(layers.resolve_settings().unwrap_err().to_string().contains("***@no-port"));
+}

@@ -229,6 +229,20 @@ impl SettingValue for LogFilter {
     }
 }
 
+impl SettingValue for String {
+    fn read(text: &str) -> Option<Self> {
+        (1..=255).contains(&text.len()).then(|| text.to_owned())
+    }
+
+    fn print(&self) -> String {
+        self.clone()
+    }
+
+    fn accepted() -> String {
+        "text of up to 255 bytes".to_owned()
+    }
+}
+
 impl SettingValue for PathBuf {
     fn read(text: &str) -> Option<Self> {
         (!text.is_empty()).then(|| Self::from(text))

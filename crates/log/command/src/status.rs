@@ -45,6 +45,15 @@ pub struct Leadership {
 pub type StatusWatch = watch::Receiver<ShardStatus>;
 
 impl ShardStatus {
+    /// Why this member of a cluster should not receive client requests now, other than a failure.
+    pub fn waiting_for(&self) -> Option<&'static str> {
+        match self.leader {
+            _ if self.snapshot_needed.is_some() => Some("pulling a snapshot"),
+            None => Some("waiting for a leader"),
+            Some(_) => (!self.caught_up).then_some("catching up"),
+        }
+    }
+
     pub fn takes_writes(&self) -> bool {
         self.serving && self.failure.is_none()
     }

@@ -19,7 +19,8 @@ pub struct OperatorOptions {
     pub shards: Vec<ShardView>,
     /// Returns all series in the Prometheus text format, without HELP lines. Can block.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
-    pub addresses: Addresses,
+    /// `None` until the client listeners are open.
+    pub addresses: Option<Addresses>,
 }
 
 /// A shard and its durability setting.
@@ -47,7 +48,8 @@ pub fn routes(options: OperatorOptions) -> Router {
 
 async fn home(State(options): State<OperatorOptions>, headers: HeaderMap) -> Response {
     let (status, details) = readiness(&options);
-    home_page::respond(&options.addresses, status.is_success(), &details, &headers)
+    let Some(addresses) = &options.addresses else { return (status, details).into_response() };
+    home_page::respond(addresses, status.is_success(), &details, &headers)
 }
 
 async fn ready(State(options): State<OperatorOptions>) -> (StatusCode, String) {
@@ -68,6 +70,9 @@ fn readiness(options: &OperatorOptions) -> (StatusCode, String) {
         } else if !status.serving {
             is_ready = false;
             reasons += &format!("shard {number} is replaying its log\n");
+        } else if let Some(reason) = status.waiting_for() {
+            is_ready = false;
+            reasons += &format!("shard {number} is {reason}\n");
         }
         let (term, checkpoint) = (status.term, status.checkpoint);
         writeln!(shards, "shard {number}: wal.sync={}, term {term}, checkpoint lsn {checkpoint}", shard.wal_sync)

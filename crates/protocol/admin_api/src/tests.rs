@@ -19,7 +19,8 @@ use crate::{Addresses, HttpPort, OperatorOptions, PortOptions, ShardView, origin
 
 fn status(serving: bool, failure: Option<&str>) -> StatusWatch {
     let failure = failure.map(Arc::from);
-    let status = ShardStatus { serving, failure, ..ShardStatus::default() };
+    let status =
+        ShardStatus { serving, failure, leader: Some(Default::default()), caught_up: true, ..ShardStatus::default() };
     watch::channel(status).1
 }
 
@@ -30,7 +31,7 @@ fn router(shards: &[StatusWatch]) -> Router {
     routes(OperatorOptions {
         shards: shards.iter().map(view).collect(),
         metrics,
-        addresses: Addresses { kafka, http, sql },
+        addresses: Some(Addresses { kafka, http, sql }),
     })
 }
 

@@ -55,6 +55,10 @@ impl Launch {
         self
     }
 
+    pub(crate) fn with_data(self, data: &Path) -> Self {
+        Self { data: data.to_owned(), ..self }
+    }
+
     pub fn data(&self) -> &Path {
         &self.data
     }

@@ -5,6 +5,7 @@
 //! is printed to standard error.
 
 mod binary;
+mod cluster;
 mod guard;
 mod http;
 mod launch;
@@ -14,6 +15,7 @@ mod ready;
 mod wait;
 
 pub use binary::binary;
+pub use cluster::Cluster;
 pub use http::{HttpAnswer, http_get};
 pub use launch::Launch;
 pub use process::{Exit, Process, Server, StartError};

@@ -152,6 +152,11 @@ impl Server {
         &self.ready.sql
     }
 
+    /// The address of the member port.
+    pub fn cluster(&self) -> &str {
+        &self.ready.cluster
+    }
+
     pub fn ready(&self) -> &Ready {
         &self.ready
     }
@@ -170,6 +175,11 @@ impl Server {
         self.process.kill()
     }
 
+    /// Sends `signal` without waiting.
+    pub fn signal(&self, signal: Signal) {
+        self.process.signal(signal);
+    }
+
     /// Sends SIGTERM without waiting.
     pub fn begin_to_stop(&self) {
         self.process.signal(Signal::TERM);
@@ -183,10 +193,15 @@ impl Server {
     /// Sends `signal` and waits for the server to exit.
     pub fn stop_by(self, signal: Signal) -> Exit {
         self.process.signal(signal);
+        self.wait()
+    }
+
+    /// Waits for the server to exit.
+    pub fn wait(self) -> Exit {
         let log = self.log();
         match self.process.wait() {
             Some(exit) => exit,
-            None => panic!("the server didn't end within {STOP_TIMEOUT:?} of {signal:?}; its log:\n{log}"),
+            None => panic!("the server didn't end within {STOP_TIMEOUT:?}; its log:\n{log}"),
         }
     }
 }

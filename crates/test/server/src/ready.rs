@@ -1,11 +1,13 @@
 //! The line that says that a server is ready.
 
-/// The fields of `daybook ready kafka=… http=… sql=… data=…`. Fields of future listeners are ignored.
+/// The fields of `daybook ready kafka=… http=… sql=… cluster=… data=…`. Fields of future listeners are ignored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ready {
     pub kafka: String,
     pub http: String,
     pub sql: String,
+    /// Empty for a release without a member port.
+    pub cluster: String,
     pub data: String,
 }
 
@@ -19,7 +21,13 @@ impl Ready {
             let mut listeners = listeners.split_whitespace();
             listeners.find_map(|field| field.strip_prefix(name)?.strip_prefix('=')).map(str::to_owned)
         };
-        Some(Self { kafka: listener("kafka")?, http: listener("http")?, sql: listener("sql")?, data: data.to_owned() })
+        Some(Self {
+            kafka: listener("kafka")?,
+            http: listener("http")?,
+            sql: listener("sql")?,
+            cluster: listener("cluster").unwrap_or_default(),
+            data: data.to_owned(),
+        })
     }
 }
 

@@ -17,7 +17,7 @@ use crate::values::Pair;
 const FOREIGN_VARIABLES: [&str; 5] =
     [BOOTSTRAP_VARIABLE, HTTP_VARIABLE, SQL_VARIABLE, CONFIG_VARIABLE, "DAYBOOK_PEERS"];
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct SettingFlags {
     /// TOML file with settings.
     #[arg(long, value_name = "FILE", env = CONFIG_VARIABLE)]
@@ -39,12 +39,29 @@ pub struct SettingFlags {
     #[arg(long, value_name = "ADDR")]
     sql: Option<String>,
 
+    /// Address for the other members of a cluster; port 0 picks a free one [key: cluster.listen].
+    #[arg(long, value_name = "ADDR")]
+    cluster: Option<String>,
+
+    /// Joins a cluster: the address of a member on loopback, or the output of `daybook cluster token` [key: cluster.join].
+    #[arg(long, value_name = "TOKEN")]
+    join: Option<String>,
+
     /// Sets any key; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     sets: Vec<Pair>,
 }
 
 impl SettingFlags {
+    /// The flags of a command that only needs to find the data directory.
+    pub fn of_directory(config: Option<PathBuf>, data: Option<String>) -> Self {
+        Self { config, data, ..Self::default() }
+    }
+
+    pub fn config_file(&self) -> Option<&PathBuf> {
+        self.config.as_ref()
+    }
+
     /// The effective settings of this process.
     pub fn resolve_settings(&self) -> Result<Settings, SettingsError> {
         self.resolve_settings_with(std::env::vars_os())
@@ -59,22 +76,24 @@ impl SettingFlags {
             layers.read_file(path)?;
         }
         layers.take_environment(environment, &FOREIGN_VARIABLES)?;
-        for Pair { key, value } in &self.sets {
-            layers.set_flag(key, value, "--set");
-        }
-        // Applied after `--set`, so that a dedicated flag overrides it.
-        let named = [
-            ("data", "--data", &self.data),
-            ("kafka.listen", "--kafka", &self.kafka),
-            ("http.listen", "--http", &self.http),
-            ("sql.listen", "--sql", &self.sql),
-        ];
-        for (key, flag, value) in named {
-            if let Some(value) = value {
-                layers.set_flag(key, value, flag);
-            }
+        for (key, value, flag) in self.assignments() {
+            layers.set_flag(key, value, flag);
         }
         layers.resolve_settings()
+    }
+
+    /// The key, value and flag of each setting on the command line. A dedicated flag comes after `--set` and overrides it.
+    pub fn assignments(&self) -> Vec<(&str, &str, &str)> {
+        let named = [
+            ("data", "--data", self.data.as_deref()),
+            ("kafka.listen", "--kafka", self.kafka.as_deref()),
+            ("http.listen", "--http", self.http.as_deref()),
+            ("sql.listen", "--sql", self.sql.as_deref()),
+            ("cluster.listen", "--cluster", self.cluster.as_deref()),
+            ("cluster.join", "--join", self.join.as_deref()),
+        ];
+        let sets = self.sets.iter().map(|Pair { key, value }| (key.as_str(), value.as_str(), "--set"));
+        sets.chain(named.into_iter().filter_map(|(key, flag, value)| Some((key, value?, flag)))).collect()
     }
 }
 

@@ -1,9 +1,14 @@
 //! `daybook serve`.
 
+mod members;
+
 use std::io::IsTerminal;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 use anyhow::Context;
 use clap::Args;
+use daybook_node::{AfterServe, ServeOptions};
 use tracing_subscriber::EnvFilter;
 
 use crate::commands::config::{SettingFlags, key_help};
@@ -13,12 +18,36 @@ use crate::commands::config::{SettingFlags, key_help};
 pub struct ServeArguments {
     #[command(flatten)]
     settings: SettingFlags,
+
+    /// Runs a cluster of this many processes on this machine, in DIR/member-1 and so on.
+    #[arg(long, value_name = "COUNT", conflicts_with = "join", value_parser = clap::value_parser!(u8).range(1..=9))]
+    members: Option<u8>,
+
+    /// Set by --members for its processes.
+    #[arg(long, hide = true)]
+    supervised: bool,
+
+    /// Set by a restart in place, if the ready line has been printed.
+    #[arg(long, hide = true)]
+    announced: bool,
 }
 
 pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     let settings = arguments.settings.resolve_settings()?;
     start_log(settings.log.level.as_str())?;
-    daybook_node::serve(&settings)
+    if let Some(count) = arguments.members {
+        return crate::session::block_on(members::run(&arguments.settings, &settings, count));
+    }
+    // Read now, because the path is lost when an upgrade replaces the file.
+    let program = std::env::current_exe();
+    let options = ServeOptions { is_supervised: arguments.supervised, is_announced: arguments.announced };
+    let AfterServe::Restart { is_announced } = daybook_node::serve(&settings, options)? else { return Ok(()) };
+    let flag = (is_announced && !arguments.announced).then_some("--announced");
+    let error = match program {
+        Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).args(flag).exec(),
+        Err(error) => error,
+    };
+    Err(error).context("can't restart to install a snapshot; start the server again")
 }
 
 /// Logs to standard error; standard output is reserved for the ready line.
@@ -28,6 +57,7 @@ fn start_log(filter: &str) -> anyhow::Result<()> {
     let filter =
         EnvFilter::try_new(format!("openraft=off,pg_walstream=warn,{filter}")).context("log.level is invalid")?;
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    log.with_ansi(std::io::stderr().is_terminal()).init();
+    // Reporting a failed write to standard error would panic, for example after the reader of the log has ended.
+    log.with_ansi(std::io::stderr().is_terminal()).log_internal_errors(false).init();
     Ok(())
 }

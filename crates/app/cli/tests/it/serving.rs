@@ -10,7 +10,8 @@ fn the_ready_line_lists_every_listener_and_is_the_only_output() {
     let mut server = Server::start(data.path());
     assert!(!server.kafka.ends_with(":0") && !server.http.ends_with(":0") && !server.sql.ends_with(":0"));
     let Server { kafka, http, sql, .. } = &server;
-    let fields = format!("kafka={kafka} http={http} sql={sql} data={}", data.path().display());
+    let cluster = server.ready.split(' ').find_map(|field| field.strip_prefix("cluster=")).expect("a member port");
+    let fields = format!("kafka={kafka} http={http} sql={sql} cluster={cluster} data={}", data.path().display());
     assert_eq!(server.ready, format!("daybook ready {fields}"));
     server.run(&["topic", "list"]);
     server.running.signal(Signal::TERM);

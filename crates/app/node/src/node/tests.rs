@@ -35,7 +35,7 @@ async fn leadership_is_taken_away_and_given_back_under_load() {
     upstream.batch_execute("CREATE TABLE items (n bigint PRIMARY KEY)").await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
-    let shard = node.engine.shards().of_metadata().clone();
+    let shard = node.member.engine().shards().of_metadata().clone();
     let sql = connect(&format!("host=127.0.0.1 port={} user=test dbname=daybook", node.sql.port())).await;
     assert!(append(&node, 0).await);
     for statement in [
@@ -110,20 +110,20 @@ async fn leadership_is_taken_away_and_given_back_under_load() {
     kafka.list_groups().await.expect("both group coordinators run");
     transactions_time_out(&shard).await;
     index_building_and_retention_run(&shard).await;
-    node.stop().await;
+    node.stop().await.unwrap();
 }
 
 async fn change_term(node: &Node, shard: &ShardHandle) {
     let old = shard.leads().unwrap();
     // The term also ends during a scavenge. The scavenge of the previous term may still be stopping.
-    assert_ne!(node.engine.store().start_scavenge(), Err(StartScavengeError::NotLeader));
-    node.engine.step_down().await.unwrap();
+    assert_ne!(node.member.engine().store().start_scavenge(), Err(StartScavengeError::NotLeader));
+    node.member.engine().step_down().await.unwrap();
     let last = shard.applied();
     assert_eq!(shard.leads(), None);
     assert_eq!(shard.propose(AllocateProducerId).await, Err(ProposeError::NotLeader));
-    assert_eq!(node.engine.store().start_scavenge(), Err(StartScavengeError::NotLeader));
+    assert_eq!(node.member.engine().store().start_scavenge(), Err(StartScavengeError::NotLeader));
     assert!(node.subscriptions.get().is_err());
-    node.engine.campaign().await.unwrap();
+    node.member.engine().campaign().await.unwrap();
     let new = shard.leads().unwrap();
     assert!(new.term > old.term);
     assert_eq!(new.since, last.next(), "nothing is written between two terms");
@@ -183,7 +183,7 @@ async fn append(node: &Node, n: usize) -> bool {
     let event = NewEvent { event_type: "tick".into(), data: format!(r#"{{"n":{n}}}"#).into(), ..NewEvent::default() };
     let stream =
         StreamAppend { stream: StreamName::new("tick-1").unwrap(), expected: Expected::Any, events: vec![event] };
-    match node.engine.append(Append { streams: vec![stream], ..Append::default() }).await {
+    match node.member.engine().append(Append { streams: vec![stream], ..Append::default() }).await {
         Ok(_) => true,
         Err(AppendError::Propose(ProposeError::NotLeader)) => false,
         Err(error) => panic!("{error}"),

@@ -25,7 +25,7 @@ fn signals_end_it_in_order_and_it_has_printed_one_line() {
         let producer = producer(&address, &[]);
         write(&producer, "t", 0, &[Content::value("x")]);
         let expected = format!("daybook ready kafka={} http={} sql={} ", server.kafka(), server.http(), server.sql());
-        let expected = format!("{expected}data={}\n", data.path().display());
+        let expected = format!("{expected}cluster={} data={}\n", server.cluster(), data.path().display());
         let exit = server.stop_by(signal);
         assert_eq!(exit.status.code(), Some(0), "after {signal:?}: {}", exit.stderr);
         assert_eq!(exit.stdout, expected);

@@ -79,6 +79,10 @@ impl HttpError {
 
 impl Client {
     pub fn new(server: &HttpArguments) -> Self {
+        Self::at(&server.http)
+    }
+
+    pub fn at(address: &str) -> Self {
         let config = Agent::config_builder()
             .http_status_as_error(false)
             // The server is usually local, so ignore proxy settings in the environment.
@@ -87,7 +91,7 @@ impl Client {
             .timeout_recv_response(Some(ANSWER_TIMEOUT))
             .build();
         // Accept a URL pasted from a browser.
-        let address = server.http.trim_start_matches("http://").trim_end_matches('/').to_owned();
+        let address = address.trim_start_matches("http://").trim_end_matches('/').to_owned();
         Self { agent: config.into(), address }
     }
 

@@ -1,0 +1,123 @@
+//! `daybook cluster`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use daybook_member::{ClusterStatus, MemberRole, join_token};
+use indicatif::HumanBytes;
+use serde_json::{Value, json};
+
+use crate::arguments::CONFIG_VARIABLE;
+use crate::commands::config::SettingFlags;
+use crate::commands::stream::client::{Client, HttpArguments};
+use crate::output::Column::{Number, Text};
+use crate::output::{Table, print_json, print_line};
+use crate::session::Session;
+
+#[derive(Debug, Args)]
+pub struct ClusterArguments {
+    #[command(flatten)]
+    server: HttpArguments,
+
+    #[command(subcommand)]
+    command: ClusterCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ClusterCommand {
+    /// Show each member's role, position, free disk space and version.
+    Status,
+    /// Remove a member permanently. A learner that has caught up takes over its vote.
+    Remove {
+        /// Node id of the member.
+        node: u32,
+    },
+    /// Make a voter the leader.
+    Lead {
+        /// Node id of the member.
+        node: u32,
+    },
+    /// Complete a rolling upgrade. Afterwards, older releases cannot be members.
+    Upgrade,
+    /// Print the value for --join, which contains the secret. Reads the data directory of a member on this machine.
+    Token {
+        /// TOML file with the member's settings.
+        #[arg(long, value_name = "FILE", env = CONFIG_VARIABLE)]
+        config: Option<PathBuf>,
+        /// Data directory of the member [key: data].
+        #[arg(long, value_name = "DIR")]
+        data: Option<String>,
+    },
+}
+
+pub fn run(session: &Session, arguments: ClusterArguments) -> anyhow::Result<()> {
+    let client = Client::new(&arguments.server);
+    let (text, document): (String, Value) = match arguments.command {
+        ClusterCommand::Status if session.is_json => return print_json(&client.get::<ClusterStatus>("/cluster")?),
+        ClusterCommand::Status => return print_status(&client.get("/cluster")?),
+        ClusterCommand::Remove { node } => {
+            (format!("removed node {node}"), client.delete(&format!("/cluster/members/{node}"))?)
+        }
+        ClusterCommand::Lead { node } => {
+            (format!("node {node} is the leader"), client.post(&format!("/cluster/members/{node}/lead"), "")?)
+        }
+        ClusterCommand::Upgrade => {
+            let document: Value = client.post("/cluster/upgrade", "")?;
+            (format!("the cluster uses version {} of the apply rules", document["rules"]), document)
+        }
+        ClusterCommand::Token { config, data } => {
+            let token = join_token(&SettingFlags::of_directory(config, data).resolve_settings()?.data)?;
+            (token.clone(), json!({ "token": token }))
+        }
+    };
+    if session.is_json { print_json(&document) } else { print_line(&text) }
+}
+
+fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
+    let mut table = Table::new(&[
+        Number("NODE"),
+        Text("ROLE"),
+        Number("LSN"),
+        Number("LAG"),
+        Number("DISK FREE"),
+        Text("VERSION"),
+        Text("CLUSTER"),
+        Text("HTTP"),
+        Text("STATE"),
+    ]);
+    for member in &status.members {
+        let role = match member.role {
+            MemberRole::Leader => "leader",
+            MemberRole::Follower => "follower",
+            MemberRole::Learner => "learner",
+        };
+        table.row([
+            member.node.to_string(),
+            role.to_owned(),
+            cell(member.lsn),
+            cell(member.lag),
+            cell(member.disk_free_bytes.map(HumanBytes)),
+            cell(member.version.as_ref()),
+            member.cluster.clone(),
+            cell(member.http.as_ref()),
+            member.problem.clone().unwrap_or_else(|| "ready".to_owned()),
+        ]);
+    }
+    table.print()?;
+    let voters = || status.members.iter().filter(|member| member.role != MemberRole::Learner);
+    let (all, ready) = (voters().count(), voters().filter(|member| member.problem.is_none()).count());
+    let outlook = match ready.checked_sub(all / 2 + 1) {
+        None => format!("writes need {}", all / 2 + 1),
+        Some(0) => "writes stop if one of them fails".to_owned(),
+        Some(spare) => format!("{spare} can fail"),
+    };
+    print_line(&format!("\n{ready} of {all} voters ready; {outlook}"))?;
+    if status.members.iter().map(|member| member.rules_max).min().flatten() > Some(status.rules) {
+        print_line("all members support newer apply rules; run `daybook cluster upgrade`")?;
+    }
+    Ok(())
+}
+
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}

@@ -1,0 +1,70 @@
+//! Replaces the checkpoint of a stopped shard by a snapshot from another member.
+//!
+//! Renaming the incoming directory commits the installation. Every open then completes it before it reads anything, so a
+//! crash at any point leaves either the old checkpoint or the new one. The WAL, which holds the vote, is not touched.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use daybook_shard::Storage;
+
+use crate::data_dir::{DataDir, DataDirError, SHARD, io_error};
+
+/// The directories that make up a checkpoint.
+const PARTS: [&str; 2] = ["index", "partitions"];
+
+/// Where a snapshot is collected in the data directory `data`. An incomplete one is kept, so that a pull can resume.
+pub fn incoming_snapshot_dir(data: &Path) -> PathBuf {
+    data.join(Storage::shard_dir(SHARD)).with_extension("incoming")
+}
+
+impl DataDir {
+    /// Has the next open install the incoming snapshot. It must be complete, durable, and ahead of the stopped shard.
+    pub fn accept_snapshot(&self) -> Result<(), DataDirError> {
+        let incoming = incoming_snapshot_dir(&self.path);
+        let accept = || {
+            // Later, a missing part means that it has been moved.
+            PARTS.iter().try_for_each(|part| fs::create_dir_all(incoming.join(part)))?;
+            sync(&incoming)?;
+            fs::rename(&incoming, accepted_dir(&self.path))?;
+            sync(&self.path)
+        };
+        accept().map_err(io_error("accept the snapshot in", &incoming))
+    }
+}
+
+/// Completes the installation of an accepted snapshot, if there is one.
+pub(crate) fn complete(data: &Path) -> io::Result<()> {
+    let (accepted, shard) = (accepted_dir(data), data.join(Storage::shard_dir(SHARD)));
+    if !accepted.try_exists()? {
+        return Ok(());
+    }
+    // The process that renamed it may have been killed before its own fsync.
+    sync(data)?;
+    for part in PARTS {
+        if accepted.join(part).try_exists()? {
+            remove(&shard.join(part))?;
+            fs::rename(accepted.join(part), shard.join(part))?;
+        }
+    }
+    sync(&shard)?;
+    remove(&accepted)?;
+    tracing::info!("installed a snapshot");
+    sync(data)
+}
+
+fn accepted_dir(data: &Path) -> PathBuf {
+    incoming_snapshot_dir(data).with_extension("accepted")
+}
+
+fn remove(directory: &Path) -> io::Result<()> {
+    if directory.try_exists()? { fs::remove_dir_all(directory) } else { Ok(()) }
+}
+
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests;

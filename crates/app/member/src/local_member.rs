@@ -1,0 +1,269 @@
+//! The start and the stop of this node as a member.
+//!
+//! The member port opens before the shard starts and closes after it has stopped, so that a leader can hand over.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use axum::Router;
+use daybook::{DataDir, DataDirLock, Daybook, SHARD};
+use daybook_command::{Listeners, Member, MemberId, MemberInfo, MemberStatus, Role};
+use daybook_peer::{Credentials, Network, PeerPort, Secret};
+use daybook_settings::{Settings, WalSync};
+use daybook_shard::{ClusterOptions, Storage};
+use daybook_shards::Services;
+use daybook_types::{Lsn, NodeId, RulesVersion};
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
+
+use crate::cluster::{Cluster, Local};
+use crate::join::join;
+use crate::leader::MembershipService;
+use crate::member_file::{MemberFile, Remembered, boot_id};
+use crate::ports::Port;
+
+const HEARTBEATS_PER_ELECTION_TIMEOUT: u32 = 10;
+/// How long the start waits for the other members to learn this one's addresses. The registration continues afterwards.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The engine of this node, connected to the other members.
+pub struct LocalMember {
+    engine: Daybook,
+    cluster: Arc<Cluster>,
+    settings: Settings,
+    services: Services,
+    ending: watch::Receiver<Option<Ending>>,
+    tasks: JoinSet<()>,
+    /// The member port runs until the sender is dropped.
+    port: (oneshot::Sender<()>, JoinHandle<()>),
+    data: Arc<DataDir>,
+}
+
+/// Why a member has to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// A snapshot at this LSN has been pulled. The next start installs it.
+    Snapshot(Lsn),
+    Removed,
+}
+
+impl LocalMember {
+    /// Opens the data directory, joins a cluster if the settings ask for it, and starts the engine and the member port.
+    /// The only voter has applied its log on return. Other members must wait for [`Self::catch_up`].
+    ///
+    /// `expects_members` applies the port rules of a cluster to a node that no other node has joined yet.
+    pub async fn open(settings: &Settings, options: daybook::Options, expects_members: bool) -> anyhow::Result<Self> {
+        let (data, file, port) = open_directory(settings, expects_members).await?;
+        let (data, remembered) = (Arc::new(data), file.get());
+        let id = MemberId { node: NodeId(data.node_id), incarnation: data.incarnation };
+        let member = Member { id, address: remembered.address.into() };
+        let credentials = Credentials {
+            member: Some(member.clone()),
+            cluster_id: data.cluster_id.clone(),
+            secret: remembered.secret.map(Secret),
+        };
+        let network = Network::new(credentials, SHARD, Handle::current());
+        let election_timeout = Duration::from_millis(settings.cluster.election_timeout_ms);
+        let cluster_options = ClusterOptions {
+            address: Arc::clone(&member.address),
+            transport: Arc::new(network.clone()),
+            heartbeat_interval: election_timeout / HEARTBEATS_PER_ELECTION_TIMEOUT,
+            election_timeout,
+            log_keep_bytes: settings.cluster.log_keep_bytes.0,
+            may_have_lost_writes: remembered.may_have_lost_writes,
+            ..ClusterOptions::default()
+        };
+        let engine = Daybook::open_member(Arc::clone(&data), options, cluster_options).await?;
+        network.deliver_to(engine.log().inbound());
+        let local = Arc::new(Local {
+            member,
+            info: watch::Sender::new(own_info(settings, id)),
+            directory: data.path.clone(),
+            file,
+            network: network.clone(),
+            shard: engine.store().shard().clone(),
+            control: engine.log().control(),
+            pins: engine.pins(),
+        });
+        let mut services = Services::new(local.shard.clone());
+        let replace_after = Duration::from_millis(settings.cluster.replace_after_ms);
+        let leader = services.add(MembershipService { local: Arc::clone(&local), replace_after });
+        let cluster = Arc::new(Cluster { local, leader });
+        let (open, closed) = oneshot::channel();
+        let port = (open, tokio::spawn(port.run(network, cluster.clone(), async { closed.await.unwrap_or(()) })));
+        let (ending_sender, ending) = watch::channel(None);
+        let mut tasks = JoinSet::new();
+        tasks.spawn(run_background(Arc::clone(&cluster), ending_sender));
+        Ok(Self { engine, cluster, settings: settings.clone(), services, ending, tasks, port, data })
+    }
+
+    pub fn engine(&self) -> &Daybook {
+        &self.engine
+    }
+
+    /// The advertised address of the member port, as `HOST:PORT`.
+    pub fn address(&self) -> &str {
+        &self.cluster.local.member.address
+    }
+
+    /// The routes below `/cluster`.
+    pub fn routes(&self) -> Router {
+        crate::routes::routes(Arc::clone(&self.cluster))
+    }
+
+    /// Calls `bind` with the addresses that the port rules allow, until one is free.
+    pub async fn bind<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        port: Port,
+        bind: impl FnMut(SocketAddr) -> F,
+    ) -> anyhow::Result<T> {
+        port.bind(&self.settings, &self.cluster.local.file.get(), bind).await
+    }
+
+    /// Waits until this member has applied all that a leader had committed. Fails if the shard fails before that.
+    pub async fn catch_up(&self) -> anyhow::Result<()> {
+        let mut status = self.engine.status();
+        let status = status.wait_for(|status| status.caught_up || status.failure.is_some()).await;
+        let status = status.context("the shard stopped while it was catching up")?.clone();
+        match status.failure {
+            Some(failure) if !status.caught_up => bail!("can't catch up with the leader: {failure}"),
+            _ => self.cluster.local.file.update(|file| file.may_have_lost_writes = false),
+        }
+    }
+
+    /// Records the ports that the client listeners have taken, and reports them to the cluster.
+    pub async fn announce(&self, kafka: u16, http: u16, sql: u16) -> anyhow::Result<()> {
+        let local = &self.cluster.local;
+        let ports = [(Port::Kafka, kafka), (Port::Http, http), (Port::Sql, sql)];
+        local.file.update(|file| file.ports.extend(ports.map(|(port, bound)| (port.name().to_owned(), bound))))?;
+        let [kafka, http, sql] = ports.map(|(port, bound)| port.advertised(&self.settings, bound));
+        local.info.send_modify(|info| info.listeners = Some(Listeners { kafka, http, sql }));
+        let (info, mut applied) = (local.info(), local.shard.watch_applied());
+        let is_registered = |_: &Lsn| local.shard.member_infos().get(info.node).is_none_or(|known| *known == info);
+        let _ = tokio::time::timeout(ANNOUNCE_TIMEOUT, applied.wait_for(is_registered)).await;
+        Ok(())
+    }
+
+    /// Resolves when the member has to stop. [`Self::close`] returns the reason.
+    pub async fn must_stop(&self) {
+        if self.ending.clone().wait_for(Option::is_some).await.is_err() {
+            std::future::pending().await
+        }
+    }
+
+    /// Makes another voter the leader, if this member leads and one is in sync.
+    pub async fn hand_over(&self) {
+        let local = &self.cluster.local;
+        let can_lead =
+            |member: &MemberStatus| member.id != local.member.id && member.role == Role::Voter && member.in_sync;
+        if local.shard.members().iter().any(can_lead)
+            && let Err(error) = local.control.transfer_leadership(None).await
+        {
+            tracing::info!(%error, "could not hand over leadership");
+        }
+    }
+
+    /// Stops the engine and the member port, and records the [`Ending`], if any, in the data directory.
+    pub async fn close(mut self) -> anyhow::Result<Option<Ending>> {
+        self.tasks.shutdown().await;
+        self.services.stop().await;
+        self.engine.close().await;
+        drop(self.port.0);
+        self.port.1.await?;
+        let (local, ending) = (&self.cluster.local, *self.ending.borrow());
+        let is_synced = local.shard.status().borrow().failure.is_none();
+        local.file.update(|file| {
+            file.unsynced_boot.take_if(|_| is_synced);
+            file.removed |= ending == Some(Ending::Removed);
+        })?;
+        // Another leader may have sent the log during the pull. The state must never go back.
+        if matches!(ending, Some(Ending::Snapshot(lsn)) if lsn > local.shard.applied()) {
+            self.data.accept_snapshot()?;
+        }
+        Ok(ending)
+    }
+}
+
+async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Ending>>) {
+    ending.send_replace(tokio::select! {
+        () = cluster.register_until_removed() => Some(Ending::Removed),
+        lsn = cluster.local.pull_when_needed() => Some(Ending::Snapshot(lsn)),
+        () = cluster.local.report_metrics() => None,
+    });
+}
+
+async fn open_directory(settings: &Settings, expects_members: bool) -> anyhow::Result<(DataDir, MemberFile, PeerPort)> {
+    let (path, token) = (settings.data.clone(), settings.cluster.join.as_ref());
+    let lock = spawn_blocking(move || DataDirLock::acquire(&path)).await??;
+    let file = MemberFile::read(&settings.data)?;
+    let (before, shown) = (file.get(), settings.data.display());
+    let secret = settings.cluster.secret.as_ref().map(|secret| secret.0.clone());
+    if before.removed {
+        bail!(
+            "the node in {shown} was removed from its cluster; to add this machine again, use --join with an empty directory"
+        );
+    }
+    // Only a member that has served clients can have voted.
+    let wal = Storage::wal_dir(&settings.data.join(Storage::shard_dir(SHARD)));
+    let has_wal = wal.read_dir().is_ok_and(|mut files| files.next().is_some());
+    if before.in_cluster && before.ports.contains_key(Port::Kafka.name()) && !has_wal {
+        bail!(
+            "{} is missing or empty, so this member has lost its log and its vote; delete all of {shown} and use --join",
+            wal.display()
+        );
+    }
+    let (data, port) = match token {
+        Some(token) if lock.is_new() => {
+            let secret = secret.or(token.secret.as_ref().map(|secret| secret.0.clone()));
+            let port = bind_member_port(settings, &file, Remembered { in_cluster: true, secret, ..before }).await?;
+            lock.initialize(&join(token, &file, own_info(settings, MemberId::default())).await?)?;
+            (lock.open(settings.node.id)?, port)
+        }
+        Some(_) if !before.in_cluster => bail!(
+            "{shown} holds the data of a single node, which cannot be merged into a cluster; use --join with an empty \
+             directory, or start this node without --join and let the others join it"
+        ),
+        None if lock.is_new() && before.in_cluster => {
+            bail!(
+                "{shown} belongs to a node that has not finished joining; start it with --join, or delete the directory"
+            )
+        }
+        _ => {
+            let data = lock.open(settings.node.id)?;
+            let secret = secret.or(before.secret.clone()).or_else(|| Some(Secret::generate().0));
+            let remembered = Remembered { in_cluster: before.in_cluster || expects_members, secret, ..before };
+            (data, bind_member_port(settings, &file, remembered).await?)
+        }
+    };
+    Ok((data, file, port))
+}
+
+/// Binds the port, then stores `remembered` together with the facts of this start.
+async fn bind_member_port(
+    settings: &Settings,
+    file: &MemberFile,
+    mut remembered: Remembered,
+) -> anyhow::Result<PeerPort> {
+    let port = Port::Cluster.bind(settings, &remembered, PeerPort::bind).await?;
+    let bound = port.local_addr().port();
+    remembered.address = Port::Cluster.advertised(settings, bound).to_string();
+    remembered.ports.insert(Port::Cluster.name().to_owned(), bound);
+    remembered.note_start(boot_id(), settings.wal.sync == WalSync::Always);
+    file.update(|file| *file = remembered)?;
+    Ok(port)
+}
+
+fn own_info(settings: &Settings, id: MemberId) -> MemberInfo {
+    MemberInfo {
+        node: id.node,
+        incarnation: id.incarnation,
+        listeners: None,
+        rack: settings.node.rack.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        rules_max: RulesVersion::LATEST,
+    }
+}

@@ -1,0 +1,106 @@
+//! `member.toml`: what a member remembers outside the log (`docs/formats/data-dir.md`). Only its owner can read it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use daybook::MEMBER_FILE;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Remembered {
+    pub secret: Option<String>,
+    /// The advertised address of the member port.
+    pub address: String,
+    /// Whether this node has joined another, or was joined.
+    pub in_cluster: bool,
+    pub removed: bool,
+    /// The incarnation of an unfinished join, so that a retry gets the same node id.
+    pub joining_as: Option<u32>,
+    /// The member ports at which this node joined. They are needed until it has received the list of members.
+    pub joined_at: Vec<String>,
+    /// The boot of the machine in which writes were acknowledged before their fsync. Cleared by an orderly stop.
+    pub unsynced_boot: Option<String>,
+    /// Acknowledged writes may be missing from the WAL. Cleared when the member has caught up.
+    pub may_have_lost_writes: bool,
+    /// The ports of the last run, by the name of the listener.
+    pub ports: BTreeMap<String, u16>,
+}
+
+pub(crate) struct MemberFile {
+    directory: PathBuf,
+    content: Mutex<Remembered>,
+}
+
+impl Remembered {
+    /// Records a start in the boot `boot`, and detects a restart of the machine after an unclean stop.
+    pub fn note_start(&mut self, boot: String, syncs_always: bool) {
+        self.may_have_lost_writes |= self.unsynced_boot.as_ref().is_some_and(|last| *last != boot);
+        self.unsynced_boot = (!syncs_always).then_some(boot);
+    }
+}
+
+impl MemberFile {
+    /// A missing file is read as an empty one.
+    pub fn read(directory: &Path) -> anyhow::Result<Self> {
+        let path = directory.join(MEMBER_FILE);
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            text => text.with_context(|| format!("can't read {}", path.display()))?,
+        };
+        // The full error would quote a line, which can be the secret.
+        let content = toml::from_str(&text).map_err(|error| {
+            anyhow::anyhow!(
+                "{} is damaged: {}; on a single node delete the file, in a cluster join again with an empty directory",
+                path.display(),
+                error.message()
+            )
+        })?;
+        Ok(Self { directory: directory.to_owned(), content: Mutex::new(content) })
+    }
+
+    pub fn get(&self) -> Remembered {
+        self.content.lock().clone()
+    }
+
+    /// Makes a change durable. This blocks for two fsyncs, which happens a few times per run.
+    ///
+    /// A node outside a cluster does not depend on the file and must start on a full disk, so it only logs an error.
+    pub fn update(&self, change: impl FnOnce(&mut Remembered)) -> anyhow::Result<()> {
+        let mut content = self.content.lock();
+        let mut changed = content.clone();
+        change(&mut changed);
+        let path = self.directory.join(MEMBER_FILE);
+        if changed != *content
+            && let Err(error) = self.write(&path, &toml::to_string(&changed)?)
+        {
+            anyhow::ensure!(!changed.in_cluster, "can't write {}: {error}", path.display());
+            tracing::warn!(path = %path.display(), %error, "cannot write the member file");
+        }
+        *content = changed;
+        Ok(())
+    }
+
+    fn write(&self, path: &Path, text: &str) -> io::Result<()> {
+        let temporary = path.with_extension("toml.new");
+        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        file.write_all(format!("# Written by daybook. Don't edit.\n{text}").as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)?;
+        File::open(&self.directory)?.sync_all()
+    }
+}
+
+/// Identifies this boot of the machine. Where the system has no such id, every start counts as a new boot.
+pub(crate) fn boot_id() -> String {
+    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id");
+    id.map_or_else(|_| rand::random::<u64>().to_string(), |id| id.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests;

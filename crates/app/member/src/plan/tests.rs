@@ -1,0 +1,61 @@
+//! Plans for small clusters. A letter is a member: `V` and `L` are a voter and a learner in sync, `v` and `l` are behind,
+//! and `x` is a voter that has been silent for too long. Node ids start at 1.
+
+use daybook_types::NodeId;
+
+use super::*;
+
+const REPLACE_AFTER: Duration = Duration::from_secs(60);
+
+fn id(node: u32) -> MemberId {
+    MemberId { node: NodeId(node), incarnation: 1 }
+}
+
+fn members(letters: &str) -> Vec<MemberStatus> {
+    let member = |(letter, node): (char, u32)| MemberStatus {
+        id: id(node),
+        address: format!("host:{node}").into(),
+        role: if "Ll".contains(letter) { Role::Learner } else { Role::Voter },
+        matched: None,
+        silent_for: Some(if letter == 'x' { REPLACE_AFTER } else { Duration::ZERO }),
+        in_sync: letter.is_uppercase(),
+    };
+    letters.chars().zip(1..).map(member).collect()
+}
+
+fn plan(voters: &[u32], remove: Option<u32>) -> Option<Plan> {
+    Some(Plan { voters: voters.iter().copied().map(id).collect(), remove: remove.map(id) })
+}
+
+#[test]
+fn voters_grow_to_odd_numbers_and_never_shrink() {
+    for unchanged in ["", "V", "VL", "VLl", "VV", "VVVL", "VVx", "VVxl", "VVvL", "VVVVVLL"] {
+        assert_eq!(automatic(&members(unchanged), REPLACE_AFTER), None, "{unchanged}");
+    }
+    for (letters, expected) in [
+        ("VLL", plan(&[1, 2, 3], None)),
+        ("VlLLL", plan(&[1, 3, 4], None)),
+        ("VVL", plan(&[1, 2, 3], None)),
+        ("VVVLLLL", plan(&[1, 2, 3, 4, 5], None)),
+        ("VxVLL", plan(&[1, 3, 4], Some(2))),
+    ] {
+        assert_eq!(automatic(&members(letters), REPLACE_AFTER), expected, "{letters}");
+    }
+}
+
+#[test]
+fn a_new_member_at_the_same_address_replaces_the_old_one_without_waiting() {
+    for (letters, expected) in [("VvVL", plan(&[1, 3, 4], Some(2))), ("VvVl", None), ("VllL", plan(&[1], Some(2)))] {
+        let mut members = members(letters);
+        members[3].address = members[1].address.clone();
+        assert_eq!(automatic(&members, REPLACE_AFTER), expected, "{letters}");
+    }
+}
+
+#[test]
+fn a_removal_must_leave_a_working_majority() {
+    assert_eq!(removal(&members("VVv"), id(3)), plan(&[1, 2], Some(3)));
+    assert_eq!(removal(&members("VVv"), id(2)), None);
+    assert_eq!(removal(&members("VVvL"), id(2)), plan(&[1, 3, 4], Some(2)));
+    assert_eq!(removal(&members("V"), id(1)), None);
+}

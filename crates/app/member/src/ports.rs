@@ -1,0 +1,104 @@
+//! Which port a listener takes, and which address it advertises.
+//!
+//! A port that the operator has set is used or the start fails. Otherwise a member of a cluster prefers the port of its last
+//! run, because clients and other members know it, and takes a free port if it has to.
+
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+
+use anyhow::Context;
+use daybook_command::HostPort;
+use daybook_settings::{Address, Settings, Source};
+
+use crate::member_file::Remembered;
+
+/// A listener of the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    Kafka,
+    Http,
+    Sql,
+    Cluster,
+}
+
+impl Port {
+    pub const ALL: [Self; 4] = [Self::Kafka, Self::Http, Self::Sql, Self::Cluster];
+
+    /// The name of its section in the settings, of its flag, and of its field in the ready line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Kafka => "kafka",
+            Self::Http => "http",
+            Self::Sql => "sql",
+            Self::Cluster => "cluster",
+        }
+    }
+
+    /// The settings `listen` and `advertised`.
+    pub fn configured(self, settings: &Settings) -> (&Address, Option<&Address>) {
+        match self {
+            Self::Kafka => (&settings.kafka.listen, settings.kafka.advertised.as_ref()),
+            Self::Http => (&settings.http.listen, settings.http.advertised.as_ref()),
+            Self::Sql => (&settings.sql.listen, settings.sql.advertised.as_ref()),
+            Self::Cluster => (&settings.cluster.listen, settings.cluster.advertised.as_ref()),
+        }
+    }
+
+    /// The address at which others reach the listener that is bound to the port `bound`.
+    pub(crate) fn advertised(self, settings: &Settings, bound: u16) -> HostPort {
+        let (listen, advertised) = self.configured(settings);
+        let kafka = settings.kafka.advertised.as_ref().unwrap_or(&settings.kafka.listen);
+        let host = advertised.unwrap_or(if listen.is_wildcard() { kafka } else { listen }).host.clone();
+        HostPort { host, port: advertised.map(|address| address.port).filter(|port| *port != 0).unwrap_or(bound) }
+    }
+
+    /// Calls `bind` with each permitted address until one is not in use.
+    pub(crate) async fn bind<T, F: Future<Output = io::Result<T>>>(
+        self,
+        settings: &Settings,
+        remembered: &Remembered,
+        mut bind: impl FnMut(SocketAddr) -> F,
+    ) -> anyhow::Result<T> {
+        let listen = self.configured(settings).0;
+        let mut address = resolve(&listen.to_string())
+            .with_context(|| format!("{listen} is not an address of this machine; use HOST:PORT"))?;
+        let mut bound = Err(io::ErrorKind::AddrInUse.into());
+        for port in self.candidates(settings, remembered) {
+            if bound.as_ref().is_err_and(|error: &io::Error| error.kind() == io::ErrorKind::AddrInUse) {
+                address.set_port(port);
+                bound = bind(address).await;
+            }
+        }
+        let callers = match self {
+            Self::Kafka => "Kafka clients",
+            Self::Http => "HTTP",
+            Self::Sql => "SQL clients",
+            Self::Cluster => "cluster members (--cluster)",
+        };
+        bound.with_context(|| format!("can't listen for {callers} on {listen}"))
+    }
+
+    fn candidates(self, settings: &Settings, remembered: &Remembered) -> Vec<u16> {
+        let (listen, advertised) = self.configured(settings);
+        let is_default =
+            settings.entry(&format!("{}.listen", self.name())).is_some_and(|entry| entry.source == Source::Default);
+        if listen.port != 0 && (!is_default || advertised.is_some_and(|address| address.port != 0)) {
+            return vec![listen.port];
+        }
+        // A second server on one machine needs no flag for a port that it does not use.
+        let is_second = self == Self::Cluster && settings.http.listen.port != Settings::defaults().http.listen.port;
+        let port = if is_second { 0 } else { listen.port };
+        if !remembered.in_cluster {
+            return vec![port];
+        }
+        remembered.ports.get(self.name()).copied().into_iter().chain([port, 0]).collect()
+    }
+}
+
+/// Blocks while a name is looked up.
+pub(crate) fn resolve(address: &str) -> Option<SocketAddr> {
+    address.to_socket_addrs().ok()?.next()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,117 @@
+//! Sends a checkpoint to a member whose next entry is no longer in the log, and pulls one from the leader.
+//!
+//! A pull only fills the incoming directory. The running shard is never switched to it: the next start installs it.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use daybook::{Bytes, SHARD, incoming_snapshot_dir};
+use daybook_command::{Member, ShardStatus};
+use daybook_peer::wire::snapshot_part::Kind;
+use daybook_peer::wire::{Empty, Request, SnapshotPart, request};
+use daybook_peer::{PeerError, PeerStream};
+use daybook_shard::Storage;
+use daybook_snapshot::PinId;
+use daybook_types::Lsn;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::Local;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The sender may first have to write a checkpoint or hash a large file.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+
+impl Local {
+    pub async fn send_snapshot(&self, mut stream: PeerStream) -> Result<(), PeerError> {
+        let mut answer = self.pin().await;
+        loop {
+            let kind = answer.unwrap_or_else(|error| Kind::Error(format!("{error:#}")));
+            stream.send(&SnapshotPart { kind: Some(kind) }).await?;
+            let Some(Kind::Data(request)) = stream.receive::<SnapshotPart>().await?.kind else {
+                return Err(PeerError::Protocol);
+            };
+            let pins = self.pins.clone();
+            answer = async { Ok(Kind::Data(spawn_blocking(move || pins.answer(request)).await??)) }.await;
+        }
+    }
+
+    async fn pin(&self) -> anyhow::Result<Kind> {
+        let (hold, pins) = (self.control.hold_log(), self.pins.clone());
+        self.control.checkpoint().await?;
+        Ok(Kind::Pin(spawn_blocking(move || pins.pin(hold)).await??.0))
+    }
+
+    /// Waits until the shard needs a snapshot, and pulls it. Returns the snapshot's LSN once it is complete and durable.
+    pub async fn pull_when_needed(&self) -> Lsn {
+        let (mut status, mut may_have_files) = (self.shard.status(), true);
+        loop {
+            let is_due =
+                |status: &ShardStatus| status.snapshot_needed.is_some() || (status.caught_up && may_have_files);
+            let Ok(needed) = status.wait_for(is_due).await.map(|status| status.snapshot_needed.clone()) else { break };
+            may_have_files = needed.is_some();
+            let Some(needed) = needed else {
+                // The log was enough after all. Usually the directory does not exist.
+                let incoming = incoming_snapshot_dir(&self.directory);
+                let _ = spawn_blocking(move || std::fs::remove_dir_all(incoming)).await;
+                continue;
+            };
+            let from = needed.from.id.node.0;
+            tracing::info!(from, applied_lsn = self.shard.applied().0, "pulling a snapshot");
+            match self.pull(&needed.from).await {
+                Ok(lsn) => return lsn,
+                Err(error) => tracing::warn!(from, error = format!("{error:#}"), "cannot pull the snapshot; retrying"),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        std::future::pending().await
+    }
+
+    async fn pull(&self, from: &Member) -> anyhow::Result<Lsn> {
+        let request = Request { shard: SHARD.0, kind: Some(request::Kind::Snapshot(Empty {})) };
+        let address = self.network.address_of(from);
+        let mut stream = self.network.credentials().open(&address, &request).await?;
+        let Kind::Pin(pin) = receive(&mut stream).await? else { bail!(PeerError::Protocol) };
+        let (to, own) = (incoming_snapshot_dir(&self.directory), self.directory.join(Storage::shard_dir(SHARD)));
+        // The connection stays in this task, so that cancelling the task also ends the blocking thread.
+        let (sender, mut requests) = mpsc::channel(1);
+        let pulling = spawn_blocking(move || {
+            let mut exchange = |request: Bytes| {
+                let (answer_sender, answer) = oneshot::channel::<Result<Bytes, String>>();
+                let _ = sender.blocking_send((request, answer_sender));
+                answer.blocking_recv().map_err(|_| "the node is stopping".to_owned())?
+            };
+            let options = daybook_kv::Options::default;
+            let pulled = daybook_snapshot::pull(PinId(pin), &mut exchange, &to, Some(&own), options())?;
+            let lsn = Storage::checkpoint_lsn(&daybook_kv::Store::open(&to.join("index"), options())?)?;
+            let lsn = lsn.context("the snapshot contains no checkpoint")?;
+            tracing::info!(
+                lsn = lsn.0,
+                bytes_received = pulled.bytes_received,
+                bytes_reused = pulled.bytes_reused,
+                "pulled a snapshot"
+            );
+            Ok(lsn)
+        });
+        while let Some((request, answer)) = requests.recv().await {
+            let _ = answer.send(exchange(&mut stream, request).await.map_err(|error| error.to_string()));
+        }
+        pulling.await?
+    }
+}
+
+async fn exchange(stream: &mut PeerStream, request: Bytes) -> anyhow::Result<Bytes> {
+    stream.send(&SnapshotPart { kind: Some(Kind::Data(request)) }).await?;
+    let Kind::Data(answer) = receive(stream).await? else { bail!(PeerError::Protocol) };
+    metrics::counter!("daybook_cluster_snapshot_received_bytes_total").increment(answer.len() as u64);
+    Ok(answer)
+}
+
+async fn receive(stream: &mut PeerStream) -> anyhow::Result<Kind> {
+    let part: SnapshotPart = timeout(ANSWER_TIMEOUT, stream.receive()).await.map_err(PeerError::from)??;
+    match part.kind.ok_or(PeerError::Protocol)? {
+        Kind::Error(cause) => bail!("the sender failed: {cause}"),
+        kind => Ok(kind),
+    }
+}

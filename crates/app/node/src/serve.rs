@@ -1,0 +1,129 @@
+//! The server as a process: signals, the ready line, and the reasons to stop.
+
+use std::io::Write;
+
+use anyhow::{Context, bail};
+use daybook_member::{Ending, LocalMember};
+use daybook_session::STACK_BYTES;
+use daybook_settings::Settings;
+use futures::FutureExt;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
+
+use crate::node::{Node, catch_up, engine_options, install_metrics};
+
+/// How the process was started.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ServeOptions {
+    /// Started by `serve --members`: expects other members, and stops when standard input is closed.
+    pub is_supervised: bool,
+    /// The process printed its ready line before a restart in place.
+    pub is_announced: bool,
+}
+
+/// What the process must do after [`serve`].
+#[derive(Clone, Copy, Debug)]
+pub enum AfterServe {
+    Exit,
+    /// Execute the program again, to install a snapshot. Only that ends every reader of the old files.
+    Restart {
+        is_announced: bool,
+    },
+}
+
+/// `daybook serve`: runs until SIGTERM or SIGINT, until the node is removed from its cluster, or until it has pulled a snapshot.
+pub fn serve(settings: &Settings, options: ServeOptions) -> anyhow::Result<AfterServe> {
+    // Queries that come by HTTP are planned on these threads.
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .thread_name("protocol")
+        .thread_stack_size(STACK_BYTES)
+        .build()?;
+    runtime.block_on(run(settings, options))
+}
+
+async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<AfterServe> {
+    let stop = stop_requested(options.is_supervised)?.shared();
+    let metrics = install_metrics()?;
+    let member = tokio::select! {
+        member = LocalMember::open(settings, engine_options(settings), options.is_supervised) => member?,
+        // An interrupted recovery is repeated at the next start.
+        () = stop.clone() => return Ok(AfterServe::Exit),
+    };
+    let has_caught_up = tokio::select! {
+        caught_up = catch_up(settings, &member, &metrics) => caught_up.map(|()| true)?,
+        () = member.must_stop() => false,
+        () = stop.clone() => false,
+    };
+    let ending = if has_caught_up {
+        let node = tokio::select! {
+            node = Node::serve_clients(settings, member, metrics) => node?,
+            () = stop.clone() => return Ok(AfterServe::Exit),
+        };
+        announce(&node, settings, options)?;
+        tokio::select! {
+            () = node.member.must_stop() => {}
+            () = stop.clone() => {}
+        }
+        node.stop().await?
+    } else {
+        member.close().await?
+    };
+    match ending {
+        Some(Ending::Removed) => {
+            bail!("this node was removed from its cluster; {} is no longer needed", settings.data.display())
+        }
+        Some(Ending::Snapshot(lsn)) if stop.now_or_never().is_none() => {
+            tracing::info!(lsn = lsn.0, "restarting to install the snapshot");
+            Ok(AfterServe::Restart { is_announced: options.is_announced || has_caught_up })
+        }
+        _ => {
+            tracing::info!("stopped");
+            Ok(AfterServe::Exit)
+        }
+    }
+}
+
+/// Resolves on SIGTERM or SIGINT and, with `on_end_of_input`, when standard input is closed.
+pub fn stop_requested(on_end_of_input: bool) -> std::io::Result<impl Future<Output = ()>> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let (sender, end_of_input) = oneshot::channel();
+    if on_end_of_input {
+        let read = move || sender.send(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
+        std::thread::Builder::new().name("supervisor".to_owned()).spawn(read)?;
+    }
+    Ok(async move {
+        let signal = tokio::select! {
+            _ = terminate.recv() => "SIGTERM",
+            _ = interrupt.recv() => "SIGINT",
+            Ok(_) = end_of_input => "end of input",
+        };
+        tracing::info!(signal, "stopping");
+    })
+}
+
+/// Prints the ready line, the only line on standard output. Scripts wait for it.
+fn announce(node: &Node, settings: &Settings, options: ServeOptions) -> anyhow::Result<()> {
+    let status = node.member.engine().status().borrow().clone();
+    tracing::info!(
+        version = env!("CARGO_PKG_VERSION"),
+        node = status.member.node.0,
+        wal_sync = ?settings.wal.sync,
+        term = status.term.0,
+        checkpoint_lsn = status.checkpoint.0,
+        "serving"
+    );
+    if options.is_announced {
+        return Ok(());
+    }
+    let mut out = std::io::stdout().lock();
+    let (Node { kafka, http, sql, .. }, cluster) = (node, node.member.address());
+    writeln!(
+        out,
+        "daybook ready kafka={kafka} http={http} sql={sql} cluster={cluster} data={}",
+        settings.data.display()
+    )
+    .and_then(|()| out.flush())
+    .context("can't write the ready line to standard output")
+}

@@ -1,0 +1,50 @@
+//! Why a connection to a member failed.
+
+use thiserror::Error;
+
+#[derive(Debug, Error, PartialEq, Eq)]
+pub enum PeerError {
+    #[error("{cause}")]
+    Connection { cause: String },
+    #[error("no answer arrived in time")]
+    TimedOut,
+    #[error("the other side does not use the member protocol; use the address after cluster= in its ready line")]
+    Protocol,
+    #[error("the cluster secret is missing or wrong; pass the output of `daybook cluster token` to --join")]
+    WrongSecret,
+    #[error("the two nodes belong to different clusters; a node with an emptied data directory needs --join")]
+    OtherCluster,
+    #[error("the calling node was removed from the cluster")]
+    Removed,
+}
+
+impl PeerError {
+    /// Whether a later attempt can succeed without a change by the operator.
+    pub fn is_retriable(&self) -> bool {
+        matches!(self, Self::Connection { .. } | Self::TimedOut)
+    }
+
+    pub(crate) fn closed() -> Self {
+        Self::Connection { cause: "the connection was closed".to_owned() }
+    }
+
+    /// Keeps the innermost cause, because the outer ones only name layers of the gRPC library.
+    pub(crate) fn connection(mut error: &dyn std::error::Error) -> Self {
+        while let Some(source) = error.source() {
+            error = source;
+        }
+        Self::Connection { cause: error.to_string() }
+    }
+}
+
+impl From<tonic::Status> for PeerError {
+    fn from(status: tonic::Status) -> Self {
+        if status.code() == tonic::Code::Unimplemented { Self::Protocol } else { Self::connection(&status) }
+    }
+}
+
+impl From<tokio::time::error::Elapsed> for PeerError {
+    fn from(_: tokio::time::error::Elapsed) -> Self {
+        Self::TimedOut
+    }
+}

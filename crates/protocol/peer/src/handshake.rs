@@ -1,0 +1,156 @@
+//! Both sides of the handshake.
+//!
+//! Each side sends an HMAC-SHA256 over its role, the hello and the challenge. Both contain a fresh nonce, so a recorded
+//! proof is useless. The caller proves first, so a stranger learns nothing from which to guess the secret.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_shard::{MESSAGE_BYTES_MAX, Member, MemberId};
+use hmac::{Hmac, KeyInit, Mac};
+use prost::Message;
+use sha2::Sha256;
+use tokio::time::timeout;
+
+use crate::error::PeerError;
+use crate::stream::PeerStream;
+use crate::wire::{Admission, Challenge, Hello, Proof, Request, Welcome};
+
+/// The time for connecting and for the handshake together.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The role in the caller's proof. The listener's role is its decision, which is never negative.
+const CALLER: i32 = -1;
+
+/// The secret that all members of a cluster share. `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(pub String);
+
+/// What a node presents in a handshake.
+#[derive(Clone, Debug, Default)]
+pub struct Credentials {
+    /// `None` for a node that wants to join.
+    pub member: Option<Member>,
+    /// Ignored without `member`.
+    pub cluster_id: String,
+    /// Only a node that joins through a loopback listener may omit it.
+    pub secret: Option<Secret>,
+}
+
+impl Secret {
+    /// 128 random bits as hexadecimal digits.
+    pub fn generate() -> Self {
+        Self(format!("{:032x}", rand::random::<u128>()))
+    }
+
+    fn mac(&self, role: i32, hello: &[u8], challenge: &Challenge) -> Hmac<Sha256> {
+        let mut mac = Hmac::<Sha256>::new_from_slice(self.0.as_bytes()).expect("HMAC accepts keys of any length");
+        mac.update(&role.to_be_bytes());
+        mac.update(&(hello.len() as u64).to_be_bytes());
+        mac.update(hello);
+        mac.update(&challenge.nonce);
+        mac
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(..)")
+    }
+}
+
+impl Credentials {
+    /// Connects to the member port at `address` (`HOST:PORT`) and sends `request`. Takes at most five seconds.
+    pub async fn open(&self, address: &str, request: &Request) -> Result<PeerStream, PeerError> {
+        let open = async {
+            let mut stream = PeerStream::connect(address).await?;
+            self.greet(&mut stream).await?;
+            stream.message_bytes_max = MESSAGE_BYTES_MAX;
+            stream.send(request).await?;
+            Ok(stream)
+        };
+        timeout(HANDSHAKE_TIMEOUT, open).await?
+    }
+
+    /// Sends `request` on a new connection and waits up to `wait_max` for one answer.
+    pub async fn ask<A: Message + Default>(
+        &self,
+        address: &str,
+        request: &Request,
+        wait_max: Duration,
+    ) -> Result<A, PeerError> {
+        timeout(wait_max, async { self.open(address, request).await?.receive().await }).await?
+    }
+
+    async fn greet(&self, stream: &mut PeerStream) -> Result<(), PeerError> {
+        let hello = Hello {
+            nonce: nonce(),
+            member: self.member.as_ref().map(|member| member.id.to_u64()),
+            cluster_id: self.cluster_id.clone(),
+            address: self.member.as_ref().map(|member| member.address.to_string()).unwrap_or_default(),
+        };
+        let hello = Bytes::from(hello.encode_to_vec());
+        stream.send_parts(vec![hello.clone()]).await?;
+        let challenge: Challenge = stream.receive().await?;
+        stream.send(&Proof { mac: self.sign(CALLER, &hello, &challenge) }).await?;
+        let welcome: Welcome = stream.receive().await?;
+        let is_genuine = self.secret.is_none() || self.verify(welcome.admission, &hello, &challenge, &welcome.mac);
+        match welcome.admission() {
+            Admission::Accepted | Admission::Removed if !is_genuine => Err(PeerError::WrongSecret),
+            admission => outcome(admission),
+        }
+    }
+
+    /// The listener's side. Returns the caller if it is a member, and whether it has the secret.
+    pub(crate) async fn admit(
+        &self,
+        stream: &mut PeerStream,
+        is_loopback: bool,
+        is_removed: impl FnOnce(MemberId) -> bool,
+    ) -> Result<(Option<Member>, bool), PeerError> {
+        let signed = stream.receive_bytes().await?;
+        let hello = Hello::decode(signed.clone()).map_err(|_| PeerError::Protocol)?;
+        let challenge = Challenge { nonce: nonce() };
+        stream.send(&challenge).await?;
+        let proof: Proof = stream.receive().await?;
+        let has_secret = self.verify(CALLER, &signed, &challenge, &proof.mac);
+        let id = hello.member.map(MemberId::from_u64);
+        let admission = match id {
+            Some(_) if hello.cluster_id != self.cluster_id => Admission::OtherCluster,
+            None if is_loopback && proof.mac.is_empty() => Admission::Accepted,
+            _ if !has_secret => Admission::WrongSecret,
+            Some(id) if is_removed(id) => Admission::Removed,
+            _ => Admission::Accepted,
+        };
+        let mac = if has_secret { self.sign(admission.into(), &signed, &challenge) } else { Bytes::new() };
+        stream.send(&Welcome { admission: admission.into(), mac }).await?;
+        outcome(admission)?;
+        if id.is_some() {
+            stream.message_bytes_max = MESSAGE_BYTES_MAX;
+        }
+        Ok((id.map(|id| Member { id, address: hello.address.into() }), has_secret))
+    }
+
+    fn sign(&self, role: i32, hello: &[u8], challenge: &Challenge) -> Bytes {
+        let sign =
+            |secret: &Secret| Bytes::copy_from_slice(&secret.mac(role, hello, challenge).finalize().into_bytes());
+        self.secret.as_ref().map(sign).unwrap_or_default()
+    }
+
+    fn verify(&self, role: i32, hello: &[u8], challenge: &Challenge, mac: &[u8]) -> bool {
+        self.secret.as_ref().is_some_and(|secret| secret.mac(role, hello, challenge).verify_slice(mac).is_ok())
+    }
+}
+
+fn outcome(admission: Admission) -> Result<(), PeerError> {
+    match admission {
+        Admission::Accepted => Ok(()),
+        Admission::WrongSecret => Err(PeerError::WrongSecret),
+        Admission::OtherCluster => Err(PeerError::OtherCluster),
+        Admission::Removed => Err(PeerError::Removed),
+    }
+}
+
+fn nonce() -> Bytes {
+    Bytes::copy_from_slice(&rand::random::<[u8; 16]>())
+}

@@ -1,0 +1,167 @@
+//! The member port: accepts connections, performs the handshake and dispatches the request.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_listen::{Connection, Limits, Listener, Protocol, Task};
+use daybook_shard::MemberId;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use hyper_util::service::TowerToHyperService;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tonic::{Response, Status, Streaming};
+
+use crate::error::PeerError;
+use crate::handshake::HANDSHAKE_TIMEOUT;
+use crate::network::Network;
+use crate::stream::{
+    ENCODED_FRAME_BYTES_MAX, HTTP2_FRAME_BYTES, PING_INTERVAL, PING_TIMEOUT, PeerStream, WINDOW_BYTES, frame_queue,
+};
+use crate::wire::peer_server::{Peer, PeerServer};
+use crate::wire::{Change, Frame, Request, change, request};
+
+const CONNECTIONS_MAX: usize = 256;
+/// How long the caller has to read the end of an answer.
+const ANSWER_READ_TIMEOUT: Duration = Duration::from_secs(120);
+const REFUSAL_READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// Lets a leader that has handed over send its last answers.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(20);
+
+/// The node behind a member port.
+pub trait Host: Send + Sync + 'static {
+    /// Whether the member was removed from the cluster permanently.
+    fn is_removed(&self, member: MemberId) -> bool;
+
+    /// Answers any request other than `messages`.
+    fn serve(self: Arc<Self>, incoming: Incoming) -> Task;
+}
+
+/// A request that has passed the handshake. The caller is a member, unless it asks to join.
+pub struct Incoming {
+    pub request: request::Kind,
+    pub stream: PeerStream,
+    /// False only for a node that joins on loopback.
+    pub has_secret: bool,
+}
+
+/// The member port, bound and not yet accepting.
+pub struct PeerPort(Listener);
+
+impl PeerPort {
+    /// Port 0 selects a free port.
+    pub async fn bind(address: SocketAddr) -> io::Result<Self> {
+        let limits = Limits { connections_max: CONNECTIONS_MAX, shutdown_grace: SHUTDOWN_GRACE };
+        Listener::bind(address, limits).await.map(Self)
+    }
+
+    pub fn local_addr(&self) -> SocketAddr {
+        self.0.local_addr()
+    }
+
+    /// Serves until `shutdown` resolves, then closes all connections.
+    pub async fn run(self, network: Network, host: Arc<dyn Host>, shutdown: impl Future<Output = ()>) {
+        // The caller's address does not count: behind a local proxy, every caller appears to be on loopback.
+        let is_loopback = self.local_addr().ip().to_canonical().is_loopback();
+        self.0.accept_until(&Acceptor { network, host, is_loopback }, shutdown).await.drain().await;
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Acceptor {
+    pub network: Network,
+    pub host: Arc<dyn Host>,
+    pub is_loopback: bool,
+}
+
+impl Protocol for Acceptor {
+    fn name(&self) -> &'static str {
+        "cluster"
+    }
+
+    fn serve(&self, connection: Connection) -> Task {
+        Box::pin(self.clone().serve_connection(connection))
+    }
+
+    fn refuse(&self, Connection { peer, .. }: Connection) -> Option<Task> {
+        tracing::debug!(%peer, "refused a connection to the member port: too many connections");
+        None
+    }
+}
+
+impl Acceptor {
+    async fn serve_connection(self, Connection { stream, peer, .. }: Connection) {
+        let mut builder = auto::Builder::new(TokioExecutor::new()).http2_only();
+        builder
+            .http2()
+            .timer(TokioTimer::new())
+            .max_concurrent_streams(1)
+            .max_frame_size(HTTP2_FRAME_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES)
+            .initial_stream_window_size(WINDOW_BYTES)
+            .keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT);
+        let (sender, calls) = mpsc::channel(1);
+        let service = PeerServer::new(CallReceiver(sender)).max_decoding_message_size(ENCODED_FRAME_BYTES_MAX);
+        let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
+        let mut connection = pin!(async { drop(connection.await) });
+        let mut session = pin!(self.serve_call(calls));
+        let result = tokio::select! {
+            result = &mut session => {
+                let _ = timeout(if result.is_ok() { ANSWER_READ_TIMEOUT } else { REFUSAL_READ_TIMEOUT }, connection).await;
+                result
+            }
+            // Messages that have arrived are still delivered, and a change of members is completed.
+            () = &mut connection => session.await,
+        };
+        if let Err(error) = result {
+            tracing::debug!(%peer, %error, "closed a connection to the member port");
+            if !error.is_retriable() {
+                metrics::counter!("daybook_cluster_connections_refused_total").increment(1);
+            }
+        }
+    }
+
+    async fn serve_call(&self, mut calls: mpsc::Receiver<PeerStream>) -> Result<(), PeerError> {
+        let begin = async move {
+            let mut stream = calls.recv().await.ok_or_else(PeerError::closed)?;
+            let is_removed = |member| self.host.is_removed(member);
+            let caller = self.network.credentials().admit(&mut stream, self.is_loopback, is_removed).await?;
+            let request: Request = stream.receive().await?;
+            Ok::<_, PeerError>((stream, caller, request))
+        };
+        let (stream, (member, has_secret), request) = timeout(HANDSHAKE_TIMEOUT, begin).await??;
+        let request = request.kind.filter(|_| request.shard == self.network.shard().0).ok_or(PeerError::Protocol)?;
+        if let Some(member) = &member {
+            self.network.note_address(member);
+        }
+        match (&request, member) {
+            (request::Kind::Messages(_), Some(_)) => return self.network.receive_all(stream).await,
+            (request::Kind::Change(Change { kind: Some(change::Kind::Join(_)) }), _) | (_, Some(_)) => {}
+            (_, None) => return Err(PeerError::Protocol),
+        }
+        Arc::clone(&self.host).serve(Incoming { request, stream, has_secret }).await;
+        Ok(())
+    }
+}
+
+/// Passes the call to the task of its connection.
+struct CallReceiver(mpsc::Sender<PeerStream>);
+
+#[tonic::async_trait]
+impl Peer for CallReceiver {
+    type OpenStream = BoxStream<'static, Result<Frame, Status>>;
+
+    async fn open(&self, call: tonic::Request<Streaming<Frame>>) -> Result<Response<Self::OpenStream>, Status> {
+        let (outgoing, frames) = frame_queue();
+        match self.0.try_send(PeerStream::new(outgoing, call.into_inner())) {
+            Ok(()) => Ok(Response::new(frames.map(Ok).boxed())),
+            Err(_) => Err(Status::failed_precondition("a connection carries one call; open another connection")),
+        }
+    }
+}

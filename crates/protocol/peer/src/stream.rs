@@ -1,0 +1,116 @@
+//! Messages of any size in both directions of one gRPC call.
+//!
+//! Messages are split into small frames, so that a caller cannot make the listener allocate much before the handshake.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures::Stream;
+use prost::Message;
+use tokio::sync::mpsc;
+use tonic::Streaming;
+use tonic::transport::{Channel, Endpoint};
+
+use crate::error::PeerError;
+use crate::wire::Frame;
+use crate::wire::peer_client::PeerClient;
+
+const FRAME_BYTES: usize = 256 * 1024;
+/// An upper bound on the tag and length of a part.
+const PART_HEAD_BYTES: usize = 4;
+pub(crate) const ENCODED_FRAME_BYTES_MAX: usize = FRAME_BYTES + 64;
+const FRAMES_QUEUED_MAX: usize = 16;
+const HANDSHAKE_MESSAGE_BYTES_MAX: usize = 4096;
+/// The HTTP/2 flow-control window: enough for 1 GB/s at a round trip of 4 ms.
+pub(crate) const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+pub(crate) const HTTP2_FRAME_BYTES: u32 = FRAME_BYTES as u32;
+/// Pings detect a connection whose other side has disappeared without closing it.
+pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// One connection. Dropping it closes the connection. After an error or a cancelled call it must not be used again.
+pub struct PeerStream {
+    outgoing: mpsc::Sender<Frame>,
+    incoming: Streaming<Frame>,
+    pub(crate) message_bytes_max: usize,
+    _channel: Option<Channel>,
+}
+
+impl PeerStream {
+    /// Queues a message, waiting while the other side is not reading.
+    pub async fn send(&mut self, message: &impl Message) -> Result<(), PeerError> {
+        self.send_parts(vec![message.encode_to_vec().into()]).await
+    }
+
+    /// Waits for the next message, for as long as the other side answers pings.
+    pub async fn receive<M: Message + Default>(&mut self) -> Result<M, PeerError> {
+        M::decode(self.receive_bytes().await?).map_err(|_| PeerError::Protocol)
+    }
+
+    pub(crate) async fn connect(address: &str) -> Result<Self, PeerError> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .map_err(|error| PeerError::connection(&error))?
+            .initial_connection_window_size(WINDOW_BYTES)
+            .initial_stream_window_size(WINDOW_BYTES)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT)
+            .keep_alive_while_idle(true);
+        let channel = endpoint.connect().await.map_err(|error| PeerError::connection(&error))?;
+        let (outgoing, frames) = frame_queue();
+        let mut client = PeerClient::new(channel.clone()).max_decoding_message_size(ENCODED_FRAME_BYTES_MAX);
+        let incoming = client.open(frames).await?.into_inner();
+        Ok(Self { _channel: Some(channel), ..Self::new(outgoing, incoming) })
+    }
+
+    pub(crate) fn new(outgoing: mpsc::Sender<Frame>, incoming: Streaming<Frame>) -> Self {
+        Self { outgoing, incoming, message_bytes_max: HANDSHAKE_MESSAGE_BYTES_MAX, _channel: None }
+    }
+
+    /// Sends the concatenation of `parts` as one message.
+    pub(crate) async fn send_parts(&mut self, parts: Vec<Bytes>) -> Result<(), PeerError> {
+        let mut frame = Frame { parts: Vec::new(), remaining: parts.iter().map(|part| part.len() as u64).sum() };
+        let mut room = FRAME_BYTES;
+        for mut part in parts {
+            while !part.is_empty() {
+                if room == 0 {
+                    let full = Frame { parts: std::mem::take(&mut frame.parts), remaining: frame.remaining };
+                    self.outgoing.send(full).await.map_err(|_| PeerError::closed())?;
+                    room = FRAME_BYTES;
+                }
+                let piece = part.split_to(part.len().min(room));
+                room = room.saturating_sub(piece.len() + PART_HEAD_BYTES);
+                frame.remaining -= piece.len() as u64;
+                frame.parts.push(piece);
+            }
+        }
+        self.outgoing.send(frame).await.map_err(|_| PeerError::closed())
+    }
+
+    /// Copies the message into a buffer of its own size. Records stay in memory until the next checkpoint, and would
+    /// otherwise keep the larger buffers of the connection allocated.
+    pub(crate) async fn receive_bytes(&mut self) -> Result<Bytes, PeerError> {
+        let mut message = BytesMut::new();
+        loop {
+            let frame = self.incoming.message().await?.ok_or_else(PeerError::closed)?;
+            let more = frame.remaining.saturating_add(frame.parts.iter().map(|part| part.len() as u64).sum());
+            if more > (self.message_bytes_max - message.len()) as u64 {
+                return Err(PeerError::Protocol);
+            }
+            message.reserve(more as usize);
+            frame.parts.iter().for_each(|part| message.extend_from_slice(part));
+            if frame.remaining == 0 {
+                return Ok(message.freeze());
+            }
+        }
+    }
+
+    /// Resolves when a connection ends on which the other side sends nothing. Safe to cancel.
+    pub(crate) async fn ended(&mut self) -> PeerError {
+        self.incoming.message().await.map_or_else(PeerError::from, |_| PeerError::closed())
+    }
+}
+
+pub(crate) fn frame_queue() -> (mpsc::Sender<Frame>, impl Stream<Item = Frame> + Send + 'static) {
+    let (sender, mut receiver) = mpsc::channel(FRAMES_QUEUED_MAX);
+    (sender, futures::stream::poll_fn(move |context| receiver.poll_recv(context)))
+}

@@ -1,0 +1,90 @@
+//! The handshake and the framing, over sockets.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_listen::{Limits, Listener, Task};
+use daybook_shard::{Member, MemberId};
+use daybook_types::{NodeId, ShardId};
+
+use crate::listener::Acceptor;
+use crate::wire::{Challenge, Change, Empty, Hello, Registration, Request, change, request};
+use crate::{Credentials, Host, Incoming, Network, PeerError, PeerStream, Secret};
+
+const REMOVED: u32 = 9;
+
+struct Echo;
+
+impl Host for Echo {
+    fn is_removed(&self, member: MemberId) -> bool {
+        member.node.0 == REMOVED
+    }
+
+    fn serve(self: Arc<Self>, Incoming { mut stream, .. }: Incoming) -> Task {
+        Box::pin(async move {
+            while let Ok(message) = stream.receive_bytes().await {
+                stream.send_parts(vec![message]).await.unwrap();
+            }
+        })
+    }
+}
+
+fn credentials(node: Option<u32>, cluster_id: &str, secret: Option<&str>) -> Credentials {
+    let member = node.map(|node| Member { id: MemberId { node: NodeId(node), incarnation: 1 }, address: "a:1".into() });
+    Credentials { member, cluster_id: cluster_id.to_owned(), secret: secret.map(|text| Secret(text.to_owned())) }
+}
+
+async fn listen(is_loopback: bool) -> String {
+    let limits = Limits { connections_max: 100, shutdown_grace: std::time::Duration::ZERO };
+    let listener = Listener::bind(([127, 0, 0, 1], 0).into(), limits).await.unwrap();
+    let address = listener.local_addr().to_string();
+    let network =
+        Network::new(credentials(Some(1), "ours", Some("right")), ShardId(0), tokio::runtime::Handle::current());
+    let acceptor = Acceptor { network, host: Arc::new(Echo), is_loopback };
+    tokio::spawn(async move { listener.accept_until(&acceptor, std::future::pending()).await });
+    address
+}
+
+async fn echo(address: &str, caller: &Credentials, kind: request::Kind, parts: Vec<Bytes>) -> Result<Bytes, PeerError> {
+    let mut stream = caller.open(address, &Request { shard: 0, kind: Some(kind) }).await?;
+    stream.send_parts(parts).await?;
+    stream.receive_bytes().await
+}
+
+#[tokio::test]
+async fn only_a_join_on_loopback_needs_no_secret() {
+    let join = request::Kind::Change(Change { kind: Some(change::Kind::Join(Registration::default())) });
+    for is_loopback in [true, false] {
+        let address = listen(is_loopback).await;
+        for (caller, expected) in [
+            (credentials(Some(2), "ours", Some("right")), None),
+            (credentials(Some(2), "ours", Some("wrong")), Some(PeerError::WrongSecret)),
+            (credentials(Some(2), "ours", None), Some(PeerError::WrongSecret)),
+            (credentials(Some(2), "theirs", Some("right")), Some(PeerError::OtherCluster)),
+            (credentials(Some(REMOVED), "ours", Some("right")), Some(PeerError::Removed)),
+            (credentials(None, "", Some("right")), None),
+            (credentials(None, "", Some("wrong")), Some(PeerError::WrongSecret)),
+            (credentials(None, "", None), (!is_loopback).then_some(PeerError::WrongSecret)),
+        ] {
+            assert_eq!(echo(&address, &caller, join.clone(), Vec::new()).await.err(), expected, "{caller:?}");
+        }
+        assert!(echo(&address, &Credentials::default(), request::Kind::Snapshot(Empty {}), Vec::new()).await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn messages_of_any_shape_arrive_whole() {
+    let (address, caller) = (listen(true).await, credentials(Some(2), "ours", Some("right")));
+    for sizes in [vec![0], vec![256 * 1024], vec![1, 0, 5_000_000, 3], vec![2; 100_000]] {
+        let parts: Vec<Bytes> = sizes.iter().enumerate().map(|(index, size)| vec![index as u8; *size].into()).collect();
+        let echoed = echo(&address, &caller, request::Kind::Describe(Empty {}), parts.clone()).await.unwrap();
+        assert!(echoed == parts.concat());
+    }
+}
+
+#[tokio::test]
+async fn a_large_message_before_the_handshake_closes_the_connection() {
+    let mut stream = PeerStream::connect(&listen(true).await).await.unwrap();
+    stream.send(&Hello { nonce: vec![0; 10_000].into(), ..Hello::default() }).await.unwrap();
+    assert!(stream.receive::<Challenge>().await.is_err());
+}

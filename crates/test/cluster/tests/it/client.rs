@@ -1,0 +1,84 @@
+//! What the tests do as a client and as an operator.
+
+use std::process::Command;
+use std::time::Duration;
+
+use daybook_test_server::{Cluster, Launch, Server, StartError, binary, eventually};
+use serde_json::{Value, json};
+
+/// Detects a hang. It is not a performance requirement.
+pub const WAIT_MAX: Duration = Duration::from_secs(90);
+
+/// Small files, so that the log is purged soon.
+pub fn launch(data: &std::path::Path) -> Launch {
+    Launch::on(data)
+        .set("wal.segment_bytes", "1MiB")
+        .set("checkpoint.wal_bytes", "1MiB")
+        .set("cluster.log_keep_bytes", "1MiB")
+        .set("cluster.election_timeout_ms", "500")
+}
+
+/// One stream of numbered events, appended on exact versions.
+#[derive(Default)]
+pub struct Ledger {
+    events: u64,
+}
+
+impl Ledger {
+    /// Retries until the event is acknowledged. Its id makes that safe.
+    pub fn append(&mut self, http: &str) {
+        let number = self.events;
+        let expected = number.checked_sub(1).map_or(json!("none"), Value::from);
+        let data = json!({ "n": number });
+        let event = json!({ "id": format!("00000000-0000-4000-8000-{number:012}"), "type": "noted", "data": data });
+        let body = json!({ "streams": [{ "stream": "ledger-1", "expected": expected, "events": [event] }] });
+        eventually("an append", WAIT_MAX, || {
+            agent().post(format!("http://{http}/append")).send_json(&body).map_err(|error| error.to_string())
+        });
+        self.events += 1;
+    }
+
+    /// Appends through every running member, then checks that each has all events once and in order.
+    pub fn check(&mut self, cluster: &Cluster) {
+        cluster.members().for_each(|member| self.append(member.http()));
+        cluster.members().for_each(|member| self.check_at(member.http()));
+    }
+
+    pub fn check_at(&self, http: &str) {
+        let mut read = Vec::new();
+        eventually("all events", WAIT_MAX, || {
+            let answer = agent().get(format!("http://{http}/streams/ledger-1?from={}&limit=20", read.len())).call();
+            let page: Value =
+                answer.and_then(|mut answer| answer.body_mut().read_json()).map_err(|error| error.to_string())?;
+            read.extend(page["events"].as_array().unwrap().iter().map(|event| event["data"]["n"].as_u64().unwrap()));
+            if read.len() as u64 >= self.events { Ok(()) } else { Err(format!("{http} has {read:?}")) }
+        });
+        assert_eq!(read, (0..self.events).collect::<Vec<_>>());
+    }
+}
+
+/// Runs the program. Returns its output, or its error message if it fails.
+pub fn daybook(arguments: &[&str]) -> Result<String, String> {
+    let output = Command::new(binary()).env_clear().args(arguments).output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap().trim().to_owned();
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+/// `daybook cluster …` against one member.
+pub fn operate(member: &Server, command: &str) -> Result<String, String> {
+    daybook(&["cluster", "--http", member.http()].into_iter().chain(command.split(' ')).collect::<Vec<_>>())
+}
+
+#[track_caller]
+pub fn assert_refused(launch: &Launch, message: &str) {
+    match launch.start() {
+        Err(StartError::Ended(exit)) => {
+            assert!(exit.status.code() == Some(1) && exit.stderr.contains(message), "{exit:?}")
+        }
+        other => panic!("expected {message:?}, got {other:?}"),
+    }
+}
+
+fn agent() -> ureq::Agent {
+    ureq::Agent::config_builder().proxy(None).timeout_global(Some(WAIT_MAX)).build().into()
+}
