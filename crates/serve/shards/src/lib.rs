@@ -12,6 +12,7 @@ mod leader_service;
 mod picked;
 mod records;
 mod repeated_errors;
+mod replication;
 mod routing;
 mod token;
 mod visible;

@@ -176,6 +176,6 @@ impl DerivedState {
 }
 
 /// Converts a term to Kafka's leader epoch, whose 31 bits allow two billion elections.
-pub(crate) fn leader_epoch(term: Term) -> LeaderEpoch {
+pub fn leader_epoch(term: Term) -> LeaderEpoch {
     LeaderEpoch(i32::try_from(term.0).unwrap_or(i32::MAX))
 }

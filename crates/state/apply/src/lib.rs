@@ -19,7 +19,7 @@ mod stored;
 mod transactions;
 
 pub use checkpoint::RestoreError;
-pub use derived::DerivedState;
+pub use derived::{DerivedState, leader_epoch};
 pub use digest::Digest;
 pub use state::ShardState;
 pub use steps::{Cuts, STEPS_MAX, StepChanges, Steps};

@@ -1,0 +1,37 @@
+//! What protocols need to know about the other members of a shard.
+
+use daybook_command::ProposeError;
+use daybook_types::{LeaderEpoch, NodeId};
+
+use crate::handle::ShardHandle;
+
+impl ShardHandle {
+    /// Whether the shard has, or has had, other members.
+    pub fn is_replicated(&self) -> bool {
+        !self.member_infos().is_empty()
+    }
+
+    /// Whether the shard is replicated and this node does not lead it.
+    pub fn follows(&self) -> bool {
+        self.is_replicated() && self.leads().is_none()
+    }
+
+    /// The leader to which clients are directed, and its epoch. `None` until this node has applied an entry of that leader.
+    pub fn established_leader(&self) -> Option<(NodeId, LeaderEpoch)> {
+        let (status, epoch) = (self.status(), self.leader_epoch());
+        let status = status.borrow();
+        status.leader.filter(|_| daybook_apply::leader_epoch(status.term) == epoch).map(|leader| (leader.node, epoch))
+    }
+
+    /// Waits until reads on this node see every write that any member acknowledged before the call. Returns at once on a
+    /// single node.
+    ///
+    /// # Errors
+    /// If no leader with a quorum confirms the position in time.
+    pub async fn catch_up(&self) -> Result<(), ProposeError> {
+        if self.is_replicated() {
+            self.read_barrier().await?;
+        }
+        Ok(())
+    }
+}
