@@ -16,7 +16,7 @@ use crate::meter::Meter;
 use crate::options::Options;
 use crate::quota::Quotas;
 use crate::telemetry::{Client, Telemetry};
-use crate::wire::messages::BrokerId;
+use crate::wire::messages::{ApiKey, BrokerId};
 use crate::wire::{StrBytes, text};
 
 /// One node as its Kafka clients see it. Shared by all connections.
@@ -47,6 +47,14 @@ pub(crate) struct Endpoint {
     pub node: BrokerId,
     pub host: StrBytes,
     pub port: i32,
+    pub rack: Option<StrBytes>,
+}
+
+impl Endpoint {
+    /// How the protocol says that a broker is not known.
+    pub fn none() -> Self {
+        Self { node: BrokerId(-1), host: StrBytes::default(), port: -1, rack: None }
+    }
 }
 
 /// The client that sent a request, and the request's version.
@@ -79,6 +87,16 @@ impl Broker {
         Ok(self.coordinators.share.get()?)
     }
 
+    /// Lets a follower apply what the leader has acknowledged, so that a client sees its own changes on every broker.
+    /// Without a leader, the request is answered from the local state.
+    pub async fn refresh(&self, api_key: i16) {
+        const WAIT_MAX: Duration = Duration::from_millis(500);
+        let shard = self.shards.of_metadata();
+        if api_key != ApiKey::ApiVersions as i16 && shard.follows() {
+            let _ = tokio::time::timeout(WAIT_MAX, shard.catch_up()).await;
+        }
+    }
+
     pub fn is_share_group(&self, group: &GroupId) -> bool {
         self.share().is_ok_and(|share| share.has_members(group))
             || self.shards.of_group(group).share_group(group).is_some()
@@ -104,6 +122,7 @@ impl Broker {
             node: BrokerId(options.node_id),
             host: text(options.advertised_host.clone()),
             port: options.advertised_port.unwrap_or(bound_port).into(),
+            rack: None,
         }
     }
 }

@@ -38,8 +38,8 @@ pub(crate) fn of_propose_to_coordinator(error: &ProposeError) -> ErrorCode {
         ProposeError::Closed | ProposeError::Poisoned { .. } | ProposeError::DiskFull => {
             ErrorCode::CoordinatorNotAvailable
         }
-        ProposeError::NotLeader => ErrorCode::NotCoordinator,
-        ProposeError::Unknown => ErrorCode::RequestTimedOut,
+        // Clients find the coordinator again and repeat the request. Some treat REQUEST_TIMED_OUT as fatal here.
+        ProposeError::NotLeader | ProposeError::Unknown => ErrorCode::NotCoordinator,
     }
 }
 

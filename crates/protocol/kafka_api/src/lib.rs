@@ -11,6 +11,7 @@
 
 mod answer;
 mod broker;
+mod cluster;
 mod config_tables;
 mod error_code;
 mod fetch_session;

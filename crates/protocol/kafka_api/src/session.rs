@@ -179,7 +179,8 @@ impl Session {
         if !commands.is_empty() {
             trace!(peer = %self.peer, correlation_id = head.correlation_id, commands = commands.len(), "propose");
             let broker = Arc::clone(&self.broker);
-            waiting.proposed(self.while_answering(broker.shards.of_whole_request().submit_all(commands)).await?);
+            let shard = waiting.shard(&broker);
+            waiting.proposed(self.while_answering(shard.submit_all(commands)).await?);
         }
         self.in_flight.push_back(InFlight { head, busy, bytes, read_at, waiting });
         Ok(())
@@ -228,7 +229,8 @@ impl Session {
             if let Some(InFlight { head, busy, bytes, read_at, .. }) = self.in_flight.pop_front() {
                 let throttle_ms = self.throttle_produce(&head, bytes, busy);
                 self.mute(throttle_ms);
-                if let Some(Answer { pieces: more, .. }) = produce::answer(&head, produced, throttle_ms)? {
+                if let Some(Answer { pieces: more, .. }) = produce::answer(&self.broker, &head, produced, throttle_ms)?
+                {
                     pieces.extend(more);
                 }
                 self.release(bytes);

@@ -49,6 +49,8 @@ pub struct TopicSettings {
     pub max_compaction_lag_ms: i64,
     /// Minimum fraction of uncompacted bytes that triggers compaction.
     pub min_cleanable_dirty_ratio: f64,
+    /// Members that must have a batch before it is acknowledged, if that is more than a majority.
+    pub min_insync_replicas: usize,
     /// Every key is a stream.
     pub streams: bool,
     /// Only apply writes to the topic, and its configs and partitions cannot be changed.
@@ -101,6 +103,7 @@ impl TopicSettings {
             min_compaction_lag_ms: number("min.compaction.lag.ms"),
             max_compaction_lag_ms: number("max.compaction.lag.ms"),
             min_cleanable_dirty_ratio: fraction("min.cleanable.dirty.ratio"),
+            min_insync_replicas: usize::try_from(number("min.insync.replicas")).unwrap_or(1),
             // Not inherited from brokers, because the stream index is updated only when the topic itself changes.
             streams: configs.get("daybook.streams").is_some_and(|value| value.trim().eq_ignore_ascii_case("true")),
             internal: configs.contains_key(INTERNAL_CONFIG),

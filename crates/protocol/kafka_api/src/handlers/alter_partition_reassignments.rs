@@ -1,8 +1,9 @@
-//! AlterPartitionReassignments: with one broker, the current assignment is the only valid one.
+//! AlterPartitionReassignments: every voter stores every partition, so the current assignment is the only valid one.
 
 use daybook_catalog::Catalog;
 
 use crate::broker::{Broker, Caller};
+use crate::cluster::Cluster;
 use crate::error_code::ErrorCode;
 use crate::handlers::refusal::{Refusal, code_and_text};
 use crate::wire::StrBytes;
@@ -43,16 +44,16 @@ fn judge(broker: &Broker, catalog: &Catalog, topic: &StrBytes, asked: &Reassigna
         Some(Some(_)) => {}
     }
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
-    let this = broker.options.node_id;
+    let cluster = Cluster::of(broker);
     match asked.replicas.as_deref() {
         None => Err(Refusal::new(ErrorCode::NoReassignmentInProgress, "No reassignment is in progress.")),
         Some([]) => invalid("The manual partition assignment includes an empty replica list.".into()),
-        Some([replica]) if replica.0 == this => Ok(()),
-        Some([replica]) => invalid(format!(
+        Some(all) if all.len() == cluster.replicas.len() && cluster.accepts_assignment(all) => Ok(()),
+        Some([replica]) if !cluster.replicas.contains(replica) => invalid(format!(
             "The manual partition assignment includes broker {}, but no such broker is registered.",
             replica.0
         )),
-        Some(_) => invalid(format!("a partition can have only one replica, on broker {this}")),
+        Some(_) => invalid(format!("every partition has its replicas on {}", cluster.replicas_text())),
     }
 }
 

@@ -7,10 +7,10 @@ use daybook_command::{Command, CreatePartitions};
 use daybook_types::TopicId;
 
 use crate::broker::{Broker, Caller};
+use crate::cluster::Cluster;
 use crate::error_code::ErrorCode;
 use crate::handlers::refusal::{Refusal, code_and_text};
 use crate::handlers::topic_change;
-use crate::options::Options;
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::wire::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -51,7 +51,7 @@ fn plans(broker: &Broker, asked: Vec<CreatePartitionsTopic>) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     for topic in asked {
         match count.get(&topic.name) {
-            Some(1) => outcomes.push((topic.name.clone(), plan(&broker.options, &catalog, &topic))),
+            Some(1) => outcomes.push((topic.name.clone(), plan(broker, &catalog, &topic))),
             Some(_) => {
                 count.remove(&topic.name);
                 outcomes.push((topic.name, Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))));
@@ -62,8 +62,9 @@ fn plans(broker: &Broker, asked: Vec<CreatePartitionsTopic>) -> Vec<Outcome> {
     outcomes
 }
 
-fn plan(options: &Options, catalog: &Catalog, asked: &CreatePartitionsTopic) -> Result<(TopicId, i32), Refusal> {
+fn plan(broker: &Broker, catalog: &Catalog, asked: &CreatePartitionsTopic) -> Result<(TopicId, i32), Refusal> {
     let topic = TopicRef::Name(asked.name.0.clone()).find(catalog)?;
+    let (options, cluster) = (&broker.options, Cluster::of(broker));
     let current = topic.partitions;
     let refuse = |message| Err(Refusal::new(ErrorCode::InvalidPartitions, message));
     match asked.count {
@@ -81,8 +82,8 @@ fn plan(options: &Options, catalog: &Catalog, asked: &CreatePartitionsTopic) -> 
         _ => {}
     }
     for assignment in asked.assignments.iter().flatten() {
-        if assignment.broker_ids.len() != 1 || assignment.broker_ids[0].0 != options.node_id {
-            let message = format!("partitions can only be on broker {}", options.node_id);
+        if !cluster.accepts_assignment(&assignment.broker_ids) {
+            let message = format!("partitions can only be on {}", cluster.replicas_text());
             return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
         }
     }

@@ -1,4 +1,4 @@
-//! CreateTopics. The checks and their order are those of Kafka's `ReplicationControlManager`, for a cluster of one broker.
+//! CreateTopics. The checks and their order are those of Kafka's `ReplicationControlManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,6 +7,7 @@ use daybook_command::{Command, CreateTopic};
 use daybook_types::{TopicId, TopicName as LegalName};
 
 use crate::broker::{Broker, Caller};
+use crate::cluster::Cluster;
 use crate::error_code::ErrorCode;
 use crate::handlers::config_resource::{SOURCE_DEFAULT, SOURCE_TOPIC};
 use crate::handlers::refusal::{Refusal, code_and_text};
@@ -30,6 +31,7 @@ struct Plan {
     id: TopicId,
     name: LegalName,
     partitions: i32,
+    replicas: i16,
     configs: Vec<(String, String)>,
 }
 
@@ -63,7 +65,7 @@ fn plans(broker: &Broker, asked: Vec<CreatableTopic>) -> Vec<(TopicName, Result<
     for topic in asked {
         match count.get(&topic.name) {
             Some(1) => {
-                let planned = plan(&broker.options, &catalog, &collisions, &topic).and_then(|plan| {
+                let planned = plan(broker, &catalog, &collisions, &topic).and_then(|plan| {
                     partitions_left -= i64::from(plan.partitions);
                     if partitions_left < 0 {
                         let message = "Excessively large number of partitions per request.";
@@ -84,12 +86,7 @@ fn plans(broker: &Broker, asked: Vec<CreatableTopic>) -> Vec<(TopicName, Result<
     outcomes
 }
 
-fn plan(
-    options: &Options,
-    catalog: &Catalog,
-    collisions: &Collisions,
-    asked: &CreatableTopic,
-) -> Result<Plan, Refusal> {
+fn plan(broker: &Broker, catalog: &Catalog, collisions: &Collisions, asked: &CreatableTopic) -> Result<Plan, Refusal> {
     let invalid_name = |message: String| Refusal::new(ErrorCode::InvalidTopicException, message);
     let name = LegalName::new(&asked.name.0).map_err(|error| invalid_name(error.to_string()))?;
     if catalog.topic(name.as_str()).is_some() {
@@ -103,19 +100,20 @@ fn plan(
         return Err(invalid_name(format!("Topic '{name}' collides with existing topic: {other}")));
     }
     let configs = configs(&asked.configs)?;
-    let partitions = partitions(options, asked)?;
+    let (options, cluster) = (&broker.options, Cluster::of(broker));
+    let partitions = partitions(options, &cluster, asked)?;
     if partitions > options.topic_partitions_max {
         let message = format!("a topic may have at most {} partitions here", options.topic_partitions_max);
         return Err(Refusal::new(ErrorCode::InvalidPartitions, message));
     }
-    Ok(Plan { id: new_id(), name, partitions, configs })
+    Ok(Plan { id: new_id(), name, partitions, replicas: cluster.replicas.len() as i16, configs })
 }
 
-fn partitions(options: &Options, asked: &CreatableTopic) -> Result<i32, Refusal> {
+fn partitions(options: &Options, cluster: &Cluster, asked: &CreatableTopic) -> Result<i32, Refusal> {
     if !asked.assignments.is_empty() {
-        return check_assignments(options, asked);
+        return check_assignments(cluster, asked);
     }
-    check_replication_factor(asked.replication_factor)?;
+    check_replication_factor(cluster, asked.replication_factor)?;
     match asked.num_partitions {
         BY_DEFAULT => Ok(options.default_partitions),
         partitions if partitions > 0 => Ok(partitions),
@@ -126,17 +124,19 @@ fn partitions(options: &Options, asked: &CreatableTopic) -> Result<i32, Refusal>
     }
 }
 
-fn check_replication_factor(asked: i16) -> Result<(), Refusal> {
+/// A smaller factor than the number of voters is accepted, but every voter stores the topic.
+fn check_replication_factor(cluster: &Cluster, asked: i16) -> Result<(), Refusal> {
     let message = match asked {
         -1 | 1 => return Ok(()),
         ..=0 => "the replication factor has to be positive, or -1 for the server's default".to_owned(),
-        _ => format!("can't replicate a partition {asked} times: there is only 1 broker"),
+        _ if asked as usize <= cluster.replicas.len() => return Ok(()),
+        _ => format!("can't replicate a partition {asked} times: the cluster has only {}", cluster.replicas_text()),
     };
     Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message))
 }
 
-/// Checks a manual assignment: consecutive partitions from 0, each only on this broker. Returns the partition count.
-fn check_assignments(options: &Options, asked: &CreatableTopic) -> Result<i32, Refusal> {
+/// Checks a manual assignment: consecutive partitions from 0, each on voters. Returns the partition count.
+fn check_assignments(cluster: &Cluster, asked: &CreatableTopic) -> Result<i32, Refusal> {
     for (is_set, what) in [
         (asked.replication_factor != -1, "replication factor"),
         (asked.num_partitions != BY_DEFAULT, "number of partitions"),
@@ -152,8 +152,8 @@ fn check_assignments(options: &Options, asked: &CreatableTopic) -> Result<i32, R
         if !seen.insert(*partition_index) {
             return Err(invalid(format!("partition {partition_index} is assigned twice")));
         }
-        if broker_ids.len() != 1 || broker_ids[0].0 != options.node_id {
-            return Err(invalid(format!("partition {partition_index} can only be on broker {}", options.node_id)));
+        if !cluster.accepts_assignment(broker_ids) {
+            return Err(invalid(format!("partition {partition_index} can only be on {}", cluster.replicas_text())));
         }
     }
     let count = i32::try_from(seen.len()).map_err(|_| invalid("too many partitions".to_owned()))?;
@@ -180,7 +180,7 @@ fn configs(asked: &[CreatableTopicConfig]) -> Result<Vec<(String, String)>, Refu
 }
 
 fn command(plan: &Plan) -> Command {
-    let Plan { id, name, partitions, configs } = plan.clone();
+    let Plan { id, name, partitions, configs, .. } = plan.clone();
     Command::CreateTopic(CreateTopic { id, name, partitions, configs })
 }
 
@@ -198,7 +198,7 @@ fn response(
             result
                 .with_topic_id(wire::uuid(id))
                 .with_num_partitions(plan.partitions)
-                .with_replication_factor(1)
+                .with_replication_factor(plan.replicas)
                 .with_configs(Some(effective(&plan)))
         }
         Ok(_) => result,

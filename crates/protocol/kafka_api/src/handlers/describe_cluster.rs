@@ -1,6 +1,7 @@
-//! DescribeCluster: the cluster consists of this node.
+//! DescribeCluster: the brokers and the controller.
 
 use crate::broker::{Broker, Caller};
+use crate::cluster::Cluster;
 use crate::error_code::{self, ErrorCode};
 use crate::handlers::authorized_operations;
 use crate::wire::messages::describe_cluster_response::DescribeClusterBroker;
@@ -22,15 +23,20 @@ pub(super) async fn handle(
         }
         _ => return refuse(ErrorCode::UnsupportedEndpointType, "unknown endpoint type"),
     }
-    let node = &broker.advertised;
-    let this =
-        DescribeClusterBroker::default().with_broker_id(node.node).with_host(node.host.clone()).with_port(node.port);
+    let cluster = Cluster::of(broker);
+    let brokers = cluster.brokers.into_iter().map(|node| {
+        DescribeClusterBroker::default()
+            .with_broker_id(node.node)
+            .with_host(node.host)
+            .with_port(node.port)
+            .with_rack(node.rack)
+    });
     let operations = request.include_cluster_authorized_operations.then_some(authorized_operations::CLUSTER);
     DescribeClusterResponse::default()
         .with_endpoint_type(ENDPOINTS_OF_BROKERS)
         .with_cluster_id(text(broker.options.cluster_id.clone()))
-        .with_controller_id(node.node)
-        .with_brokers(vec![this])
+        .with_controller_id(cluster.leader.node)
+        .with_brokers(brokers.collect())
         .with_cluster_authorized_operations(operations.unwrap_or(authorized_operations::NOT_ASKED))
 }
 

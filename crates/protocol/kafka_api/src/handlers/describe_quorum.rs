@@ -1,6 +1,10 @@
-//! DescribeQuorum: the shard's log in the place of Kafka's metadata log, and this node as its only voter.
+//! DescribeQuorum: the shard's log in the place of Kafka's metadata log. Only the leader knows the progress of other members.
+
+use daybook_command::Role;
+use daybook_types::Lsn;
 
 use crate::broker::{Broker, Caller, now};
+use crate::cluster::{Cluster, broker_id};
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
 use crate::wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
@@ -20,17 +24,31 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeQu
         let code = error_code::code(Some(ErrorCode::UnknownTopicOrPartition));
         return DescribeQuorumResponse::default().with_error_code(code);
     }
-    let node = broker.advertised.node;
-    let end = i64::try_from(broker.shards.of_metadata().applied().0 + 1).unwrap_or(i64::MAX);
-    let mut this = ReplicaState::default().with_replica_id(node).with_log_end_offset(end);
-    if caller.version >= SEEN_FROM {
-        this = this.with_last_fetch_timestamp(now().0).with_last_caught_up_timestamp(now().0);
-    }
+    let (cluster, shard) = (Cluster::of(broker), broker.shards.of_metadata());
+    let end = |last: Lsn| i64::try_from(last.0 + 1).unwrap_or(i64::MAX);
+    let (applied, own) = (shard.applied(), shard.status().borrow().member);
+    let states = |role| {
+        let members = shard.members().into_iter().filter(move |member| member.role == role);
+        members.map(|member| {
+            let (node, last, silent_for) = match member.id == own {
+                true => (broker.advertised.node, Some(applied), Some(Default::default())),
+                false => (broker_id(member.id.node), member.matched, member.silent_for),
+            };
+            let seen = silent_for.filter(|_| caller.version >= SEEN_FROM);
+            let seen = seen.map_or(-1, |silent_for| now().0 - silent_for.as_millis() as i64);
+            ReplicaState::default()
+                .with_replica_id(node)
+                .with_log_end_offset(last.map_or(-1, end))
+                .with_last_fetch_timestamp(seen)
+                .with_last_caught_up_timestamp(if member.in_sync || member.id == own { seen } else { -1 })
+        })
+    };
     let partition = PartitionData::default()
-        .with_leader_id(node)
-        .with_leader_epoch(broker.shards.of_metadata().leader_epoch().0)
-        .with_high_watermark(end)
-        .with_current_voters(vec![this]);
+        .with_leader_id(cluster.leader.node)
+        .with_leader_epoch(cluster.leader_epoch)
+        .with_high_watermark(end(applied))
+        .with_current_voters(states(Role::Voter).collect())
+        .with_observers(states(Role::Learner).collect());
     let topics = request
         .topics
         .into_iter()
@@ -39,11 +57,14 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeQu
     if caller.version < NODES_FROM {
         return response;
     }
-    let listener = Listener::default()
-        .with_name(text("PLAINTEXT"))
-        .with_host(broker.advertised.host.clone())
-        .with_port(u16::try_from(broker.advertised.port).unwrap_or(0));
-    response.with_nodes(vec![Node::default().with_node_id(node).with_listeners(vec![listener])])
+    let nodes = cluster.brokers.into_iter().map(|node| {
+        let listener = Listener::default()
+            .with_name(text("PLAINTEXT"))
+            .with_host(node.host)
+            .with_port(u16::try_from(node.port).unwrap_or(0));
+        Node::default().with_node_id(node.node).with_listeners(vec![listener])
+    });
+    response.with_nodes(nodes.collect())
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

@@ -6,6 +6,7 @@ use daybook_catalog::{Catalog, Topic};
 use daybook_types::TopicName as LegalName;
 
 use crate::broker::{Broker, Caller};
+use crate::cluster::Cluster;
 use crate::error_code::{self, ErrorCode};
 use crate::handlers::authorized_operations;
 use crate::wire::messages::describe_topic_partitions_response::{
@@ -70,14 +71,15 @@ fn described(
     topic: &Topic,
     partitions: std::ops::Range<usize>,
 ) -> DescribeTopicPartitionsResponseTopic {
-    let (node, leader_epoch) = (broker.advertised.node, broker.shards.of_topic(topic.id).leader_epoch().0);
+    let cluster = Cluster::of(broker);
     let partition = |index: usize| {
         DescribeTopicPartitionsResponsePartition::default()
             .with_partition_index(i32::try_from(index).unwrap_or(0))
-            .with_leader_id(node)
-            .with_leader_epoch(leader_epoch)
-            .with_replica_nodes(vec![node])
-            .with_isr_nodes(vec![node])
+            .with_error_code(error_code::code(cluster.partition_error()))
+            .with_leader_id(cluster.leader.node)
+            .with_leader_epoch(cluster.leader_epoch)
+            .with_replica_nodes(cluster.replicas.clone())
+            .with_isr_nodes(cluster.in_sync.clone())
             .with_eligible_leader_replicas(Some(Vec::new()))
             .with_last_known_elr(Some(Vec::new()))
     };

@@ -130,6 +130,7 @@ macro_rules! decode_body {
 /// Calls a handler as the style of its row requires.
 macro_rules! call_handler {
     (standard, $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {{
+        $broker.refresh($head.row.key()).await;
         let handled = busy(super::$module::handle($broker, $caller, $request)).await;
         let (mut response, throttle_ms) = (handled.output, $broker.throttle_request($caller, handled.busy));
         response.throttle_time_ms = throttle_ms as i32;

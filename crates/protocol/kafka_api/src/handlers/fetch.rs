@@ -12,6 +12,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::answer::Answer;
 use crate::broker::{Broker, Caller, SharedBroker};
+use crate::cluster::Cluster;
+use crate::error_code::ErrorCode;
 use crate::fetch_session::{Ask, Fetching, Found, PartitionFetch};
 use crate::handler_time::{Handled, busy};
 use crate::handlers::fetch::encode::{ReportedPartition, encode, encode_error, encode_throttled};
@@ -19,7 +21,7 @@ use crate::handlers::fetch::read_partitions::{Limits, PartitionReadResult, Targe
 use crate::isolation;
 use crate::quota::Measure;
 use crate::topic_ref::{PartitionRef, TopicRef};
-use crate::wire::messages::FetchRequest;
+use crate::wire::messages::{BrokerId, FetchRequest};
 use crate::wire::{StrBytes, text};
 
 /// From this version on topics are named by id (KIP-516).
@@ -45,12 +47,19 @@ pub(super) async fn answer(
     let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0).min(limits.bytes_max);
     let wait_max =
         Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(broker.options.fetch_wait_max);
+    let rack = request.rack_id.clone();
     let fetching = match broker.fetch_sessions.begin(ask(version, request), broker.monotonic_ms()) {
         Ok(fetching) => fetching,
         Err(error) => return Ok(encode_error(version, correlation_id, error)),
     };
-    let targets = targets(&broker.shards.catalog(), &limits, &fetching.partitions);
-    let Handled { output: gathered, busy } = busy(wait_for_records(broker, targets, limits, bytes_min, wait_max)).await;
+    let mut targets = targets(&broker.shards.catalog(), &limits, &fetching.partitions);
+    let near = route(broker, &rack, &mut targets).await;
+    let wait_max = if near.is_some() { Duration::ZERO } else { wait_max };
+    let Handled { output: mut gathered, busy } =
+        busy(wait_for_records(broker, targets, limits, bytes_min, wait_max)).await;
+    if let Some(replica) = near {
+        gathered.iter_mut().for_each(|gathered| gathered.redirect(replica));
+    }
     let throttle_ms = throttle(broker, caller, gathered.iter().map(|gathered| gathered.bytes).sum(), busy);
     if throttle_ms > 0 {
         // As in Kafka, a throttled response has no records. An existing session keeps its state, and no new one is
@@ -72,6 +81,29 @@ pub(super) async fn answer(
         }
         Err(error) => encode_error(version, correlation_id, error),
     })
+}
+
+/// Marks the targets that this member must not serve. Returns the follower that is nearer to the client, if there is one.
+async fn route(broker: &Broker, rack: &str, targets: &mut [Target]) -> Option<BrokerId> {
+    let shard = broker.shards.of_whole_request();
+    if !shard.is_replicated() {
+        return None;
+    }
+    let follows = shard.follows();
+    let is_past_end = |target: &Target| {
+        target.partition.ok().and_then(|id| shard.partition(id)).is_some_and(|ends| target.from > ends.end_offset)
+    };
+    let serves = match follows {
+        true => !rack.is_empty() && shard.established_leader().is_some(),
+        // OFFSET_OUT_OF_RANGE resets the consumer, so first confirm that no newer leader has those records.
+        false => !targets.iter().any(is_past_end) || shard.catch_up().await.is_ok(),
+    };
+    for target in targets {
+        if !serves || (follows && is_past_end(target)) {
+            target.partition = Err(ErrorCode::NotLeaderOrFollower);
+        }
+    }
+    if follows || rack.is_empty() { None } else { Cluster::of(broker).replica_in(rack) }
 }
 
 /// Records the response size and processing time, and returns the throttle time. A throttled client gets no records, so

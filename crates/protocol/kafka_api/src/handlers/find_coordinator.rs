@@ -1,11 +1,12 @@
-//! FindCoordinator: this node is the coordinator for every key.
+//! FindCoordinator: the leader is the coordinator for every key.
 
-use crate::broker::{Broker, Caller};
+use crate::broker::{Broker, Caller, Endpoint};
+use crate::cluster::Cluster;
 use crate::error_code::ErrorCode;
 use crate::handlers::refusal::{Refusal, code_and_text};
 use crate::wire::StrBytes;
 use crate::wire::messages::find_coordinator_response::Coordinator;
-use crate::wire::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
+use crate::wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 
 const OF_GROUP: i8 = 0;
 const OF_TRANSACTION: i8 = 1;
@@ -33,12 +34,13 @@ pub(super) async fn handle(
 }
 
 fn coordinator(broker: &Broker, key_type: i8, key: StrBytes) -> Coordinator {
-    let checked = check(key_type, &key);
+    let cluster = Cluster::of(broker);
+    let checked = check(key_type, &key).and_then(|()| match cluster.has_leader() {
+        true => Ok(()),
+        false => Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, "the cluster has no leader; try again")),
+    });
     let (code, message) = code_and_text(&checked);
-    let (id, host, port) = match checked {
-        Ok(()) => (broker.advertised.node, broker.advertised.host.clone(), broker.advertised.port),
-        Err(_) => (BrokerId(-1), StrBytes::default(), -1),
-    };
+    let Endpoint { node: id, host, port, .. } = if checked.is_ok() { cluster.leader } else { Endpoint::none() };
     Coordinator::default()
         .with_key(key)
         .with_error_code(code)

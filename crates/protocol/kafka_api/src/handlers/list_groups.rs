@@ -16,6 +16,10 @@ use crate::wire::{StrBytes, text};
 const SHARE_TYPE: &str = "share";
 
 pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
+    // Clients ask every broker and merge the lists.
+    if broker.shards.of_whole_request().follows() {
+        return ListGroupsResponse::default();
+    }
     let mut response = answer(
         &request,
         broker.coordinator().and_then(|coordinator| coordinator.list()),

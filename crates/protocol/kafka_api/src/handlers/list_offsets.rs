@@ -7,6 +7,7 @@ use daybook_types::{Offset, PartitionId, TimestampMs};
 use tracing::error;
 
 use crate::broker::{Broker, Caller};
+use crate::cluster::check_leads;
 use crate::error_code::{self, ErrorCode};
 use crate::isolation;
 use crate::topic_ref::TopicRef;
@@ -102,6 +103,7 @@ async fn answer(
     asked: &ListOffsetsPartition,
 ) -> Result<Found, ErrorCode> {
     let what = what(asked.timestamp, version)?;
+    check_leads(broker.shards.of_whole_request())?;
     let partition = {
         let catalog = broker.shards.catalog();
         let topic = TopicRef::Name(topic.0.clone()).find(&catalog)?.clone();

@@ -31,6 +31,10 @@ pub(super) async fn handle(
     _caller: &Caller,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
+    // Clients ask every broker and merge the lists.
+    if broker.shards.of_whole_request().follows() {
+        return ListTransactionsResponse::default();
+    }
     let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
     let Ok(pattern) = pattern.map(whole).transpose() else {
         let error = error_code::code(Some(ErrorCode::InvalidRegularExpression));

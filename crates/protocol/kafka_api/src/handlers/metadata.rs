@@ -1,4 +1,4 @@
-//! Metadata: lists topics and the leaders of their partitions. This node leads all of them.
+//! Metadata: lists topics and the leaders of their partitions.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +6,7 @@ use daybook_catalog::{OFFSETS_TOPIC, Topic};
 use daybook_types::{TopicId, TopicName as LegalName};
 
 use crate::broker::{Broker, Caller};
+use crate::cluster::Cluster;
 use crate::error_code::{self, ErrorCode};
 use crate::handlers::{authorized_operations, topic_change};
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
@@ -34,14 +35,19 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: MetadataRe
             some(broker, version, asked, may_create, with_operations).await
         }
     };
-    let node = &broker.advertised;
-    let this =
-        MetadataResponseBroker::default().with_node_id(node.node).with_host(node.host.clone()).with_port(node.port);
+    let cluster = Cluster::of(broker);
+    let brokers = cluster.brokers.into_iter().map(|node| {
+        MetadataResponseBroker::default()
+            .with_node_id(node.node)
+            .with_host(node.host)
+            .with_port(node.port)
+            .with_rack(node.rack)
+    });
     let operations = request.include_cluster_authorized_operations.then_some(authorized_operations::CLUSTER);
     MetadataResponse::default()
-        .with_brokers(vec![this])
+        .with_brokers(brokers.collect())
         .with_cluster_id(Some(text(broker.options.cluster_id.clone())))
-        .with_controller_id(node.node)
+        .with_controller_id(cluster.leader.node)
         .with_topics(topics)
         .with_cluster_authorized_operations(operations.unwrap_or(authorized_operations::NOT_ASKED))
 }
@@ -107,14 +113,15 @@ fn unknown(error: ErrorCode, name: Option<TopicName>) -> MetadataResponseTopic {
 }
 
 fn describe(broker: &Broker, topic: &Topic, with_operations: bool) -> MetadataResponseTopic {
-    let (node, leader_epoch) = (broker.advertised.node, broker.shards.of_topic(topic.id).leader_epoch().0);
+    let cluster = Cluster::of(broker);
     let partition = |index| {
         MetadataResponsePartition::default()
             .with_partition_index(index)
-            .with_leader_id(node)
-            .with_leader_epoch(leader_epoch)
-            .with_replica_nodes(vec![node])
-            .with_isr_nodes(vec![node])
+            .with_error_code(error_code::code(cluster.partition_error()))
+            .with_leader_id(cluster.leader.node)
+            .with_leader_epoch(cluster.leader_epoch)
+            .with_replica_nodes(cluster.replicas.clone())
+            .with_isr_nodes(cluster.in_sync.clone())
     };
     let operations = with_operations.then_some(authorized_operations::TOPIC);
     MetadataResponseTopic::default()

@@ -27,9 +27,11 @@ const BATCHED_FROM: i16 = 8;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let require_stable = request.require_stable;
+    // Old offsets would make a consumer process records twice, so even a leader confirms that it still leads.
+    let stale = broker.shards.of_whole_request().catch_up().await.err().map(|_| ErrorCode::NotCoordinator);
     if caller.version >= BATCHED_FROM {
         let group = |asked: OffsetFetchRequestGroup| {
-            match error_of(broker, &asked) {
+            match stale.or_else(|| error_of(broker, &asked)) {
                 Some(error) => OffsetFetchResponseGroup::default().with_error_code(error_code::code(Some(error))),
                 None => {
                     let found = topics(broker, &asked.group_id.0, require_stable, asked.topics);
@@ -50,8 +52,15 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetFetc
         };
         topics.into_iter().map(topic).collect()
     });
-    let found = topics(broker, &request.group_id.0, require_stable, asked);
-    OffsetFetchResponse::default().with_topics(found.into_iter().map(as_of_one_group).collect())
+    let mut found = topics(broker, &request.group_id.0, require_stable, asked);
+    let code = error_code::code(stale);
+    if stale.is_some() {
+        // Version 1 has errors only for partitions.
+        for partition in found.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            (partition.error_code, partition.committed_offset) = (code, -1);
+        }
+    }
+    OffsetFetchResponse::default().with_error_code(code).with_topics(found.into_iter().map(as_of_one_group).collect())
 }
 
 /// A member of a consumer group (KIP-848) sends its id and epoch, so that it does not receive offsets committed by a

@@ -1,11 +1,13 @@
 //! OffsetForLeaderEpoch (KIP-320): the end offset of a leader epoch, with which clients detect log truncation.
 //!
 //! The log is never truncated here, because an offset exists only once it is committed. The log end offset is therefore
-//! returned for every epoch up to the current one.
+//! returned for every epoch up to the current one. Only the leader answers, because the end of a follower can be behind
+//! what the client has read.
 
 use daybook_catalog::Catalog;
 
 use crate::broker::{Broker, Caller};
+use crate::cluster::check_leads;
 use crate::error_code::{self, ErrorCode, check_leader_epoch};
 use crate::wire::StrBytes;
 use crate::wire::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
@@ -43,6 +45,7 @@ fn end(
     topic: &StrBytes,
     asked: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
+    check_leads(broker.shards.of_whole_request())?;
     let partition = catalog.topic(topic).and_then(|topic| topic.partition(asked.partition));
     let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let shard = broker.shards.of_topic(partition.topic);

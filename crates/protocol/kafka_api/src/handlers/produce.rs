@@ -5,15 +5,19 @@
 
 mod check;
 
+use std::borrow::Cow;
+
 use daybook_command::{
     AppendBatch, AppendRefusal, AppendToTransaction, Appended, Applied, Command, Outcome, Pending, ProposeError,
     TransactionRefusal,
 };
+use daybook_shards::ShardHandle;
 use daybook_types::TransactionalId;
 use uuid::Uuid;
 
 use crate::answer::Answer;
 use crate::broker::{Broker, Caller, now};
+use crate::cluster::{Cluster, check_leads};
 use crate::error_code::{self, ErrorCode};
 use crate::frame::Head;
 use crate::handlers::RequestError;
@@ -21,7 +25,7 @@ use crate::handlers::produce::check::{Refusal, check};
 use crate::session::End;
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::produce_response::{
-    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
 };
 use crate::wire::messages::{ProduceRequest, ProduceResponse, TopicName};
 use crate::wire::{self, text};
@@ -38,12 +42,16 @@ const ABORTABLE_FROM: i16 = 11;
 /// Follows the message that names a record with a wrong expected version.
 const WHOLE_BATCH_HINT: &str = "; its whole batch was refused. To send one record per batch, set batch.num.messages=1 \
     (librdkafka) or batch.size=0 (Java)";
+/// From this version on an error can name the leader (KIP-951).
+const LEADER_FROM: i16 = 10;
 
 /// A request that was handed to the log, and the form of its answer.
 pub(crate) struct Waiting {
     acks: i16,
     topics: Vec<TopicSlots>,
     proposal: Proposal,
+    /// Members that must have the entry, if that is more than a majority.
+    replicas: Option<usize>,
 }
 
 enum Proposal {
@@ -75,7 +83,12 @@ pub(crate) struct Produced {
 /// Checks a request. The caller must propose the commands, if any, and then call [`Waiting::proposed`].
 pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -> (Vec<Command>, Waiting) {
     let catalog = broker.shards.catalog();
-    let acks_refusal = (!matches!(request.acks, -1..=1)).then_some(ErrorCode::InvalidRequiredAcks);
+    let shard = broker.shards.of_whole_request();
+    let request_refusal = match request.acks {
+        -1..=1 => check_leads(shard).err(),
+        _ => Some(ErrorCode::InvalidRequiredAcks),
+    };
+    let mut replicas = None;
     let now = now();
     let transactional_id = request.transactional_id.as_ref().map(|id| TransactionalId::new(&id.0));
     let joins = caller.version >= JOINS_FROM;
@@ -87,10 +100,15 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
         } else {
             TopicRef::Name(asked.name.0.clone())
         };
-        let topic = named.find(&catalog);
+        let topic = named.find(&catalog).and_then(|topic| {
+            if request.acks == -1 {
+                replicas = replicas.max(replicas_above_majority(broker, topic.settings.min_insync_replicas)?);
+            }
+            Ok(topic)
+        });
         let mut partitions = Vec::with_capacity(asked.partition_data.len());
         for data in asked.partition_data {
-            let checked = match (acks_refusal, &topic) {
+            let checked = match (request_refusal, &topic) {
                 (Some(error), _) => Err(error.into()),
                 (None, Err(error)) => Err((*error).into()),
                 (None, Ok(topic)) => {
@@ -121,10 +139,30 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
         }
         topics.push(TopicSlots { name: asked.name, id: asked.topic_id, partitions });
     }
-    (commands, Waiting { acks: request.acks, topics, proposal: Proposal::None })
+    (commands, Waiting { acks: request.acks, topics, proposal: Proposal::None, replicas })
+}
+
+/// `min.insync.replicas`, if it asks for more than a commit does. As in Kafka, it is limited to the number of replicas.
+fn replicas_above_majority(broker: &Broker, configured: usize) -> Result<Option<usize>, ErrorCode> {
+    // Of several voters, a majority is at least two.
+    if configured <= 2 {
+        return Ok(None);
+    }
+    let Cluster { replicas, in_sync, .. } = Cluster::of(broker);
+    let wanted = configured.min(replicas.len());
+    if in_sync.len() < wanted {
+        return Err(ErrorCode::NotEnoughReplicas);
+    }
+    Ok((wanted > replicas.len() / 2 + 1).then_some(wanted))
 }
 
 impl Waiting {
+    /// The handle through which to propose the commands.
+    pub fn shard<'a>(&self, broker: &'a Broker) -> Cow<'a, ShardHandle> {
+        let shard = broker.shards.of_whole_request();
+        self.replicas.map_or(Cow::Borrowed(shard), |replicas| Cow::Owned(shard.with_replicas(replicas)))
+    }
+
     pub fn proposed(&mut self, proposed: Result<Pending, ProposeError>) {
         self.proposal = match proposed {
             Ok(pending) => Proposal::Pending(pending),
@@ -145,7 +183,12 @@ impl Waiting {
 }
 
 /// The response; `None` for a successful request with acks=0.
-pub(crate) fn answer(head: &Head, produced: Produced, throttle_ms: u32) -> Result<Option<Answer>, End> {
+pub(crate) fn answer(
+    broker: &Broker,
+    head: &Head,
+    produced: Produced,
+    throttle_ms: u32,
+) -> Result<Option<Answer>, End> {
     let Produced { acks, topics, applied } = produced;
     let version = head.version;
     let mut outcomes = applied.map(|applied| applied.answer.into_iter());
@@ -171,12 +214,30 @@ pub(crate) fn answer(head: &Head, produced: Produced, throttle_ms: u32) -> Resul
         (0, Some(error)) => Err(End::Unacknowledged(error)),
         (0, None) => Ok(None),
         _ => {
-            let response =
+            let mut response =
                 ProduceResponse::default().with_responses(responses).with_throttle_time_ms(throttle_ms as i32);
+            if version >= LEADER_FROM && first_error.is_some_and(error_code::asks_for_leader) {
+                name_leader(&mut response, Cluster::of(broker));
+            }
             let bytes = wire::encode(head.correlation_id, version, &response).map_err(RequestError::from)?;
             Ok(Some(bytes.into()))
         }
     }
+}
+
+fn name_leader(response: &mut ProduceResponse, cluster: Cluster) {
+    if !cluster.has_leader() {
+        return;
+    }
+    let Cluster { leader, leader_epoch, .. } = cluster;
+    for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses) {
+        if partition.error_code == ErrorCode::NotLeaderOrFollower.code() {
+            partition.current_leader =
+                LeaderIdAndEpoch::default().with_leader_id(leader.node).with_leader_epoch(leader_epoch);
+        }
+    }
+    let endpoint = NodeEndpoint::default().with_node_id(leader.node).with_host(leader.host).with_port(leader.port);
+    response.node_endpoints = vec![endpoint.with_rack(leader.rack)];
 }
 
 fn appended(version: i16, outcome: Option<Outcome>) -> Result<Appended, Refusal> {

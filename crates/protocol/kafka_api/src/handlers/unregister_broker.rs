@@ -1,6 +1,7 @@
-//! UnregisterBroker: always refused, because the only broker is running.
+//! UnregisterBroker: always refused. `daybook cluster remove` removes a member.
 
 use crate::broker::{Broker, Caller};
+use crate::cluster::Cluster;
 use crate::error_code::ErrorCode;
 use crate::handlers::refusal::{Refusal, code_and_text};
 use crate::wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
@@ -11,8 +12,8 @@ pub(super) async fn handle(
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
     let id = request.broker_id.0;
-    let refusal: Result<(), Refusal> = Err(if request.broker_id == broker.advertised.node {
-        Refusal::new(ErrorCode::InvalidRequest, format!("broker {id} is running and is the only broker"))
+    let refusal: Result<(), Refusal> = Err(if Cluster::of(broker).replicas.contains(&request.broker_id) {
+        Refusal::new(ErrorCode::InvalidRequest, format!("broker {id} is a voter; use daybook cluster remove"))
     } else {
         Refusal::new(ErrorCode::BrokerIdNotRegistered, format!("broker {id} does not exist"))
     });

@@ -4,6 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::answer::{Answer, AnswerPiece};
 use crate::broker::{Broker, Endpoint};
+use crate::cluster::Cluster;
 use crate::error_code::{self, ErrorCode};
 use crate::fetch_session::NO_SESSION;
 use crate::handlers::fetch::read_partitions::PartitionReadResult;
@@ -22,8 +23,8 @@ pub(super) struct ReportedPartition<'a> {
 
 struct Context<'a> {
     version: i16,
-    leader: &'a Endpoint,
-    leader_epoch: i32,
+    /// Set if the response names the leader.
+    cluster: Option<&'a Cluster>,
 }
 
 /// An error response without partitions.
@@ -47,10 +48,10 @@ pub(super) fn encode(
     session_id: i32,
     reported: Vec<ReportedPartition<'_>>,
 ) -> Answer {
-    let leader = &broker.advertised;
-    let context = Context { version, leader, leader_epoch: broker.shards.of_whole_request().leader_epoch().0 };
     let names_leader = version >= 16
         && reported.iter().any(|reported| reported.gathered.error.is_some_and(error_code::asks_for_leader));
+    let cluster = names_leader.then(|| Cluster::of(broker)).filter(Cluster::has_leader);
+    let context = Context { version, cluster: cluster.as_ref() };
     let mut out = head(version, correlation_id, 0, None, session_id, topics(&reported));
     let mut pieces = Vec::new();
     let mut reported = reported.into_iter().peekable();
@@ -70,7 +71,7 @@ pub(super) fn encode(
         }
         out.no_tags();
     }
-    if names_leader {
+    if let Some(Cluster { leader, .. }) = &cluster {
         out.varint(1);
         out.tagged(TAG_NODE_ENDPOINTS, |out| node_endpoints(out, leader));
     } else {
@@ -139,18 +140,20 @@ fn partition(
         None => out.null_list(),
     }
     if version >= 11 {
-        out.i32(-1); // preferred read replica: none
+        out.i32(gathered.preferred_replica.map_or(-1, |replica| replica.0));
     }
     out.length(gathered.bytes);
     if gathered.bytes > 0 {
         pieces.push(AnswerPiece::Memory(out.split()));
         pieces.extend(gathered.pieces);
     }
-    if version >= 16 && gathered.error.is_some_and(error_code::asks_for_leader) {
+    if let Some(cluster) = context.cluster
+        && gathered.error.is_some_and(error_code::asks_for_leader)
+    {
         out.varint(1);
         out.tagged(TAG_CURRENT_LEADER, |out| {
-            out.i32(context.leader.node.0);
-            out.i32(context.leader_epoch);
+            out.i32(cluster.leader.node.0);
+            out.i32(cluster.leader_epoch);
             out.no_tags();
         });
     } else {
@@ -163,7 +166,10 @@ fn node_endpoints(out: &mut Writer, node: &Endpoint) {
     out.i32(node.node.0);
     out.text(&node.host);
     out.i32(node.port);
-    out.null_list(); // rack: none
+    match &node.rack {
+        Some(rack) => out.text(rack),
+        None => out.null_list(),
+    }
     out.no_tags();
 }
 

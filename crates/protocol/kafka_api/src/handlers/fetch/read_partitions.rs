@@ -11,6 +11,7 @@ use crate::answer::{AnswerPiece, FileRange};
 use crate::error_code::{self, ErrorCode};
 use crate::fetch_session::{Found, PartitionFetch};
 use crate::topic_ref::PartitionRef;
+use crate::wire::messages::BrokerId;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
@@ -24,7 +25,7 @@ pub(super) struct Limits {
 #[derive(Clone, Debug)]
 pub(super) struct Target {
     pub partition: Result<PartitionId, ErrorCode>,
-    from: Offset,
+    pub from: Offset,
     bytes_max: usize,
 }
 
@@ -42,6 +43,8 @@ pub(super) struct PartitionReadResult {
     next_offset: Offset,
     /// Aborted transactions among these records, for consumers that read only committed records.
     pub aborted: Option<Vec<AbortedTransaction>>,
+    /// The broker from which the client should fetch instead (KIP-392).
+    pub preferred_replica: Option<BrokerId>,
 }
 
 impl PartitionReadResult {
@@ -59,12 +62,21 @@ impl PartitionReadResult {
             pieces: Vec::new(),
             next_offset: Offset(0),
             aborted: None,
+            preferred_replica: None,
+        }
+    }
+
+    /// Replaces the records with a redirection.
+    pub fn redirect(&mut self, replica: BrokerId) {
+        if self.error.is_none() {
+            (self.bytes, self.pieces, self.aborted, self.preferred_replica) = (0, Vec::new(), None, Some(replica));
         }
     }
 
     pub fn found(&self) -> Found {
         Found {
-            is_error: self.error.is_some(),
+            // Like an error, a redirection is reported even if the partition has not changed.
+            is_error: self.error.is_some() || self.preferred_replica.is_some(),
             bytes: self.bytes,
             high_watermark: self.high_watermark,
             log_start_offset: self.log_start_offset,

@@ -7,6 +7,7 @@ use indexmap::IndexMap;
 
 use crate::answer::{Answer, AnswerPiece};
 use crate::broker::{Broker, Endpoint};
+use crate::cluster::Cluster;
 use crate::error_code::{self, ErrorCode};
 use crate::wire::{LENGTH_BYTES, Writer, uuid};
 
@@ -36,8 +37,7 @@ pub(super) fn encode(
     lock_ms: u64,
     mut reported: IndexMap<PartitionId, SharePartitionResponse>,
 ) -> Answer {
-    let leader = &broker.advertised;
-    let leader_epoch = broker.shards.of_whole_request().leader_epoch().0;
+    let Cluster { ref leader, leader_epoch, .. } = Cluster::of(broker);
     // Group the partitions by topic; the stable sort preserves their order.
     reported.sort_by(|one, _, other, _| one.topic.cmp(&other.topic));
     let topics = reported.as_slice().keys().collect::<Vec<_>>().chunk_by(|one, next| one.topic == next.topic).count();
@@ -59,7 +59,7 @@ pub(super) fn encode(
         }
         out.no_tags();
     }
-    if names_leader {
+    if names_leader && leader.node.0 >= 0 {
         out.length(1);
         endpoint(&mut out, leader);
     } else {

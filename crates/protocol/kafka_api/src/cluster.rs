@@ -1,0 +1,105 @@
+//! The members of a shard as Kafka clients see them.
+//!
+//! Every member is a broker and every voter is a replica of every partition. The leader of the shard leads all
+//! partitions, and is the controller and the coordinator of all groups and transactions.
+
+use daybook_command::{MemberStatus, Role};
+use daybook_shards::ShardHandle;
+use daybook_types::NodeId;
+
+use crate::broker::{Broker, Endpoint};
+use crate::error_code::ErrorCode;
+use crate::wire::messages::BrokerId;
+use crate::wire::text;
+
+/// The brokers at one moment.
+pub(crate) struct Cluster {
+    /// The members that clients can use. Never empty, because some clients do not recover from an empty list.
+    pub brokers: Vec<Endpoint>,
+    /// [`Endpoint::none`] during an election.
+    pub leader: Endpoint,
+    pub leader_epoch: i32,
+    /// The leader first, so that tools regard it as the preferred one.
+    pub replicas: Vec<BrokerId>,
+    /// Only the leader knows which members lag. A follower reports all replicas.
+    pub in_sync: Vec<BrokerId>,
+}
+
+impl Cluster {
+    pub fn of(broker: &Broker) -> Self {
+        let (shard, this) = (broker.shards.of_whole_request(), &broker.advertised);
+        let mut cluster = Self {
+            brokers: vec![this.clone()],
+            leader: this.clone(),
+            leader_epoch: shard.leader_epoch().0,
+            replicas: vec![this.node],
+            in_sync: vec![this.node],
+        };
+        if shard.is_replicated() {
+            cluster.add_members(shard, this.node);
+        }
+        cluster
+    }
+
+    fn add_members(&mut self, shard: &ShardHandle, this: BrokerId) {
+        let (members, infos) = (shard.members(), shard.member_infos());
+        let is_in_sync =
+            |member: &&MemberStatus| member.in_sync || member.silent_for.is_none() || broker_id(member.id.node) == this;
+        for info in members.iter().filter(is_in_sync).filter_map(|member| infos.get(member.id.node)) {
+            let (node, rack) = (broker_id(info.node), info.rack.clone().map(text));
+            if node == this {
+                self.brokers[0].rack = rack;
+            } else if let Some(listeners) = &info.listeners {
+                let (host, port) = (text(listeners.kafka.host.clone()), listeners.kafka.port.into());
+                self.brokers.push(Endpoint { node, host, port, rack });
+            }
+        }
+        self.brokers.sort_by_key(|broker| broker.node);
+        self.leader = Endpoint::none();
+        if let Some((node, epoch)) = shard.established_leader()
+            && let Some(leader) = self.brokers.iter().find(|broker| broker.node == broker_id(node))
+        {
+            (self.leader, self.leader_epoch) = (leader.clone(), epoch.0);
+        }
+        let voters = || members.iter().filter(|member| member.role == Role::Voter);
+        self.replicas = voters().map(|member| broker_id(member.id.node)).collect();
+        self.replicas.sort_by_key(|node| *node != self.leader.node);
+        self.in_sync = voters().filter(is_in_sync).map(|member| broker_id(member.id.node)).collect();
+    }
+
+    pub fn has_leader(&self) -> bool {
+        self.leader.node.0 >= 0
+    }
+
+    /// The error of every partition in a metadata response.
+    pub fn partition_error(&self) -> Option<ErrorCode> {
+        (!self.has_leader()).then_some(ErrorCode::LeaderNotAvailable)
+    }
+
+    /// The follower from which a client in `rack` should fetch (KIP-392), unless the leader is in that rack too.
+    pub fn replica_in(&self, rack: &str) -> Option<BrokerId> {
+        let is_near = |broker: &Endpoint| broker.rack.as_deref() == Some(rack);
+        let near = self.brokers.iter().find(|broker| is_near(broker) && self.in_sync.contains(&broker.node));
+        near.filter(|_| !is_near(&self.leader)).map(|broker| broker.node)
+    }
+
+    /// Whether `assigned` names distinct replicas. The partition is stored on all replicas in any case.
+    pub fn accepts_assignment(&self, assigned: &[BrokerId]) -> bool {
+        !assigned.is_empty() && self.replicas.iter().filter(|node| assigned.contains(node)).count() == assigned.len()
+    }
+
+    /// For messages: `broker 1` or `brokers 1, 2, 3`.
+    pub fn replicas_text(&self) -> String {
+        let ids: Vec<_> = self.replicas.iter().map(|node| node.0.to_string()).collect();
+        format!("{} {}", if ids.len() == 1 { "broker" } else { "brokers" }, ids.join(", "))
+    }
+}
+
+pub(crate) fn broker_id(node: NodeId) -> BrokerId {
+    BrokerId(node.0 as i32)
+}
+
+/// Refuses a request for which the state of a follower may be too old.
+pub(crate) fn check_leads(shard: &ShardHandle) -> Result<(), ErrorCode> {
+    if shard.follows() { Err(ErrorCode::NotLeaderOrFollower) } else { Ok(()) }
+}
