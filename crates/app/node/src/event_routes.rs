@@ -15,8 +15,11 @@ pub fn routes(
     stopping: &watch::Receiver<bool>,
 ) -> Router {
     let kurrent_options = kurrent::Options { shutdown: Some(stopping.clone()), ..kurrent::Options::default() };
-    let kurrent = kurrent::routes(store.clone(), kurrent_options.clone())
-        .add_service(kurrent::persistent::server(subscriptions, kurrent_options));
+    let kurrent = kurrent::routes(store.clone(), kurrent_options.clone()).add_service(kurrent::persistent::server(
+        store.shard().clone(),
+        subscriptions,
+        kurrent_options,
+    ));
     let umadb_options = umadb::Options { stopping: Some(stopping.clone()), ..umadb::Options::default() };
     let umadb = umadb::routes(store.clone(), umadb_options);
     Router::new()

@@ -38,7 +38,7 @@ mod v2_record;
 use daybook_event_store::EventStore;
 use tonic::service::Routes;
 
-pub use options::{Endpoint, Options, STREAMS_PER_CONNECTION_MAX};
+pub use options::{Endpoint, Options};
 
 use crate::proto::event_store::client::gossip::gossip_server::GossipServer;
 use crate::proto::event_store::client::monitoring::monitoring_server::MonitoringServer;
@@ -54,7 +54,7 @@ pub fn routes(store: EventStore, options: Options) -> Routes {
         .max_decoding_message_size(message_bytes_max);
     let streams_v2 = StreamsServiceServer::new(streams_v2::Service::new(store.clone(), options.clone()))
         .max_decoding_message_size(message_bytes_max);
-    let gossip = gossip::WithAuthority(GossipServer::new(gossip::Service::new(&options)));
+    let gossip = gossip::WithAuthority(GossipServer::new(gossip::Service::new(store.shard().clone(), &options)));
     Routes::new(streams)
         .add_service(streams_v2)
         .add_service(gossip)

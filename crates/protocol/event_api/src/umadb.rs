@@ -11,7 +11,7 @@ mod read;
 mod subscribe;
 mod tracking;
 
-use daybook_event_store::EventStore;
+use daybook_event_store::{EventStore, ProposeError};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use tokio::sync::watch;
@@ -65,6 +65,11 @@ struct Service {
 }
 
 impl Service {
+    /// Makes the following read see all acknowledged appends.
+    async fn catch_up(&self) -> Result<(), Status> {
+        self.store.shard().catch_up().await.map_err(|_| error_code::of_append(ProposeError::NotLeader.into()))
+    }
+
     /// The number of events per message, given the number that the client requested.
     fn message_events(&self, wanted: Option<u32>) -> usize {
         let wanted = wanted.map_or(usize::MAX, |wanted| usize::try_from(wanted).unwrap_or(usize::MAX));
@@ -80,6 +85,7 @@ impl Dcb for Service {
     async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let request = request.into_inner();
         let events_max = self.message_events(request.batch_size);
+        self.catch_up().await?;
         let answers = read::answers(self.store.clone(), request, events_max, self.options.message_bytes_max)?;
         Ok(Response::new(until_stopping(answers, self.options.stopping.clone())))
     }
@@ -95,11 +101,17 @@ impl Dcb for Service {
     }
 
     async fn append(&self, request: Request<v1::AppendRequest>) -> Result<Response<v1::AppendResponse>, Status> {
-        let position = append::append(&self.store, request.into_inner()).await?;
+        let request = request.into_inner();
+        // These requests are answered, at least in part, from a read.
+        if request.events.is_empty() || request.tracking_info.is_some() {
+            self.catch_up().await?;
+        }
+        let position = append::append(&self.store, request).await?;
         Ok(Response::new(v1::AppendResponse { position }))
     }
 
     async fn head(&self, _: Request<v1::HeadRequest>) -> Result<Response<v1::HeadResponse>, Status> {
+        self.catch_up().await?;
         Ok(Response::new(v1::HeadResponse { position: event::head(self.store.end()) }))
     }
 
@@ -107,6 +119,7 @@ impl Dcb for Service {
         &self,
         request: Request<v1::TrackingRequest>,
     ) -> Result<Response<v1::TrackingResponse>, Status> {
+        self.catch_up().await?;
         let last = tracking::last(&self.store, &tracking::stream(&request.into_inner().source)?).await?;
         Ok(Response::new(v1::TrackingResponse { position: last.and_then(|last| last.position) }))
     }

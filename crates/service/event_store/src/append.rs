@@ -252,7 +252,11 @@ impl EventStore {
         condition: Option<Condition>,
         payloads: &[(Option<&StreamName>, Payload<'_>)],
     ) -> Result<(AppendEvents, Option<Position>), AppendError> {
-        self.check_topics(checks)?;
+        if self.check_topics(checks).is_err() {
+            // Another member may have created the topic.
+            self.shard.catch_up().await?;
+            self.check_topics(checks)?;
+        }
         let mut streams = Vec::with_capacity(checks.len());
         let mut topics: Vec<Arc<Topic>> = Vec::with_capacity(checks.len());
         for (name, expected) in checks {

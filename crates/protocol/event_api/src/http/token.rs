@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
-use daybook_event_store::Token;
+use daybook_event_store::{ProposeError, Token};
 use daybook_types::Lsn;
 use tokio::time::timeout;
 
@@ -26,13 +26,13 @@ pub fn into_header(mut response: Response, token: Token) -> Response {
     response
 }
 
-/// Waits until the LSN of the request's token is applied, if it has one.
+/// Waits until the LSN of the request's token is applied. Without a token, waits for all acknowledged writes.
 pub async fn wait(api: &Api, parameters: &Parameters, headers: &HeaderMap) -> Result<(), Problem> {
     let text = match parameters.one(PARAMETER)? {
         Some(text) => text,
         None => match request::text(headers, HEADER)? {
             Some(text) => text,
-            None => return Ok(()),
+            None => return api.store.shard().catch_up().await.map_err(unconfirmed),
         },
     };
     let token: Token =
@@ -51,4 +51,14 @@ pub async fn wait(api: &Api, parameters: &Parameters, headers: &HeaderMap) -> Re
         let title = "the write that the token refers to is not applied yet";
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "not-yet-applied", title, detail)
     })
+}
+
+fn unconfirmed(error: ProposeError) -> Problem {
+    let detail = format!("{error}; try another member, or pass token=0:0 to read what this member has");
+    Problem::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "unreadable",
+        "this member cannot confirm that it is up to date",
+        detail,
+    )
 }

@@ -104,6 +104,7 @@ impl StartedAppend {
 
 /// An append without events only checks the expected version.
 async fn look_at(store: &EventStore, stream: StreamName, expected: Expected) -> Result<AppendOutcome, AppendError> {
+    store.shard().catch_up().await?;
     let Ok(info) = store.stream_info(&stream).await else { return Err(AppendError::Empty) };
     match info.state {
         StreamState::Tombstoned => Err(AppendError::Tombstoned { stream }),

@@ -3,6 +3,7 @@
 //! Some clients find out what happened by the metadata's `exception`, some by the text: the shape of both is fixed.
 
 use daybook_event_store::{AppendError, ProposeError, ReadError, StreamName};
+use daybook_shards::ShardHandle;
 use daybook_types::FaultKind;
 use tonic::metadata::{Ascii, MetadataKey, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
@@ -81,6 +82,25 @@ pub(crate) fn no_index(name: &str) -> Status {
 
 pub(crate) fn shutting_down() -> Status {
     Status::unavailable("the server is shutting down; try another node, or later")
+}
+
+/// Directs the client to the leader, if another member leads.
+pub(crate) fn not_leader(shard: &ShardHandle) -> Status {
+    let infos = shard.member_infos();
+    let leader =
+        shard.leader().filter(|_| shard.follows()).and_then(|leader| infos.get(leader.node)?.listeners.as_ref());
+    let Some(leader) = leader else { return of_propose(&ProposeError::NotLeader) };
+    exception(
+        Code::NotFound,
+        "Leader info available".to_owned(),
+        "not-leader",
+        &[("leader-endpoint-host", &leader.http.host), ("leader-endpoint-port", &leader.http.port.to_string())],
+    )
+}
+
+/// A read for which no leader confirmed the position.
+pub(crate) fn unconfirmed(error: ProposeError) -> Status {
+    Status::unavailable(format!("this member cannot confirm that it is up to date: {error}"))
 }
 
 pub(crate) fn of_read(error: &ReadError) -> Status {

@@ -4,6 +4,7 @@ use std::task::{Context, Poll};
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use daybook_shards::ShardHandle;
 use tonic::codegen::{Service as Tower, http};
 use tonic::server::NamedService;
 use tonic::{Request, Response, Status, async_trait};
@@ -20,14 +21,15 @@ use crate::proto::event_store::client::gossip::{ClusterInfo, EndPoint, MemberInf
 const PORT_DEFAULT: u16 = 2113;
 
 pub(super) struct Service {
+    shard: ShardHandle,
     /// New with every start, as clients expect of a node.
     instance: Uuid,
     advertised: Option<Endpoint>,
 }
 
 impl Service {
-    pub(super) fn new(options: &Options) -> Self {
-        Self { instance: Uuid::new_v4(), advertised: options.advertised.clone() }
+    pub(super) fn new(shard: ShardHandle, options: &Options) -> Self {
+        Self { shard, instance: Uuid::new_v4(), advertised: options.advertised.clone() }
     }
 }
 
@@ -40,14 +42,28 @@ impl Gossip for Service {
             .clone()
             .or_else(asked)
             .unwrap_or_else(|| Endpoint { host: "127.0.0.1".to_owned(), port: PORT_DEFAULT });
-        let member = MemberInfo {
-            instance_id: Some(ids::id_message(self.instance, IdForm::Structured)),
-            time_stamp: ticks(SystemTime::now()),
-            state: VNodeState::Leader.into(),
-            is_alive: true,
-            http_end_point: Some(EndPoint { address: endpoint.host, port: endpoint.port.into() }),
-        };
-        Ok(Response::new(ClusterInfo { members: vec![member] }))
+        let state = |leads| if leads { VNodeState::Leader } else { VNodeState::Follower };
+        let mut members = vec![member(self.instance, state(!self.shard.follows()), true, endpoint)];
+        let (status, infos) = (self.shard.status().borrow().clone(), self.shard.member_infos());
+        for other in status.members.iter().filter(|other| other.id != status.member) {
+            let Some(listeners) = infos.get(other.id.node).and_then(|info| info.listeners.as_ref()) else { continue };
+            let endpoint = Endpoint { host: listeners.http.host.clone(), port: listeners.http.port };
+            // Only the leader knows which members do not answer.
+            let is_alive = other.in_sync || other.silent_for.is_none();
+            let instance = Uuid::from_u64_pair(0, other.id.to_u64());
+            members.push(member(instance, state(status.leader == Some(other.id)), is_alive, endpoint));
+        }
+        Ok(Response::new(ClusterInfo { members }))
+    }
+}
+
+fn member(instance: Uuid, state: VNodeState, is_alive: bool, endpoint: Endpoint) -> MemberInfo {
+    MemberInfo {
+        instance_id: Some(ids::id_message(instance, IdForm::Structured)),
+        time_stamp: ticks(SystemTime::now()),
+        state: state.into(),
+        is_alive,
+        http_end_point: Some(EndPoint { address: endpoint.host, port: endpoint.port.into() }),
     }
 }
 

@@ -4,9 +4,6 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// The number of concurrent calls that the HTTP server should allow per connection.
-pub const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
-
 /// Events read from the store at once.
 pub(super) const READ_PAGE_EVENTS: usize = 256;
 /// Events scanned before yielding to other tasks, however few of them pass a filter.

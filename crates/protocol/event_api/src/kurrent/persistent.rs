@@ -1,7 +1,7 @@
 //! The service `event_store.client.persistent_subscriptions.PersistentSubscriptions`, over `daybook_persistent_subscription`.
 
 use daybook_persistent_subscription::{Source, SubscriptionName, Subscriptions};
-use daybook_shards::ServiceHandle;
+use daybook_shards::{ServiceHandle, ShardHandle};
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
@@ -25,18 +25,23 @@ mod settings;
 mod tests;
 
 /// The service, to be mounted beside the others.
-pub fn server(subscriptions: ServiceHandle<Subscriptions>, options: Options) -> PersistentSubscriptionsServer<Service> {
-    PersistentSubscriptionsServer::new(Service { subscriptions, options })
+pub fn server(
+    shard: ShardHandle,
+    subscriptions: ServiceHandle<Subscriptions>,
+    options: Options,
+) -> PersistentSubscriptionsServer<Service> {
+    PersistentSubscriptionsServer::new(Service { shard, subscriptions, options })
 }
 
 pub struct Service {
+    shard: ShardHandle,
     subscriptions: ServiceHandle<Subscriptions>,
     options: Options,
 }
 
 impl Service {
     fn subscriptions(&self) -> Result<Subscriptions, Status> {
-        self.subscriptions.get().map_err(|error| Status::unavailable(error.to_string()))
+        self.subscriptions.get().map_err(|_| super::error_code::not_leader(&self.shard))
     }
 }
 

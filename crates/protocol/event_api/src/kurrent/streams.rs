@@ -5,7 +5,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::options::Options;
-use super::{append, batch_append, delete, read};
+use super::{append, batch_append, delete, error_code, read};
 use crate::proto::event_store::client::streams::streams_server::Streams;
 use crate::proto::event_store::client::streams::{
     AppendReq, AppendResp, BatchAppendReq, BatchAppendResp, DeleteReq, DeleteResp, ReadReq, ReadResp, TombstoneReq,
@@ -29,6 +29,11 @@ impl Streams for Service {
     type BatchAppendStream = BoxStream<'static, Result<BatchAppendResp, Status>>;
 
     async fn read(&self, request: Request<ReadReq>) -> Result<Response<Self::ReadStream>, Status> {
+        // A client that prefers a follower accepts that it lags.
+        let accepts_lag = request.metadata().get("requires-leader").is_some_and(|value| value == "false");
+        if !(accepts_lag && self.store.shard().follows()) {
+            self.store.shard().catch_up().await.map_err(error_code::unconfirmed)?;
+        }
         let mut answers = read::read(&self.store, &self.options, request.into_inner())?.fuse();
         // As in KurrentDB, an error before the first message fails the call itself. Clients look for it there.
         let first = answers.next().await.transpose()?;
