@@ -63,6 +63,7 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
         function("pg_size_pretty", &[1], DataType::Utf8, Kind::PrettySize),
         function("pg_encoding_to_char", &[1], DataType::Utf8, Kind::EncodingName),
         function("pg_get_userbyid", &[1], DataType::Utf8, Kind::Value(user)),
+        function("pg_is_in_recovery", &[0], DataType::Boolean, Kind::Value(settings.is_standby().into())),
         function("pg_backend_pid", &[0], DataType::Int32, Kind::Value(ScalarValue::Int32(Some(process)))),
         function("pg_table_size", &[1], DataType::Int64, Kind::Value(ScalarValue::Int64(Some(0)))),
     ];
@@ -99,7 +100,6 @@ const NO_TEXT: &[(&str, &[usize])] = &[
 ];
 
 const FLAGS: &[(&str, &[usize], bool)] = &[
-    ("pg_is_in_recovery", &[0], false),
     ("pg_type_is_visible", &[1], true),
     ("pg_function_is_visible", &[1], true),
     ("pg_relation_is_publishable", &[1], false),

@@ -19,6 +19,7 @@ mod plan;
 mod position;
 mod read_at;
 mod relations;
+mod replica;
 mod session;
 mod settings;
 mod statement;

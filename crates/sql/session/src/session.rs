@@ -84,6 +84,7 @@ impl Session {
 
     /// Returns a statement's parameter types, from `given` or inferred, and its result schema.
     pub async fn describe(&mut self, statement: &Statement, given: &[Option<DataType>]) -> Result<Described, SqlError> {
+        self.catch_up(&statement.kind).await?;
         let described = self.describe_kind(&statement.kind, given).await;
         described.map_err(|error| error.moved_by(statement.offset))
     }
@@ -99,6 +100,7 @@ impl Session {
             .with_hint("end the transaction with ROLLBACK"));
         }
         self.at.notices.set_level(self.settings.client_min_messages());
+        self.catch_up(&statement.kind).await.inspect_err(|_| self.fail())?;
         let answer = self.execute_kind(statement, &parameters).await;
         answer.map_err(|error| {
             self.fail();
@@ -121,6 +123,7 @@ impl Session {
     /// Returns the names and values of changed settings to report to the client, each change once. The first call
     /// returns all reported settings.
     pub fn parameter_status(&mut self) -> Vec<(String, String)> {
+        self.note_role();
         self.settings.take_changes()
     }
 

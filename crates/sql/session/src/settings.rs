@@ -79,7 +79,7 @@ const ROWS: &[Row] = &[
     reported("TimeZone", "UTC", Kind::Zone, "The time zone for reading and displaying timestamps."),
     reported("integer_datetimes", "on", Kind::Fixed, "Times are stored as integer microseconds."),
     reported("is_superuser", "off", Kind::Fixed, "Privileges are not implemented."),
-    reported("in_hot_standby", "off", Kind::Fixed, "This server is not a standby."),
+    reported("in_hot_standby", "off", Kind::Fixed, "Whether this server is a follower in a cluster."),
     reported("default_transaction_read_only", "off", Kind::Boolean, "Transactions are always read-only."),
     reported("scram_iterations", "4096", Kind::Fixed, "Reported for client compatibility."),
     reported("search_path", "\"$user\", public", Kind::Text, "Tables and views belong to the schema public."),
@@ -165,6 +165,19 @@ impl Settings {
         self.values.insert(row.name, value);
         self.has_unreported = true;
         Ok(())
+    }
+
+    pub fn is_standby(&self) -> bool {
+        self.values.get("in_hot_standby").is_some_and(|value| value == "on")
+    }
+
+    pub fn set_standby(&mut self, is_standby: bool) {
+        for values in [&mut self.values, &mut self.initial] {
+            for name in ["in_hot_standby", "transaction_read_only"] {
+                values.insert(name, if is_standby { "on" } else { "off" }.to_owned());
+            }
+        }
+        self.has_unreported = true;
     }
 
     pub fn reset_all(&mut self) {

@@ -1,0 +1,35 @@
+//! A session on a member of a cluster: statements see all acknowledged writes, and clients can tell whether it leads.
+
+use daybook_query::SqlError;
+
+use crate::session::Session;
+use crate::statement::Kind;
+
+impl Session {
+    /// Waits until this member has the definitions and rows that any member has acknowledged. Does not wait if the
+    /// statement reads nothing, or if the session has chosen a position itself.
+    pub(crate) async fn catch_up(&mut self, kind: &Kind) -> Result<(), SqlError> {
+        if !self.shared.shard.is_replicated() {
+            return Ok(());
+        }
+        self.note_role();
+        let reads = !matches!(kind, Kind::Empty | Kind::Setting(_) | Kind::Transaction(_) | Kind::Nothing { .. });
+        if !reads || self.settings.stale_reads() || self.transaction.snapshot.is_some() {
+            return Ok(());
+        }
+        self.shared.shard.catch_up().await.map_err(|error| {
+            SqlError::new("57P03", "this member cannot confirm that it is up to date")
+                .with_detail(error.to_string())
+                .with_hint("try another member, or SET daybook.stale_reads = on to read what this member has")
+        })
+    }
+
+    /// Updates the settings by which `target_session_attrs` and JDBC's `targetServerType` find the leader.
+    pub(crate) fn note_role(&mut self) {
+        let follows = self.shared.shard.follows();
+        if follows != self.settings.is_standby() {
+            self.settings.set_standby(follows);
+            self.settings_changed();
+        }
+    }
+}
