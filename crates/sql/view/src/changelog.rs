@@ -5,17 +5,19 @@
 //! position. A runner that opens an older checkpoint reads the topic's last position, advances to it without writing,
 //! and writes from there. See docs/decisions.
 //!
-//! Only the leader writes. Without leadership the view waits at the step that it could not write, and stays readable up to
-//! that step. It cannot continue, because its checkpoint must never be ahead of the topic.
+//! Only the leader writes. Other members maintain the view without writing: see [`follower`].
+
+mod follower;
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_command::{AppendBatch, AppendRefusal, Appended, CreateTopic, ProposeError, TopicRefusal};
 use daybook_dataflow::ZBatch;
 use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, partition_of_key, records};
-use daybook_shards::{Service, ShardHandle, StopSignal};
-use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId, TopicName};
+use daybook_shards::ShardHandle;
+use daybook_types::{Lsn, Offset, PartitionId, Term, TimestampMs, TopicId, TopicName};
 use daybook_value::{JsonRows, JsonStyle};
 
 use crate::position::Position;
@@ -36,9 +38,8 @@ const READ_BYTES: usize = 1024 * 1024;
 
 /// The changelog topic and how far it has been written.
 pub(crate) struct Changelog {
-    /// Fenced to the term in which the topic was searched.
-    shard: ShardHandle,
-    topic: TopicId,
+    /// `None` while this node does not lead.
+    writer: Option<Writer>,
     name: String,
     partitions: i32,
     version: Lsn,
@@ -46,6 +47,15 @@ pub(crate) struct Changelog {
     emitted: u64,
     /// The last entry in the topic, if it is ahead of the checkpoint.
     ahead: Option<Emitted>,
+    /// When a checkpoint last had to be skipped because the topic was behind.
+    postponed: Option<Instant>,
+}
+
+struct Writer {
+    term: Term,
+    /// Fenced to `term`.
+    shard: ShardHandle,
+    topic: TopicId,
 }
 
 /// The view progress recorded in a changelog entry.
@@ -57,54 +67,47 @@ struct Emitted {
     position: Position,
 }
 
-/// The service that lets views write changelog topics. Each view writes from its own thread, through the fenced handle.
-pub(crate) struct ChangelogService;
-
-impl Service for ChangelogService {
-    const NAME: &'static str = "changelog_topics";
-    type Api = ShardHandle;
-
-    fn start(&self, shard: ShardHandle, _: StopSignal) -> (ShardHandle, impl Future<Output = ()> + Send + 'static) {
-        (shard, std::future::ready(()))
-    }
-}
-
 impl Changelog {
-    /// Creates the topic if needed and finds its last position.
+    /// The leader creates the topic if needed and finds its last position.
     pub fn open(runner: &Runner, name: &str, partitions: i32, emitted: u64) -> Result<Self, RunError> {
-        let (shard, topic) = loop {
-            let shard = runner.wait_for_leadership()?;
-            if let Some(topic) = make_topic(&shard, name, partitions)? {
-                break (shard, topic);
-            }
-        };
-        let mut changelog =
-            Self { shard, topic, name: name.to_owned(), partitions, version: runner.version, emitted, ahead: None };
-        changelog.partitions = runner.shard.catalog().topic_by_id(topic).ok_or_else(|| changelog.gone())?.partitions;
-        changelog.ahead = changelog.last_entry(runner)?.filter(|last| last.sequence > emitted);
+        let (name, version) = (name.to_owned(), runner.version);
+        let mut changelog = Self { writer: None, name, partitions, version, emitted, ahead: None, postponed: None };
+        if changelog.start_writing(runner)? {
+            changelog.ahead = changelog.last_entry(runner)?.filter(|last| last.sequence > emitted);
+        }
         Ok(changelog)
+    }
+
+    /// Returns false if this node does not lead.
+    fn start_writing(&mut self, runner: &Runner) -> Result<bool, RunError> {
+        self.writer = None;
+        let Some(term) = runner.shard.leads().map(|leadership| leadership.term) else { return Ok(false) };
+        let shard = runner.shard.fenced(term);
+        let Some(topic) = make_topic(&shard, &self.name, self.partitions)? else { return Ok(false) };
+        self.partitions = shard.catalog().topic_by_id(topic).ok_or_else(|| self.gone())?.partitions;
+        self.writer = Some(Writer { term, shard, topic });
+        Ok(true)
     }
 
     /// The latest entry of this view in any partition of the topic.
     fn last_entry(&self, runner: &Runner) -> Result<Option<Emitted>, RunError> {
         let catalog = runner.shard.catalog();
         let mut found = Vec::new();
-        for partition in catalog.topic_by_id(self.topic).ok_or_else(|| self.gone())?.partition_ids() {
+        for partition in catalog.topic(&self.name).into_iter().flat_map(|topic| topic.partition_ids()) {
             found.extend(last_emitted(runner, partition, runner.version)?);
         }
         Ok(found.into_iter().max_by_key(|entry| entry.sequence))
     }
 
-    /// Writes the entry with the sequence `self.emitted`. If the term has ended, writes it in the next term of this node.
-    fn append(&mut self, runner: &Runner, commands: &[AppendBatch]) -> Result<(), RunError> {
-        loop {
-            match futures::executor::block_on(self.shard.propose_all(commands.to_vec())) {
-                Err(ProposeError::NotLeader) => self.shard = runner.wait_for_leadership()?,
-                applied => return check_appended(self, applied),
+    /// Writes the entry with the sequence `self.emitted`. If the term has ended, the next leader writes it.
+    fn append(&mut self, commands: Vec<AppendBatch>) -> Result<(), RunError> {
+        let Some(writer) = &self.writer else { return Ok(()) };
+        match futures::executor::block_on(writer.shard.propose_all(commands)) {
+            Err(ProposeError::NotLeader | ProposeError::Unknown) => {
+                self.writer = None;
+                Ok(())
             }
-            if self.last_entry(runner)?.is_some_and(|last| last.sequence >= self.emitted) {
-                return Err(RunError::Reopen("another leader has continued its changelog topic".to_owned()));
-            }
+            applied => check_appended(self, applied),
         }
     }
 
@@ -152,6 +155,11 @@ impl Live<'_> {
         let Some(ahead) = self.changelog.as_mut().and_then(|changelog| changelog.ahead.take()) else { return Ok(()) };
         tracing::info!(view = %self.runner.shared.name, from = %self.position.lsn, to = %ahead.position.lsn,
             "view advances to the position of its changelog topic");
+        if !ahead.position.includes(&self.position) {
+            return Err(RunError::Rebuild(
+                "another member wrote its changelog topic at a position before its checkpoint".to_owned(),
+            ));
+        }
         self.find_topics()?;
         let cut = ahead.position.to_cut();
         let changelog = self.changelog.take();
@@ -172,9 +180,8 @@ impl Live<'_> {
 
     /// Writes what a step changed, if the view has a topic.
     pub fn emit(&mut self, changes: &ZBatch, is_exact: bool) -> Result<(), RunError> {
-        if changes.is_empty() || self.changelog.is_none() {
-            return Ok(());
-        }
+        let writer = self.changelog.as_ref().and_then(|changelog| changelog.writer.as_ref());
+        let Some(&Writer { topic, .. }) = writer.filter(|_| !changes.is_empty()) else { return Ok(()) };
         let rows = self.last_rows(changes)?;
         let changelog = self.changelog.as_mut().expect("it was there above");
         changelog.emitted += 1;
@@ -184,7 +191,7 @@ impl Live<'_> {
         let mut out: BTreeMap<PartitionId, BatchBuilder> = BTreeMap::new();
         for row in rows {
             let index = partition_of_key(row.key.as_bytes(), changelog.partitions);
-            let partition = PartitionId { topic: changelog.topic, index };
+            let partition = PartitionId { topic, index };
             let batch = out.entry(partition).or_insert_with(|| BatchBuilder::new(Compression::None));
             let mut headers: Vec<RecordHeader> = Vec::new();
             if let Some(lsn) = &lsn {
@@ -209,7 +216,7 @@ impl Live<'_> {
             })?;
             commands.push(AppendBatch { partition, batch });
         }
-        changelog.append(self.runner, &commands)
+        changelog.append(commands)
     }
 
     /// The current row of each key that `changes` affect.
@@ -294,7 +301,7 @@ fn make_topic(shard: &ShardHandle, name: &str, partitions: i32) -> Result<Option
     let configs = vec![("cleanup.policy".to_owned(), "compact".to_owned())];
     let create = CreateTopic { id, name: legal, partitions, configs };
     let applied = futures::executor::block_on(async { shard.submit(create).await?.await });
-    if applied == Err(ProposeError::NotLeader) {
+    if matches!(applied, Err(ProposeError::NotLeader | ProposeError::Unknown)) {
         return Ok(None);
     }
     let applied = applied.map_err(|error| {

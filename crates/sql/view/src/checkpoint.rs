@@ -131,6 +131,9 @@ impl<'a> Live<'a> {
 
     /// Makes everything up to the position durable.
     pub fn checkpoint(&mut self) -> Result<(), RunError> {
+        if !self.may_checkpoint()? {
+            return Ok(());
+        }
         let shared = &self.runner.shared;
         let mut batch = TablesBatch::default();
         self.dataflow.commit_into(&mut batch).map_err(commit_failed)?;

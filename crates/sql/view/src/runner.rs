@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use daybook_shards::{ServiceHandle, ShardHandle};
+use daybook_shards::ShardHandle;
 use daybook_types::{Lsn, TimestampMs};
 use thiserror::Error;
 use tokio::sync::watch;
@@ -37,7 +37,6 @@ pub(crate) struct Runner {
     /// Distinguishes this definition from earlier and later ones with the same name.
     pub version: Lsn,
     pub shard: ShardHandle,
-    pub changelog_writer: ServiceHandle<ShardHandle>,
     pub dir: PathBuf,
     pub options: ViewOptions,
 }
@@ -136,6 +135,7 @@ impl Runner {
             }
             applied.borrow_and_update();
             let began = Instant::now();
+            live.follow_leadership()?;
             let has_moved = live.pass()?;
             if self.shared.wants_checkpoint.swap(false, Ordering::AcqRel) || live.is_checkpoint_due() {
                 live.checkpoint()?;
@@ -172,18 +172,6 @@ impl Runner {
             park_on(std::pin::pin!(stop.changed()), until);
         }
         *self.shared.stop.borrow() != Stop::Not
-    }
-
-    /// Blocks until this node may write changelog topics, and returns the handle for that term.
-    pub fn wait_for_leadership(&self) -> Result<ShardHandle, RunError> {
-        const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-        loop {
-            match self.changelog_writer.get() {
-                Ok(shard) => return Ok(shard),
-                Err(_) if self.is_stopping() => return Err(RunError::Stopped),
-                Err(_) => thread::sleep(CHECK_INTERVAL),
-            }
-        }
     }
 
     pub fn now(&self) -> TimestampMs {

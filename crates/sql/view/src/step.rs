@@ -405,7 +405,7 @@ fn with_schema(rows: &RecordBatch, codec: &RowCodec) -> Result<RecordBatch, Arro
 }
 
 /// Merges changes into one batch without duplicate rows.
-fn concat(mut changes: Vec<ZBatch>, codec: &RowCodec) -> Result<ZBatch, ArrowError> {
+pub(crate) fn concat(mut changes: Vec<ZBatch>, codec: &RowCodec) -> Result<ZBatch, ArrowError> {
     match changes.len() {
         0 => Ok(ZBatch::empty(Arc::clone(codec.schema()))),
         1 => Ok(changes.remove(0)),

@@ -10,12 +10,11 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_catalog::Catalog;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, STACK_BYTES, SqlError};
-use daybook_shards::{Definition, DefinitionKind, Definitions, ServiceHandle, Services, ShardHandle};
+use daybook_shards::{Definition, DefinitionKind, Definitions, ShardHandle};
 use daybook_types::{Lsn, TopicId, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::changelog::ChangelogService;
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
 use crate::error::ViewsError;
@@ -36,9 +35,6 @@ pub struct Views {
 }
 
 struct Inner {
-    changelog_writer: ServiceHandle<ShardHandle>,
-    /// `None` after the views have ended.
-    services: Mutex<Option<Services>>,
     shard: ShardHandle,
     dir: PathBuf,
     options: ViewOptions,
@@ -81,10 +77,7 @@ impl Views {
     /// Starts all defined views and watches for definition changes. State is stored in `dir`. On return, every defined
     /// view has a handle.
     pub async fn start(shard: ShardHandle, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
-        let mut services = Services::new(shard.clone());
         let inner = Arc::new(Inner {
-            changelog_writer: services.add(ChangelogService),
-            services: Mutex::new(Some(services)),
             shard,
             dir,
             options,
@@ -191,10 +184,6 @@ impl Views {
             threads.chain(ending).for_each(|thread| drop(thread.join()));
         });
         let _ = ended.await;
-        let services = self.inner.services.lock().take();
-        if let Some(services) = services {
-            services.stop().await;
-        }
     }
 }
 
@@ -346,7 +335,6 @@ impl Inner {
         dir: PathBuf,
     ) -> Running {
         let runner = Runner {
-            changelog_writer: self.changelog_writer.clone(),
             shared: Arc::clone(&shared),
             compiled,
             definition,
