@@ -93,7 +93,8 @@ impl Node {
             .merge(sql_frontend.routes(settings, &stopped));
 
         services.add(sources);
-        services.add(Cleaner { clock: Arc::new(RealClock), options: cleaner_options(settings) });
+        let cleaner = Cleaner { clock: Arc::new(RealClock), options: cleaner_options(settings) };
+        services.add_local(|shard, stop| cleaner.run(shard, stop));
         let id_expiration_ms = settings.transaction.id_expiration_ms as i64;
         services.add(TransactionTimeout { clock: Arc::new(RealClock), id_expiration_ms });
         let (kafka_addr, http_addr, sql_addr) = (kafka.local_addr(), http.local_addr(), sql_frontend.address());

@@ -85,6 +85,14 @@ impl Services {
         ServiceHandle { current, status: self.shard.status() }
     }
 
+    /// Runs work on this member's own files until the services stop, whether or not the member leads.
+    pub fn add_local<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        start: impl FnOnce(ShardHandle, StopSignal) -> F,
+    ) {
+        self.supervisors.spawn(start(self.shard.clone(), StopSignal(self.running.subscribe())));
+    }
+
     /// Stops all services and waits until they have ended.
     pub async fn stop(mut self) {
         drop(self.running);

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_shards::{Definitions, Service, ShardHandle, StopSignal};
+use daybook_shards::{Definitions, ShardHandle, StopSignal};
 use daybook_types::PartitionId;
 use daybook_world::Clock;
 use tokio::runtime::Handle;
@@ -39,7 +39,8 @@ impl Default for Options {
     }
 }
 
-/// The service for retention and compaction. It can stop at any point without losing data.
+/// Retention and compaction. The leader decides both, and every member compacts its own files. It can stop at any point
+/// without losing data.
 #[derive(Debug)]
 pub struct Cleaner {
     pub clock: Arc<dyn Clock>,
@@ -58,22 +59,16 @@ pub struct Worker {
     pub(crate) failed: HashMap<PartitionId, Instant>,
 }
 
-impl Service for Cleaner {
-    const NAME: &'static str = "cleaner";
-    type Api = ();
-
-    fn start(&self, shard: ShardHandle, stop: StopSignal) -> ((), impl Future<Output = ()> + Send + 'static) {
-        let worker = Worker::new(shard, Arc::clone(&self.clock), self.options.clone());
-        let work = async move {
-            let guard = StopOnDrop(worker.stop());
-            let thread = tokio::task::spawn_blocking(move || worker.run());
-            stop.wait().await;
-            drop(guard);
-            if let Err(error) = thread.await {
-                tracing::error!(%error, "the thread for retention and compaction panicked");
-            }
-        };
-        ((), work)
+impl Cleaner {
+    pub async fn run(self, shard: ShardHandle, stop: StopSignal) {
+        let worker = Worker::new(shard, self.clock, self.options);
+        let guard = StopOnDrop(worker.stop());
+        let thread = tokio::task::spawn_blocking(move || worker.run());
+        stop.wait().await;
+        drop(guard);
+        if let Err(error) = thread.await {
+            tracing::error!(%error, "the thread for retention and compaction panicked");
+        }
     }
 }
 
@@ -99,14 +94,20 @@ impl Worker {
         self.stop.clone()
     }
 
+    /// The handle for decisions, if this node leads.
+    pub(crate) fn leader(&self) -> Option<ShardHandle> {
+        self.shard.leads().map(|leadership| self.shard.fenced(leadership.term))
+    }
+
     fn run(mut self) {
-        let ended = self.serve();
-        match ended {
-            Err(error) if error.is_end() => {}
-            Err(error) => {
-                tracing::error!(%error, "retention and compaction have stopped; restart the node to resume them")
+        // A change of leadership, or a full disk, interrupts the work but does not end it.
+        while let Err(error) = self.serve() {
+            if !error.is_end() {
+                tracing::warn!(%error, "retention and compaction were interrupted; trying again later");
             }
-            Ok(()) => {}
+            if self.stop.sleep(self.options.compaction_interval).is_err() {
+                return;
+            }
         }
     }
 

@@ -118,6 +118,8 @@ impl Worker {
         };
         // An unreadable segment is reported when it is compacted.
         plan(&topic.settings, look, |base| files.first_timestamp(base).ok().flatten())
+            // A follower only carries out what the leader has decided.
+            .filter(|plan| plan.is_resumed || self.shard.leads().is_some())
     }
 
     fn compact_partition(&self, topic: &Topic, partition: PartitionId, plan: &Plan) -> Result<Compacted, CleanerError> {
@@ -207,14 +209,18 @@ impl Worker {
         Ok((keys, dirty.to))
     }
 
-    /// Returns `None` if the topic was deleted or is no longer compacted.
+    /// Returns `None` if the topic was deleted or is no longer compacted, or if leadership was lost before the decision.
     fn decide(
         &self,
         partition: PartitionId,
         to: Offset,
         done_to: Offset,
     ) -> Result<Option<CompactionBounds>, CleanerError> {
-        let answer = self.runtime.block_on(self.shard.propose(CompactedTo { partition, to, done_to }))?;
+        let Some(leader) = self.leader() else {
+            let decided = self.shard.log(partition).map(|log| log.look(|tail| tail.compaction));
+            return Ok(decided.filter(|decided| decided.to >= to));
+        };
+        let answer = self.runtime.block_on(leader.propose(CompactedTo { partition, to, done_to }))?;
         Ok(answer.inspect_err(|refusal| tracing::info!(%partition, %refusal, "a compaction was refused")).ok())
     }
 

@@ -13,6 +13,7 @@ const TRIMS_MAX: usize = 500;
 impl Worker {
     /// Checks every partition once. Returns the number of partitions whose start advanced.
     pub fn retain(&mut self) -> Result<usize, CleanerError> {
+        let Some(leader) = self.leader() else { return Ok(0) };
         let now = TimestampMs(self.clock.now_ms());
         let mut trims = Vec::new();
         for topic in self.shard.catalog().topics() {
@@ -25,7 +26,7 @@ impl Worker {
         let mut trimmed = 0;
         for some in trims.chunks(TRIMS_MAX) {
             let command = |(id, to): &(PartitionId, Offset)| TrimPartition { partition: *id, to: Some(*to) };
-            let outcomes = self.runtime.block_on(self.shard.propose_all(some.iter().map(command).collect()))?;
+            let outcomes = self.runtime.block_on(leader.propose_all(some.iter().map(command).collect()))?;
             for ((id, to), outcome) in some.iter().zip(outcomes) {
                 // A refusal: the topic was deleted, or its policy changed.
                 if outcome.is_ok() {
