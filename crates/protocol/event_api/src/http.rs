@@ -20,6 +20,7 @@ mod request;
 mod scavenge;
 mod settings;
 mod sse;
+mod stage;
 mod streams;
 mod subscribe;
 #[cfg(test)]

@@ -7,8 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use daybook_catalog::Topic;
 use daybook_command::{
-    ActualVersion, AppendCondition, AppendEvents, EventBatch, EventsAppended, EventsRefusal, ExpectedVersion, Pending,
-    ProposeError, Stage, StreamCheck, StreamSpan, TermQuery,
+    Acknowledged, ActualVersion, AppendCondition, AppendEvents, Applied, EventBatch, EventsAppended, EventsRefusal,
+    ExpectedVersion, Pending, ProposeError, Stage, StreamCheck, StreamSpan, TermQuery,
 };
 use daybook_event::{IllegalStreamName, NewEvent, StreamName, StreamSettings, header, push, push_tombstone};
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
@@ -316,7 +316,29 @@ impl EventStore {
     /// Waits until an append is applied.
     pub async fn finish_append(&self, pending: PendingAppend) -> Result<Appended, AppendError> {
         let PendingAppend { checks, matched, answer } = pending;
-        let applied = answer.await?;
+        self.appended(checks, matched, answer.await?)
+    }
+
+    /// Appends and waits until the append has reached `stage`. Returns `None` if it is not committed yet; it can then still
+    /// be lost or refused without a report.
+    pub async fn append_until(&self, append: Append, stage: Stage) -> Result<Option<Appended>, AppendError> {
+        if stage >= Stage::Durable {
+            return self.append(append).await.map(Some);
+        }
+        let PendingAppend { checks, matched, answer } =
+            self.through(self.shard.acknowledging(stage)).begin_append(append).await?;
+        match answer.reached(stage).await? {
+            Acknowledged::Early(_) => Ok(None),
+            Acknowledged::Applied(applied) => self.appended(checks, matched, applied).map(Some),
+        }
+    }
+
+    fn appended(
+        &self,
+        checks: Vec<(StreamName, Expected)>,
+        matched: Option<Position>,
+        applied: Applied<Result<EventsAppended, EventsRefusal>>,
+    ) -> Result<Appended, AppendError> {
         let appended = applied.answer.map_err(|refusal| match (refusal, matched) {
             (EventsRefusal::ConditionFailed { .. }, Some(position)) => AppendError::ConditionFailed { position },
             (refusal, _) => self.refused(refusal, &checks),

@@ -15,7 +15,7 @@ use super::limits::{FILTER_WORDS_MAX, QUERY_ITEMS_MAX, WORD_BYTES_MAX};
 use super::parameters::Parameters;
 use super::problem::Problem;
 use super::request::{self, JsonBody, Path};
-use super::{Api, SharedApi, missed_events, token};
+use super::{Api, SharedApi, missed_events, stage, token};
 
 /// The header for the expected version. Kafka clients use a record header of the same name.
 const EXPECTED_HEADER: &str = "daybook-expected-version";
@@ -138,11 +138,19 @@ pub async fn to_one(
     let events = new_events(events)?;
     let ids = ids_of(&events);
     let streams = vec![StreamAppend { stream: path.stream, expected, events }];
-    let appended = missed_events::append(&api.store, Append { streams, ..Append::default() }, &parameters).await?;
+    let stage = stage::requested(&headers)?;
+    let appended =
+        missed_events::append(&api.store, Append { streams, ..Append::default() }, stage, &parameters).await?;
+    let Some(appended) = appended else { return Ok(stage::early_answer(stage)) };
     Ok(answer(&api, &appended, vec![ids], None))
 }
 
-pub async fn to_several(State(api): State<SharedApi>, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
+pub async fn to_several(
+    State(api): State<SharedApi>,
+    headers: HeaderMap,
+    uri: Uri,
+    body: JsonBody,
+) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[missed_events::PARAMETER])?;
     let Several { streams, events, condition } = parsed(&body.bytes)?;
     let mut appends = Vec::with_capacity(streams.len());
@@ -161,8 +169,10 @@ pub async fn to_several(State(api): State<SharedApi>, uri: Uri, body: JsonBody) 
     let events = new_events(events)?;
     let ids_without_stream = ids_of(&events);
     let condition = condition.map(ConditionIn::into_condition).transpose()?;
+    let stage = stage::requested(&headers)?;
     let appended =
-        missed_events::append(&api.store, Append { streams: appends, events, condition }, &parameters).await?;
+        missed_events::append(&api.store, Append { streams: appends, events, condition }, stage, &parameters).await?;
+    let Some(appended) = appended else { return Ok(stage::early_answer(stage)) };
     Ok(answer(&api, &appended, ids, Some(ids_without_stream)))
 }
 
@@ -263,19 +273,7 @@ fn written<'a>(api: &Api, appended: &Appended) -> AppendedOut<'a> {
         ids: None,
         last_position: appended.last_position.map(|position| position.0),
         repeated: appended.repeated,
-        stage: stage(appended),
+        stage: stage::name(appended.stage),
         token: token::of(api, lsn).to_string(),
-    }
-}
-
-fn stage(appended: &Appended) -> &'static str {
-    use daybook_command::Stage;
-    match appended.stage {
-        Stage::Accepted => "accepted",
-        Stage::Written => "written",
-        Stage::Durable => "durable",
-        Stage::Replicated => "replicated",
-        Stage::Committed => "committed",
-        Stage::Applied => "applied",
     }
 }

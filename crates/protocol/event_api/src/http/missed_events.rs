@@ -1,5 +1,6 @@
 //! Adds the events that a writer has not seen to a refused append, so that it can decide again without another request.
 
+use daybook_command::Stage;
 use daybook_event_store::{
     AllFrom, Append, AppendError, Appended, Condition, Conflict, Direction, EventStore, Expected, Filter, ReadError,
     Recorded, StreamFrom, StreamState,
@@ -21,12 +22,17 @@ struct Missed {
 }
 
 /// Appends. If the request has `missed_events=true`, a conflict or a failed condition includes the missed events.
-pub async fn append(store: &EventStore, append: Append, parameters: &Parameters) -> Result<Appended, Problem> {
+pub async fn append(
+    store: &EventStore,
+    append: Append,
+    stage: Stage,
+    parameters: &Parameters,
+) -> Result<Option<Appended>, Problem> {
     if !parameters.flag(PARAMETER, false)? {
-        return Ok(store.append(append).await?);
+        return Ok(store.append_until(append, stage).await?);
     }
     let condition = append.condition.clone();
-    let error = match store.append(append).await {
+    let error = match store.append_until(append, stage).await {
         Ok(appended) => return Ok(appended),
         Err(error) => error,
     };

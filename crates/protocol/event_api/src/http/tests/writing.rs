@@ -192,3 +192,15 @@ async fn a_refusal_returns_the_missed_events_on_request() {
     let (_, problem) = node.post("/streams/s-1?expected=100", &event).await.problem(StatusCode::CONFLICT);
     assert_eq!(problem.get("events"), None);
 }
+
+#[tokio::test]
+async fn an_answer_before_the_commit_has_no_version_and_no_token() {
+    let node = Node::start().await;
+    let event = json!([{"type": "t"}]);
+    let early = node.post_with("/streams/s-1", &[("daybook-ack", "accepted")], &event).await;
+    assert_eq!(early.json(StatusCode::ACCEPTED), json!({"stage": "accepted"}));
+    assert!(!early.headers.contains_key("daybook-token"));
+    let late = node.post_with("/streams/s-1", &[("daybook-ack", "committed")], &event).await;
+    assert_eq!(late.json(StatusCode::CREATED)["first_version"], 1);
+    node.post_with("/streams/s-1", &[("daybook-ack", "soon")], &event).await.problem(StatusCode::BAD_REQUEST);
+}
