@@ -78,7 +78,7 @@ impl Node {
         let kafka = member.bind(Port::Kafka, bind_kafka).await?;
         let http = bind_http(settings, &member).await?;
         let subscriptions = services.add(SubscriptionService(store.clone()));
-        let sources = Sources::new(store.clone()).context("can't start the sources")?;
+        let sources = Sources::new(store.clone(), settings.node.run_sources).context("can't start the sources")?;
         sources.declare(defined_sources(settings)?).await?;
         let sql_frontend = SqlFrontend::open(settings, &member, sources.clone(), &stopped).await?;
         let node_metrics = NodeMetrics {

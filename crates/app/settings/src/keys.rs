@@ -94,6 +94,9 @@ settings! {
         /// Number of this node; Kafka's broker id. Written into the data directory at the first start. A node that
         /// joins a cluster gets its number from the leader instead.
         id: u32 = "1" in 0 ..= 2147483647;
+        /// Whether this node connects to the databases of sources. Disable it for a restored copy, which would otherwise
+        /// take over the replication slots of the original.
+        run_sources: bool = "true";
     }
 
     /// Replication to other nodes.

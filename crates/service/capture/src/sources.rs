@@ -10,7 +10,7 @@ use daybook_command::{AlterDefinition, CreateDefinition};
 use daybook_event_store::EventStore;
 use daybook_postgres::CaptureError;
 use daybook_shards::{Definition, DefinitionKind, Service, ShardHandle, StopSignal};
-use daybook_source::{SourceColumn, SourceControl, SourceDefinition, SourceStatus, SqlError, TableName};
+use daybook_source::{SourceColumn, SourceControl, SourceDefinition, SourceState, SourceStatus, SqlError, TableName};
 use daybook_types::Lsn;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
@@ -24,6 +24,8 @@ use crate::writer::topic;
 const THREADS: usize = 4;
 /// How long a source may take to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const DISABLED: &str = "this node was started without sources";
+const DISABLED_REMEDY: &str = "Start it without --without-sources, and with node.run_sources = true.";
 
 /// A handle to the running sources. Clones are cheap and share the same state.
 #[derive(Clone)]
@@ -33,6 +35,7 @@ pub struct Sources {
 
 struct Inner {
     store: EventStore,
+    is_enabled: bool,
     running: watch::Sender<BTreeMap<String, Running>>,
     handle: Handle,
     /// `None` only while it is dropped.
@@ -54,8 +57,9 @@ impl fmt::Debug for Sources {
 }
 
 impl Sources {
-    /// Starts the threads for sources. The sources themselves run as a [`Service`].
-    pub fn new(store: EventStore) -> std::io::Result<Self> {
+    /// Starts the threads for sources. The sources themselves run as a [`Service`]. Unless `is_enabled`, no source
+    /// runs and no statement connects to an upstream database.
+    pub fn new(store: EventStore, is_enabled: bool) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)
             .enable_all()
@@ -63,6 +67,7 @@ impl Sources {
             .build()?;
         let inner = Inner {
             store,
+            is_enabled,
             running: watch::Sender::default(),
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
@@ -128,7 +133,7 @@ impl Inner {
                 self.end(&name).await;
             }
             for (name, definition) in wanted {
-                if !self.running.borrow().contains_key(name) {
+                if self.is_enabled && !self.running.borrow().contains_key(name) {
                     self.begin(&store, definition);
                 }
             }
@@ -193,6 +198,9 @@ impl Inner {
         &self,
         work: impl FnOnce() -> Result<T, CaptureError> + Send + 'static,
     ) -> Result<T, SqlError> {
+        if !self.is_enabled {
+            return Err(SqlError::new("55000", DISABLED).with_hint(DISABLED_REMEDY));
+        }
         let done = self.handle.spawn(async move { work() }).await;
         let done = done.map_err(|error| error_of(error.to_string(), None))?;
         done.map_err(|error| error_of(error.what, error.remedy))
@@ -214,6 +222,9 @@ impl SourceControl for Sources {
     }
 
     async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError> {
+        if !self.inner.is_enabled {
+            return Ok(vec![format!("its replication slot and publications were kept, because {DISABLED}")]);
+        }
         // The source reads from its slot until its task has ended.
         let mut running = self.inner.running.subscribe();
         let ended = running.wait_for(|all| !all.contains_key(&source.name));
@@ -223,6 +234,10 @@ impl SourceControl for Sources {
     }
 
     fn status(&self, name: &str) -> Option<SourceStatus> {
+        if !self.inner.is_enabled {
+            let state = SourceState::Stopped { reason: DISABLED.to_owned(), remedy: Some(DISABLED_REMEDY.to_owned()) };
+            return Some(SourceStatus { state, ..SourceStatus::default() });
+        }
         let running = self.inner.running.borrow();
         let status = running.get(name)?.status.borrow().clone();
         Some(status)

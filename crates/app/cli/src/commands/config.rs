@@ -47,6 +47,10 @@ pub struct SettingFlags {
     #[arg(long, value_name = "TOKEN")]
     join: Option<String>,
 
+    /// Does not connect to the databases of sources; for a restored copy [key: node.run_sources].
+    #[arg(long)]
+    without_sources: bool,
+
     /// Sets any key; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     sets: Vec<Pair>,
@@ -91,6 +95,7 @@ impl SettingFlags {
             ("sql.listen", "--sql", self.sql.as_deref()),
             ("cluster.listen", "--cluster", self.cluster.as_deref()),
             ("cluster.join", "--join", self.join.as_deref()),
+            ("node.run_sources", "--without-sources", self.without_sources.then_some("false")),
         ];
         let sets = self.sets.iter().map(|Pair { key, value }| (key.as_str(), value.as_str(), "--set"));
         sets.chain(named.into_iter().filter_map(|(key, flag, value)| Some((key, value?, flag)))).collect()

@@ -85,3 +85,29 @@ async fn mistakes_say_what_to_do() {
     assert!(refused("SELECT * FROM shop").await.contains("FROM SOURCE shop TABLE"));
     assert!(refused("CREATE TABLE t FROM SOURCE shop TABLE nope").await.contains("nope does not exist"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_sources_does_not_use_or_drop_the_slot() {
+    let Some(postgres) = Postgres::start(&[]) else { return };
+    let data = tempfile::tempdir().unwrap();
+    let server = Launch::on(data.path()).start().unwrap();
+    let (there, here) = (upstream(&postgres).await, daybook(&server).await);
+    there.batch_execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await.unwrap();
+    here.batch_execute(&create_source(&postgres, "")).await.unwrap();
+    here.batch_execute("CREATE TABLE t FROM SOURCE shop TABLE t").await.unwrap();
+    catch_up(&there, &here).await;
+    server.terminate();
+    there.batch_execute("INSERT INTO t VALUES (2)").await.unwrap();
+
+    let process = Launch::on(data.path()).spawn_with(|command| {
+        command.arg("--without-sources");
+    });
+    let server = process.unwrap().wait_ready().unwrap();
+    let here = daybook(&server).await;
+    let status = rows(&here, "SELECT state, reason FROM daybook.sources").await;
+    assert_eq!(status, ["stopped|this node was started without sources"]);
+    here.batch_execute("CREATE TABLE u FROM SOURCE shop TABLE t").await.unwrap_err();
+    here.batch_execute("DROP SOURCE shop").await.unwrap();
+    assert_eq!(rows(&here, "SELECT id FROM t").await, ["1"]);
+    assert_eq!(rows(&there, "SELECT slot_name FROM pg_replication_slots").await, ["daybook_shop"]);
+}
