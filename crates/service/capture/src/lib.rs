@@ -5,6 +5,7 @@
 //! to the upstream database. A crash at any point therefore loses nothing and duplicates nothing.
 
 mod error;
+mod follow_columns;
 mod meter;
 mod sources;
 mod task;

@@ -10,7 +10,7 @@ use daybook_command::{AlterDefinition, CreateDefinition};
 use daybook_event_store::EventStore;
 use daybook_postgres::CaptureError;
 use daybook_shards::{Definition, DefinitionKind, Service, ShardHandle, StopSignal};
-use daybook_source::{SourceColumn, SourceControl, SourceDefinition, SourceState, SourceStatus, SqlError, TableName};
+use daybook_source::{SourceControl, SourceDefinition, SourceState, SourceStatus, SqlError, TableName, UpstreamTable};
 use daybook_types::Lsn;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
@@ -214,11 +214,14 @@ impl SourceControl for Sources {
         Ok(self.inner.blocking(move || daybook_postgres::examine(&source, is_new)).await?.warnings)
     }
 
-    async fn columns(&self, source: &SourceDefinition, table: &TableName) -> Result<Vec<SourceColumn>, SqlError> {
-        let name = source.topic_of(table);
-        topic(&self.inner.store, source, &name).await.map_err(|error| error_of(error.to_string(), None))?;
-        let (source, table) = (source.clone(), table.clone());
-        self.inner.blocking(move || daybook_postgres::columns(&source, &table)).await
+    async fn table(&self, source: &SourceDefinition, name: &TableName) -> Result<UpstreamTable, SqlError> {
+        let shard = self.inner.store.shard();
+        let (definition, progress) = (source.clone(), shard.source_progress(&source.name).body);
+        let tables = self.inner.blocking(move || daybook_postgres::upstream_tables(&definition, &progress)).await?;
+        let table = tables.into_iter().find(|table| table.name == *name);
+        let table = table.ok_or_else(|| error_of(format!("table {name} does not exist in the database"), None))?;
+        topic(shard, source, &table.topic).await.map_err(|error| error_of(error.to_string(), None))?;
+        Ok(table)
     }
 
     async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError> {

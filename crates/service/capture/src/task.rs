@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use crate::error::SourceTaskError;
+use crate::follow_columns::ColumnFollower;
 use crate::meter::Meter;
 use crate::writer::{PendingStep, Writer, check};
 
@@ -79,13 +80,14 @@ impl Task {
     async fn capture(&mut self) -> Result<(), SourceTaskError> {
         let mut writer = Writer::open(self.store.clone(), Arc::clone(&self.source)).await?;
         let mut capture = Capture::open(&self.source, &writer.progress(), self.status.clone())?;
+        let mut follower = ColumnFollower::new(self.store.shard().clone(), Arc::clone(&self.source), writer.progress());
         let (sender, answers) = mpsc::channel(STEPS_IN_FLIGHT_MAX);
         let mut keeping = tokio::spawn(keep(answers, capture.keeper(), self.status.clone()));
         let meter = Meter::new(&self.source.name);
         info!(source = self.source.name, "the source is connected");
         let ended = loop {
             let step = tokio::select! {
-                step = capture.next() => step,
+                step = follower.next_step(&mut capture) => step,
                 ended = &mut keeping => return Err(joined(ended)),
                 () = self.stopped() => break Ok(()),
             };
@@ -95,7 +97,7 @@ impl Task {
                     meter.step(&step, &self.status.borrow());
                     writer.write(step).await.map(|pending| pending.map(|pending| (mark, pending)))
                 }
-                Err(error) => Err(error.into()),
+                Err(error) => Err(error),
             };
             match written {
                 Ok(Some(pending)) => {

@@ -12,6 +12,7 @@ use daybook_command::{
 use daybook_event_store::{Append, EventStore, Expected, NewEvent, StreamAppend};
 use daybook_postgres::{OutboxEvent, Record, Step};
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
+use daybook_shards::ShardHandle;
 use daybook_source::SourceDefinition;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId, TopicName, TransactionalId};
 
@@ -137,7 +138,7 @@ impl Writer {
         for record in records {
             let topic = match last.take() {
                 Some(topic) if topic.name.as_str() == &*record.topic => topic,
-                _ => topic(&self.store, &self.source, &record.topic).await?,
+                _ => topic(self.store.shard(), &self.source, &record.topic).await?,
             };
             let topic = last.insert(topic);
             if record.is_beginning && !self.has_records(topic) {
@@ -207,16 +208,16 @@ impl Writer {
 
 /// Returns the source's topic of that name, creating it if necessary.
 pub(crate) async fn topic(
-    store: &EventStore,
+    shard: &ShardHandle,
     source: &SourceDefinition,
     name: &str,
 ) -> Result<Arc<Topic>, SourceTaskError> {
-    if store.shard().catalog().is_reserved(name) {
+    if shard.catalog().is_reserved(name) {
         return Err(SourceTaskError::ReservedTopic(name.to_owned()));
     }
     let partitions = if name == source.description_topic() { 1 } else { source.partitions as i32 };
     // Unlimited retention, because tables are derived from these records.
-    Ok(store.shard().ensure_topic(&TopicName::new(name)?, partitions, &[("retention.ms", "-1")]).await?)
+    Ok(shard.ensure_topic(&TopicName::new(name)?, partitions, &[("retention.ms", "-1")]).await?)
 }
 
 /// Checks that all proposed commands were accepted. An event that its stream refuses is logged and skipped.

@@ -1,26 +1,28 @@
 //! Assembles replication messages into steps: several complete transactions, or a part of a large one.
 
+mod columns;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_source::{SnapshotMode, SourceDefinition, TableName};
-use pg_walstream::{ColumnData, ColumnInfo, LogicalReplicationMessage, TupleData};
-use serde_json::json;
+use pg_walstream::{ColumnData, LogicalReplicationMessage, TupleData};
 use tracing::error;
 use uuid::Uuid;
 
 use crate::CaptureError;
-use crate::catalog::{self, CatalogTable, Identity};
+use crate::catalog::{CatalogTable, Identity};
 use crate::connection::Connection;
-use crate::copy_query::{MustSee, fence, piece_of};
+use crate::copy_query::{MustSee, fence, omitted_values, piece_of};
 use crate::copy_with_changes::{ChangeDecision, Copying, Seen};
 use crate::debezium_envelope::{ChangePosition, Envelope, Operation, TransactionPosition, tombstone};
+use crate::layout::Layout;
 use crate::outbox;
 use crate::progress::{Progress, TableProgress};
 use crate::replication_stream::Message;
 use crate::step::{Mark, OutboxEvent, Record, Step};
-use crate::table::{ColumnOf, Table, Value};
+use crate::table::{Table, Value};
 use crate::value_to_json::Types;
 
 /// The approximate size of a step in bytes, chosen to suit one log entry.
@@ -37,6 +39,10 @@ pub(crate) struct Assembly {
     pub progress: Progress,
     /// The captured tables, as last read from the catalog.
     pub tables: BTreeMap<u32, CatalogTable>,
+    /// Whether the change stream has described a table differently since then.
+    pub is_catalog_stale: bool,
+    /// Whether the SQL columns of a table may have changed since this was last reset.
+    pub has_column_change: bool,
     /// Tables as the change stream described them; `None` if the table is not captured.
     described: HashMap<u32, Option<Arc<Table>>>,
     open: Option<Transaction>,
@@ -108,6 +114,8 @@ impl Assembly {
             types: Types::default(),
             progress,
             tables: BTreeMap::new(),
+            is_catalog_stale: false,
+            has_column_change: false,
             described: HashMap::new(),
             open: None,
             whole: Gathered::default(),
@@ -164,14 +172,6 @@ impl Assembly {
         });
         let before = before.unwrap_or_default();
         MustSee { before, xids: self.left.get(&oid).cloned().unwrap_or_default() }
-    }
-
-    /// The column description of a copied table, unless it was already emitted.
-    pub fn describe_copied(&mut self, table: &Table, lsn: u64) -> Option<Record> {
-        let fingerprint = table.fingerprint();
-        let progress = self.progress.tables.get_mut(&table.oid)?;
-        let is_known = std::mem::replace(&mut progress.described, fingerprint) == fingerprint;
-        (!is_known).then(|| self.description(table, lsn))
     }
 
     /// A table's rows are copied up to that key; `None`: to the end.
@@ -292,63 +292,17 @@ impl Assembly {
         }
     }
 
-    fn describe(
-        &mut self,
-        oid: u32,
-        name: TableName,
-        identity: Identity,
-        columns: &[ColumnInfo],
-        lsn: u64,
-    ) -> Result<(), CaptureError> {
-        let is_outbox = self.source.outbox.as_ref().is_some_and(|outbox| outbox.table == name);
-        if !is_outbox && !self.source.takes(&name) {
-            self.described.insert(oid, None);
-            return Ok(());
-        }
-        self.types.learn(&mut self.connection, columns.iter().map(|column| column.type_id))?;
-        let mut of_catalog = None;
-        if matches!(identity, Identity::Full | Identity::Nothing) || !self.progress.tables.contains_key(&oid) {
-            of_catalog = catalog::table(&mut self.connection, oid)?;
-        }
-        let primary = of_catalog.iter().flat_map(CatalogTable::key).map(|column| column.name.as_str());
-        let primary: Vec<&str> = primary.filter(|key| columns.iter().any(|column| &*column.name == *key)).collect();
-        let is_key = |column: &ColumnInfo| match identity {
-            Identity::Default | Identity::Index => column.is_key(),
-            Identity::Full | Identity::Nothing => primary.contains(&&*column.name),
-        };
-        let column = |column: &ColumnInfo| ColumnOf {
-            name: column.name.to_string(),
-            type_oid: column.type_id,
-            is_key: is_key(column),
-        };
-        let table = Table::new(&self.source, &self.types, oid, name, columns.iter().map(column).collect());
-        if !self.progress.tables.contains_key(&oid) {
-            // Another session published the table since the last check.
-            let mut progress = TableProgress::default();
-            if let Some(found) = &of_catalog {
-                progress = self.begin(found)?;
-            }
-            self.progress.tables.insert(oid, progress);
-        }
-        let fingerprint = table.fingerprint();
-        if !is_outbox && self.progress.tables.get(&oid).is_some_and(|known| known.described != fingerprint) {
-            let record = self.description(&table, lsn);
-            self.part.push(record);
-            self.open.iter_mut().for_each(|open| open.fingerprints.push((oid, fingerprint)));
-        }
-        self.described.insert(oid, Some(Arc::new(table)));
-        Ok(())
-    }
-
     /// The initial progress of a newly published table.
     pub fn begin(&mut self, table: &CatalogTable) -> Result<TableProgress, CaptureError> {
         let filter = crate::publication::filter(&self.source, table);
+        let progress = TableProgress { filter, layout: Some(Layout::of(table)), ..TableProgress::default() };
+        self.has_column_change = true;
         if self.source.snapshot == SnapshotMode::Never {
-            return Ok(TableProgress { filter, ..TableProgress::default() });
+            return Ok(progress);
         }
         let fence = fence(&mut self.connection)?;
         let key = table.key().iter().map(|column| column.name.clone()).collect();
-        Ok(TableProgress { filter, copying: Some(Copying::new(key, fence)), ..TableProgress::default() })
+        Ok(TableProgress { copying: Some(Copying::new(key, fence)), ..progress })
     }
 
     /// The transactions that snapshots must see are not stored, so after a restart all started ones are required.
@@ -364,31 +318,6 @@ impl Assembly {
             unread.into_iter().for_each(|after| *after = fence);
         }
         Ok(())
-    }
-
-    /// Describes the current columns of a table, as a record for the source's own topic.
-    fn description(&self, table: &Table, lsn: u64) -> Record {
-        let time_ms = self.open.as_ref().map_or(0, |open| open.committed_us / 1000);
-        let column = |column: &crate::table::Column| json!({ "name": column.name, "type": self.types.name(column.type_oid), "key": column.is_key });
-        let columns: Vec<_> = table.columns.iter().map(column).collect();
-        let TableName { schema, table: name } = &table.name;
-        let value = json!({
-            "source": self.source.name,
-            "lsn": lsn,
-            "ts_ms": time_ms,
-            "schema": schema,
-            "table": name,
-            "topic": &*table.topic,
-            "columns": columns,
-        });
-        Record {
-            topic: self.source.description_topic().into(),
-            key: Some(json!({ "schema": schema, "table": name }).to_string().into()),
-            value: Some(value.to_string().into()),
-            time_ms,
-            is_for_all: false,
-            is_beginning: false,
-        }
     }
 
     fn insert(&mut self, oid: u32, tuple: &TupleData, lsn: u64) -> Result<(), CaptureError> {
@@ -438,6 +367,11 @@ impl Assembly {
             return self.change(&table, Operation::Update, is_whole.then_some(&old), Some(&new), lsn);
         }
         self.gone(&table, &old, lsn)?;
+        // The new key has no previous row from which a reader could take the omitted values.
+        let omitted = omitted_values(&mut self.connection, &table, &old, &new)?;
+        for (value, read) in new.iter_mut().filter(|value| **value == Value::Absent).zip(&omitted) {
+            *value = read.as_ref().map_or(Value::Null, |text| Value::Text(text.as_bytes()));
+        }
         self.change(&table, Operation::Create, None, Some(&new), lsn)
     }
 
@@ -499,6 +433,7 @@ impl Assembly {
     ) -> Result<(), CaptureError> {
         let Some(row) = after.or(before) else { return Ok(()) };
         if self.is_ours(table, row)? {
+            self.measure(table, row);
             let place = self.place(table.oid, lsn);
             self.part.push(self.envelope.record(table, operation, before, after, place));
         }

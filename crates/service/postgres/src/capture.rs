@@ -16,11 +16,14 @@ use tracing::{info, warn};
 use crate::assemble_transactions::Assembly;
 use crate::connection::{Connection, Purpose};
 use crate::copy_query::fence;
+use crate::copy_with_changes::Copying;
 use crate::copy_workers::Copier;
 use crate::debezium_envelope::Envelope;
+use crate::layout::{Layout, Outdated};
 use crate::progress::{Progress, TableProgress};
 use crate::recopy::Recopy;
 use crate::replication_stream::{Feed, Keeper};
+use crate::setup_and_cleanup::check_masks;
 use crate::step::{Mark, Step};
 use crate::transaction_visibility::Snapshot;
 use crate::{CaptureError, catalog, publication, slot};
@@ -116,6 +119,12 @@ impl Capture {
         Keeper(self.kept.clone())
     }
 
+    /// Returns the current progress, for [`upstream_tables`](crate::upstream_tables), if the result of that function
+    /// may have changed since the last call.
+    pub fn take_column_change(&mut self) -> Option<Bytes> {
+        std::mem::take(&mut self.assembly.has_column_change).then(|| self.assembly.progress.write())
+    }
+
     /// Waits for the next step. Not cancel-safe: the capture is unusable if the future is dropped.
     pub async fn next(&mut self) -> Result<Step, CaptureError> {
         loop {
@@ -134,7 +143,7 @@ impl Capture {
             if self.copied(reached) {
                 continue;
             }
-            if Instant::now() >= self.upkeep_due && self.assembly.is_between() {
+            if (self.assembly.is_catalog_stale || Instant::now() >= self.upkeep_due) && self.assembly.is_between() {
                 self.ready.extend(self.assembly.flush());
                 self.upkeep()?;
                 continue;
@@ -254,7 +263,9 @@ impl Capture {
         if let Some(reason) = slot.invalidated {
             warnings.push(format!("the database has invalidated the replication slot: {reason}"));
         }
-        if !heartbeat.is_zero() {
+        if self.assembly.has_column_change {
+            self.ready.push_back(self.assembly.copied(Vec::new(), Vec::new(), false));
+        } else if !heartbeat.is_zero() {
             self.ready.extend(self.assembly.beat());
         }
         self.report(|status| {
@@ -296,6 +307,7 @@ impl Capture {
                         let (source, table) = (&self.source.name, table.name.to_string());
                         warn!(source, table, "the publication of the table has changed; copying its rows again");
                     }
+                    self.copier.discard(*oid);
                     let begun = assembly.begin(table)?;
                     assembly.progress.tables.insert(*oid, TableProgress { entry, asked, ..begun });
                 }
@@ -303,6 +315,8 @@ impl Capture {
         }
         assembly.progress.tables.retain(|oid, _| taken.tables.contains_key(oid));
         assembly.tables = taken.tables;
+        assembly.is_catalog_stale = false;
+        self.look_at_columns()?;
         self.look_at_partitions()?;
         let mut warnings = taken.warnings;
         let mut topics = BTreeMap::new();
@@ -315,6 +329,39 @@ impl Capture {
             }
         }
         Ok(warnings)
+    }
+
+    /// Finds altered tables, and copies their rows again if necessary.
+    fn look_at_columns(&mut self) -> Result<(), CaptureError> {
+        let Assembly { connection, progress, tables, has_column_change, .. } = &mut self.assembly;
+        for (oid, table) in tables.iter().filter(|(_, table)| !publication::is_outbox(&self.source, table)) {
+            let Some(known) = progress.tables.get_mut(oid) else { continue };
+            let layout = Layout::of(table);
+            let Some(before) = known.layout.replace(layout).filter(|before| *before != layout) else { continue };
+            *has_column_change = true;
+            self.copier.discard(*oid);
+            let outdated = before.outdated(table);
+            if outdated == Outdated::Nothing {
+                continue;
+            }
+            check_masks(&self.source, table, tables)?;
+            let (source, name) = (&self.source.name, table.name.to_string());
+            if self.source.snapshot == SnapshotMode::Never {
+                warn!(source, table = name, "the table was altered, but snapshot = 'never' prevents copying its rows");
+                continue;
+            }
+            info!(source, table = name, "the table was altered; copying its rows again");
+            known.extents.retain(|name, _| table.columns.iter().any(|column| column.name == *name));
+            let after = fence(connection)?;
+            known.again.clear();
+            if outdated == Outdated::Keys {
+                let key = table.key().iter().map(|column| column.name.clone()).collect();
+                known.copying = Some(Copying::new(key, after));
+            } else {
+                known.again.push(Recopy { after, ..Recopy::default() });
+            }
+        }
+        Ok(())
     }
 
     /// Finds partitions that were attached with existing rows, which do not appear in the change stream.
@@ -352,8 +399,8 @@ impl Capture {
             topic: self.source.topic_of(&table.name),
             copying: progress.tables.get(oid).and_then(|known| {
                 let copied = match &known.copying {
-                    Some(copying) => (!copying.is_read()).then_some(copying.rows)?,
-                    None => known.again.first()?.rows,
+                    Some(copying) if !copying.is_read() => copying.rows,
+                    _ => known.again.first()?.rows,
                 };
                 Some(CopyingRows { copied, of_about: table.rows_about.max(copied) })
             }),

@@ -28,6 +28,8 @@ pub(crate) struct CatalogTable {
     pub identity: Identity,
     /// As the last ANALYZE found; 0 if there was none.
     pub rows_about: u64,
+    /// Identifies the files of the table or of its partitions.
+    pub files: String,
     /// In table order, without generated columns, which the change stream omits too.
     pub columns: Vec<CatalogColumn>,
 }
@@ -35,7 +37,16 @@ pub(crate) struct CatalogTable {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CatalogColumn {
     pub name: String,
+    pub number: u32,
     pub type_oid: u32,
+    /// -1 if the type has no modifier.
+    pub type_modifier: i32,
+    /// The declared number of array dimensions, which PostgreSQL does not enforce.
+    pub dimensions: u32,
+    /// The transaction that last changed the definition of the column.
+    pub altered_by: u32,
+    /// Whether the column was added with a default, which became its value in all existing rows.
+    pub has_initial_value: bool,
     /// The type name as written in a cast.
     pub type_name: String,
     /// The collation, if it differs from the default of the type.
@@ -88,7 +99,10 @@ const TABLES: &str = "SELECT c.oid, n.nspname, c.relname, c.relkind, c.relreplid
        (SELECT coalesce(sum(greatest(leaf.reltuples, 0)), 0)::bigint
         FROM pg_catalog.pg_partition_tree(c.oid) part JOIN pg_catalog.pg_class leaf ON leaf.oid = part.relid
         WHERE part.isleaf),
-       greatest(c.reltuples, 0)::bigint
+       greatest(c.reltuples, 0)::bigint,
+       coalesce((SELECT sum(leaf.relfilenode::bigint)
+                 FROM pg_catalog.pg_partition_tree(c.oid) part JOIN pg_catalog.pg_class leaf ON leaf.oid = part.relid),
+                c.relfilenode::bigint)
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition
   AND n.nspname NOT IN ('pg_catalog', 'information_schema')";
@@ -101,7 +115,12 @@ const COLUMNS: &str = "SELECT a.attrelid, a.attname, a.atttypid, pg_catalog.form
        (SELECT array_position((i.indkey::int2[])[0:i.indnkeyatts - 1], a.attnum)
         FROM pg_catalog.pg_index i WHERE i.indrelid = a.attrelid AND i.indisprimary),
        (SELECT array_position((i.indkey::int2[])[0:i.indnkeyatts - 1], a.attnum)
-        FROM pg_catalog.pg_index i WHERE i.indrelid = a.attrelid AND i.indisreplident)
+        FROM pg_catalog.pg_index i WHERE i.indrelid = a.attrelid AND i.indisreplident),
+       a.attnum, a.atttypmod, a.attndims, a.xmin,
+       a.atthasmissing OR (c.relkind = 'p' AND EXISTS (
+         SELECT FROM pg_catalog.pg_attribute leaf
+         WHERE leaf.attrelid = ANY (ARRAY(SELECT relid::oid FROM pg_catalog.pg_partition_tree(c.oid)))
+           AND leaf.attname = a.attname AND leaf.atthasmissing))
 FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid
 JOIN pg_catalog.pg_class c ON c.oid = a.attrelid AND c.relkind IN ('r', 'p')
   AND c.relnamespace NOT IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)
@@ -109,7 +128,11 @@ WHERE a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''";
 
 /// All tables that can be captured, by oid. Partitions belong to their root.
 pub(crate) fn tables(connection: &mut Connection) -> Result<BTreeMap<u32, CatalogTable>, CaptureError> {
-    read(connection, "")
+    // Files and columns must be read at the same point in time, or a rewrite is not attributed to its ALTER TABLE.
+    connection.query("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")?;
+    let tables = read(connection, "")?;
+    connection.query("COMMIT")?;
+    Ok(tables)
 }
 
 /// The table with this oid, if it exists.
@@ -141,7 +164,7 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
     let text = |cell: &Option<String>| cell.clone().unwrap_or_default();
     let mut tables = BTreeMap::new();
     for row in connection.rows(&format!("{TABLES}{}", only("c.oid")))? {
-        let [oid, schema, table, kind, identity, of_partitions, own] = &row[..] else { continue };
+        let [oid, schema, table, kind, identity, of_partitions, own, files] = &row[..] else { continue };
         let Some(oid) = number(oid) else { continue };
         let is_partitioned = kind.as_deref() == Some("p");
         let rows = if is_partitioned { of_partitions } else { own };
@@ -151,16 +174,25 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
             is_partitioned,
             identity: Identity::from_char(text(identity).bytes().next().unwrap_or(b'd')),
             rows_about: text(rows).parse().unwrap_or_default(),
+            files: text(files),
             columns: Vec::new(),
         };
         tables.insert(oid, found);
     }
     for row in connection.rows(&format!("{COLUMNS}{} ORDER BY a.attrelid, a.attnum", only("a.attrelid")))? {
-        let [of, name, type_oid, type_name, collation, in_primary_key, in_identity_index] = &row[..] else { continue };
+        let [of, name, type_oid, type_name, collation, in_primary_key, in_identity_index, more @ ..] = &row[..] else {
+            continue;
+        };
+        let [position, modifier, dimensions, altered_by, has_initial_value] = more else { continue };
         let Some(table) = number(of).and_then(|oid| tables.get_mut(&oid)) else { continue };
         table.columns.push(CatalogColumn {
             name: text(name),
             type_oid: number(type_oid).unwrap_or_default(),
+            number: number(position).unwrap_or_default(),
+            type_modifier: text(modifier).parse().unwrap_or(-1),
+            dimensions: number(dimensions).unwrap_or_default(),
+            altered_by: number(altered_by).unwrap_or_default(),
+            has_initial_value: has_initial_value.as_deref() == Some("t"),
             type_name: text(type_name),
             collation: collation.clone(),
             in_primary_key: number(in_primary_key),

@@ -8,6 +8,7 @@ use crate::catalog::CatalogTable;
 use crate::connection::{Connection, literal};
 use crate::copy_with_changes::Seen;
 use crate::publication::sql_name;
+use crate::table::{Table, Value};
 use crate::transaction_visibility::Snapshot;
 
 /// Transactions that must be visible in the snapshot, because their changes will not be emitted.
@@ -131,6 +132,43 @@ pub(crate) fn fence(connection: &mut Connection) -> Result<u64, CaptureError> {
         "SELECT CASE WHEN pg_is_in_recovery() THEN pg_snapshot_xmax(pg_current_snapshot()) ELSE pg_current_xact_id() END",
     )?;
     Ok(fence.and_then(|xid| xid.parse().ok()).unwrap_or_default())
+}
+
+/// Reads the current values of the columns that are absent from `new`, a row whose key has changed.
+///
+/// If the values have changed since, a later change contains them too. The result is empty if the row or the columns no
+/// longer exist; a later change or copy then replaces the row.
+pub(crate) fn omitted_values(
+    connection: &mut Connection,
+    table: &Table,
+    old: &[Value<'_>],
+    new: &[Value<'_>],
+) -> Result<Vec<Option<String>>, CaptureError> {
+    let absent = table.columns.iter().zip(new).filter(|(_, value)| **value == Value::Absent);
+    let absent: Vec<_> = absent.map(|(column, _)| quote_identifier(&column.name)).collect();
+    if absent.is_empty() {
+        return Ok(Vec::new());
+    }
+    let has_key = |row: &[Value<'_>]| {
+        let conditions = table.columns.iter().zip(row).filter_map(|(column, value)| match value {
+            Value::Text(text) if column.is_key => {
+                Some(format!("{} = {}", quote_identifier(&column.name), literal(&String::from_utf8_lossy(text))))
+            }
+            _ => None,
+        });
+        conditions.collect::<Vec<_>>().join(" AND ")
+    };
+    let (absent, old, new) = (absent.join(", "), has_key(old), has_key(new));
+    let from = format!("{}.{}", quote_identifier(&table.name.schema), quote_identifier(&table.name.table));
+    // A change can be streamed shortly before other sessions see it. The row then still has its old key.
+    match connection
+        .rows(&format!("SELECT {absent} FROM {from} WHERE ({new}) OR ({old}) ORDER BY ({new}) DESC LIMIT 1"))
+    {
+        Ok(mut rows) => Ok(rows.pop().unwrap_or_default()),
+        // The table or a column was renamed or dropped, or the key has another type.
+        Err(error) if ["42P01", "42703", "22P02", "22003", "22007"].iter().any(|code| error.is(code)) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
 }
 
 /// The number of the first piece whose last key isn't before `key`, among those that have one. The database compares: only it knows its

@@ -51,6 +51,11 @@ impl Copier {
         next.or_else(|| repeated(assembly).next().filter(|_| self.held.is_none())).map(|_| self.not_before)
     }
 
+    /// Discards the held rows of a table whose definition or progress has changed.
+    pub fn discard(&mut self, oid: u32) {
+        self.held.take_if(|held| held.oid == oid);
+    }
+
     /// Emits the held rows if they must precede the message.
     pub fn release(&mut self, assembly: &mut Assembly, before: Option<&Message>) -> Result<Vec<Step>, CaptureError> {
         let is_due = |held: &mut HeldRows| {
@@ -234,6 +239,7 @@ impl Copier {
                 }
                 // An outbox row that is not a valid event is stored as a plain record.
                 _ => {
+                    assembly.measure(&table, &values);
                     let record = assembly.envelope.record(&table, Operation::Read, None, Some(&values), place);
                     bytes += record.value.as_ref().map_or(0, bytes::Bytes::len);
                     records.push(record);

@@ -18,6 +18,8 @@ mod copy_with_changes;
 mod copy_workers;
 mod debezium_envelope;
 mod error;
+mod extent;
+mod layout;
 mod outbox;
 mod progress;
 mod publication;
@@ -34,7 +36,7 @@ mod value_to_json;
 pub use capture::Capture;
 pub use error::CaptureError;
 pub use replication_stream::Keeper;
-pub use setup_and_cleanup::{Examined, columns, drop_upstream, examine};
+pub use setup_and_cleanup::{Examined, drop_upstream, examine, upstream_tables};
 pub use step::{Mark, OutboxEvent, Record, Step};
 
 #[cfg(test)]

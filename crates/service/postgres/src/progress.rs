@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::CaptureError;
 use crate::copy_with_changes::Copying;
+use crate::extent::Extent;
+use crate::layout::Layout;
 use crate::recopy::Recopy;
 use crate::transaction_visibility::Snapshot;
 
@@ -47,6 +49,12 @@ pub(crate) struct TableProgress {
     /// How many times the user has requested a new copy.
     #[serde(rename = "a", default, skip_serializing_if = "is_zero")]
     pub asked: u32,
+    /// The definition of the table at the last check.
+    #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
+    pub layout: Option<Layout>,
+    /// By column name; only those that differ from the default.
+    #[serde(rename = "x", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub extents: BTreeMap<String, Extent>,
 }
 
 fn is_zero(number: &u32) -> bool {

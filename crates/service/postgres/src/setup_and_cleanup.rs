@@ -1,10 +1,15 @@
 //! Checks the upstream database when a source is created, and cleans up there when it is dropped.
 
-use daybook_source::{SourceColumn, SourceDefinition, TableName, TableSelection, quote_identifier};
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use daybook_source::{ColumnName, SourceColumn, SourceDefinition, TableSelection, UpstreamTable, quote_identifier};
 
 use crate::CaptureError;
 use crate::catalog::{self, CatalogTable};
 use crate::connection::{Connection, Purpose, literal};
+use crate::progress::Progress;
+use crate::table::Table;
 use crate::value_to_json::Types;
 use crate::{publication, slot};
 
@@ -106,23 +111,59 @@ fn check_slot(connection: &mut Connection, source: &SourceDefinition) -> Result<
         .remedy(format!("Choose another name with the option slot, or SELECT pg_drop_replication_slot('{name}').")))
 }
 
-/// The columns of a table, with types of our SQL.
-pub fn columns(source: &SourceDefinition, name: &TableName) -> Result<Vec<SourceColumn>, CaptureError> {
+/// The tables that the source captures, with SQL types that hold the values captured up to `progress`.
+pub fn upstream_tables(source: &SourceDefinition, progress: &Bytes) -> Result<Vec<UpstreamTable>, CaptureError> {
     let connection = &mut Connection::open(source, Purpose::Queries)?;
-    let tables = catalog::tables(connection)?;
-    let table = tables
-        .values()
-        .find(|table| table.name == *name)
-        .ok_or_else(|| CaptureError::new(format!("table {name} does not exist in the database")))?;
-    let mut types = Types::default();
-    types.learn(connection, table.columns.iter().map(|column| column.type_oid))?;
-    let key = table.key();
-    let column = |column: &catalog::CatalogColumn| SourceColumn {
-        name: column.name.clone(),
-        sql_type: types.sql(column.type_oid, &column.type_name),
-        is_key: key.iter().any(|key| key.name == column.name),
+    let mut progress = Progress::read(progress)?;
+    let (mut types, mut tables) = (Types::default(), Vec::new());
+    for table in catalog::tables(connection)?.into_values() {
+        if !source.takes(&table.name) && !publication::is_outbox(source, &table) {
+            continue;
+        }
+        types.learn(connection, table.columns.iter().map(|column| column.type_oid))?;
+        let extents = progress.tables.remove(&table.oid).unwrap_or_default().extents;
+        let captured = Table::of_catalog(source, &types, &table);
+        let columns = table.columns.iter().zip(&captured.columns).filter(|(_, captured)| captured.is_taken);
+        let columns = columns.map(|(column, captured)| {
+            let mut extent = extents.get(&column.name).copied().unwrap_or_default();
+            if extent.dimensions == 0 {
+                extent.dimensions = column.dimensions as usize;
+            }
+            let sql_type = types.sql(column.type_oid, column.type_modifier, extent);
+            SourceColumn { number: column.number, name: column.name.clone(), sql_type, is_key: captured.is_key }
+        });
+        let (columns, warning) = (columns.collect(), publication::identity_warning(&table));
+        tables.push(UpstreamTable {
+            oid: table.oid,
+            name: table.name,
+            topic: captured.topic.to_string(),
+            columns,
+            warning,
+        });
+    }
+    Ok(tables)
+}
+
+/// Checks the masks after `table` was altered. A renamed column or table would otherwise be captured without its mask.
+pub(crate) fn check_masks(
+    source: &SourceDefinition,
+    table: &CatalogTable,
+    captured: &BTreeMap<u32, CatalogTable>,
+) -> Result<(), CaptureError> {
+    let check = |masked: &ColumnName| {
+        if masked.table == table.name {
+            return check_masked(table, &masked.column);
+        }
+        let is_missing = source.takes(&masked.table) && captured.values().all(|other| other.name != masked.table);
+        if is_missing && check_column(table, &masked.column).is_ok() {
+            return Err(CaptureError::new(format!("{} does not exist, and may now be {}", masked.table, table.name)));
+        }
+        Ok(())
     };
-    Ok(table.columns.iter().map(column).collect())
+    source.mask.iter().try_for_each(check).map_err(|error| {
+        CaptureError::new(format!("the option mask no longer matches the database: {error}"))
+            .remedy(format!("ALTER SOURCE {} SET (mask = '…') with the current names.", source.name))
+    })
 }
 
 fn check_columns(selection: &TableSelection, table: &CatalogTable) -> Result<(), CaptureError> {

@@ -1,10 +1,12 @@
 //! How the rows of a table become records: the selected columns, their encoding, and the key.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_source::{ColumnName, SourceDefinition, TableName};
 
 use crate::catalog::CatalogTable;
+use crate::extent::Extent;
 use crate::schema::{self, Field};
 use crate::value_to_json::{Shape, Types, string};
 
@@ -48,7 +50,8 @@ pub(crate) struct Column {
     /// The name and a colon, as JSON.
     label: Vec<u8>,
     shape: Shape,
-    is_taken: bool,
+    has_numerics: bool,
+    pub is_taken: bool,
     is_masked: bool,
 }
 
@@ -66,6 +69,7 @@ impl Table {
                     is_taken: is_key || listed.is_empty() || listed.contains(&column),
                     is_masked: !is_key && source.mask.contains(&masked),
                     shape: types.shape(type_oid),
+                    has_numerics: types.has_numerics(type_oid),
                     name: column,
                     is_key,
                     type_oid,
@@ -136,13 +140,39 @@ impl Table {
         out.push(b'}');
     }
 
+    /// Adds the values of a row to the extents of its columns. Returns whether one has changed.
+    pub fn measure(&self, row: &[Value<'_>], extents: &mut BTreeMap<String, Extent>) -> bool {
+        let mut has_changed = false;
+        for (column, value) in self.columns.iter().zip(row).filter(|(column, _)| column.is_taken && !column.is_masked) {
+            let is_array = matches!(column.shape, Shape::Array { .. });
+            let (Value::Text(text), true) = (value, is_array || column.has_numerics) else { continue };
+            let before = extents.get(&column.name).copied().unwrap_or_default();
+            let mut extent = before;
+            if is_array {
+                extent.add_array(text);
+            }
+            if column.has_numerics {
+                extent.add_numbers(text);
+            }
+            if extent != before {
+                extents.insert(column.name.clone(), extent);
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
     /// Changes with the table's name, its columns' names and types, and its key.
     pub fn fingerprint(&self) -> u32 {
         let mut text = self.name.to_string();
         for column in &self.columns {
             text.push_str(&format!("|{}|{}|{}", column.name, column.type_oid, column.is_key));
         }
-        // 0 is reserved for an unknown fingerprint.
-        (text.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))).max(1)
+        fingerprint(&text)
     }
+}
+
+/// The FNV-1a hash of a text, except that 0 is reserved for an unknown fingerprint.
+pub(crate) fn fingerprint(text: &str) -> u32 {
+    text.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)).max(1)
 }

@@ -10,6 +10,10 @@ use base64::engine::general_purpose::STANDARD;
 use crate::CaptureError;
 use crate::array_to_json;
 use crate::connection::Connection;
+use crate::extent::Extent;
+
+/// PostgreSQL's limit for arrays.
+const DIMENSIONS_MAX: usize = 6;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
@@ -47,8 +51,8 @@ struct Type {
 #[derive(Debug)]
 enum Kind {
     Base,
-    /// A domain over the type with this oid.
-    Domain(u32),
+    /// A domain over the type with this oid and modifier.
+    Domain(u32, i32),
     Array(u32),
 }
 
@@ -63,7 +67,8 @@ impl Types {
             return Ok(());
         }
         let rows = connection.rows(
-            "SELECT oid, typname, typdelim, typbasetype, CASE WHEN typinput::text = 'array_in' THEN typelem ELSE 0 END
+            "SELECT oid, typname, typdelim, typbasetype, CASE WHEN typinput::text = 'array_in' THEN typelem ELSE 0 END,
+                    typtypmod
              FROM pg_catalog.pg_type",
         )?;
         for row in rows {
@@ -72,7 +77,7 @@ impl Types {
             let kind = match (number(3), number(4)) {
                 (0, 0) => Kind::Base,
                 (0, element) => Kind::Array(element),
-                (base, _) => Kind::Domain(base),
+                (base, _) => Kind::Domain(base, text(5).parse().unwrap_or(-1)),
             };
             let delimiter = text(2).bytes().next().unwrap_or(b',');
             self.known.insert(number(0), Type { name: text(1), kind, delimiter });
@@ -94,7 +99,7 @@ impl Types {
             1114 => Shape::Timestamp,
             1184 => Shape::TimestampTz,
             _ => match self.known.get(&oid).map(|found| &found.kind) {
-                Some(Kind::Domain(base)) => self.shape(*base),
+                Some(Kind::Domain(base, _)) => self.shape(*base),
                 Some(Kind::Array(element)) => Shape::Array {
                     element: Box::new(self.shape(*element)),
                     delimiter: self.known.get(element).map_or(b',', |element| element.delimiter),
@@ -104,8 +109,8 @@ impl Types {
         }
     }
 
-    /// The Daybook SQL type that reads the output of `shape`. `declared` is the upstream type with its modifiers.
-    pub fn sql(&self, oid: u32, declared: &str) -> String {
+    /// The Daybook SQL type that reads the output of `shape`.
+    pub fn sql(&self, oid: u32, modifier: i32, extent: Extent) -> String {
         match (oid, self.known.get(&oid).map(|found| &found.kind)) {
             (16, _) => "BOOLEAN".to_owned(),
             (17, _) => "BYTEA".to_owned(),
@@ -120,13 +125,25 @@ impl Types {
             (1114, _) => "TIMESTAMP".to_owned(),
             (1184, _) => "TIMESTAMPTZ".to_owned(),
             (1186, _) => "INTERVAL".to_owned(),
-            (1700, _) if declared.starts_with("numeric(") => declared.to_uppercase(),
-            (1700, _) => "NUMERIC".to_owned(),
+            (1700, _) => extent.numeric(modifier),
             (2950, _) => "UUID".to_owned(),
             (3802, _) => "JSONB".to_owned(),
-            (_, Some(Kind::Domain(base))) => self.sql(*base, ""),
-            (_, Some(Kind::Array(element))) => format!("{}[]", self.sql(*element, declared.trim_end_matches("[]"))),
+            (_, Some(Kind::Domain(base, modifier))) => self.sql(*base, *modifier, extent),
+            (_, Some(Kind::Array(element))) => {
+                // The element can be a domain over another array.
+                let mut inner = extent;
+                inner.dimensions = 1;
+                self.sql(*element, modifier, inner) + &"[]".repeat(extent.dimensions.clamp(1, DIMENSIONS_MAX))
+            }
             _ => "TEXT".to_owned(),
+        }
+    }
+
+    /// Whether the type is `numeric`, or a domain or array of it.
+    pub fn has_numerics(&self, oid: u32) -> bool {
+        match self.known.get(&oid).map(|found| &found.kind) {
+            Some(Kind::Domain(inner, _) | Kind::Array(inner)) => self.has_numerics(*inner),
+            _ => oid == 1700,
         }
     }
 
@@ -142,6 +159,10 @@ impl Shape {
             Self::Boolean => out.extend_from_slice(if text == b"t" { b"true" } else { b"false" }),
             Self::Integer(_) => out.extend_from_slice(text),
             Self::Float(_) if text.last().is_some_and(u8::is_ascii_digit) => out.extend_from_slice(text),
+            // The escape distinguishes this text from Debezium's placeholder for an omitted value.
+            Self::Text if text == b"__debezium_unavailable_value" => {
+                out.extend_from_slice(br#""\u005f_debezium_unavailable_value""#);
+            }
             Self::Float(_) | Self::Text => string(text, out),
             Self::Timestamp | Self::TimestampTz => timestamp(text, out),
             Self::Bytes => bytes(text, out),

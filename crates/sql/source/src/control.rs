@@ -1,12 +1,33 @@
 //! The interface between the SQL engine and the service that runs sources.
 
 use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
 
 use crate::{SourceDefinition, SourceStatus, SqlError, TableName};
 
-/// A column of a table upstream.
+/// A table that a source captures, as the upstream catalog describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UpstreamTable {
+    pub oid: u32,
+    pub name: TableName,
+    pub topic: String,
+    /// The captured columns, in table order.
+    pub columns: Vec<SourceColumn>,
+    /// Why some changes of the table are not captured, and the remedy.
+    pub warning: Option<String>,
+}
+
+impl UpstreamTable {
+    pub(crate) fn has_column(&self, name: &str) -> bool {
+        self.columns.iter().any(|column| column.name == name)
+    }
+}
+
+/// A column of a table upstream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceColumn {
+    /// Identifies the column in its table, also after it is renamed.
+    pub number: u32,
     pub name: String,
     /// The column's type in Daybook SQL.
     pub sql_type: String,
@@ -19,9 +40,8 @@ pub trait SourceControl: Send + Sync {
     /// would create upstream must not exist yet.
     async fn examine(&self, source: &SourceDefinition, is_new: bool) -> Result<Vec<String>, SqlError>;
 
-    /// Returns the columns of an upstream table with their Daybook SQL types. Also ensures that the table's topic
-    /// exists.
-    async fn columns(&self, source: &SourceDefinition, table: &TableName) -> Result<Vec<SourceColumn>, SqlError>;
+    /// Describes an upstream table that the source captures. Also ensures that the table's topic exists.
+    async fn table(&self, source: &SourceDefinition, table: &TableName) -> Result<UpstreamTable, SqlError>;
 
     /// Removes the upstream objects of a dropped source and returns their descriptions.
     async fn remove_upstream(&self, source: &SourceDefinition) -> Result<Vec<String>, SqlError>;

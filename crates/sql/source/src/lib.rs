@@ -2,6 +2,7 @@
 //!
 //! Pure: no connection is made here. A definition is kept in the log as the text that `SourceDefinition::text` writes, and read back from it.
 
+mod captured_table;
 mod control;
 mod definition;
 mod options;
@@ -9,7 +10,8 @@ mod selection;
 mod statement;
 mod status;
 
-pub use control::{SourceColumn, SourceControl};
+pub use captured_table::{CapturedTable, TableUsage};
+pub use control::{SourceColumn, SourceControl, UpstreamTable};
 pub use daybook_text::{SqlError, quote_identifier};
 pub use definition::{Outbox, SkippedOperations, SnapshotMode, SourceDefinition, shown_option};
 pub use selection::{ColumnName, TableName, TableSelection};

@@ -12,11 +12,12 @@
 use std::fmt;
 
 use daybook_text::{Token, TokenCursor, quoted, tokenize};
+use serde::{Deserialize, Serialize};
 
 use crate::SqlError;
 
 /// The schema-qualified name of an upstream table.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TableName {
     pub schema: String,
     pub table: String,

@@ -13,6 +13,7 @@ mod changelog;
 mod checkpoint;
 mod compiled;
 mod definition;
+mod dependencies;
 mod error;
 mod handle;
 mod names;

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
+use crate::dependencies::{version, visible_to};
 use crate::error::ViewsError;
 use crate::handle::{TemporaryView, ViewHandle};
 use crate::options::ViewOptions;
@@ -286,7 +287,7 @@ impl Inner {
     fn start_view(&self, definition: &Definition, version: Lsn, definitions: &Arc<Definitions>) -> Running {
         let dir = self.dir.join(format!("{}-{version}", file_name(&definition.name)));
         let planned = ViewDefinition::parse(&definition.text, self.options.retain).and_then(|view| {
-            let compiled = Compiled::plan(&view.select, Arc::clone(definitions))?;
+            let compiled = Compiled::plan(&view.select, visible_to(definition, definitions))?;
             let shape = compiled.shape()?;
             Ok((view, compiled, shape))
         });
@@ -378,20 +379,6 @@ fn remove_dir(dir: &Path) {
         }
         _ => {}
     }
-}
-
-/// The LSN of the last change to a definition or its dependencies. Distinguishes its state from that of earlier
-/// versions.
-fn version(definition: &Definition, definitions: &Definitions) -> Lsn {
-    let mut version = definition.altered;
-    let (mut ahead, mut seen) = (definition.uses.clone(), std::collections::BTreeSet::new());
-    while let Some(name) = ahead.pop() {
-        if let Some(used) = definitions.get(&name).filter(|_| seen.insert(name.clone())) {
-            version = version.max(used.altered);
-            ahead.extend(used.uses.iter().cloned());
-        }
-    }
-    version
 }
 
 /// A name as part of a file's name.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition};
 use daybook_query::SqlError;
-use daybook_source::{Alteration, SourceControl, SourceDefinition, SourceState, SourceStatement, quote_identifier};
+use daybook_relation::TableDefinition;
+use daybook_source::{Alteration, CapturedTable, SourceControl, SourceDefinition, SourceState, SourceStatement};
 
 use super::define::refuse_system_name;
 use crate::Answer;
@@ -77,8 +78,8 @@ impl Session {
         match alteration {
             Alteration::Pause | Alteration::Resume => {}
             Alteration::CopyTable(table) => {
-                let columns = self.source_control()?.columns(&source, table).await;
-                if !columns?.iter().any(|column| column.is_key) {
+                let upstream = self.source_control()?.table(&source, table).await?;
+                if !upstream.columns.iter().any(|column| column.is_key) {
                     let error = SqlError::unsupported(format!("{table} has no key: its rows would be duplicated"));
                     return Err(error.with_hint(
                         "Add a primary key to the upstream table; its rows are then copied again automatically.",
@@ -124,31 +125,21 @@ impl Session {
 
     /// Creates a table over the topic of an upstream table, with the upstream columns.
     pub(super) async fn create_table_of_source(&mut self, table: &TableOfSource) -> Result<Answer, SqlError> {
-        let TableOfSource { name, if_not_exists, source, table } = table;
+        const TAG: &str = "CREATE TABLE";
+        let TableOfSource { name, if_not_exists, types, source, table } = table;
+        self.refuse_in_transaction(TAG)?;
+        refuse_system_name(name)?;
         let source = self.defined_source(source)?;
         if !source.takes(table) {
             let error = SqlError::new("42P01", format!("the source {} does not capture {table}", source.name));
             return Err(error.with_hint(format!("ALTER SOURCE {} ADD TABLE {table}", source.name)));
         }
-        let columns = self.source_control()?.columns(&source, table).await?;
-        let selected = source.selection(table).map(|selection| selection.columns.clone()).unwrap_or_default();
-        let taken =
-            columns.iter().filter(|column| column.is_key || selected.is_empty() || selected.contains(&column.name));
-        let mut parts: Vec<_> =
-            taken.map(|column| format!("{} {}", quote_identifier(&column.name), column.sql_type)).collect();
-        let key: Vec<_> =
-            columns.iter().filter(|column| column.is_key).map(|column| quote_identifier(&column.name)).collect();
-        if !key.is_empty() {
-            parts.push(format!("PRIMARY KEY ({})", key.join(", ")));
-        }
-        let if_not_exists = if *if_not_exists { "IF NOT EXISTS " } else { "" };
-        let text = format!(
-            "CREATE TABLE {if_not_exists}{} ({}) FROM TOPIC {} FORMAT JSON ENVELOPE DEBEZIUM",
-            quote_identifier(name),
-            parts.join(", "),
-            quote_identifier(&source.topic_of(table))
-        );
-        self.create_table(&text).await
+        let upstream = self.source_control()?.table(&source, table).await?;
+        let text = CapturedTable::new(&source.name, &upstream, types)?.text(name);
+        // A position would refer to the generated statement.
+        TableDefinition::parse(&text).map_err(|error| SqlError { position: None, ..error })?;
+        let create = CreateDefinition { kind: DefinitionKind::Table, name: name.clone(), text, uses: vec![] };
+        self.create(create, *if_not_exists, TAG, upstream.warning).await
     }
 
     fn defined_source(&self, name: &str) -> Result<SourceDefinition, SqlError> {

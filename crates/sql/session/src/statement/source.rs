@@ -2,16 +2,18 @@
 
 use daybook_query::SqlError;
 use daybook_source::{SourceStatement, TableName};
-use daybook_text::TokenCursor;
+use daybook_text::{Token, TokenCursor};
 
 use super::Kind;
 
-/// `CREATE TABLE [IF NOT EXISTS] name FROM SOURCE source TABLE schema.table`, which takes its columns from the upstream
-/// table.
+/// `CREATE TABLE [IF NOT EXISTS] name [(column type, …)] FROM SOURCE source TABLE schema.table`, which takes its
+/// columns from the upstream table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TableOfSource {
     pub name: String,
     pub if_not_exists: bool,
+    /// Columns with the SQL type that replaces their default type.
+    pub types: Vec<(String, String)>,
     pub source: String,
     pub table: TableName,
 }
@@ -25,12 +27,19 @@ impl TableOfSource {
     pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         let if_not_exists = words.accept(&["IF", "NOT", "EXISTS"]);
         let name = words.relation_name()?;
+        let mut types = Vec::new();
+        if words.accept_token(&Token::LParen) {
+            while types.is_empty() || words.accept_token(&Token::Comma) {
+                types.push((words.identifier()?, words.data_type()?.to_string()));
+            }
+            words.expect_token(&Token::RParen)?;
+        }
         words.expect("FROM")?;
         words.expect("SOURCE")?;
         let source = words.identifier()?;
         words.expect("TABLE")?;
         let shift = words.text[..words.byte()].chars().count();
         let table = TableName::parse(words.rest()).map_err(|error| error.moved_by(shift))?;
-        Ok(Self { name, if_not_exists, source, table })
+        Ok(Self { name, if_not_exists, types, source, table })
     }
 }

@@ -1,0 +1,92 @@
+//! Alters the SQL tables of a source when their upstream columns change.
+//!
+//! The columns always come from the current upstream catalog, as in `CREATE TABLE … FROM SOURCE`, so a source that is
+//! behind cannot return a table to an earlier definition.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_command::AlterDefinition;
+use daybook_postgres::{Capture, Step};
+use daybook_shards::{Definition, DefinitionKind, Definitions, ShardHandle};
+use daybook_source::{CapturedTable, SourceDefinition, TableUsage};
+use daybook_types::Lsn;
+use tokio::sync::watch;
+use tracing::info;
+
+use crate::error::SourceTaskError;
+
+pub(crate) struct ColumnFollower {
+    shard: ShardHandle,
+    source: Arc<SourceDefinition>,
+    definitions: watch::Receiver<Arc<Definitions>>,
+    /// The progress of the capture when its columns last changed.
+    progress: Bytes,
+    /// Tables created up to this LSN were compared with upstream since then.
+    compared: Lsn,
+}
+
+impl ColumnFollower {
+    pub fn new(shard: ShardHandle, source: Arc<SourceDefinition>, progress: Bytes) -> Self {
+        let mut definitions = shard.watch_definitions();
+        definitions.mark_changed();
+        Self { shard, source, definitions, progress, compared: Lsn(0) }
+    }
+
+    /// Returns the next step of the capture, once the tables can read its records. Not cancel-safe.
+    pub async fn next_step(&mut self, capture: &mut Capture) -> Result<Step, SourceTaskError> {
+        let step = {
+            let mut next = std::pin::pin!(capture.next());
+            loop {
+                tokio::select! {
+                    biased;
+                    // A table can be created from columns that change at the same time.
+                    Ok(()) = self.definitions.changed() => self.follow().await?,
+                    step = &mut next => break step?,
+                }
+            }
+        };
+        if let Some(progress) = capture.take_column_change() {
+            (self.progress, self.compared) = (progress, Lsn(0));
+            self.follow().await?;
+        }
+        Ok(step)
+    }
+
+    /// Updates the tables that were not compared since the last change. Connects upstream only if there are any.
+    async fn follow(&mut self) -> Result<(), SourceTaskError> {
+        let newest = self.pending(&self.shard.definitions()).iter().map(|(table, _)| table.created).max();
+        let Some(newest) = newest else { return Ok(()) };
+        let upstream = daybook_postgres::upstream_tables(&self.source, &self.progress)?;
+        let definitions = self.shard.definitions();
+        let latest = definitions.all().map(|definition| definition.altered.0).max().unwrap_or(0);
+        for (definition, table) in self.pending(&definitions).into_iter().filter(|(table, _)| table.created <= newest) {
+            let by_name = upstream.iter().find(|found| found.name == table.upstream);
+            let found = by_name.or_else(|| upstream.iter().find(|found| found.oid == table.oid));
+            let Some(found) = found.filter(|found| !found.columns.is_empty()) else { continue };
+            let name = &definition.name;
+            let views = definitions.users(name).map(|view| view.text.as_str()).collect();
+            let usage = TableUsage { altered: definition.altered.0, latest, views };
+            let Some(next) = table.follow(found, &usage) else { continue };
+            crate::writer::topic(&self.shard, &self.source, &found.topic).await?;
+            let alter = AlterDefinition {
+                kind: DefinitionKind::Table,
+                name: name.clone(),
+                text: next.text(name),
+                uses: vec![],
+            };
+            // A refusal means that the table was dropped meanwhile.
+            if self.shard.propose(alter).await?.is_ok() {
+                info!(source = self.source.name, table = name, "altered the table to match its upstream columns");
+            }
+        }
+        self.compared = newest;
+        Ok(())
+    }
+
+    fn pending(&self, definitions: &Definitions) -> Vec<(Arc<Definition>, CapturedTable)> {
+        let tables = definitions.of_kind(DefinitionKind::Table).filter(|table| table.created > self.compared);
+        let captured = tables.filter_map(|table| Some((Arc::clone(table), CapturedTable::parse(&table.text)?)));
+        captured.filter(|(_, table)| table.source == self.source.name).collect()
+    }
+}

@@ -1,0 +1,112 @@
+//! Tracks the columns of the captured tables, and describes them in the source's own topic.
+
+use std::sync::Arc;
+
+use daybook_source::TableName;
+use pg_walstream::ColumnInfo;
+use serde_json::json;
+
+use super::Assembly;
+use crate::CaptureError;
+use crate::catalog::{self, CatalogTable, Identity};
+use crate::progress::TableProgress;
+use crate::step::Record;
+use crate::table::{ColumnOf, Table, Value};
+
+impl Assembly {
+    /// Notes the size of the values in a row that is emitted.
+    pub fn measure(&mut self, table: &Table, row: &[Value<'_>]) {
+        if let Some(progress) = self.progress.tables.get_mut(&table.oid) {
+            self.has_column_change |= table.measure(row, &mut progress.extents);
+        }
+    }
+
+    /// The column description of a copied table, unless it was already emitted.
+    pub fn describe_copied(&mut self, table: &Table, lsn: u64) -> Option<Record> {
+        let fingerprint = table.fingerprint();
+        let progress = self.progress.tables.get_mut(&table.oid)?;
+        let is_known = std::mem::replace(&mut progress.described, fingerprint) == fingerprint;
+        (!is_known).then(|| self.description(table, lsn))
+    }
+
+    /// Processes the description that precedes the first change of a table, and each change of its definition.
+    pub(super) fn describe(
+        &mut self,
+        oid: u32,
+        name: TableName,
+        identity: Identity,
+        columns: &[ColumnInfo],
+        lsn: u64,
+    ) -> Result<(), CaptureError> {
+        let is_outbox = self.source.outbox.as_ref().is_some_and(|outbox| outbox.table == name);
+        if !is_outbox && !self.source.takes(&name) {
+            self.described.insert(oid, None);
+            return Ok(());
+        }
+        self.types.learn(&mut self.connection, columns.iter().map(|column| column.type_id))?;
+        if let Some(known) = self.tables.get(&oid) {
+            let streamed = columns.iter().map(|column| (&*column.name, column.type_id, column.type_modifier));
+            let listed = known.columns.iter().map(|column| (&*column.name, column.type_oid, column.type_modifier));
+            if known.name != name || !streamed.eq(listed) {
+                (self.is_catalog_stale, self.has_column_change) = (true, true);
+            }
+        }
+        let mut of_catalog = None;
+        if matches!(identity, Identity::Full | Identity::Nothing) || !self.progress.tables.contains_key(&oid) {
+            of_catalog = catalog::table(&mut self.connection, oid)?;
+        }
+        let primary = of_catalog.iter().flat_map(CatalogTable::key).map(|column| column.name.as_str());
+        let primary: Vec<&str> = primary.filter(|key| columns.iter().any(|column| &*column.name == *key)).collect();
+        let is_key = |column: &ColumnInfo| match identity {
+            Identity::Default | Identity::Index => column.is_key(),
+            Identity::Full | Identity::Nothing => primary.contains(&&*column.name),
+        };
+        let column = |column: &ColumnInfo| ColumnOf {
+            name: column.name.to_string(),
+            type_oid: column.type_id,
+            is_key: is_key(column),
+        };
+        let table = Table::new(&self.source, &self.types, oid, name, columns.iter().map(column).collect());
+        if !self.progress.tables.contains_key(&oid) {
+            // Another session published the table since the last check.
+            let mut progress = TableProgress::default();
+            if let Some(found) = &of_catalog {
+                progress = self.begin(found)?;
+            }
+            self.progress.tables.insert(oid, progress);
+        }
+        let fingerprint = table.fingerprint();
+        if !is_outbox && self.progress.tables.get(&oid).is_some_and(|known| known.described != fingerprint) {
+            let record = self.description(&table, lsn);
+            self.part.push(record);
+            self.open.iter_mut().for_each(|open| open.fingerprints.push((oid, fingerprint)));
+        }
+        self.described.insert(oid, Some(Arc::new(table)));
+        Ok(())
+    }
+
+    /// Describes the current columns of a table, as a record for the source's own topic.
+    fn description(&self, table: &Table, lsn: u64) -> Record {
+        let time_ms = self.open.as_ref().map_or(0, |open| open.committed_us / 1000);
+        let column = |column: &crate::table::Column| json!({ "name": column.name, "type": self.types.name(column.type_oid), "key": column.is_key });
+        let columns: Vec<_> = table.columns.iter().map(column).collect();
+        let TableName { schema, table: name } = &table.name;
+        let value = json!({
+            "source": self.source.name,
+            "lsn": lsn,
+            "ts_ms": time_ms,
+            "schema": schema,
+            "table": name,
+            "topic": &*table.topic,
+            "columns": columns,
+        });
+        Record {
+            topic: self.source.description_topic().into(),
+            key: Some(json!({ "schema": schema, "table": name }).to_string().into()),
+            value: Some(value.to_string().into()),
+            time_ms,
+            is_for_all: false,
+            is_beginning: false,
+        }
+    }
+}

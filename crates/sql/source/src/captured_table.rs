@@ -1,0 +1,201 @@
+//! A SQL table that follows the columns of an upstream table (`docs/decisions/0022-captured-tables.md`).
+//!
+//! It is stored as an ordinary `CREATE TABLE … FROM TOPIC`. A comment on the last line holds the [`CapturedTable`] from
+//! which that statement was generated, so only the code that changes the table needs to know about sources.
+
+use std::collections::BTreeSet;
+
+use daybook_text::{Token, quote_identifier, tokenize};
+use serde::{Deserialize, Serialize};
+
+use crate::{SourceColumn, SqlError, TableName, UpstreamTable};
+
+/// Separates the statement from the JSON.
+const MARKER: &str = "\n-- captured: ";
+/// How many former names a column remembers, in addition to those that views use.
+const FORMER_NAMES_MAX: usize = 8;
+
+/// The result of `CREATE TABLE … FROM SOURCE`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CapturedTable {
+    pub source: String,
+    pub upstream: TableName,
+    /// The oid of the upstream table.
+    pub oid: u32,
+    /// If the latest changes only added columns: the LSN of the definition before them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extends: Option<u64>,
+    topic: String,
+    columns: Vec<CapturedColumn>,
+    /// Dropped columns that views still name.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    dropped: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct CapturedColumn {
+    #[serde(flatten)]
+    upstream: SourceColumn,
+    /// The type that the user chose instead of the upstream type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    declared: Option<String>,
+    /// The names in earlier records, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    former: Vec<String>,
+    /// Former names that remain as additional columns, because views use them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    aliases: Vec<String>,
+    /// Materialized views defined at or before this LSN do not see the column.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    added_after: Option<u64>,
+}
+
+/// The definitions around a table at the time when it changes.
+#[derive(Clone, Debug)]
+pub struct TableUsage<'a> {
+    /// The LSN of the table's current definition.
+    pub altered: u64,
+    /// The LSN of the latest definition of any object.
+    pub latest: u64,
+    /// The statements of the views that read the table.
+    pub views: Vec<&'a str>,
+}
+
+impl CapturedTable {
+    /// `types` has the columns, with their SQL types, that do not use the default type. Fails if one is not captured.
+    pub fn new(source: &str, table: &UpstreamTable, types: &[(String, String)]) -> Result<Self, SqlError> {
+        let mut columns: Vec<_> = table.columns.iter().map(CapturedColumn::new).collect();
+        for (name, sql_type) in types {
+            let column = columns.iter_mut().find(|column| column.upstream.name == *name).ok_or_else(|| {
+                let known: Vec<_> = table.columns.iter().map(|column| column.name.as_str()).collect();
+                SqlError::new("42703", format!("{} has no captured column \"{name}\"", table.name))
+                    .with_hint(format!("Its columns are {}.", known.join(", ")))
+            })?;
+            column.declared = Some(sql_type.clone());
+        }
+        Ok(Self {
+            source: source.to_owned(),
+            upstream: table.name.clone(),
+            oid: table.oid,
+            extends: None,
+            topic: table.topic.clone(),
+            columns,
+            dropped: BTreeSet::new(),
+        })
+    }
+
+    /// Reads the output of [`Self::text`]. Returns `None` for any other definition.
+    pub fn parse(text: &str) -> Option<Self> {
+        serde_json::from_str(text.rsplit_once(MARKER)?.1).ok()
+    }
+
+    /// The definition to store for the table `name`.
+    pub fn text(&self, name: &str) -> String {
+        let mut parts: Vec<_> = self.columns.iter().map(|column| column.sql(&column.upstream.name)).collect();
+        parts.extend(self.columns.iter().flat_map(|column| column.aliases.iter().map(|alias| column.sql(alias))));
+        let key = self.columns.iter().filter(|column| column.upstream.is_key);
+        let key: Vec<_> = key.map(|column| quote_identifier(&column.upstream.name)).collect();
+        if !key.is_empty() {
+            parts.push(format!("PRIMARY KEY ({})", key.join(", ")));
+        }
+        format!(
+            "CREATE TABLE {} ({}) FROM TOPIC {} FORMAT JSON ENVELOPE DEBEZIUM{MARKER}{}",
+            quote_identifier(name),
+            parts.join(", "),
+            quote_identifier(&self.topic),
+            serde_json::to_string(self).expect("plain values become JSON")
+        )
+    }
+
+    /// The table without the columns that were added after `lsn`.
+    #[must_use]
+    pub fn as_of(mut self, lsn: u64) -> Self {
+        self.columns.retain(|column| column.added_after.is_none_or(|after| lsn > after));
+        self
+    }
+
+    /// The table with the current upstream columns, or `None` if it already has them.
+    pub fn follow(&self, table: &UpstreamTable, usage: &TableUsage<'_>) -> Option<Self> {
+        let known: Vec<_> = self.columns.iter().map(|column| column.upstream.clone()).collect();
+        let is_same_table = self.oid == table.oid && self.upstream == table.name && self.topic == table.topic;
+        if is_same_table && known == table.columns {
+            return None;
+        }
+        let names = self.columns.iter().flat_map(|column| column.aliases.iter().chain([&column.upstream.name]));
+        let old_names: BTreeSet<&String> = names.chain(&self.dropped).collect();
+        // Existing views must see a column that is part of the key, or that replaces a column that they could use.
+        let is_addition = |column: &SourceColumn| !column.is_key && !old_names.contains(&column.name);
+        let added = |column: &SourceColumn| CapturedColumn {
+            added_after: is_addition(column).then_some(usage.latest),
+            ..CapturedColumn::new(column)
+        };
+        let mut next = self.clone();
+        if let Some(more) = table.columns.strip_prefix(&known[..])
+            && is_same_table
+            && more.iter().all(|new| is_addition(new) && self.columns.iter().all(|old| !old.former.contains(&new.name)))
+        {
+            next.columns.extend(more.iter().map(added));
+            next.extends = self.extends.or(Some(usage.altered));
+            return Some(next);
+        }
+        let used = usage.identifiers();
+        let column = |new: &SourceColumn| {
+            // Column numbers are not comparable between a table and its replacement.
+            let is_same = |old: &&CapturedColumn| match self.oid == table.oid {
+                true => old.upstream.number == new.number,
+                false => old.upstream.name == new.name,
+            };
+            self.columns.iter().find(is_same).map_or_else(|| added(new), |old| old.follow(new, table, &used))
+        };
+        next.columns = table.columns.iter().map(column).collect();
+        let is_dropped = |name: &&String| used.contains(*name) && !table.has_column(name);
+        next.dropped = old_names.iter().copied().filter(is_dropped).cloned().collect();
+        Some(Self { upstream: table.name.clone(), oid: table.oid, topic: table.topic.clone(), extends: None, ..next })
+    }
+}
+
+impl CapturedColumn {
+    fn new(upstream: &SourceColumn) -> Self {
+        Self { upstream: upstream.clone(), ..Self::default() }
+    }
+
+    fn follow(&self, new: &SourceColumn, table: &UpstreamTable, used: &BTreeSet<String>) -> Self {
+        let names = [&self.upstream.name].into_iter().chain(&self.former).filter(|name| !table.has_column(name));
+        let names = names.enumerate().filter(|(age, name)| *age < FORMER_NAMES_MAX || used.contains(*name));
+        let former: Vec<String> = names.map(|(_, name)| name.clone()).collect();
+        Self {
+            upstream: new.clone(),
+            declared: self.declared.clone(),
+            aliases: former.iter().filter(|name| used.contains(*name)).cloned().collect(),
+            former,
+            added_after: self.added_after.filter(|_| !new.is_key && new.name == self.upstream.name),
+        }
+    }
+
+    fn sql(&self, name: &str) -> String {
+        let sql = format!("{} {}", quote_identifier(name), self.declared.as_ref().unwrap_or(&self.upstream.sql_type));
+        if self.former.is_empty() {
+            return sql;
+        }
+        let path =
+            |name: &String| format!("'$.\"{}\"'", name.replace('\\', "\\\\").replace('"', "\\\"").replace('\'', "''"));
+        let paths: Vec<_> = [&self.upstream.name].into_iter().chain(&self.former).map(path).collect();
+        format!("{sql} PATH {}", paths.join(" OR "))
+    }
+}
+
+impl TableUsage<'_> {
+    /// All words of the views: a superset of the columns that they name.
+    fn identifiers(&self) -> BTreeSet<String> {
+        let tokens = self.views.iter().flat_map(|text| tokenize(text).unwrap_or_default());
+        let words = tokens.filter_map(|spanned| match spanned.token {
+            Token::Word(word) if word.quote_style.is_some() => Some(word.value),
+            Token::Word(word) => Some(word.value.to_ascii_lowercase()),
+            _ => None,
+        });
+        words.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,52 @@
+//! How a captured table follows upstream changes.
+
+use super::*;
+
+fn upstream(columns: &[(u32, &str)]) -> UpstreamTable {
+    let column = |&(number, name): &(u32, &str)| SourceColumn {
+        number,
+        name: name.to_owned(),
+        sql_type: "INT".to_owned(),
+        is_key: false,
+    };
+    let (name, columns) = (TableName::parse("t").unwrap(), columns.iter().map(column).collect());
+    UpstreamTable { oid: 1, name, topic: "x".to_owned(), columns, warning: None }
+}
+
+/// The table after each of the layouts, with a view on the column `a` that was defined at LSN 7.
+fn after(layouts: &[&[(u32, &str)]]) -> CapturedTable {
+    let usage = TableUsage { altered: 5, latest: 7, views: vec!["CREATE VIEW v AS SELECT A FROM t"] };
+    let mut table = CapturedTable::new("s", &upstream(&[(1, "a"), (2, "b")]), &[]).unwrap();
+    for layout in layouts {
+        table = table.follow(&upstream(layout), &usage).unwrap();
+        assert_eq!(table.follow(&upstream(layout), &usage), None);
+        assert_eq!(CapturedTable::parse(&table.text("t")).as_ref(), Some(&table));
+    }
+    table
+}
+
+fn columns(table: &CapturedTable) -> String {
+    table.text("t").split(['(', ')']).nth(1).unwrap().replace('"', "")
+}
+
+#[test]
+fn only_later_views_see_an_added_column() {
+    let table = after(&[&[(1, "a"), (2, "b"), (3, "c")]]);
+    assert_eq!(table.extends, Some(5));
+    assert_eq!(columns(&table.clone().as_of(7)), "a INT, b INT");
+    assert_eq!(columns(&table.as_of(8)), "a INT, b INT, c INT");
+}
+
+#[test]
+fn a_former_name_remains_if_a_view_uses_it() {
+    let table = after(&[&[(1, "c"), (2, "d")]]);
+    assert_eq!(columns(&table), "c INT PATH '$.c' OR '$.a', d INT PATH '$.d' OR '$.b', a INT PATH '$.c' OR '$.a'");
+    assert_eq!(columns(&after(&[&[(1, "b"), (2, "a")]])), "b INT, a INT");
+}
+
+#[test]
+fn existing_views_see_the_replacement_of_a_dropped_column() {
+    let table = after(&[&[(2, "b")], &[(2, "b"), (3, "a")]]);
+    assert_eq!(table.extends, None);
+    assert_eq!(columns(&table.as_of(7)), "b INT, a INT");
+}
