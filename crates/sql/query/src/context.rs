@@ -17,6 +17,7 @@ use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query, Statement};
 
 use crate::arithmetic::PostgresArithmetic;
 use crate::constants::PostgresConstants;
+use crate::infinite_times::InfiniteTimes;
 use crate::provider::Provider;
 use crate::types::PostgresTypes;
 use crate::{
@@ -192,6 +193,7 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     let mut rules = Analyzer::new().rules;
     rules.insert(0, Arc::new(PostgresConstants));
     rules.push(Arc::new(PostgresArithmetic));
+    rules.push(Arc::new(InfiniteTimes));
     let state = SessionStateBuilder::new().with_config(config).with_runtime_env(runtime).with_default_features();
     let mut state = state.with_analyzer_rules(rules).build();
     functions::register(&mut state, settings);

@@ -15,6 +15,7 @@ mod create_view;
 mod dialect;
 mod except_intersect;
 mod functions;
+mod infinite_times;
 mod names;
 mod operator_chains;
 mod operators;

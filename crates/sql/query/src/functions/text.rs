@@ -3,17 +3,14 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use chrono::{DateTime, Datelike, NaiveDateTime, Offset, TimeZone, Timelike};
-use datafusion::arrow::array::timezone::Tz;
+use bytes::BytesMut;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, ListBuilder, StringArray, StringBuilder};
 use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::{
-    DataType, Field, FieldRef, Float32Type, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
-    TimeUnit, TimestampMicrosecondType,
-};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type};
 use datafusion::common::{Result, exec_datafusion_err, exec_err};
 use datafusion::logical_expr::simplify::ExprSimplifyResult;
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use daybook_value::{Cells, Zone, write_text};
 use regex::Regex;
 
 use super::Function;
@@ -233,8 +230,7 @@ pub(crate) fn texts(array: &ArrayRef) -> Result<StringArray> {
 
 /// Writes the values of one array.
 enum Writer {
-    Timestamps(ArrayRef, Option<Tz>),
-    Intervals(ArrayRef),
+    Times(Box<Cells>, Zone),
     Float64(ArrayRef),
     Float32(ArrayRef),
     Bytes(ArrayRef),
@@ -245,13 +241,10 @@ enum Writer {
 impl Writer {
     fn new(array: &ArrayRef) -> Result<Self> {
         Ok(match array.data_type() {
-            DataType::Timestamp(_, zone) => {
-                let micros = cast(array, &DataType::Timestamp(TimeUnit::Microsecond, zone.clone()))?;
-                let zone = zone.as_deref().map(str::parse::<Tz>).transpose()?;
-                Self::Timestamps(micros, zone)
-            }
-            DataType::Interval(_) | DataType::Duration(_) => {
-                Self::Intervals(cast(array, &DataType::Interval(IntervalUnit::MonthDayNano))?)
+            data_type if data_type.is_temporal() => {
+                let zone = if let DataType::Timestamp(_, Some(zone)) = data_type { &**zone } else { "UTC" };
+                let cells = Cells::of(&Field::new("time", data_type.clone(), true), array);
+                Self::Times(Box::new(cells.map_err(|error| exec_datafusion_err!("{error}"))?), Zone::named(zone))
             }
             DataType::Float64 => Self::Float64(Arc::clone(array)),
             DataType::Float32 => Self::Float32(Arc::clone(array)),
@@ -265,11 +258,10 @@ impl Writer {
 
     fn write(&self, row: usize, text: &mut String) -> Result<()> {
         match self {
-            Self::Timestamps(array, zone) => {
-                write_timestamp(array.as_primitive::<TimestampMicrosecondType>().value(row), *zone, text)?;
-            }
-            Self::Intervals(array) => {
-                write_interval(array.as_primitive::<IntervalMonthDayNanoType>().value(row), text);
+            Self::Times(cells, zone) => {
+                let mut out = BytesMut::with_capacity(32);
+                write_text(&mut out, cells, row, *zone).map_err(|error| exec_datafusion_err!("{error}"))?;
+                text.push_str(&String::from_utf8_lossy(&out));
             }
             Self::Float64(array) => write_float(array.as_primitive::<Float64Type>().value(row), text),
             Self::Float32(array) => {
@@ -308,61 +300,6 @@ fn write_shortest(value: f64, digits: &str, text: &mut String) {
             }
         }
         _ => text.push_str(digits),
-    }
-}
-
-fn write_timestamp(micros: i64, zone: Option<Tz>, text: &mut String) -> Result<()> {
-    let utc = DateTime::from_timestamp_micros(micros)
-        .ok_or_else(|| exec_datafusion_err!("the timestamp {micros} is out of range"))?;
-    match zone {
-        None => write_local(utc.naive_utc(), text),
-        Some(zone) => {
-            let local = zone.from_utc_datetime(&utc.naive_utc());
-            write_local(local.naive_local(), text);
-            let seconds = local.offset().fix().local_minus_utc();
-            let (sign, seconds) = if seconds < 0 { ('-', -seconds) } else { ('+', seconds) };
-            let _ = write!(text, "{sign}{:02}", seconds / 3600);
-            if seconds % 3600 != 0 {
-                let _ = write!(text, ":{:02}", seconds % 3600 / 60);
-            }
-        }
-    }
-    Ok(())
-}
-
-fn write_local(time: NaiveDateTime, text: &mut String) {
-    let (year, era) = if time.year() > 0 { (time.year(), "") } else { (1 - time.year(), " BC") };
-    let _ = write!(text, "{year:04}-{:02}-{:02} ", time.month(), time.day());
-    let _ = write!(text, "{:02}:{:02}:{:02}", time.hour(), time.minute(), time.second());
-    let micros = time.nanosecond() % 1_000_000_000 / 1000;
-    if micros != 0 {
-        text.push_str(format!(".{micros:06}").trim_end_matches('0'));
-    }
-    text.push_str(era);
-}
-
-fn write_interval(interval: IntervalMonthDayNano, text: &mut String) {
-    let before = text.len();
-    let mut part = |count: i32, one: &str| {
-        if count != 0 {
-            let space = if text.len() > before { " " } else { "" };
-            let plural = if count == 1 { "" } else { "s" };
-            let _ = write!(text, "{space}{count} {one}{plural}");
-        }
-    };
-    part(interval.months / 12, "year");
-    part(interval.months % 12, "mon");
-    part(interval.days, "day");
-    let micros = interval.nanoseconds / 1000;
-    if micros != 0 || text.len() == before {
-        let space = if text.len() > before { " " } else { "" };
-        let sign = if micros < 0 { "-" } else { "" };
-        let micros = micros.unsigned_abs();
-        let seconds = micros / 1_000_000;
-        let _ = write!(text, "{space}{sign}{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60);
-        if !micros.is_multiple_of(1_000_000) {
-            text.push_str(format!(".{:06}", micros % 1_000_000).trim_end_matches('0'));
-        }
     }
 }
 

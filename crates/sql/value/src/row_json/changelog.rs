@@ -6,8 +6,9 @@ use arrow::array::{Array, ArrayRef, AsArray, StringArray, StringBuilder};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
+use bytes::BytesMut;
 
-use crate::{Cells, EncodeError, type_of_field};
+use crate::{Cells, EncodeError, Zone, type_of_field, write_text};
 
 pub(super) fn cells(field: &Field, array: &ArrayRef) -> Result<Cells, EncodeError> {
     Ok(match array.data_type() {
@@ -38,7 +39,16 @@ fn formatted(array: &ArrayRef) -> Result<StringArray, EncodeError> {
     let formatter = ArrayFormatter::try_new(array.as_ref(), &FormatOptions::default())?;
     let mut texts = StringBuilder::with_capacity(array.len(), 0);
     for row in 0..array.len() {
-        texts.append_option(array.is_valid(row).then(|| formatter.value(row).try_to_string()).transpose()?);
+        // Arrow cannot format infinite and very late times, or 24:00.
+        let text = || formatter.value(row).try_to_string().or_else(|_| postgres_text(&array.slice(row, 1)));
+        texts.append_option(array.is_valid(row).then(text).transpose()?);
     }
     Ok(texts.finish())
+}
+
+fn postgres_text(value: &ArrayRef) -> Result<String, EncodeError> {
+    let cells = Cells::of(&Field::new("value", value.data_type().clone(), true), value)?;
+    let mut out = BytesMut::new();
+    write_text(&mut out, &cells, 0, Zone::named("UTC"))?;
+    Ok(String::from_utf8_lossy(&out).into_owned())
 }
