@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use daybook_test_postgres::Postgres;
-use daybook_test_server::Server;
+use daybook_test_server::{Launch, Server};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
@@ -31,14 +31,18 @@ async fn connect(to: &str) -> Result<Client, tokio_postgres::Error> {
 
 /// The rows of a query, each as its values with `|` between.
 pub async fn rows(client: &Client, sql: &str) -> Vec<String> {
-    let messages = client.simple_query(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+    try_rows(client, sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"))
+}
+
+pub async fn try_rows(client: &Client, sql: &str) -> Result<Vec<String>, tokio_postgres::Error> {
+    let messages = client.simple_query(sql).await?;
     let row = |message| match message {
         SimpleQueryMessage::Row(row) => {
             Some((0..row.len()).map(|column| row.get(column).unwrap_or("NULL")).collect::<Vec<_>>().join("|"))
         }
         _ => None,
     };
-    messages.into_iter().filter_map(row).collect()
+    Ok(messages.into_iter().filter_map(row).collect())
 }
 
 /// Reconstructs rows from a topic's records, in the format of [`rows`], sorted by the numeric first column.
@@ -106,4 +110,72 @@ pub async fn catch_up(upstream: &Client, daybook: &Client) {
 fn number(lsn: &str) -> u64 {
     let (high, low) = lsn.split_once('/').unwrap();
     u64::from_str_radix(high, 16).unwrap() << 32 | u64::from_str_radix(low, 16).unwrap()
+}
+
+/// PostgreSQL, and a server with the source `shop` over all of its tables.
+pub struct Pair {
+    pub there: Client,
+    pub here: Client,
+    server: Server,
+    data: tempfile::TempDir,
+    _postgres: Postgres,
+}
+
+impl Pair {
+    /// Runs `setup` upstream and waits for the copy. Returns `None` if PostgreSQL is not installed.
+    pub async fn start(setup: &str, options: &str) -> Option<Self> {
+        let postgres = Postgres::start(&[])?;
+        let data = tempfile::tempdir().unwrap();
+        let server = Launch::on(data.path()).start().unwrap();
+        let (there, here) = (upstream(&postgres).await, daybook(&server).await);
+        rows(&there, &format!("SET timezone = 'UTC'; {setup}")).await;
+        rows(&here, &create_source(&postgres, options)).await;
+        catch_up(&there, &here).await;
+        Some(Self { there, here, server, data, _postgres: postgres })
+    }
+
+    pub async fn restart(mut self) -> Self {
+        self.server.terminate();
+        self.server = Launch::on(self.data.path()).start().unwrap();
+        self.here = daybook(&self.server).await;
+        self
+    }
+
+    pub fn view_directories(&self) -> Vec<std::path::PathBuf> {
+        let entries = std::fs::read_dir(self.data.path().join("shard-0/views")).unwrap();
+        entries.map(|entry| entry.unwrap().path()).collect()
+    }
+
+    /// Runs statements upstream and waits for their changes.
+    pub async fn change(&self, sql: &str) {
+        rows(&self.there, sql).await;
+        catch_up(&self.there, &self.here).await;
+    }
+
+    /// Runs a statement on both sides, except that PostgreSQL gets a plain view in place of a materialized one.
+    pub async fn on_both(&self, sql: &str) {
+        rows(&self.here, sql).await;
+        rows(&self.there, &sql.replace("MATERIALIZED ", "")).await;
+    }
+
+    /// Waits until a query has the same rows on both sides.
+    pub async fn agree(&self, sql: &str) {
+        self.expect(sql, &rows(&self.there, sql).await).await;
+    }
+
+    /// Waits until a query returns the rows, in any order. It can fail meanwhile, because its columns are changing.
+    pub async fn expect(&self, sql: &str, expected: &[impl AsRef<str>]) {
+        let mut expected: Vec<_> = expected.iter().map(AsRef::as_ref).collect();
+        expected.sort_unstable();
+        let deadline = tokio::time::Instant::now() + TEST_TIMEOUT / 4;
+        loop {
+            let mut found = try_rows(&self.here, sql).await.unwrap_or_else(|error| vec![format!("{error:?}")]);
+            found.sort();
+            if found == expected {
+                return;
+            }
+            assert!(tokio::time::Instant::now() < deadline, "{sql}: found {found:?}, expected {expected:?}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
 }

@@ -1,0 +1,67 @@
+//! `ALTER TABLE` in PostgreSQL reaches the table and its views.
+
+use crate::harness::{Pair, rows};
+
+const SETUP: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, price numeric(6,2), note text);
+    INSERT INTO t VALUES (1, 10, 1.25, 'a'), (2, 20, 2.25, 'b')";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_follows_its_columns_and_keeps_its_views() {
+    let Some(pair) = Pair::start(SETUP, "").await else { return };
+    rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
+    rows(&pair.here, "CREATE MATERIALIZED VIEW total AS SELECT sum(n) FROM t").await;
+    for change in [
+        "ALTER TABLE t ADD initial int DEFAULT 7",
+        "ALTER TABLE t ADD generated_id serial",
+        "ALTER TABLE t ALTER n TYPE bigint; UPDATE t SET n = 5000000000 WHERE id = 1",
+        "ALTER TABLE t ALTER price TYPE numeric(12,4); UPDATE t SET price = 1234567.0001 WHERE id = 1",
+        "ALTER TABLE t ALTER n TYPE bigint USING n * 2",
+        "ALTER TABLE t RENAME price TO \"it's.cost\"",
+        "ALTER TABLE t DROP note; ALTER TABLE t ADD note text",
+        "ALTER TABLE t ADD m int; UPDATE t SET m = id",
+        "ALTER TABLE t DROP n; ALTER TABLE t RENAME m TO n",
+        "ALTER TABLE t RENAME id TO ident; UPDATE t SET n = 9 WHERE ident = 1",
+        "ALTER TABLE t ALTER ident TYPE int USING ident + 100",
+        "DROP TABLE t; CREATE TABLE t (n int, id text PRIMARY KEY) PARTITION BY LIST (id);
+         CREATE TABLE part PARTITION OF t DEFAULT; INSERT INTO t VALUES (4, 'x')",
+        "ALTER TABLE t ADD initial int DEFAULT 7",
+    ] {
+        pair.change(change).await;
+        pair.agree("SELECT * FROM t").await;
+        pair.expect("SELECT * FROM total", &rows(&pair.there, "SELECT sum(n) FROM t").await).await;
+    }
+    pair.change("ALTER TABLE t RENAME n TO amount; ALTER TABLE t RENAME TO u; INSERT INTO u VALUES (5, 'y')").await;
+    pair.expect("SELECT amount FROM t", &["4", "5"]).await;
+    pair.expect("SELECT * FROM total", &["9"]).await;
+    pair.change("ALTER TABLE u DROP amount").await;
+    pair.expect("SELECT state FROM daybook.views", &["stalled"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_added_column_neither_copies_rows_nor_rebuilds_views() {
+    let Some(mut pair) = Pair::start(SETUP, "").await else { return };
+    rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t; CREATE TABLE records (op TEXT) FROM TOPIC shop.public.t").await;
+    pair.on_both("CREATE MATERIALIZED VIEW earlier AS SELECT * FROM t").await;
+    pair.agree("SELECT * FROM earlier").await;
+    let state = pair.view_directories().remove(0);
+    pair.change("ALTER TABLE t ADD more int, ALTER n SET NOT NULL; UPDATE t SET more = 1, n = 0 WHERE id = 1").await;
+    pair.on_both("CREATE MATERIALIZED VIEW later AS SELECT * FROM t").await;
+    pair = pair.restart().await;
+    pair.change("VACUUM FULL t").await;
+    for relation in ["t", "earlier", "later"] {
+        pair.agree(&format!("SELECT * FROM {relation}")).await;
+    }
+    assert!(pair.view_directories().contains(&state), "a rebuilt view has another directory");
+    assert_eq!(rows(&pair.here, "SELECT op FROM records").await, ["r", "r", "u"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renamed_column_does_not_lose_its_mask() {
+    let Some(pair) = Pair::start(SETUP, ", mask = 't.note'").await else { return };
+    rows(&pair.there, "ALTER TABLE t RENAME note TO secret; UPDATE t SET n = 0").await;
+    pair.expect("SELECT state, reason LIKE '%mask%' FROM daybook.sources", &["retrying|t"]).await;
+    rows(&pair.here, "ALTER SOURCE shop SET (mask = 't.secret')").await;
+    pair.change("UPDATE t SET n = 1").await;
+    rows(&pair.here, "CREATE TABLE records (secret TEXT PATH '$.after.secret') FROM TOPIC shop.public.t").await;
+    pair.expect("SELECT DISTINCT secret FROM records", &["****", "NULL"]).await;
+}
