@@ -43,4 +43,6 @@ pub struct KeyedChange {
     pub kept: Vec<usize>,
     /// If set, `key` is a prefix and all keys of the partition with that prefix are deleted.
     pub clears: bool,
+    /// If set, the table has no key, and `key` identifies all equal rows. The change adds or removes one of them.
+    pub is_copy: bool,
 }

@@ -4,12 +4,13 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    ArrayRef, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Decimal256Builder, Float32Builder,
-    Float64Builder, Int16Builder, Int32Builder, Int64Builder, IntervalMonthDayNanoBuilder, ListArray,
-    NullBufferBuilder, StringBuilder, Time64MicrosecondBuilder, TimestampMicrosecondBuilder,
+    Array, ArrayRef, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Decimal256Builder,
+    Float32Builder, Float64Builder, Int16Builder, Int32Builder, Int64Builder, IntervalMonthDayNanoBuilder, ListArray,
+    NullBufferBuilder, StringBuilder, Time64MicrosecondBuilder, TimestampMicrosecondBuilder, UInt32Array,
 };
 use datafusion::arrow::buffer::{OffsetBuffer, ScalarBuffer};
 use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
+use datafusion::arrow::compute::take;
 use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalMonthDayNano, IntervalUnit, TimeUnit};
 use datafusion::arrow::error::ArrowError;
 use daybook_types::{interval_in_words, uuid_of_text};
@@ -168,8 +169,35 @@ impl Builder {
         })
     }
 
-    pub fn is_json(&self) -> bool {
-        matches!(self, Self::Json(_) | Self::Jsonb(_))
+    /// Like [`Self::push`], for a value of a change event, which must equal the value in its database.
+    pub fn push_captured(&mut self, cell: &Cell<'_>) -> Result<(), Mismatch> {
+        let pushed = match (&mut *self, cell) {
+            // A JSON value is encoded as a string.
+            (Self::Json(builder), Cell::Text(text)) if json::whole(text).is_some() => {
+                builder.append_value(text);
+                Ok(())
+            }
+            (Self::Json(_) | Self::Jsonb(_), Cell::Text(text))
+                if text.trim_start().starts_with(['[', '{']) || json::whole(text).is_some() =>
+            {
+                self.try_push(&Cell::Bytes(text.as_bytes()))
+            }
+            (Self::Decimal128(_, _, scale) | Self::Decimal256(_, _, scale), Cell::Text(text))
+                if value::needs_rounding(text, *scale) =>
+            {
+                Err(format!("{} has more than {scale} decimal places", cell.shown()))
+            }
+            (Self::List(lists), Cell::Nested(text, slot)) if slot.kind == Kind::Array => {
+                lists.push(slot.of(text), |items, item| match item {
+                    Cell::Nested(_, slot) if slot.kind == Kind::Array && !matches!(items, Self::List(_)) => {
+                        Err(format!("{} has more dimensions than the column", cell.shown()))
+                    }
+                    _ => items.push_captured(item),
+                })
+            }
+            _ => return self.push(cell),
+        };
+        pushed.inspect_err(|_| self.push_null())
     }
 
     /// Appends a value, or null in the place of one that doesn't fit.
@@ -207,7 +235,8 @@ impl Builder {
                 builder.append_value(i32::try_from(value).map_err(|_| mismatch("integer"))?);
             }
             Self::Int64(builder) => builder.append_value(integer("bigint")?),
-            Self::Float32(builder) => builder.append_value(float(cell).ok_or_else(|| mismatch("real"))? as f32),
+            Self::Float32(builder) => builder
+                .append_value(cell.digits().and_then(|digits| value::real(&digits)).ok_or_else(|| mismatch("real"))?),
             Self::Float64(builder) => builder.append_value(float(cell).ok_or_else(|| mismatch("double precision"))?),
             Self::Decimal128(builder, precision, scale) => {
                 let value = cell.digits().and_then(|digits| value::decimal128(&digits, *precision, *scale));
@@ -264,7 +293,7 @@ impl Builder {
                 builder.append_value(parsed.ok_or_else(|| mismatch("interval"))?);
             }
             Self::List(lists) => match cell {
-                Cell::Nested(text, slot) if slot.kind == Kind::Array => lists.push(slot.of(text))?,
+                Cell::Nested(text, slot) if slot.kind == Kind::Array => lists.push(slot.of(text), Self::push)?,
                 _ => return Err(mismatch("array")),
             },
         }
@@ -317,7 +346,7 @@ impl Builder {
         }
     }
 
-    /// The last value in microseconds since 1970, if it is a timestamp.
+    /// The last value in microseconds since 1970, if it is a finite timestamp.
     pub fn last_micros(&self) -> Option<i64> {
         match self {
             Self::Timestamp(builder, _) => {
@@ -325,7 +354,11 @@ impl Builder {
                     let last = builder.values_slice().len().wrapping_sub(1);
                     bits.get(last / 8).is_none_or(|byte| byte >> (last % 8) & 1 == 0)
                 });
-                builder.values_slice().last().filter(|_| !is_null).copied()
+                builder
+                    .values_slice()
+                    .last()
+                    .filter(|micros| !is_null && !matches!(**micros, i64::MIN | i64::MAX))
+                    .copied()
             }
             _ => None,
         }
@@ -356,8 +389,12 @@ impl Builder {
 }
 
 impl Lists {
-    fn push(&mut self, array: &str) -> Result<(), Mismatch> {
-        json::for_each_element(array, |slot| self.items.push(&Cell::of(array, slot)))?;
+    fn push(
+        &mut self,
+        array: &str,
+        push: impl Fn(&mut Builder, &Cell<'_>) -> Result<(), Mismatch>,
+    ) -> Result<(), Mismatch> {
+        json::for_each_element(array, |slot| push(&mut self.items, &Cell::of(array, slot)))?;
         let end = i32::try_from(self.items.len()).map_err(|_| "the arrays of one batch are too long".to_owned())?;
         self.ends.push(end);
         self.nulls.append_non_null();
@@ -369,7 +406,12 @@ impl Lists {
         offsets.append(&mut self.ends);
         let offsets = OffsetBuffer::new(ScalarBuffer::from(offsets));
         let items = self.items.finish()?;
-        Ok(Arc::new(ListArray::try_new(Arc::clone(&self.field), offsets, items, self.nulls.finish())?))
+        let lists = ListArray::try_new(Arc::clone(&self.field), offsets, items, self.nulls.finish())?;
+        // The null that replaces an invalid array can cover its first items. `take` removes them.
+        if (0..lists.len()).any(|row| lists.is_null(row) && lists.value_length(row) > 0) {
+            return take(&lists, &UInt32Array::from_iter_values(0..lists.len() as u32), None);
+        }
+        Ok(Arc::new(lists))
     }
 }
 
@@ -404,8 +446,9 @@ fn quoted(text: &str) -> String {
 
 /// Parses an interval in ISO 8601 or PostgreSQL format.
 fn interval(text: &str) -> Option<IntervalMonthDayNano> {
-    let iso = value::iso_interval(text).map(|(months, days, nanos)| IntervalMonthDayNano::new(months, days, nanos));
-    iso.or_else(|| parse_interval_month_day_nano(&interval_in_words(text)).ok())
+    let parts = value::iso_interval(text).or_else(|| value::postgres_interval(text));
+    let parsed = parts.map(|(months, days, nanos)| IntervalMonthDayNano::new(months, days, nanos));
+    parsed.or_else(|| parse_interval_month_day_nano(&interval_in_words(text)).ok())
 }
 
 fn float(cell: &Cell<'_>) -> Option<f64> {
@@ -421,7 +464,7 @@ fn micros(cell: &Cell<'_>, has_zone: bool) -> Option<i64> {
         _ => {
             let text = cell.words()?;
             let (shown, zone) = value::timestamp(&text)?;
-            Some(if has_zone { shown - zone.unwrap_or(0) } else { shown })
+            if has_zone { shown.checked_sub(zone.unwrap_or(0)) } else { Some(shown) }
         }
     }
 }

@@ -39,10 +39,7 @@ pub(crate) enum Operation {
     },
     /// All rows are deleted.
     Clear,
-    /// `None` if the event does not contain the old row.
-    Delete {
-        first: Option<usize>,
-    },
+    Delete,
 }
 
 /// The semantic types of Kafka Connect and Debezium.
@@ -56,21 +53,23 @@ enum Semantic {
 
 impl Debezium {
     /// Registers the column paths for both the old and the new row.
-    pub fn new(paths: &[JsonPath], wanted: &mut WantedPaths) -> Self {
+    pub fn new(paths: &[&[JsonPath]], wanted: &mut WantedPaths) -> Self {
         let columns = paths.len();
         let mut add = |path: JsonPath, slot: usize| {
             wanted.add(&path.below("payload"), slot);
             wanted.add(&path, slot);
         };
-        for (index, path) in paths.iter().enumerate() {
-            add(path.below("after"), index);
-            add(path.below("before"), columns + index);
+        for (index, of_column) in paths.iter().enumerate() {
+            for path in *of_column {
+                add(path.below("after"), index);
+                add(path.below("before"), columns + index);
+            }
         }
         add(JsonPath::field("op"), 2 * columns + OPERATION);
         add(JsonPath::field("before"), 2 * columns + BEFORE);
         add(JsonPath::field("after"), 2 * columns + AFTER);
         wanted.add(&JsonPath::field("schema"), 2 * columns + SCHEMA);
-        let field = |path: &JsonPath| match &path.steps[..] {
+        let field = |paths: &&[JsonPath]| match &paths.first()?.steps[..] {
             [Step::Field(name)] => Some(name.clone()),
             _ => None,
         };
@@ -91,13 +90,18 @@ impl Debezium {
                 let first = row(AFTER, 0).ok_or("the change has no row in \"after\"")?;
                 Ok(Operation::Put { first, is_update: operation.of(text) == "u" })
             }
-            "d" => Ok(Operation::Delete { first: row(BEFORE, self.columns) }),
+            "d" => Ok(Operation::Delete),
             "t" => Ok(Operation::Clear),
             // A message of the source, without a row.
             "m" => Ok(Operation::Nothing),
             "" => Err("the value is not a change event: it has no field \"op\"".to_owned()),
             other => Err(format!("the change has the unknown operation {other:?}")),
         }
+    }
+
+    /// The first column slot of the previous row, if the event contains that row.
+    pub fn before(&self, slots: &[Slot]) -> Option<usize> {
+        (slots[2 * self.columns + BEFORE].kind == Kind::Object).then_some(self.columns)
     }
 
     /// Whether an update omits a large unchanged value: it is missing or replaced by Debezium's placeholder.

@@ -60,6 +60,8 @@ pub struct Change {
     pub kept: Vec<usize>,
     /// If set, `key` is a prefix and all keys of the partition with that prefix are deleted.
     pub clears: bool,
+    /// If set, the table has no key, and `key` identifies all equal rows. The change adds or removes one of them.
+    pub is_copy: bool,
 }
 
 /// A record that does not match the table definition.
@@ -70,6 +72,8 @@ pub struct Rejected {
     /// The record's timestamp.
     pub time: TimestampMs,
     pub reason: String,
+    /// The columns that are NULL because their values do not fit. Empty if the whole row is omitted.
+    pub null_columns: Vec<usize>,
     /// The first bytes of its value.
     pub value: Option<Bytes>,
 }
@@ -131,6 +135,7 @@ impl Rejected {
             offset: record.offset,
             time: record.timestamp,
             reason,
+            null_columns: Vec::new(),
             value: record.value.as_ref().map(first),
         }
     }

@@ -38,6 +38,8 @@ pub struct Column {
 pub enum ColumnOrigin {
     /// In the value, at the path. A whole value that isn't structured (`TEXT`, `BYTES`) is at the empty path.
     Value(JsonPath),
+    /// In the value, at whichever of the paths occurs last. For a field that was renamed.
+    AnyValue(Vec<JsonPath>),
     /// In the key: the whole of it, or at the path if it is JSON.
     Key(Option<JsonPath>),
     Header(String),

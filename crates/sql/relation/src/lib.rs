@@ -19,6 +19,7 @@ mod parse;
 mod path;
 mod payload;
 mod protobuf;
+mod rejected_rows;
 mod relation;
 mod scan;
 mod scan_report;
@@ -33,6 +34,7 @@ pub use definition::{
 };
 pub use infer::{Inferred, TableWithoutColumns};
 pub use path::{JsonPath, Step};
+pub use rejected_rows::RejectedRowCounter;
 pub use relation::{Relation, RelationError, RelationId};
 pub use scan::RelationTable;
 pub use scan_report::{RecordCounts, ScanReport};

@@ -3,7 +3,8 @@
 //! ```sql
 //! CREATE TABLE [IF NOT EXISTS] name (
 //!     column type [NOT NULL] [PRIMARY KEY]
-//!         [PATH '$.a.b[0]' | FROM KEY ['$.path'] | FROM HEADER 'name' | FROM TIMESTAMP | FROM PARTITION | FROM OFFSET],
+//!         [PATH '$.a.b[0]' [OR '$.c' …] | FROM KEY ['$.path']
+//!          | FROM HEADER 'name' | FROM TIMESTAMP | FROM PARTITION | FROM OFFSET],
 //!     …
 //!     [, PRIMARY KEY (column, …)]
 //!     [, WATERMARK FOR column AS column - INTERVAL '5 seconds']
@@ -231,7 +232,15 @@ fn topic(cursor: &mut TokenCursor<'_>) -> Result<String, SqlError> {
 
 fn read_place(cursor: &mut TokenCursor<'_>) -> Result<Option<ColumnOrigin>, SqlError> {
     if cursor.accept(&["PATH"]) {
-        return Ok(Some(ColumnOrigin::Value(path(cursor)?)));
+        let mut paths = vec![path(cursor)?];
+        while cursor.accept(&["OR"]) {
+            paths.push(path(cursor)?);
+        }
+        return Ok(Some(if paths.len() == 1 {
+            ColumnOrigin::Value(paths.remove(0))
+        } else {
+            ColumnOrigin::AnyValue(paths)
+        }));
     }
     if !cursor.accept(&["FROM"]) {
         return Ok(None);

@@ -20,6 +20,7 @@ use tokio::sync::mpsc::Sender;
 
 use crate::decode::{Decoded, Decoder};
 use crate::events;
+use crate::rejected_rows::RejectedRows;
 use crate::relation::{Relation, RelationError, RelationId};
 use crate::scan_report::{RecordCounts, ScanReport};
 use crate::upsert::LastRows;
@@ -252,8 +253,12 @@ impl Scan {
         out: &Output,
     ) -> Result<LastRows, DataFusionError> {
         let mut last = LastRows::new(self.partitions.len() > 1);
-        for decoded in self.decode(decoder, partition, cut).take_while(|_| !out.is_closed()) {
-            let decoded = decoded?;
+        let mut rejected = RejectedRows::default();
+        let visible = self.table.shard.visible(partition, &PartitionCut::default(), cut);
+        for records in visible.take_while(|_| !out.is_closed()) {
+            let records = records.map_err(external)?;
+            let decoded = decoder.decode(&records, partition).map_err(external)?;
+            rejected.add(records.len(), &decoded);
             let mut changes = decoded.changes.unwrap_or_default();
             if let Some(projection) = &self.projection {
                 let projected = |column: usize| projection.iter().position(|wanted| *wanted == column);
@@ -263,6 +268,7 @@ impl Scan {
             }
             last.add(self.project(decoded.rows)?, changes)?;
         }
+        self.table.report.set_records(partition, &rejected.counts());
         Ok(last)
     }
 

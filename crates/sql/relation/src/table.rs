@@ -1,4 +1,6 @@
 //! Decodes the records of a table's topic into rows.
+//!
+//! An invalid record never leaves the previous row of its key in the table.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,6 +23,11 @@ use crate::json::{self, Slot, WantedPaths};
 use crate::payload::Payload;
 use crate::relation::RelationError;
 use crate::watermark::Late;
+
+/// The reason for a late record, which is valid but ignored.
+const LATE: &str = "late";
+/// Maximum bytes of a record key in a reason.
+const SHOWN_KEY_BYTES_MAX: usize = 100;
 
 #[derive(Debug)]
 pub(crate) struct TableDecoder {
@@ -64,15 +71,13 @@ enum Enveloped {
     Debezium { debezium: Box<Debezium>, keys: Keys },
 }
 
-/// How rows are keyed when the envelope does not determine it.
+/// The columns that identify a row whose record has no key.
 #[derive(Debug)]
-enum Keys {
-    OfRecord,
-    /// The columns of the primary key, where a record has no key of its own.
-    Columns {
-        indexes: Vec<usize>,
-        converter: RowConverter,
-    },
+struct Keys {
+    /// Whether they are the primary key. Otherwise they are all columns of the value, and rows can be equal.
+    are_unique: bool,
+    indexes: Vec<usize>,
+    converter: RowConverter,
 }
 
 /// The output for the records decoded so far.
@@ -98,6 +103,11 @@ struct PendingChange {
 enum KeyFrom {
     Record(Bytes),
     BuiltRow(usize),
+    /// One of several equal rows. A NULL that replaces an invalid value does not equal a real NULL.
+    Copy {
+        built: usize,
+        is_valid: bool,
+    },
 }
 
 impl TableDecoder {
@@ -110,7 +120,11 @@ impl TableDecoder {
             let source = match &column.place {
                 ColumnOrigin::Value(_) if payload.is_whole() => Source::WholeValue,
                 ColumnOrigin::Value(path) => {
-                    values.push((index, path.clone()));
+                    values.push((index, std::slice::from_ref(path)));
+                    Source::Value(values.len() - 1)
+                }
+                ColumnOrigin::AnyValue(paths) => {
+                    values.push((index, &paths[..]));
                     Source::Value(values.len() - 1)
                 }
                 ColumnOrigin::Key(None) => Source::WholeKey,
@@ -133,15 +147,19 @@ impl TableDecoder {
             Envelope::Append => Enveloped::Append,
             Envelope::Upsert => Enveloped::Upsert,
             Envelope::Debezium => {
-                let paths: Vec<_> = values.iter().map(|(_, path)| path.clone()).collect();
+                let (indexes, paths): (Vec<_>, Vec<_>) = values.iter().copied().unzip();
                 let debezium = Box::new(Debezium::new(&paths, &mut value));
-                Enveloped::Debezium { debezium, keys: Keys::new(definition, &schema)? }
+                Enveloped::Debezium { debezium, keys: Keys::new(definition, &indexes, &schema)? }
             }
         };
         let mut slots = values.len();
         match &envelope {
             Enveloped::Debezium { debezium, .. } => slots = debezium.slots(),
-            _ => values.iter().enumerate().for_each(|(slot, (_, path))| value.add(path, slot)),
+            _ => {
+                for (slot, (_, paths)) in values.iter().enumerate() {
+                    paths.iter().for_each(|path| value.add(path, slot));
+                }
+            }
         }
         Ok(Self {
             schema,
@@ -172,6 +190,12 @@ impl TableDecoder {
         output.offsets.reserve(records.len());
         for record in records {
             if let Err(reason) = self.take(record, partition, &mut output) {
+                if let Some(key) = &record.key
+                    && !matches!(self.envelope, Enveloped::Append)
+                    && reason != LATE
+                {
+                    output.change(KeyFrom::Record(key.clone()), None, record.offset);
+                }
                 output.rejected.push(Rejected::new(record, partition, reason));
             }
         }
@@ -217,28 +241,37 @@ impl TableDecoder {
             output.changes.push(PendingChange { key, row: None, offset, kept: Vec::new(), clears: true });
             return Ok(());
         }
-        let by_columns = of_record.is_none();
-        if by_columns && matches!(keys, Keys::OfRecord) {
-            return Err("the record has no key, and the table has no PRIMARY KEY".to_owned());
+        let before = debezium.before(&self.value_slots);
+        let is_copy = of_record.is_none() && !keys.are_unique;
+        if is_copy && operation != Operation::Nothing && (partition.index.0 != 0 || keys.indexes.is_empty()) {
+            return Err(
+                "the record has no key; the table needs a PRIMARY KEY, or all such records in partition 0".to_owned()
+            );
         }
-        match operation {
-            Operation::Nothing | Operation::Clear => {}
-            Operation::Put { first, is_update } => {
-                let built = output.keep.len();
-                self.push(record, partition, Some(&text), first, output)?;
-                let (key, row) = (KeyFrom::of(of_record, built), Some(output.kept - 1));
-                let kept = if is_update { self.unchanged(&text, first) } else { Vec::new() };
-                output.changes.push(PendingChange { key, row, offset: record.offset, kept, clears: false });
+        let key = |built, is_valid| match &of_record {
+            Some(key) => KeyFrom::Record(key.clone()),
+            None if is_copy => KeyFrom::Copy { built, is_valid },
+            None => KeyFrom::BuiltRow(built),
+        };
+        if operation == Operation::Delete || (is_copy && matches!(operation, Operation::Put { is_update: true, .. })) {
+            let (built, mut is_valid) = (output.keep.len(), true);
+            if of_record.is_none() {
+                let first = before.ok_or("the record has no key and does not contain the previous row")?;
+                is_valid = self.build(record, partition, Some(&text), first).is_empty();
+                output.keep.push(false);
             }
-            Operation::Delete { first } => {
-                let built = output.keep.len();
-                if by_columns {
-                    let first = first.ok_or("the record has no key and does not contain the previous row")?;
-                    self.build(record, partition, Some(&text), first);
-                    output.keep.push(false);
+            output.change(key(built, is_valid), None, record.offset);
+        }
+        if let Operation::Put { first, is_update } = operation {
+            let built = output.keep.len();
+            let is_valid = self.push(record, partition, Some(&text), first, output).inspect_err(|reason| {
+                if of_record.is_none() && !is_copy && reason != LATE {
+                    output.change(KeyFrom::BuiltRow(built), None, record.offset);
                 }
-                output.change(KeyFrom::of(of_record, built), None, record.offset);
-            }
+            })?;
+            let (key, row) = (key(built, is_valid), Some(output.kept - 1));
+            let kept = if is_update && !is_copy { self.unchanged(&text, first) } else { Vec::new() };
+            output.changes.push(PendingChange { key, row, offset: record.offset, kept, clears: false });
         }
         Ok(())
     }
@@ -277,7 +310,9 @@ impl TableDecoder {
             .map_err(|fault| format!("the key is not valid JSON at byte {}", fault.at))
     }
 
-    /// Builds a row and keeps it unless it is invalid or late.
+    /// Builds a row and keeps it unless it is invalid or late. Returns whether all its values are valid.
+    ///
+    /// The row of a change event is kept with NULL for invalid values, because later events can omit its other values.
     fn push(
         &mut self,
         record: &Record,
@@ -285,26 +320,42 @@ impl TableDecoder {
         text: Option<&str>,
         first: usize,
         output: &mut Output,
-    ) -> Result<(), Mismatch> {
-        let mismatch = self.build(record, partition, text, first);
-        let mismatch = mismatch.or_else(|| self.is_late(partition).then(|| "late".to_owned()));
+    ) -> Result<bool, Mismatch> {
+        let invalid = self.build(record, partition, text, first);
+        let is_event = matches!(self.envelope, Enveloped::Debezium { .. });
+        let fatal = invalid.iter().find(|(index, _)| !is_event || !self.columns[*index].nullable);
+        let mismatch = fatal.map(|(index, reason)| format!("column \"{}\": {reason}", self.columns[*index].name));
+        let mismatch = mismatch.or_else(|| self.is_late(partition).then(|| LATE.to_owned()));
         output.keep.push(mismatch.is_none());
         if let Some(reason) = mismatch {
             return Err(reason);
         }
         output.kept += 1;
         output.offsets.push(record.offset);
-        Ok(())
+        if let Some((index, reason)) = invalid.first() {
+            let key = record.key.as_deref().filter(|key| key.len() <= SHOWN_KEY_BYTES_MAX && !key.contains(&0));
+            let row = key.map(|key| format!(" in row {}", String::from_utf8_lossy(key))).unwrap_or_default();
+            let reason = format!("column \"{}\" is NULL{row}: {reason}", self.columns[*index].name);
+            let null_columns = invalid.iter().map(|(index, _)| *index).collect();
+            output.rejected.push(Rejected { null_columns, ..Rejected::new(record, partition, reason) });
+        }
+        Ok(invalid.is_empty())
     }
 
-    /// Appends one value to every column, using null for invalid values. Returns the first error.
-    fn build(&mut self, record: &Record, partition: PartitionId, text: Option<&str>, first: usize) -> Option<Mismatch> {
-        let mut mismatch = None;
+    /// Appends one value to every column, using null for invalid values. Returns those columns with the reasons.
+    fn build(
+        &mut self,
+        record: &Record,
+        partition: PartitionId,
+        text: Option<&str>,
+        first: usize,
+    ) -> Vec<(usize, Mismatch)> {
+        let mut invalid = Vec::new();
         let typed = match &self.envelope {
             Enveloped::Debezium { debezium, .. } => Some(debezium),
             _ => None,
         };
-        for column in &mut self.columns {
+        for (index, column) in self.columns.iter_mut().enumerate() {
             let cell = match &column.source {
                 Source::Value(index) => match (text, self.value_slots.get(first + index)) {
                     (Some(text), Some(slot)) => match typed {
@@ -326,21 +377,18 @@ impl TableDecoder {
                 Source::Offset => Cell::Integer(record.offset.0),
             };
             let pushed = match cell {
-                // Debezium encodes a JSON value as a string.
-                Cell::Text(text) if typed.is_some() && column.builder.is_json() && json::whole(&text).is_some() => {
-                    column.builder.push(&Cell::Bytes(text.as_bytes()))
-                }
                 Cell::Null if !column.nullable => {
                     column.builder.push_null();
                     Err("the value is null".to_owned())
                 }
+                cell if typed.is_some() => column.builder.push_captured(&cell),
                 cell => column.builder.push(&cell),
             };
-            if let (Err(reason), None) = (pushed, &mismatch) {
-                mismatch = Some(format!("column \"{}\": {reason}", column.name));
+            if let Err(reason) = pushed {
+                invalid.push((index, reason));
             }
         }
-        mismatch
+        invalid
     }
 
     fn is_late(&mut self, partition: PartitionId) -> bool {
@@ -388,18 +436,12 @@ impl Output {
     }
 }
 
-impl KeyFrom {
-    fn of(record: Option<Bytes>, built: usize) -> Self {
-        record.map_or(Self::BuiltRow(built), Self::Record)
-    }
-}
-
 impl Keys {
-    fn new(definition: &TableDefinition, schema: &SchemaRef) -> Result<Self, SqlError> {
-        let Some(indexes) = definition.key_columns() else { return Ok(Self::OfRecord) };
+    fn new(definition: &TableDefinition, of_value: &[usize], schema: &SchemaRef) -> Result<Self, SqlError> {
+        let indexes = definition.key_columns().unwrap_or(of_value);
         let fields = indexes.iter().map(|index| SortField::new(schema.field(*index).data_type().clone())).collect();
         let converter = RowConverter::new(fields).map_err(|error| SqlError::syntax(error.to_string()))?;
-        Ok(Self::Columns { indexes: indexes.to_vec(), converter })
+        Ok(Self { are_unique: definition.key_columns().is_some(), indexes: indexes.to_vec(), converter })
     }
 
     fn of_rows(
@@ -407,15 +449,11 @@ impl Keys {
         built: &RecordBatch,
         changes: &[PendingChange],
     ) -> Result<Option<datafusion::arrow::row::Rows>, ArrowError> {
-        match self {
-            Self::Columns { indexes, converter }
-                if changes.iter().any(|change| matches!(change.key, KeyFrom::BuiltRow(_))) =>
-            {
-                let columns: Vec<_> = indexes.iter().map(|index| Arc::clone(built.column(*index))).collect();
-                Ok(Some(converter.convert_columns(&columns)?))
-            }
-            _ => Ok(None),
+        if changes.iter().all(|change| matches!(change.key, KeyFrom::Record(_))) {
+            return Ok(None);
         }
+        let columns: Vec<_> = self.indexes.iter().map(|index| Arc::clone(built.column(*index))).collect();
+        Ok(Some(self.converter.convert_columns(&columns)?))
     }
 }
 
@@ -425,11 +463,15 @@ fn resolve(changes: Vec<PendingChange>, records: &[Record], of_row: impl Fn(usiz
     let resolved = |PendingChange { key, row, offset, kept, clears }| {
         while records.next_if(|record| record.offset != offset).is_some() {}
         let time = records.peek().expect("a change has the offset of its record").timestamp;
+        let is_copy = matches!(key, KeyFrom::Copy { .. });
         let key = match key {
             KeyFrom::Record(key) => Some(key),
             KeyFrom::BuiltRow(built) => of_row(built),
+            KeyFrom::Copy { built, is_valid } => {
+                of_row(built).map(|row| [&row[..], &[is_valid.into()]].concat().into())
+            }
         };
-        key.map(|key| Change { key, row, offset, time, kept, clears })
+        key.map(|key| Change { key, row, offset, time, kept, clears, is_copy })
     };
     changes.into_iter().filter_map(resolved).collect()
 }

@@ -22,6 +22,8 @@ const SUPERSEDED_MIN: usize = 65_536;
 pub(crate) struct LastRows {
     batches: Vec<Batch>,
     keys: HashMap<Bytes, LastChange>,
+    /// For a table without a key: the batch and the row of all equal rows.
+    copies: HashMap<Bytes, Vec<(usize, usize)>>,
     superseded: usize,
     keeps_deletions: bool,
 }
@@ -49,12 +51,16 @@ impl LastRows {
     pub fn add(&mut self, rows: RecordBatch, changes: Vec<Change>) -> Result<(), ArrowError> {
         let batch = self.batches.len();
         self.batches.push(Batch { is_last: vec![true; rows.num_rows()], rows });
-        for Change { key, row, time, kept, clears, .. } in changes {
+        for Change { key, row, time, kept, clears, is_copy, .. } in changes {
             if clears {
                 self.clear(&key, time);
                 continue;
             }
             let mut place = row.map(|row| (batch, row));
+            if is_copy {
+                self.change_copies(key, place);
+                continue;
+            }
             if !kept.is_empty()
                 && let Some((row, last)) = row.zip(self.keys.get(&key).and_then(|last| last.place))
             {
@@ -78,13 +84,34 @@ impl LastRows {
                 self.superseded += 1;
             }
         }
-        if self.superseded > SUPERSEDED_MIN && self.superseded > self.keys.len() {
+        if self.superseded > SUPERSEDED_MIN && self.superseded > self.keys.len() + self.copies.len() {
             self.remove_superseded()?;
         }
         Ok(())
     }
 
+    /// Adds the row at `place`, or removes one row if there is no place.
+    fn change_copies(&mut self, key: Bytes, place: Option<(usize, usize)>) {
+        match (self.copies.entry(key), place) {
+            (entry, Some(place)) => entry.or_insert_with(|| Vec::with_capacity(1)).push(place),
+            (Entry::Occupied(mut entry), None) => {
+                if let Some((batch, row)) = entry.get_mut().pop() {
+                    self.batches[batch].is_last[row] = false;
+                    self.superseded += 1;
+                }
+                if entry.get().is_empty() {
+                    entry.remove();
+                }
+            }
+            (Entry::Vacant(_), None) => {}
+        }
+    }
+
     fn clear(&mut self, prefix: &[u8], time: TimestampMs) {
+        for (batch, row) in self.copies.extract_if(|key, _| key.starts_with(prefix)).flat_map(|(_, places)| places) {
+            self.batches[batch].is_last[row] = false;
+            self.superseded += 1;
+        }
         self.keys.retain(|key, last| {
             if !key.starts_with(prefix) {
                 return true;
@@ -150,7 +177,8 @@ impl LastRows {
             batch.is_last = vec![true; next];
             moved.push(ranks);
         }
-        for (batch, row) in self.keys.values_mut().filter_map(|last| last.place.as_mut()) {
+        let places = self.keys.values_mut().filter_map(|last| last.place.as_mut());
+        for (batch, row) in places.chain(self.copies.values_mut().flatten()) {
             *row = moved[*batch][*row] - 1;
         }
         self.superseded = 0;

@@ -9,8 +9,8 @@ const MICROS_PER_SECOND: i64 = 1_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
 /// More digits than a decimal holds, so nothing is lost by stopping there.
 const EXPONENT_MAX: i64 = 1_000;
-/// The last year that PostgreSQL supports.
-const YEAR_MAX: i64 = 294_276;
+/// The last year that PostgreSQL supports in a date.
+const YEAR_MAX: i64 = 5_874_897;
 
 /// A number in digits: `digits × 10^-scale`.
 struct Digits {
@@ -65,9 +65,9 @@ impl Digits {
         Some((self.is_negative, self.digits))
     }
 
-    /// Whether it is a whole number.
-    fn is_whole(&self) -> bool {
-        let fraction = self.scale.clamp(0, self.digits.len() as i64) as usize;
+    /// Whether it needs no more than `scale` decimal places.
+    fn fits_scale(&self, scale: i64) -> bool {
+        let fraction = self.scale.saturating_sub(scale).clamp(0, self.digits.len() as i64) as usize;
         self.digits[self.digits.len() - fraction..].iter().all(|digit| *digit == 0)
     }
 }
@@ -88,7 +88,7 @@ pub(crate) fn integer(text: &str) -> Option<i64> {
     if let Ok(value) = text.parse() {
         return Some(value);
     }
-    let digits = Digits::read(text).filter(Digits::is_whole)?;
+    let digits = Digits::read(text).filter(|digits| digits.fits_scale(0))?;
     let (is_negative, digits) = digits.at_scale(0)?;
     let value = digits.iter().try_fold(0_i128, |value, digit| value.checked_mul(10)?.checked_add((*digit).into()))?;
     i64::try_from(if is_negative { -value } else { value }).ok()
@@ -102,6 +102,18 @@ pub(crate) fn float(text: &str) -> Option<f64> {
         // A value too large for a float is invalid, not infinity.
         _ => text.parse().ok().filter(|value: &f64| value.is_finite()),
     }
+}
+
+/// Parsed directly, because a conversion from a double would round twice.
+pub(crate) fn real(text: &str) -> Option<f32> {
+    text.parse().ok().filter(|value: &f32| value.is_finite() || float(text).is_some_and(|value| !value.is_finite()))
+}
+
+/// Whether a number changes if it is rounded to `scale` decimal places.
+pub(crate) fn needs_rounding(text: &str, scale: i8) -> bool {
+    let places = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+    (places as i64 > scale.into() || text.contains(['e', 'E']))
+        && Digits::read(text).is_some_and(|digits| !digits.fits_scale(scale.into()))
 }
 
 /// A decimal of at most 38 digits.
@@ -166,6 +178,11 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
 
 /// Parses a date such as `2024-02-29` into days since 1970. Ignores a trailing time.
 pub(crate) fn date(text: &str) -> Option<i32> {
+    match text {
+        "infinity" => return Some(i32::MAX),
+        "-infinity" => return Some(i32::MIN),
+        _ => {}
+    }
     let mut reader = TimeReader::new(text);
     let days = reader.date()?;
     if !reader.is_at_end() {
@@ -182,11 +199,16 @@ pub(crate) fn time(text: &str) -> Option<i64> {
     let mut reader = TimeReader::new(text);
     let micros = reader.time()?;
     reader.at_end()?;
-    Some(micros)
+    (!reader.is_bc).then_some(micros)
 }
 
 /// Parses an ISO 8601 timestamp into its local time in microseconds since 1970 and its UTC offset, if given.
 pub(crate) fn timestamp(text: &str) -> Option<(i64, Option<i64>)> {
+    match text {
+        "infinity" => return Some((i64::MAX, None)),
+        "-infinity" => return Some((i64::MIN, None)),
+        _ => {}
+    }
     let mut reader = TimeReader::new(text);
     let days = reader.date()?;
     let (mut micros, mut zone) = (0, None);
@@ -196,7 +218,8 @@ pub(crate) fn timestamp(text: &str) -> Option<(i64, Option<i64>)> {
         zone = reader.zone()?;
         reader.at_end()?;
     }
-    let shown = days.checked_mul(SECONDS_PER_DAY * MICROS_PER_SECOND)?.checked_add(micros)?;
+    let shown =
+        days.checked_mul(SECONDS_PER_DAY * MICROS_PER_SECOND)?.checked_add(micros).filter(|shown| *shown < i64::MAX)?;
     Some((shown, zone.map(|seconds| seconds * MICROS_PER_SECOND)))
 }
 
@@ -229,6 +252,28 @@ pub(crate) fn iso_interval(text: &str) -> Option<(i32, i32, i64)> {
         rest = after;
     }
     Some((i32::try_from(sign * months).ok()?, i32::try_from(sign * days).ok()?, sign * nanos))
+}
+
+/// Months, days and nanoseconds of an interval as PostgreSQL writes it: `1 year 2 mons -3 days +04:05:06.5`.
+pub(crate) fn postgres_interval(text: &str) -> Option<(i32, i32, i64)> {
+    let (mut months, mut days, mut words) = (0_i32, 0_i32, text.split(' '));
+    while let Some(word) = words.next() {
+        let Some(unit) = words.next() else {
+            let (sign, clock) = word.strip_prefix('-').map_or((1, word), |clock| (-1, clock));
+            let (hours, rest) = clock.split_once(':')?;
+            let micros =
+                i128::from(hours.parse::<u32>().ok()?) * 3_600_000_000 + i128::from(time(&format!("00:{rest}"))?);
+            return Some((months, days, i64::try_from(sign * micros * 1000).ok()?));
+        };
+        let number: i32 = word.parse().ok()?;
+        match unit {
+            "year" | "years" => months = months.checked_add(number.checked_mul(12)?)?,
+            "mon" | "mons" => months = months.checked_add(number)?,
+            "day" | "days" => days = days.checked_add(number)?,
+            _ => return None,
+        }
+    }
+    Some((months, days, 0))
 }
 
 /// Microseconds of a number of milliseconds, which may have a fraction.
@@ -293,20 +338,24 @@ pub(crate) fn timestamp_text(micros: i64) -> String {
 struct TimeReader<'t> {
     bytes: &'t [u8],
     at: usize,
+    is_bc: bool,
 }
 
 impl<'t> TimeReader<'t> {
     fn new(text: &'t str) -> Self {
-        Self { bytes: text.trim().as_bytes(), at: 0 }
+        let text = text.trim();
+        let without_era = text.strip_suffix(" BC");
+        Self { bytes: without_era.unwrap_or(text).as_bytes(), at: 0, is_bc: without_era.is_some() }
     }
 
     fn date(&mut self) -> Option<i64> {
-        let year = self.digits(4, 6)?;
+        let year = self.digits(4, 7).filter(|year| (1..=YEAR_MAX).contains(year))?;
+        let year = if self.is_bc { 1 - year } else { year };
         self.take(b'-')?;
         let month = self.digits(2, 2)?;
         self.take(b'-')?;
         let day = self.digits(2, 2)?;
-        ((1..=YEAR_MAX).contains(&year) && (1..=12).contains(&month) && (1..=days_of_month(year, month)).contains(&day))
+        ((1..=12).contains(&month) && (1..=days_of_month(year, month)).contains(&day))
             .then(|| days_since_1970(year, month, day))
     }
 

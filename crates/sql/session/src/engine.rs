@@ -8,7 +8,7 @@ use std::time::Duration;
 use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use daybook_query::SqlError;
-use daybook_relation::{Relation, TableDefinition};
+use daybook_relation::{RejectedRowCounter, Relation, TableDefinition};
 use daybook_shards::{Definition, ShardHandle};
 use daybook_source::SourceControl;
 use daybook_types::Lsn;
@@ -66,6 +66,8 @@ pub(crate) struct Shared {
     pub runtime: Arc<RuntimeEnv>,
     /// Parsed tables by name, each with the entry that last changed it.
     relations: Mutex<HashMap<String, (Lsn, Arc<Relation>)>>,
+    /// For `daybook.source_tables`: by the name of a table and the entry that last changed it.
+    pub rejected_rows: Mutex<HashMap<(String, Lsn), RejectedRowCounter>>,
     next_process: AtomicI32,
 }
 
@@ -83,6 +85,7 @@ impl Sql {
             options,
             runtime,
             relations: Mutex::default(),
+            rejected_rows: Mutex::default(),
             next_process: AtomicI32::new(1),
         };
         Self { shared: Arc::new(shared) }

@@ -206,6 +206,7 @@ impl Live<'_> {
                         time_ms: change.time.0,
                         kept: change.kept,
                         clears: change.clears,
+                        is_copy: change.is_copy,
                     };
                     let keys = changes.into_iter().map(keyed).collect();
                     Input::Keyed { rows: decoded.rows, keys }

@@ -96,6 +96,10 @@ fn replace(
             for key in cleared.map(|(key, _)| key.to_vec()).collect::<Vec<_>>() {
                 last.update(&key, |last| apply(change, last))??;
             }
+        } else if change.is_copy {
+            if let Some(key) = key_of_copy(change, last)? {
+                last.update(&key, |last| apply(change, last))??;
+            }
         } else {
             last.update(&change.key, |last| apply(change, last))??;
         }
@@ -110,6 +114,22 @@ fn replace(
         Ok(ZBatch { rows: batch_of(&schema, columns, rows.len())?, weights: vec![weight; rows.len()] })
     };
     Ok(ZBatch::concat(&schema, vec![decoded(gone, -1)?, come, decoded(stored, 1)?])?)
+}
+
+/// Equal rows are stored under their key followed by the numbers 1 to n. Returns the key of the row to add or to remove,
+/// or `None` if there is none to remove. Finds n with O(log n) lookups.
+fn key_of_copy(change: &KeyedChange, last: &mut Cache<LastRow>) -> Result<Option<Vec<u8>>, DataflowError> {
+    let key = |number: u64| [&change.key[..], &number.to_be_bytes()].concat();
+    let mut exists = |number: u64| last.get(&key(number)).map(|last| last.and_then(LastRow::row).is_some());
+    let (mut present, mut absent) = (0_u64, 1_u64);
+    while exists(absent)? {
+        (present, absent) = (absent, absent * 2);
+    }
+    while absent - present > 1 {
+        let middle = present.midpoint(absent);
+        if exists(middle)? { present = middle } else { absent = middle }
+    }
+    Ok(if change.row.is_some() { Some(key(absent)) } else { (present > 0).then(|| key(present)) })
 }
 
 /// Builds a row that keeps some columns of its previous version.

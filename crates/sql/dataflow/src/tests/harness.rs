@@ -276,6 +276,7 @@ impl Harness {
                     time_ms: 0,
                     kept: Vec::new(),
                     clears: false,
+                    is_copy: false,
                 });
             }
             return Input::Keyed { rows: batch(schema, &rows), keys };

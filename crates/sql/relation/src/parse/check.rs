@@ -63,7 +63,7 @@ fn check_whole(definition: &mut TableDefinition) -> Result<(), SqlError> {
     if definition.envelope == Envelope::Debezium {
         return Err(SqlError::syntax("ENVELOPE DEBEZIUM needs values with fields: FORMAT JSON, AVRO or PROTOBUF"));
     }
-    let is_value = |column: &&mut Column| matches!(column.place, ColumnOrigin::Value(_));
+    let is_value = |column: &&mut Column| matches!(column.place, ColumnOrigin::Value(_) | ColumnOrigin::AnyValue(_));
     let mut values: Vec<_> = definition.columns.iter_mut().filter(is_value).collect();
     let [value] = &mut values[..] else {
         let what = "FORMAT TEXT and BYTES read the value into one column; other columns need a clause such as FROM KEY";

@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use super::decoding::{decoder, partition, reasons, record, rows};
 use crate::Change;
 use crate::decode::Decoded;
+use crate::rejected_rows::RejectedRows;
 use crate::upsert::LastRows;
 
 /// Offset, key, row of each change.
@@ -29,7 +30,10 @@ fn upserts_put_and_delete() {
     ];
     let decoded = decoder.decode(&records, partition(1)).unwrap();
     assert_eq!(rows(&decoded), ["1", "3"]);
-    assert_eq!(changes(&decoded), [(0, "a".into(), Some(0)), (3, "b".into(), Some(1)), (4, "a".into(), None)]);
+    assert_eq!(
+        changes(&decoded),
+        [(0, "a".into(), Some(0)), (2, "b".into(), None), (3, "b".into(), Some(1)), (4, "a".into(), None)]
+    );
     assert_eq!(reasons(&decoded), [(1, "the record has no key"), (2, "column \"n\": the value is null")]);
     let other = decoder.decode(&records[..1], partition(2)).unwrap();
     assert_eq!(other.changes.unwrap()[0].key, decoded.changes.unwrap()[0].key, "a key is the same in every partition");
@@ -101,6 +105,10 @@ fn debezium_changes_are_read_with_and_without_their_schema() {
             (3, k(), None),
             // The table was truncated: the empty prefix matches all keys.
             (4, String::new(), None),
+            // An invalid record removes the row of its key.
+            (6, k(), None),
+            (7, k(), None),
+            (8, k(), None),
             (9, k(), None)
         ]
     );
@@ -206,7 +214,8 @@ proptest! {
             let records = [arbitrary, record(1, Some(&nearly), Some(&nearly)), record(2, None, Some(&nearly))];
             let decoded = decoder.decode(&records, partition(0)).unwrap();
             prop_assert_eq!(decoded.rows.num_rows(), decoded.offsets.len());
-            prop_assert!(decoded.offsets.len() + decoded.rejected.len() <= records.len());
+            let omitted = decoded.rejected.iter().filter(|rejected| rejected.null_columns.is_empty()).count();
+            prop_assert!(decoded.offsets.len() + omitted <= records.len());
             prop_assert!(decoded.rejected.iter().all(|rejected| rejected.reason.len() <= 512));
         }
     }
@@ -218,4 +227,26 @@ fn a_row_has_the_offset_and_key_of_its_record() {
     let decoded = decoder.decode(&[record(7, Some("a"), Some("{}"))], partition(0)).unwrap();
     assert_eq!(decoded.offsets, [Offset(7)]);
     assert_eq!(decoded.changes.unwrap()[0].key, Bytes::from_static(b"a"));
+}
+
+#[test]
+fn a_rejected_row_is_counted_until_it_is_corrected() {
+    let mut decoder = decoder("CREATE TABLE t (n NUMERIC(5,1), m INT) FROM TOPIC x ENVELOPE DEBEZIUM");
+    let steps = [
+        (Some("a"), r#"{"op": "c", "after": {"n": "0.25", "m": 1}}"#, 1),
+        (Some("a"), r#"{"op": "u", "after": {"m": "x"}}"#, 1),
+        (Some("a"), r#"{"op": "u", "after": {"m": 2}}"#, 1),
+        (Some("a"), r#"{"op": "u", "after": {"n": "0.20"}}"#, 0),
+        (None, r#"{"op": "c", "after": {"n": "NaN"}}"#, 1),
+        (None, r#"{"op": "c", "after": {"n": null}}"#, 1),
+        (None, r#"{"op": "u", "before": {"n": null}, "after": {"n": "NaN"}}"#, 2),
+        (None, r#"{"op": "d", "before": {"n": "NaN"}}"#, 1),
+        (None, r#"{"op": "d"}"#, 2),
+        (None, r#"{"op": "t"}"#, 0),
+    ];
+    let mut rejected = RejectedRows::default();
+    for (offset, (key, value, count)) in (0..).zip(steps) {
+        rejected.add(1, &decoder.decode(&[record(offset, key, Some(value))], partition(0)).unwrap());
+        assert_eq!(rejected.counts().rejected, count, "{value}");
+    }
 }

@@ -3,11 +3,18 @@
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
+use daybook_query::SqlError;
+use daybook_relation::Relation;
 use daybook_shards::DefinitionKind;
 use daybook_source::{CopyingRows, SourceStatus};
 
-use super::system_table::{SystemTable, bigint, float, number, text, texts};
+use super::system_table::{Row, SystemTable, bigint, float, number, text, texts};
 use crate::engine::Shared;
+
+/// Columns of `daybook.source_tables`.
+const TOPIC: usize = 3;
+const REJECTED_ROWS: usize = 7;
+const REJECTED_REASON: usize = 8;
 
 pub(super) fn sources(shared: &Arc<Shared>) -> SystemTable {
     let fields = vec![
@@ -57,8 +64,10 @@ pub(super) fn tables(shared: &Arc<Shared>) -> SystemTable {
         bigint("rows_copied"),
         bigint("rows_about"),
         float("copy_progress"),
+        bigint("rejected_rows"),
+        text("rejected_reason"),
     ];
-    let shared = Arc::clone(shared);
+    let (shared, counting) = (Arc::clone(shared), Arc::clone(shared));
     SystemTable::new(fields, move || {
         let mut rows = Vec::new();
         for (name, status) in statuses(&shared) {
@@ -66,11 +75,37 @@ pub(super) fn tables(shared: &Arc<Shared>) -> SystemTable {
                 let mut row =
                     vec![texts(name.clone()), texts(table.name.schema), texts(table.name.table), texts(table.topic)];
                 row.extend(copying(table.copying));
+                row.extend([ScalarValue::Int64(None), ScalarValue::Utf8(None)]);
                 rows.push(row);
             }
         }
         Ok(rows)
     })
+    .with_slow_columns(REJECTED_ROWS, move |rows, is_cancelled| count_rejected(&counting, rows, is_cancelled))
+}
+
+/// Reports for each topic the SQL table that rejects the most rows.
+fn count_rejected(shared: &Shared, rows: &mut [Row], is_cancelled: &dyn Fn() -> bool) -> Result<(), SqlError> {
+    let mut counters = shared.rejected_rows.lock();
+    let definitions = shared.shard.definitions();
+    counters.retain(|(name, altered), _| definitions.get(name).is_some_and(|table| table.altered == *altered));
+    for table in definitions.of_kind(DefinitionKind::Table) {
+        let relation = shared.relation(table)?;
+        let Relation::Table { definition, .. } = &*relation else { continue };
+        let topic = texts(&definition.topic);
+        let Some(row) = rows.iter_mut().find(|row| relation.is_keyed() && row[TOPIC] == topic) else { continue };
+        let counter = counters.entry((table.name.clone(), table.altered)).or_default();
+        let described = |reason: String| format!("table \"{}\": {reason}", table.name);
+        match counter.count(&relation, &shared.shard, is_cancelled) {
+            Ok(Some(counts)) if number(counts.rejected) > row[REJECTED_ROWS] => {
+                row[REJECTED_ROWS] = number(counts.rejected);
+                row[REJECTED_REASON] = ScalarValue::Utf8(counts.first_rejected.map(|first| described(first.reason)));
+            }
+            Ok(_) => {}
+            Err(error) => row[REJECTED_REASON] = texts(described(error.to_string())),
+        }
+    }
+    Ok(())
 }
 
 fn statuses(shared: &Shared) -> Vec<(String, SourceStatus)> {

@@ -17,15 +17,28 @@ use daybook_query::SqlError;
 
 pub(super) type Row = Vec<ScalarValue>;
 type Rows = Arc<dyn Fn() -> Result<Vec<Row>, SqlError> + Send + Sync>;
+/// Fills in columns of the rows. Its second argument returns whether the query was cancelled.
+type Fill = Arc<dyn Fn(&mut [Row], &dyn Fn() -> bool) -> Result<(), SqlError> + Send + Sync>;
 
 pub(crate) struct SystemTable {
     schema: SchemaRef,
     rows: Rows,
+    /// The first of the columns that are slow to compute, and how to compute them.
+    slow: Option<(usize, Fill)>,
 }
 
 impl SystemTable {
     pub fn new(fields: Vec<Field>, rows: impl Fn() -> Result<Vec<Row>, SqlError> + Send + Sync + 'static) -> Self {
-        Self { schema: Arc::new(Schema::new(fields)), rows: Arc::new(rows) }
+        Self { schema: Arc::new(Schema::new(fields)), rows: Arc::new(rows), slow: None }
+    }
+
+    /// Computes the columns from `first` on only for queries that use them, on a thread that may block.
+    pub fn with_slow_columns(
+        self,
+        first: usize,
+        fill: impl Fn(&mut [Row], &dyn Fn() -> bool) -> Result<(), SqlError> + Send + Sync + 'static,
+    ) -> Self {
+        Self { slow: Some((first, Arc::new(fill))), ..self }
     }
 
     /// An empty relation that exists for client compatibility.
@@ -57,7 +70,18 @@ impl TableProvider for SystemTable {
         _filters: &[Expr],
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let rows = (self.rows)().map_err(|error| DataFusionError::External(Box::new(error)))?;
+        let external = |error| DataFusionError::External(Box::new(error));
+        let mut rows = (self.rows)().map_err(external)?;
+        if let Some((first, fill)) = self.slow.clone()
+            && projection.is_none_or(|columns| columns.iter().any(|column| *column >= first))
+        {
+            let (sender, filled) = tokio::sync::oneshot::channel();
+            tokio::task::spawn_blocking(move || {
+                let result = fill(&mut rows, &|| sender.is_closed());
+                let _ = sender.send(result.map(|()| rows));
+            });
+            rows = filled.await.unwrap_or_else(|error| Err(SqlError::internal(error.to_string()))).map_err(external)?;
+        }
         let batch = batch(&self.schema, rows)?;
         Ok(MemorySourceConfig::try_new_exec(&[vec![batch]], Arc::clone(&self.schema), projection.cloned())?)
     }

@@ -40,7 +40,11 @@ async fn a_table_follows_its_columns_and_keeps_its_views() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_added_column_neither_copies_rows_nor_rebuilds_views() {
     let Some(mut pair) = Pair::start(SETUP, "").await else { return };
-    rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t; CREATE TABLE records (op TEXT) FROM TOPIC shop.public.t").await;
+    rows(
+        &pair.here,
+        "CREATE TABLE t FROM SOURCE shop TABLE t; CREATE TABLE records (op TEXT) FROM TOPIC shop.public.t",
+    )
+    .await;
     pair.on_both("CREATE MATERIALIZED VIEW earlier AS SELECT * FROM t").await;
     pair.agree("SELECT * FROM earlier").await;
     let state = pair.view_directories().remove(0);

@@ -90,7 +90,10 @@ async fn extreme_values_arrive_copied_and_changed_and_in_arrays() {
         }
     }
     pair.expect(REJECTED, &["0"]).await;
-    let times = types.iter().enumerate().filter(|(_, line)| ["time", "date", "interval"].iter().any(|name| line[0].starts_with(name)));
+    let times = types
+        .iter()
+        .enumerate()
+        .filter(|(_, line)| ["time", "date", "interval"].iter().any(|name| line[0].starts_with(name)));
     let texts: Vec<_> = times.map(|(at, _)| format!("v{at}::text, a{at}::text")).collect();
     pair.agree(&format!("SELECT {} FROM t", texts.join(", "))).await;
 }
@@ -139,7 +142,8 @@ async fn types_grow_with_values_and_what_cannot_fit_is_reported() {
         pair.change(&format!("{reset}; UPDATE t SET {column} = '{value}' WHERE id = 1")).await;
         let found = rows(&pair.here, &format!("SELECT {column}, length(long) FROM t WHERE id = 1")).await;
         assert_eq!(found, ["NULL|9000"], "{value}");
-        let report = rows(&pair.here, "SELECT rejected_rows, rejected_reason FROM daybook.source_tables").await.remove(0);
+        let report =
+            rows(&pair.here, "SELECT rejected_rows, rejected_reason FROM daybook.source_tables").await.remove(0);
         assert!(report.starts_with("1|") && report.contains(&format!("column \"{column}\"")), "{report}");
         pair.expect("SELECT id, n, i, j FROM exact", &rows(&pair.there, "SELECT id, n, i, j FROM t").await).await;
     }
@@ -154,7 +158,8 @@ async fn tables_without_a_key_keep_equal_rows() {
     let setup = "CREATE TABLE t (a int, b text[]); ALTER TABLE t REPLICA IDENTITY FULL; CREATE TABLE inserts (a int);
         INSERT INTO t VALUES (1, '{x}'), (1, '{x}'), (1, '{x}'), (NULL, NULL); INSERT INTO inserts VALUES (1), (1)";
     let Some(mut pair) = Pair::start(setup, ", partitions = 2").await else { return };
-    rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t; CREATE TABLE inserts FROM SOURCE shop TABLE inserts").await;
+    rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t; CREATE TABLE inserts FROM SOURCE shop TABLE inserts")
+        .await;
     pair.on_both("CREATE MATERIALIZED VIEW v AS SELECT a, count(*) FROM t GROUP BY a").await;
     pair.agree("SELECT * FROM v").await;
     pair = pair.restart().await;
