@@ -13,12 +13,13 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result, ScalarValue, exec_err};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature,
-    Volatility, lit,
+    self, Between, BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs,
+    ScalarUDF, Signature, Volatility, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
 
 use crate::arithmetic::rewrite;
+use crate::constants::is_comparison;
 use crate::functions::Function;
 
 /// Functions that would return NULL or a finite result for an infinite argument.
@@ -45,8 +46,31 @@ impl AnalyzerRule for InfiniteTimes {
     }
 
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        let plan = rewrite(plan, &|expr, schema| Ok(compare_microseconds(expr, schema)))?;
         rewrite(plan, &|expr, schema| Ok(replacement(&expr, schema).map_or(Transformed::no(expr), Transformed::yes)))
     }
+}
+
+/// DataFusion compares different time types in nanoseconds, which only cover the years 1677 to 2262.
+fn compare_microseconds(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
+    let parts: Vec<&mut Expr> = match &mut expr {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if is_comparison(*op) => vec![left, right],
+        Expr::Between(Between { expr, low, high, .. }) => vec![expr, low, high],
+        Expr::InList(list) => std::iter::once(&mut *list.expr).chain(&mut list.list).collect(),
+        _ => Vec::new(),
+    };
+    let Some(Ok(DataType::Timestamp(TimeUnit::Nanosecond, zone))) = parts.first().map(|part| part.get_type(schema))
+    else {
+        return Transformed::no(expr);
+    };
+    for part in parts {
+        let value = match &*part {
+            Expr::Cast(cast) if cast.expr.get_type(schema).is_ok_and(|kind| !kind.is_numeric()) => &*cast.expr,
+            other => other,
+        };
+        *part = logical_expr::cast(value.clone(), DataType::Timestamp(TimeUnit::Microsecond, zone.clone()));
+    }
+    Transformed::yes(expr)
 }
 
 fn replacement(expr: &Expr, schema: &DFSchema) -> Option<Expr> {

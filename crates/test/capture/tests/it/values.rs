@@ -105,7 +105,7 @@ async fn infinite_times_are_never_treated_as_finite() {
     let Some(pair) = Pair::start(setup, "").await else { return };
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
     let supported = "d = 'infinity'; z > '-infinity'; s < 'infinity'::timestamp; d > now(); s > now(); z > now(); d = s;\
-        s = z; z > current_date; z::date; d::timestamptz; max(z); to_json(s)";
+        s = z; z > current_date; z::date; d::timestamptz; max(z); z BETWEEN '1000-01-01' AND '9999-12-31'; to_json(s)";
     let others = "d - 1; d - date '2020-01-01'; z - interval '1 day'; extract(year FROM d)::int; date_trunc('hour', s);\
         to_char(z, 'YYYY'); z AT TIME ZONE 'UTC'; date_bin('1 day', s, '2020-01-01')";
     let mut wrong = Vec::new();
