@@ -8,6 +8,7 @@
 //! Only the leader writes. Other members maintain the view without writing: see [`follower`].
 
 mod follower;
+mod stale_keys;
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -56,6 +57,8 @@ struct Writer {
     /// Fenced to `term`.
     shard: ShardHandle,
     topic: TopicId,
+    /// The keys of an earlier version of the view that this version has not written yet.
+    stale: stale_keys::StaleKeys,
 }
 
 /// The view progress recorded in a changelog entry.
@@ -75,6 +78,13 @@ impl Changelog {
         if changelog.start_writing(runner)? {
             changelog.ahead = changelog.last_entry(runner)?.filter(|last| last.sequence > emitted);
         }
+        if let Some(writer) = &mut changelog.writer
+            && emitted == 0
+            && changelog.ahead.is_none()
+        {
+            writer.stale = stale_keys::read(runner, writer.topic)
+                .map_err(|cause| RunError::Blocked(format!("its changelog topic can't be read: {cause}")))?;
+        }
         Ok(changelog)
     }
 
@@ -85,7 +95,7 @@ impl Changelog {
         let shard = runner.shard.fenced(term);
         let Some(topic) = make_topic(&shard, &self.name, self.partitions)? else { return Ok(false) };
         self.partitions = shard.catalog().topic_by_id(topic).ok_or_else(|| self.gone())?.partitions;
-        self.writer = Some(Writer { term, shard, topic });
+        self.writer = Some(Writer { term, shard, topic, stale: stale_keys::StaleKeys::new() });
         Ok(true)
     }
 
@@ -192,6 +202,9 @@ impl Live<'_> {
         for row in rows {
             let index = partition_of_key(row.key.as_bytes(), changelog.partitions);
             let partition = PartitionId { topic, index };
+            if let Some(writer) = changelog.writer.as_mut().filter(|writer| !writer.stale.is_empty()) {
+                writer.stale.remove(&(partition, row.key.clone().into()));
+            }
             let batch = out.entry(partition).or_insert_with(|| BatchBuilder::new(Compression::None));
             let mut headers: Vec<RecordHeader> = Vec::new();
             if let Some(lsn) = &lsn {

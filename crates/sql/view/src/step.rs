@@ -260,7 +260,8 @@ impl Live<'_> {
             self.tick();
         }
         self.runner.shared.lsn.send_replace(lsn);
-        self.emit(&change.batch, true)
+        self.emit(&change.batch, true)?;
+        self.changelog.as_mut().map_or(Ok(()), |changelog| changelog.delete_stale_keys(self.runner, &self.position))
     }
 
     /// Applies part of a step. The view is unreadable until the step completes.

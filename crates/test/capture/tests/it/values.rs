@@ -130,9 +130,13 @@ async fn types_grow_with_values_and_what_cannot_fit_is_reported() {
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
     rows(&pair.here, "CREATE TABLE exact (n TEXT, a TEXT, s TEXT, i TEXT, j TEXT) FROM SOURCE shop TABLE t").await;
     rows(&pair.here, "CREATE MATERIALIZED VIEW total AS SELECT sum(n) FROM t").await;
+    rows(&pair.here, "CREATE MATERIALIZED VIEW numbers WITH (topic = 'numbers') AS SELECT DISTINCT n FROM t").await;
+    rows(&pair.here, "CREATE TABLE changelog (n TEXT) FROM TOPIC numbers ENVELOPE UPSERT").await;
+    pair.expect("SELECT * FROM changelog", &["1.5000000000"]).await;
     pair.change("INSERT INTO t VALUES (2, 0.000000000012, '{{a,b},{c,d}}'), (3, 1e40, '{}')").await;
     pair.expect("SELECT * FROM total", &["10000000000000000000000000000000000000001.50000000001200000000"]).await;
     pair.agree("SELECT id, n::numeric(76,20), a FROM t").await;
+    pair.expect("SELECT * FROM changelog", &rows(&pair.there, "SELECT n::numeric(76,20) FROM t").await).await;
 
     let deep = "[".repeat(200) + &"]".repeat(200);
     let numbers = ["NaN", "-Infinity", "1e-100", "1e100"].map(|value| ("n", value));
