@@ -52,7 +52,7 @@ impl RowCodec {
 }
 
 /// Normalizes -0.0 to 0.0: the two are equal but have different bytes.
-fn with_one_zero(column: &ArrayRef) -> ArrayRef {
+pub fn with_one_zero(column: &ArrayRef) -> ArrayRef {
     // Adding 0.0 changes only the sign of a negative zero.
     match column.data_type() {
         DataType::Float64 => {

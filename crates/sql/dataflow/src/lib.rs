@@ -26,6 +26,7 @@ mod varint;
 mod tests;
 
 pub use batch::ZBatch;
+pub use codec::with_one_zero;
 pub use dataflow::{Dataflow, OperatorStatus, compile};
 pub use error::{CompileError, DataflowError};
 pub use input::{Input, KeyedChange, Source, SourceId};

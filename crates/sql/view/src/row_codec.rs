@@ -6,6 +6,7 @@ use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, Rows, SortField};
+use daybook_dataflow::with_one_zero;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// A longer storage key is truncated and gets a hash of the full value.
@@ -49,11 +50,11 @@ impl RowCodec {
     }
 
     pub fn encode(&self, batch: &RecordBatch) -> Result<EncodedRows, ArrowError> {
-        let rows = self.rows.as_ref().map(|rows| rows.convert_columns(batch.columns())).transpose()?;
+        let all: Vec<ArrayRef> = batch.columns().iter().map(with_one_zero).collect();
+        let rows = self.rows.as_ref().map(|rows| rows.convert_columns(&all)).transpose()?;
         let keys = match &self.key {
             Some(key) => {
-                let columns: Vec<ArrayRef> =
-                    key.columns.iter().map(|column| Arc::clone(batch.column(*column))).collect();
+                let columns: Vec<ArrayRef> = key.columns.iter().map(|column| Arc::clone(&all[*column])).collect();
                 Some(key.converter.as_ref().map(|keys| keys.convert_columns(&columns)).transpose()?)
             }
             None => None,
@@ -65,7 +66,8 @@ impl RowCodec {
     pub fn place_of_key(&self, values: &[ArrayRef]) -> Option<Result<Vec<u8>, ArrowError>> {
         let key = self.key.as_ref()?;
         let Some(converter) = &key.converter else { return Some(Ok(Vec::new())) };
-        Some(converter.convert_columns(values).map(|rows| place_of(rows.row(0).data())))
+        let values: Vec<ArrayRef> = values.iter().map(with_one_zero).collect();
+        Some(converter.convert_columns(&values).map(|rows| place_of(rows.row(0).data())))
     }
 
     pub fn key_columns(&self) -> Option<&[usize]> {

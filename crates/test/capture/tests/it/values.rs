@@ -83,7 +83,7 @@ async fn extreme_values_arrive_copied_and_changed_and_in_arrays() {
     for change in ["SELECT", "UPDATE t SET id = id + 10"] {
         pair.change(change).await;
         let expected = rows(&pair.there, "SELECT * FROM t ORDER BY id").await.join("|");
-        for relation in ["t", "v"] {
+        for (relation, expected) in [("t", expected.clone()), ("v", expected.replace("|-0|", "|0|"))] {
             let found = rows(&pair.here, &format!("SELECT * FROM {relation} ORDER BY id")).await.join("|");
             let different: Vec<_> = found.split('|').zip(expected.split('|')).filter(|(a, b)| a != b).collect();
             assert!(found == expected, "{relation} after {change}: {different:?}");
