@@ -143,10 +143,11 @@ impl<M: ApplyTarget> Consensus<M> {
             tenure.room_at = Instant::now();
         }
         let sync_wait = self.log.sync_wait().max(tenure.room_at.elapsed());
-        if sync_wait >= options.election_timeout * 4 {
+        if sync_wait >= options.sync_wait_max() {
             return self.resign(tenure.term, "an fsync of the log does not complete");
         }
-        tenure.slow_for = if sync_wait >= options.heartbeat_interval && self.wal.durable() < Some(status.applied) {
+        let is_behind = self.wal.durable() < Some(status.applied);
+        tenure.slow_for = if is_behind && sync_wait >= options.heartbeat_interval {
             (tenure.slow_for + options.heartbeat_interval).min(SLOW_DISK_MAX)
         } else {
             tenure.slow_for.saturating_sub(options.heartbeat_interval)
@@ -163,7 +164,7 @@ impl<M: ApplyTarget> Consensus<M> {
             return;
         } else if !self.is_voter(self.id()) {
             "this member is no longer a voter"
-        } else if sync_wait >= options.election_timeout * 2 {
+        } else if is_behind && sync_wait >= options.sync_wait_max() / 2 {
             "an fsync of the log does not complete"
         } else if tenure.slow_for >= SLOW_DISK_MAX && tenure.began.elapsed() >= SLOW_DISK_TERM_MIN {
             "the disk is slower than those of the other members"

@@ -25,7 +25,7 @@ use crate::message::{Answer, Body, Purpose};
 use crate::options::Lane;
 use crate::peers::{CALL_REQUESTS_MAX, Call, Peers};
 
-/// Unacknowledged bytes per follower. This also bounds the fsync behind which its answer to a heartbeat waits.
+/// Unacknowledged bytes per follower.
 const WINDOW_BYTES_MAX: usize = 8 << 20;
 /// The slowest link for which timeouts allow.
 const BYTES_PER_MS_MIN: usize = 1024;

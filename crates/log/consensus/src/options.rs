@@ -77,6 +77,11 @@ impl ClusterOptions {
     pub(crate) fn lease(&self) -> Duration {
         self.election_timeout * 3 / 2
     }
+
+    /// A member whose fsync takes longer than this counts as failed.
+    pub(crate) fn sync_wait_max(&self) -> Duration {
+        self.election_timeout * 4
+    }
 }
 
 impl Default for ClusterOptions {

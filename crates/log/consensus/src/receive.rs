@@ -7,7 +7,7 @@ use daybook_command::{Member, SnapshotNeeded};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::sync::mpsc;
 
-use crate::config::{LogId, Types, lsn_of, term_of};
+use crate::config::{LogId, Types, Vote, lsn_of, term_of};
 use crate::engine::Consensus;
 use crate::message::{Answer, Body, Message, Purpose};
 use crate::openraft_state_machine::ApplyTarget;
@@ -81,7 +81,13 @@ impl<M: ApplyTarget> Consensus<M> {
             return None;
         }
         let prev = request.prev_log_id;
-        match self.raft.append_entries(request).await.ok()? {
+        let vote = request.vote;
+        let response = tokio::select! {
+            biased;
+            response = self.raft.append_entries(request) => response.ok()?,
+            true = self.follows_while_syncing(vote), if purpose == Purpose::Heartbeat => AppendEntriesResponse::Success,
+        };
+        match response {
             AppendEntriesResponse::Success => Some(Answer::Appended { number }),
             AppendEntriesResponse::HigherVote(vote) => Some(Answer::HigherVote(vote)),
             AppendEntriesResponse::Conflict => {
@@ -93,6 +99,13 @@ impl<M: ApplyTarget> Consensus<M> {
             }
             AppendEntriesResponse::PartialSuccess(_) => None,
         }
+    }
+
+    /// openraft confirms a heartbeat only after earlier fsyncs, so one slow fsync of a majority would end the term. The
+    /// answer acknowledges no entry, and can therefore be given earlier.
+    async fn follows_while_syncing(&self, leader: Vote) -> bool {
+        tokio::time::sleep(self.options().heartbeat_interval / 2).await;
+        self.metrics(|metrics| metrics.vote == leader) && self.log.sync_wait() < self.options().sync_wait_max()
     }
 
     /// openraft assumes that committed entries match. That is false if a majority has lost acknowledged writes.

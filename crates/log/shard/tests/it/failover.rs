@@ -182,3 +182,13 @@ async fn the_same_seeds_give_the_same_history() {
     }
     assert_eq!(histories[0], histories[1]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_slow_fsync_on_all_members_does_not_end_the_term() {
+    let group = Group::of(3).await;
+    let before = group.status(0).leadership;
+    group.nodes.iter().for_each(|node| *node.sync_time.lock() = 3 * SECOND);
+    group.write_all(0, 0..1).await;
+    sleep(SECOND).await;
+    assert_eq!(group.status(0).leadership, before);
+}
