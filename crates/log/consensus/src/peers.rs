@@ -58,6 +58,7 @@ pub(crate) struct Contact {
     address: Option<Arc<str>>,
     /// When the peer last acted as a leader.
     pub led_at: Option<Instant>,
+    led_term: u64,
     /// Since then its connection broke, or it resigned.
     pub is_lost: bool,
 }
@@ -158,10 +159,11 @@ impl Peers {
                 contact.is_lost = true;
                 return;
             }
-            Body::Append { purpose, .. } => {
+            Body::Append { purpose, ref request, .. } => {
                 contact.led_at = Some(Instant::now());
                 // Entries may still arrive on their own lane after the leader was lost.
-                contact.is_lost &= purpose != Purpose::Heartbeat;
+                contact.is_lost &= purpose != Purpose::Heartbeat && request.vote.leader_id.term <= contact.led_term;
+                contact.led_term = request.vote.leader_id.term;
                 if purpose == Purpose::Replicate { &self.log_room } else { &self.control_room }
             }
             Body::Forward(_) => &self.log_room,

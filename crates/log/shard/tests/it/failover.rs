@@ -192,3 +192,16 @@ async fn one_slow_fsync_on_all_members_does_not_end_the_term() {
     sleep(SECOND).await;
     assert_eq!(group.status(0).leadership, before);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_rolling_restart_never_waits_for_a_heartbeat() {
+    let mut group = Group::of(3).await;
+    for value in 0..6 {
+        let (leader, began) = (group.leader().await, Instant::now());
+        group.stop(leader).await;
+        group.write_all((leader + 1) % 3, value..value + 1).await;
+        assert!(began.elapsed() < 30 * MS);
+        group.start(leader).await;
+        sleep(3 * SECOND + 17 * MS).await;
+    }
+}
