@@ -226,9 +226,9 @@ impl Proposer {
         let Some(leader) = self.status.leader.filter(|_| self.work.forwarding.is_none()) else { return };
         let replicas = self.work.queue.first().map(|first| first.replicas);
         // An empty batch is a barrier. When it is applied here, this member has caught up.
-        let needs_barrier =
-            !self.publisher.caught_up && self.work.closed_at.is_none() && self.consensus.snapshot_needed().is_none();
-        if replicas.is_some() || needs_barrier {
+        let needs_barrier = !self.publisher.caught_up && self.work.closed_at.is_none();
+        // A member that needs a snapshot would never apply the entry, and so never learn the outcomes.
+        if (replicas.is_some() || needs_barrier) && self.consensus.snapshot_needed().is_none() {
             let batch = self.work.queue.take_batch(|proposal| Some(proposal.replicas) == replicas).collect();
             self.work.forwarding = Some(forward(Arc::clone(&self.consensus), self.status, leader, batch).boxed());
         }

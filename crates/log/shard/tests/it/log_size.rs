@@ -51,6 +51,8 @@ async fn a_single_node_keeps_no_log_so_a_new_member_begins_with_a_snapshot() {
     group.write_all(0, 0..5).await;
     group.control(0).checkpoint().await.unwrap();
     group.add_learner().await;
+    group.until("a snapshot is needed", || group.status(1).snapshot_needed.is_some()).await;
+    assert_eq!(group.write(1, 99).await, Err(ProposeError::NotLeader));
     group.install_snapshot(1).await;
     group.write_all(1, 5..6).await;
 }
