@@ -20,7 +20,7 @@ use daybook_types::{GroupId, NodeId, ProducerEpoch, ProducerId, ShardId, Timesta
 use daybook_wal::{SyncPolicy, Wal};
 use daybook_world::{Clock, Disk};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
 pub const MS: Duration = Duration::from_millis(1);
@@ -32,6 +32,7 @@ pub struct Group {
     pub options: ClusterOptions,
     pub sync: SyncPolicy,
     pub checkpoint_wal_bytes: u64,
+    pub has_threads: bool,
     starts: u64,
 }
 
@@ -48,6 +49,8 @@ pub struct Node {
 pub struct State {
     pub values: Vec<u8>,
     pub times: Vec<TimestampMs>,
+    /// The next checkpoint completes only when the sender is dropped.
+    pub checkpoint_gate: Option<oneshot::Receiver<()>>,
 }
 
 #[derive(Debug, Default)]
@@ -90,7 +93,15 @@ impl Group {
     pub async fn with(voters: usize, configure: impl FnOnce(&mut Self)) -> Self {
         let network = Arc::new(Mutex::new(Network { delay: MS, ..Network::default() }));
         let (options, sync) = (ClusterOptions::default(), SyncPolicy::Always);
-        let mut group = Self { nodes: Vec::new(), network, options, sync, checkpoint_wal_bytes: 1 << 30, starts: 0 };
+        let mut group = Self {
+            nodes: Vec::new(),
+            network,
+            options,
+            sync,
+            checkpoint_wal_bytes: 1 << 30,
+            has_threads: false,
+            starts: 0,
+        };
         configure(&mut group);
         for _ in 0..voters {
             group.add_learner().await;
@@ -127,7 +138,7 @@ impl Group {
             transport,
             mode: if node == 0 { StartMode::Found } else { StartMode::Join },
             may_have_lost_writes: own.lost_power && self.sync == SyncPolicy::Os,
-            execution: Execution::Inline { seed: self.starts },
+            execution: if self.has_threads { Execution::Thread } else { Execution::Inline { seed: self.starts } },
             ..self.options.clone()
         };
         // Each member's clock is behind that of the one before it.
@@ -302,7 +313,7 @@ impl StateMachine for Values {
         let apply = |command: &Command| {
             let Command::DeleteGroup(command) = command else { panic!("the tests propose only one kind of command") };
             let id = ProducerId(state.values.len() as i64);
-            state.values.push(command.group.0.trim().parse().unwrap());
+            state.values.push(command.group.0[..1024].trim().parse().unwrap());
             Outcome::AllocateProducerId(ProducerIdAllocated { id, epoch: ProducerEpoch(0) })
         };
         Ok(entry.commands.iter().map(apply).collect())
@@ -312,7 +323,11 @@ impl StateMachine for Values {
 
     fn take_checkpoint(&mut self) -> CheckpointContent {
         let put = Op::Put { space: Space::Meta, key: "values".into(), value: self.0.lock().values.clone().into() };
-        CheckpointContent { ops: vec![put], ..CheckpointContent::default() }
+        let mut content = CheckpointContent { ops: vec![put], ..CheckpointContent::default() };
+        if let Some(gate) = self.0.lock().checkpoint_gate.take() {
+            content.on_published.push(Box::new(|| gate.blocking_recv().unwrap_or_default()));
+        }
+        content
     }
 }
 
