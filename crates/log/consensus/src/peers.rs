@@ -26,7 +26,8 @@ const RECEIVED_BYTES_MAX: usize = 128 << 20;
 const REQUEST_BYTES_MIN: usize = 32 << 10;
 
 /// Takes the messages of other members. It never blocks, and does nothing once the shard has stopped.
-#[derive(Clone, Debug)]
+/// The default belongs to no shard.
+#[derive(Clone, Debug, Default)]
 pub struct Inbound(pub(crate) Weak<Peers>);
 
 #[derive(Debug, Error)]

@@ -3,12 +3,14 @@
 //! One function per target passes arbitrary bytes to a decoder and checks invariants if they are accepted. Checksummed
 //! input is tried twice, unchanged and with corrected checksums, because a fuzzer rarely finds a valid checksum.
 
+mod consensus_message;
 mod entry;
 mod kafka_request;
 mod record_batch;
 mod stored;
 mod wal_segment;
 
+pub use consensus_message::consensus_message;
 pub use entry::entry;
 pub use kafka_request::kafka_request;
 pub use record_batch::record_batch;
@@ -31,7 +33,8 @@ impl DecodeOutcome {
 /// A fuzz target: its name, which is that of its corpus, and its function.
 pub type Target = (&'static str, fn(&[u8]) -> DecodeOutcome);
 
-pub const TARGETS: [Target; 5] = [
+pub const TARGETS: [Target; 6] = [
+    ("consensus_message", consensus_message),
     ("entry", entry),
     ("kafka_request", kafka_request),
     ("record_batch", record_batch),

@@ -1,5 +1,6 @@
 //! Seeds for the fuzzers: small, made by the real encoders, and a few that are broken on purpose.
 
+mod consensus;
 mod log;
 mod request;
 
@@ -18,7 +19,7 @@ impl Seed {
 }
 
 pub fn all() -> Vec<Seed> {
-    [request::seeds(), log::record_batches(), log::entries(), log::stored(), log::wal_segments()]
+    [consensus::seeds(), request::seeds(), log::record_batches(), log::entries(), log::stored(), log::wal_segments()]
         .into_iter()
         .flatten()
         .collect()
