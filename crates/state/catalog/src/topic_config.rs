@@ -191,8 +191,8 @@ definitions! {
         "Fraction of a compacted topic that must be new before it is compacted again.";
     "min.compaction.lag.ms" = "0", Long, Accepts::Whole(0, i64::MAX), "log.cleaner.min.compaction.lag.ms", true,
         "Minimum time a record remains uncompacted.";
-    "min.insync.replicas" = "1", Int, Accepts::Whole(1, INT_MAX), "min.insync.replicas", false,
-        "Members that must store a write; in Daybook a quorum of the shard always does.";
+    "min.insync.replicas" = "1", Int, Accepts::Whole(1, INT_MAX), "min.insync.replicas", true,
+        "Members that must store a write with acks=all. A majority of the voters always does.";
     "preallocate" = "false", Boolean, Accepts::Boolean, "log.preallocate", false,
         "Whether segment files are preallocated; Daybook always preallocates the write-ahead log.";
     "remote.copy.lag.bytes" = "-1", Long, Accepts::Whole(-1, i64::MAX), "log.remote.copy.lag.bytes", false,
