@@ -220,6 +220,9 @@ impl Worker {
             let decided = self.shard.log(partition).map(|log| log.look(|tail| tail.compaction));
             return Ok(decided.filter(|decided| decided.to >= to));
         };
+        // Apply forgets aborted transactions below `done_to`. Another member may still have their records, and would
+        // then serve them as committed.
+        let done_to = if leader.is_replicated() { Offset(0) } else { done_to };
         let answer = self.runtime.block_on(leader.propose(CompactedTo { partition, to, done_to }))?;
         Ok(answer.inspect_err(|refusal| tracing::info!(%partition, %refusal, "a compaction was refused")).ok())
     }
