@@ -3,6 +3,8 @@
 //! Every member is a broker and every voter is a replica of every partition. The leader of the shard leads all
 //! partitions, and is the controller and the coordinator of all groups and transactions.
 
+use std::borrow::Cow;
+
 use daybook_command::{MemberStatus, Role};
 use daybook_shards::ShardHandle;
 use daybook_types::NodeId;
@@ -102,4 +104,10 @@ pub(crate) fn broker_id(node: NodeId) -> BrokerId {
 /// Refuses a request for which the state of a follower may be too old.
 pub(crate) fn check_leads(shard: &ShardHandle) -> Result<(), ErrorCode> {
     if shard.follows() { Err(ErrorCode::NotLeaderOrFollower) } else { Ok(()) }
+}
+
+/// A handle that never forwards. A forwarded write could be applied after the client has retried it at the new leader, and
+/// would then become part of the client's next transaction.
+pub(crate) fn leading(shard: &ShardHandle) -> Cow<'_, ShardHandle> {
+    if shard.is_replicated() { Cow::Owned(shard.fenced(shard.status().borrow().term)) } else { Cow::Borrowed(shard) }
 }

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::answer::Answer;
 use crate::broker::{Broker, Caller, now};
-use crate::cluster::{Cluster, check_leads};
+use crate::cluster::{Cluster, check_leads, leading};
 use crate::error_code::{self, ErrorCode};
 use crate::frame::Head;
 use crate::handlers::RequestError;
@@ -159,8 +159,11 @@ fn replicas_above_majority(broker: &Broker, configured: usize) -> Result<Option<
 impl Waiting {
     /// The handle through which to propose the commands.
     pub fn shard<'a>(&self, broker: &'a Broker) -> Cow<'a, ShardHandle> {
-        let shard = broker.shards.of_whole_request();
-        self.replicas.map_or(Cow::Borrowed(shard), |replicas| Cow::Owned(shard.with_replicas(replicas)))
+        let shard = leading(broker.shards.of_whole_request());
+        match self.replicas {
+            Some(replicas) => Cow::Owned(shard.with_replicas(replicas)),
+            None => shard,
+        }
     }
 
     pub fn proposed(&mut self, proposed: Result<Pending, ProposeError>) {

@@ -4,6 +4,7 @@ use daybook_command::{Proposable, ProposeError, TransactionRefusal, Transactiona
 use daybook_shards::ShardHandle;
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
 
+use crate::cluster::leading;
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages;
 
@@ -24,7 +25,7 @@ pub(super) async fn apply<T>(
     shard: &ShardHandle,
     command: impl Proposable<Answer = Result<T, TransactionRefusal>>,
 ) -> Result<T, ErrorCode> {
-    let answer = shard.propose(command).await.map_err(|error| match error {
+    let answer = leading(shard).propose(command).await.map_err(|error| match error {
         // The step may have been applied. A retry receives the same answer as the first attempt.
         ProposeError::Unknown => ErrorCode::CoordinatorNotAvailable,
         error => error_code::of_propose_to_coordinator(&error),
