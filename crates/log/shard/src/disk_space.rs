@@ -49,12 +49,8 @@ impl DiskSpace {
         // Writes resume only with some room to spare, so that the state does not alternate.
         let needed_bytes = pending_bytes + MARGIN_BYTES + if self.is_full { FREE_BYTES_MIN } else { 0 };
         let wanted = (pending_bytes / RESERVE_STEP_BYTES + 1 + u64::from(pending_bytes >= MIB)) * RESERVE_STEP_BYTES;
-        let kept = match pending_bytes {
-            _ if free_bytes < needed_bytes => 0,
-            0 => wanted,
-            // A busy shard would need the space again soon.
-            _ => self.reserved_bytes,
-        };
+        // A busy shard would need the space again soon.
+        let kept = if pending_bytes == 0 || free_bytes < needed_bytes { wanted } else { self.reserved_bytes };
         if kept < self.reserved_bytes && reserve.set_len(kept).is_ok() {
             self.reserved_bytes = kept;
             free_bytes = disk.bytes_free().unwrap_or(free_bytes);
@@ -81,6 +77,18 @@ impl DiskSpace {
 
     pub(crate) fn is_full(&self) -> bool {
         self.is_full
+    }
+
+    /// Releases the reserve if the disk is full and `commands` free space. If it were released earlier, the program that
+    /// fills the disk would take it.
+    pub(crate) fn make_room_for(&mut self, commands: &[Command]) {
+        let frees = |command: &Command| matches!(command, Command::DeleteTopic(_) | Command::TrimPartition(_));
+        if self.is_full
+            && commands.iter().any(frees)
+            && self.measured.as_ref().is_some_and(|(_, reserve)| reserve.set_len(0).is_ok())
+        {
+            self.reserved_bytes = 0;
+        }
     }
 
     /// Whether there is no room for `commands`.

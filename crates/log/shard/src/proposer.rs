@@ -171,6 +171,7 @@ impl Proposer {
         } else if self.checkpoints.space.refuses(&proposal.commands) {
             proposal.refuse(ProposeError::DiskFull);
         } else {
+            self.checkpoints.space.make_room_for(&proposal.commands);
             self.work.queue.push(Queued { proposal, since: now });
         }
     }
