@@ -326,7 +326,7 @@ impl Disk for FaultDisk {
 
 impl DiskFile for FaultFile {
     fn write_all_at(&self, parts: &[IoSlice<'_>], at: u64) -> Result<(), DiskError> {
-        let mut bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
+        let mut bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
         let mut state = self.machine.alive(Verb::Write, &self.path)?;
         state.writes += 1;
         let mut failed = state.planned(FaultPoint::Write);
@@ -334,7 +334,8 @@ impl DiskFile for FaultFile {
             bytes.truncate(bytes.len() / 2);
         }
         let length = self.cell.lock().current().len() as u64;
-        let room = length.saturating_add(state.bytes_free()).saturating_sub(at);
+        let room =
+            state.capacity_bytes.map_or(u64::MAX, |_| length.saturating_add(state.bytes_free()).saturating_sub(at));
         if bytes.len() as u64 > room {
             bytes.truncate(room as usize);
             failed = failed.or(Some(io::ErrorKind::StorageFull));

@@ -144,11 +144,12 @@ fn apply(bytes: &mut Vec<u8>, change: &Change) {
 
 fn put(bytes: &mut Vec<u8>, at: u64, new: &[u8]) {
     let start = index(at);
-    let end = start + new.len();
-    if bytes.len() < end {
-        bytes.resize(end, 0);
+    if bytes.len() < start {
+        bytes.resize(start, 0);
     }
-    bytes[start..end].copy_from_slice(new);
+    let (within, beyond) = new.split_at(new.len().min(bytes.len() - start));
+    bytes[start..start + within.len()].copy_from_slice(within);
+    bytes.extend_from_slice(beyond);
 }
 
 /// The sectors a write touches, each with the range of the write's bytes that fall into it.
