@@ -15,6 +15,9 @@ use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinHandle};
 
+/// Long enough for a simulated round trip.
+const INLINE_PAUSE_MS_MAX: u64 = 8;
+
 tokio::task_local! {
     static GROUP: Arc<TaskGroup>;
 }
@@ -67,7 +70,15 @@ pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 's
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    if current().is_inline { work() } else { tokio::task::spawn_blocking(work).await.map_err(io::Error::other)? }
+    if !current().is_inline {
+        return tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?;
+    }
+    // Other tasks run before and after the work, as they do while another thread has it.
+    let pause = || tokio::time::sleep(Duration::from_millis(random() % INLINE_PAUSE_MS_MAX));
+    pause().await;
+    let result = work();
+    pause().await;
+    result
 }
 
 /// The next number of the group's sequence (SplitMix64).

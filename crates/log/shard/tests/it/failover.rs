@@ -127,7 +127,7 @@ async fn an_orderly_stop_hands_over_and_does_not_wait_long_for_stopped_members()
     let began = Instant::now();
     group.stop(0).await;
     group.write_all(2, 0..1).await;
-    assert!(began.elapsed() < 50 * MS);
+    assert!(began.elapsed() < 90 * MS);
     let stops = group.nodes.iter_mut().filter_map(|node| Some(node.shard.take()?.stop()));
     timeout(2 * SECOND, futures::future::join_all(stops)).await.unwrap();
 }
@@ -200,7 +200,7 @@ async fn a_rolling_restart_never_waits_for_a_heartbeat() {
         let (leader, began) = (group.leader().await, Instant::now());
         group.stop(leader).await;
         group.write_all((leader + 1) % 3, value..value + 1).await;
-        assert!(began.elapsed() < 30 * MS);
+        assert!(began.elapsed() < 90 * MS);
         group.start(leader).await;
         sleep(3 * SECOND + 17 * MS).await;
     }
