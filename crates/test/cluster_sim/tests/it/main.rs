@@ -1,0 +1,16 @@
+//! The real consensus, shard, WAL and apply code of several members, on one thread with a paused clock.
+//!
+//! `world` simulates what surrounds a shard, `cluster` acts as its operator, and `workload` as its clients. `journal`
+//! compares the members. The tests are in `random`, `shipped_faults`, `scenarios` and `self_checks`.
+
+#![allow(clippy::unwrap_used)]
+
+mod cluster;
+mod journal;
+mod random;
+mod run;
+mod scenarios;
+mod self_checks;
+mod shipped_faults;
+mod workload;
+mod world;

@@ -1,0 +1,253 @@
+//! Runs in which the seed chooses the settings and a sequence of overlapping faults.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_sim::FaultPoint;
+use daybook_types::NodeId;
+use daybook_wal::SyncPolicy;
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+
+use crate::cluster::Cluster;
+use crate::run::{chance, pick, random, seeds, simulate, sleep_ms, trace, within};
+use crate::scenarios::lose_synced_writes;
+use crate::workload::Workload;
+use crate::world::{Crash, Link, Machine, Settings};
+
+const SEEDS: u64 = 1000;
+/// Failures after which no more seeds are started.
+const FAILURES_MAX: usize = 10;
+/// More terms than this for each fault count as an election storm.
+const TERMS_PER_FAULT_MAX: u64 = 3;
+
+/// Events of the trace that a few hundred seeds must reach; otherwise the runs have become too easy.
+const COVERAGE: [&str; 7] = [
+    "leads in term 3",
+    "has crashed: PowerCut",
+    "has failed",
+    "installs a snapshot",
+    "a majority is connected",
+    "an unanswered append was stored",
+    "transactions were committed and aborted",
+];
+
+#[test]
+fn random_faults_break_no_guarantee() {
+    let (left, failed, reached) = (Mutex::new(seeds(SEEDS)), Mutex::new(Vec::new()), Mutex::new([0; COVERAGE.len()]));
+    let next = || left.lock().next().filter(|_| failed.lock().len() < FAILURES_MAX);
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                while let Some(seed) = next() {
+                    let report = simulate(seed, random_run());
+                    for (count, event) in reached.lock().iter_mut().zip(COVERAGE) {
+                        *count += usize::from(report.trace.iter().any(|line| line.contains(event)));
+                    }
+                    if report.violation.is_some() {
+                        println!("{report}");
+                        failed.lock().push(seed);
+                    }
+                }
+            });
+        }
+    });
+    let failed = failed.into_inner();
+    assert!(failed.is_empty(), "these seeds failed: {failed:?}");
+    for (count, event) in reached.into_inner().into_iter().zip(COVERAGE) {
+        println!("{count:>6} runs: {event}");
+        assert!(count > 0 || seeds(SEEDS).count() < 200, "no run reached: {event}");
+    }
+}
+
+pub async fn random_run() {
+    let settings = Settings {
+        voters: pick(&[3, 3, 5]),
+        sync: if chance(25) { SyncPolicy::Os } else { SyncPolicy::Always },
+        segment_bytes: pick(&[4096, 65_536]),
+        checkpoint_wal_bytes: pick(&[3000, 8000, 1 << 20]),
+        log_keep_bytes: pick(&[0, 2000, 1 << 20]),
+    };
+    let cluster = Cluster::start(settings).await;
+    let workload = Workload::start(&cluster, 4000).await;
+    let mut faults = Faults { cluster: cluster.clone(), workload: workload.clone(), change: None };
+    let (first_term, count) = (cluster.term(), if chance(5) { 25 } else { random(3..9) });
+    for _ in 0..count {
+        workload.burst();
+        sleep_ms(random(0..20)).await;
+        faults.inject().await;
+        if chance(30) {
+            until_next_election(&cluster).await;
+            continue;
+        }
+        sleep_ms(random(0..pick(&[30, 300, 3000]))).await;
+        if chance(40) && faults.majority_is_connected() {
+            trace("a majority is connected");
+            cluster.progress().await;
+        }
+        faults.recover().await;
+    }
+    faults.end().await;
+    workload.finish().await;
+    let term = cluster.term();
+    assert!(term.0 - first_term.0 <= count * TERMS_PER_FAULT_MAX, "election storm: term {term} after {count} faults");
+}
+
+/// Lets the next fault meet an election in progress, if one begins soon.
+async fn until_next_election(cluster: &Cluster) {
+    let term = cluster.term();
+    let begun = async {
+        while cluster.term() <= term {
+            sleep_ms(20).await;
+        }
+    };
+    within(3500, begun).await;
+}
+
+struct Faults {
+    cluster: Arc<Cluster>,
+    workload: Arc<Workload>,
+    /// The latest change of members. It continues during later faults.
+    change: Option<JoinHandle<()>>,
+}
+
+impl Faults {
+    async fn inject(&mut self) {
+        let cluster = self.cluster.clone();
+        let target = cluster.leader().filter(|_| chance(55)).unwrap_or_else(|| pick(&cluster.machines()));
+        match random(0..25) {
+            0..7 => self.disturb_network(&target),
+            7..11 => target.crash_after(random(0..30), self.crash_kind()).await,
+            11 => {
+                if let Some(running) = target.running() {
+                    tokio::spawn(async move { running.control.checkpoint().await });
+                }
+                target.crash_after(random(0..30), self.crash_kind()).await;
+            }
+            12 => {
+                target.crash(Crash::Kill).await;
+                target.start(&cluster);
+                target.crash_after(random(0..12), self.crash_kind()).await;
+            }
+            13 => {
+                // Without slow disks, an acknowledgement before its fsync would rarely lose a write.
+                cluster.machines().iter().for_each(|machine| machine.delay_syncs(pick(&[20, 300])));
+                sleep_ms(random(0..50)).await;
+                let is_power_cut = cluster.settings.sync == SyncPolicy::Always && chance(70);
+                for machine in cluster.machines() {
+                    machine.crash(if is_power_cut { Crash::PowerCut } else { self.crash_kind() }).await;
+                }
+                cluster.repair().await;
+            }
+            14 => {
+                within(pick(&[5, 5000]), target.stop()).await;
+                target.crash(Crash::Kill).await;
+            }
+            15..17 => target.delay_syncs(pick(&[20, 300, u64::MAX])),
+            17 if cluster.settings.sync == SyncPolicy::Always && target.running().is_some() => {
+                let point = pick(&[FaultPoint::Write, FaultPoint::Sync, FaultPoint::Name]);
+                target.trace(format_args!("gets a disk error: {point:?}"));
+                let mut state = target.state.lock();
+                state.may_fail = true;
+                state.disk.fail_after(point, random(0..4), ErrorKind::Other);
+            }
+            17..20 => {
+                if let Some(leader) = cluster.leader() {
+                    let (control, to) = (leader.up().control, chance(70).then(|| pick(&cluster.voters()).id));
+                    leader.trace(format_args!("transfers leadership to {:?}", to.map(|to| to.node.0)));
+                    tokio::spawn(async move { control.transfer_leadership(to).await });
+                }
+            }
+            20..23 => self.change_members(&target),
+            23 if chance(50) => {
+                self.end().await;
+                lose_synced_writes(&cluster, &self.workload).await;
+            }
+            _ => {
+                trace("all machines are suspended, and their timers expire together");
+                tokio::time::advance(Duration::from_millis(random(500..5000))).await;
+            }
+        }
+        if chance(30) {
+            pick(&cluster.machines()).set_clock_error(random(0..7_200_000) as i64 - 3_600_000);
+        }
+    }
+
+    fn disturb_network(&self, target: &Machine) {
+        let (network, all) = (&self.cluster.network, self.cluster.nodes());
+        let (node, link) = ([target.id.node], pick(&[Link::Cut, Link::Cut, Link::Stalled, Link::Slow, Link::Lossy]));
+        if chance(30) {
+            target.trace("has its connections reset");
+            network.close_connections(target.id);
+        }
+        match random(0..6) {
+            0 => network.set_both_ways(&node, &all, link),
+            1 => network.set(&node, &all, link),
+            2 => network.set(&all, &node, link),
+            3 => network.set_both_ways(&node, &[pick(&all), pick(&all)], link),
+            4 => network.set(&all, &all, Link::Lossy),
+            _ => {
+                let (one, other): (Vec<NodeId>, Vec<NodeId>) =
+                    all.iter().partition(|other| node == [**other] || chance(30));
+                network.set_both_ways(&one, &other, link);
+            }
+        }
+    }
+
+    /// With `wal.sync=os`, acknowledged writes are only safe while a minority has lost power.
+    fn crash_kind(&self) -> Crash {
+        let is_safe = !self.cluster.machines().iter().any(|machine| machine.state.lock().may_have_lost_writes);
+        if is_safe && chance(60) { Crash::PowerCut } else { Crash::Kill }
+    }
+
+    /// Replaces `target`, or changes between three and five voters.
+    fn change_members(&mut self, target: &Machine) {
+        if self.is_changing() {
+            return;
+        }
+        let (cluster, count) = (self.cluster.clone(), pick(&[3, 3, 5]));
+        let mut voters = cluster.voters();
+        voters.retain(|voter| voter.id != target.id);
+        voters.resize_with(count, || cluster.add_machine());
+        self.change = Some(tokio::spawn(async move { cluster.change_voters(voters).await }));
+    }
+
+    fn is_changing(&self) -> bool {
+        self.change.as_ref().is_some_and(|change| !change.is_finished())
+    }
+
+    /// Whether a majority of the voters works and has no network fault within it, whatever the others do.
+    fn majority_is_connected(&self) -> bool {
+        let voters = self.cluster.voters();
+        let works = |voter: &Machine| {
+            let (is_running, state) = (voter.running().is_some(), voter.state.lock());
+            is_running && state.sync_delay_ms < 100 && !state.may_fail && !state.may_have_lost_writes
+        };
+        let is_majority = |set: u32| {
+            let members = || (0..voters.len()).filter(|number| set & (1 << number) != 0).map(|number| &voters[number]);
+            let reaches_all = |one: &Machine| {
+                members().all(|other| self.cluster.network.faults(one.id.node, other.id.node).is_empty())
+            };
+            members().count() > voters.len() / 2 && members().all(|member| works(member) && reaches_all(member))
+        };
+        !self.is_changing() && (0..1 << voters.len()).any(is_majority)
+    }
+
+    /// Ends all, some or none of the faults.
+    async fn recover(&self) {
+        match random(0..5) {
+            0 => self.cluster.repair().await,
+            1 => self.cluster.network.heal(),
+            2 => self.cluster.machines().iter().for_each(|machine| machine.start(&self.cluster)),
+            _ => {}
+        }
+    }
+
+    async fn end(&mut self) {
+        self.cluster.repair().await;
+        if let Some(change) = self.change.take() {
+            self.cluster.expect("the change of members ends", change).await.unwrap();
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Everything around a shard: its machine, its process with the disk as that process sees it, and the network.
+
+mod machine;
+mod network;
+mod process;
+
+pub use machine::{Machine, Running, Settings};
+pub use network::{Link, Network};
+pub use process::Crash;

@@ -1,0 +1,328 @@
+//! The machine of one member: what outlasts a process, and what a node does around its shard (starting it, stopping
+//! it and installing snapshots).
+
+use std::error::Error;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use daybook_apply::ShardState;
+use daybook_command::{Member, MemberId, SnapshotNeeded};
+use daybook_kv::Store;
+use daybook_shard::{ClusterOptions, Execution, Shard, ShardControl, ShardOptions, StartMode, Storage};
+use daybook_shards::ShardHandle;
+use daybook_sim::FaultDisk;
+use daybook_types::ShardId;
+use daybook_wal::{Background, SyncPolicy, Wal};
+use daybook_world::{Clock, Disk};
+use parking_lot::Mutex;
+
+use super::network::{Link, Socket};
+use super::process::{Crash, Process, ProcessDisk, copy_index};
+use crate::cluster::Cluster;
+use crate::journal::Compared;
+use crate::run::{now_ms, random, sleep_ms, trace, within};
+
+const SHARD_DIR: &str = "shard-0";
+const WAL_DIR: &str = "shard-0/wal";
+const PARTITIONS_DIR: &str = "shard-0/partitions";
+
+/// The settings of all members. Sizes are small, so that a short run has checkpoints, purges and new segments.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    pub voters: usize,
+    pub sync: SyncPolicy,
+    pub segment_bytes: u64,
+    pub checkpoint_wal_bytes: u64,
+    pub log_keep_bytes: u64,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            voters: 3,
+            sync: SyncPolicy::Always,
+            segment_bytes: 8192,
+            checkpoint_wal_bytes: 8192,
+            log_keep_bytes: 1 << 20,
+        }
+    }
+}
+
+pub struct Machine {
+    pub id: MemberId,
+    mode: StartMode,
+    clock: Arc<WallClock>,
+    pub state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub struct State {
+    pub disk: FaultDisk,
+    index: Option<Arc<Store>>,
+    pub process: Option<Arc<Process>>,
+    running: Option<Running>,
+    /// Added to the 1 to 3 ms of an fsync of the WAL, also of one that has begun.
+    pub sync_delay_ms: u64,
+    /// A fault was injected that may stop the shard. Any other failure is a violation.
+    pub may_fail: bool,
+    pub failure: Option<String>,
+    pub may_have_lost_writes: bool,
+    /// The process is about to restart with a snapshot.
+    pub is_pulling: bool,
+    pub snapshots: usize,
+}
+
+/// A shard that has started.
+#[derive(Clone)]
+pub struct Running {
+    pub shard: ShardHandle,
+    pub control: ShardControl,
+    pub state: Compared,
+    pub process: Arc<Process>,
+}
+
+/// The last checkpoint of another member.
+struct Snapshot {
+    disk: FaultDisk,
+    index: Arc<Store>,
+}
+
+#[derive(Debug, Default)]
+struct WallClock {
+    error_ms: AtomicI64,
+}
+
+impl Clock for WallClock {
+    fn now_ms(&self) -> i64 {
+        1_800_000_000_000 + now_ms() as i64 + self.error_ms.load(Ordering::Relaxed)
+    }
+}
+
+impl Machine {
+    pub fn new(id: MemberId, mode: StartMode) -> Arc<Self> {
+        Arc::new(Self { id, mode, clock: Arc::default(), state: Mutex::default() })
+    }
+
+    pub fn member(&self) -> Member {
+        Member { id: self.id, address: self.id.node.to_string().into() }
+    }
+
+    pub fn running(&self) -> Option<Running> {
+        self.state.lock().running.clone().filter(|running| running.process.is_alive())
+    }
+
+    /// The shard, which must be running.
+    pub fn up(&self) -> Running {
+        self.running().unwrap_or_else(|| panic!("member {} is not running", self.id))
+    }
+
+    /// Starts a process, unless there is one.
+    pub fn start(self: &Arc<Self>, cluster: &Arc<Cluster>) {
+        let mut state = self.state.lock();
+        if state.process.is_none() {
+            self.trace("starts");
+            let process = Process::new(state.index.take().unwrap_or_else(|| Arc::new(Store::in_memory())));
+            (state.process, state.failure) = (Some(process.clone()), None);
+            tokio::spawn(self.clone().run(cluster.clone(), process));
+        }
+    }
+
+    pub async fn crash(&self, crash: Crash) {
+        while let Some(process) = self.process() {
+            process.crash(crash);
+            sleep_ms(1).await;
+        }
+    }
+
+    /// Crashes after `steps` more disk operations and messages, or after half a second.
+    pub async fn crash_after(&self, steps: u64, crash: Crash) {
+        if let Some(process) = self.process() {
+            process.faults.lock().crash_after = Some((steps, crash));
+            within(500, process.crashed()).await;
+        }
+        self.crash(crash).await;
+    }
+
+    /// An orderly stop.
+    pub async fn stop(&self) {
+        self.trace("begins to stop");
+        while let Some(process) = self.process() {
+            process.stop.notify_one();
+            sleep_ms(20).await;
+        }
+    }
+
+    pub fn delay_syncs(&self, delay_ms: u64) {
+        self.trace(format_args!("has fsyncs delayed by {delay_ms} ms"));
+        self.state.lock().sync_delay_ms = delay_ms;
+    }
+
+    pub fn set_clock_error(&self, error_ms: i64) {
+        self.trace(format_args!("has a clock error of {error_ms} ms"));
+        self.clock.error_ms.store(error_ms, Ordering::Relaxed);
+    }
+
+    pub fn trace(&self, event: impl std::fmt::Display) {
+        trace(format_args!("{} {event}", self.id.node));
+    }
+
+    fn process(&self) -> Option<Arc<Process>> {
+        self.state.lock().process.clone()
+    }
+
+    async fn run(self: Arc<Self>, cluster: Arc<Cluster>, process: Arc<Process>) {
+        let mut snapshot = None;
+        match process.unless_crashed(self.open(&cluster, &process)).await {
+            Some(Ok(shard)) => match process.unless_crashed(self.serve(&cluster, &process, &shard)).await {
+                Some(pulled) => snapshot = process.unless_crashed(shard.stop()).await.and(pulled),
+                None => shard.abort().await,
+            },
+            Some(Err(error)) => self.note_failure(&error.to_string()),
+            None => {}
+        }
+        let was_orderly = process.is_alive();
+        process.crash(Crash::Kill);
+        let (crash, index) = process.crashed().await;
+        self.trace(if was_orderly { "has stopped".to_owned() } else { format!("has crashed: {crash:?}") });
+
+        let mut state = self.state.lock();
+        (state.process, state.running, state.index) = (None, None, Some(index.clone()));
+        state.is_pulling = false;
+        match crash {
+            Crash::Kill => cluster.network.close_connections(self.id),
+            Crash::PowerCut => {
+                state.disk = state.disk.power_cut(random(0..u64::MAX));
+                state.may_have_lost_writes |= cluster.settings.sync == SyncPolicy::Os;
+            }
+        }
+        let Some(snapshot) = snapshot else { return };
+        let lsn = Storage::checkpoint_lsn(&snapshot.index).unwrap();
+        if lsn > Storage::checkpoint_lsn(&index).unwrap() {
+            self.trace(format_args!("installs a snapshot at {lsn:?}"));
+            copy_files(&state.disk, &snapshot.disk, Path::new(WAL_DIR));
+            (state.disk, state.index) = (snapshot.disk, Some(snapshot.index));
+            state.snapshots += 1;
+        }
+        drop(state);
+        self.start(&cluster);
+    }
+
+    async fn open(
+        self: &Arc<Self>,
+        cluster: &Cluster,
+        process: &Arc<Process>,
+    ) -> Result<Shard, Box<dyn Error + Send + Sync>> {
+        let Settings { sync, segment_bytes, checkpoint_wal_bytes, log_keep_bytes, .. } = cluster.settings;
+        let disk: Arc<dyn Disk> =
+            Arc::new(ProcessDisk { process: process.clone(), disk: self.state.lock().disk.clone() });
+        let wal =
+            daybook_wal::Options { segment_bytes, first_segment_bytes: segment_bytes / 2, spare_segments_max: 1, sync };
+        let (wal, background) = Wal::open_without_threads(disk.clone(), Path::new(WAL_DIR), wal)?;
+        let storage = Storage::from_parts(&disk, Path::new(SHARD_DIR), process.index.clone(), wal)?;
+        tokio::spawn(self.clone().sync(background));
+        let state = ShardState::restore(&storage.kv)?;
+        let handle = ShardHandle::read_only(ShardId(0), state.derived(), storage.files.clone());
+        let state = cluster.journal.over(self.id, state, Storage::checkpoint_lsn(&storage.kv)?);
+        let options = ShardOptions {
+            node: self.id.node,
+            shard: ShardId(0),
+            in_flight_bytes_max: 1 << 20,
+            checkpoint_wal_bytes,
+            checkpoint_interval: Duration::from_secs(3600),
+        };
+        let membership = ClusterOptions {
+            incarnation: self.id.incarnation,
+            address: self.member().address,
+            transport: Arc::new(Socket {
+                network: cluster.network.clone(),
+                node: self.id.node,
+                process: process.clone(),
+            }),
+            mode: self.mode,
+            log_keep_bytes,
+            may_have_lost_writes: self.state.lock().may_have_lost_writes,
+            execution: Execution::Inline { seed: random(0..u64::MAX) },
+            ..ClusterOptions::default()
+        };
+        let shard = Shard::start_member(storage, state.clone(), self.clock.clone(), options, membership).await?;
+        cluster.network.listen(self.id.node, shard.inbound());
+        let handle = handle.connected(shard.sender(), shard.status());
+        self.state.lock().running =
+            Some(Running { shard: handle, control: shard.control(), state, process: process.clone() });
+        Ok(shard)
+    }
+
+    async fn sync(self: Arc<Self>, background: Background) {
+        while background.due().await {
+            sleep_ms(random(1..4)).await;
+            let mut waited_ms = 0;
+            while waited_ms < self.state.lock().sync_delay_ms {
+                sleep_ms(20).await;
+                waited_ms += 20;
+            }
+            background.run();
+        }
+    }
+
+    /// Follows the status until the shard must stop. Returns the snapshot to install, if that is the reason.
+    async fn serve(&self, cluster: &Cluster, process: &Process, shard: &Shard) -> Option<Snapshot> {
+        let mut status = shard.status();
+        let follow = async {
+            loop {
+                let now = status.borrow_and_update().clone();
+                if let Some(leadership) = now.leadership {
+                    cluster.journal.note_leader(leadership.term, self.id);
+                }
+                if let Some(failure) = &now.failure {
+                    self.note_failure(failure);
+                    break;
+                }
+                self.state.lock().may_have_lost_writes &= !now.caught_up;
+                if let Some(needed) = &now.snapshot_needed {
+                    let snapshot = self.pull(cluster, needed);
+                    self.state.lock().is_pulling = snapshot.is_some();
+                    sleep_ms(random(10..400)).await;
+                    if snapshot.is_some() {
+                        return snapshot;
+                    }
+                } else if status.changed().await.is_err() {
+                    self.note_failure("the shard ended without a cause");
+                    break;
+                }
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            () = process.stop.notified() => None,
+            snapshot = follow => snapshot,
+        }
+    }
+
+    fn pull(&self, cluster: &Cluster, needed: &SnapshotNeeded) -> Option<Snapshot> {
+        let faults = cluster.network.faults(self.id.node, needed.from.id.node);
+        if faults.contains(&Link::Cut) || faults.contains(&Link::Stalled) {
+            return None;
+        }
+        let source = cluster.machines().into_iter().find(|machine| machine.id == needed.from.id)?;
+        let snapshot = Snapshot { disk: FaultDisk::new(), index: copy_index(&source.running()?.process.index) };
+        copy_files(&source.state.lock().disk, &snapshot.disk, Path::new(PARTITIONS_DIR));
+        Some(snapshot)
+    }
+
+    fn note_failure(&self, cause: &str) {
+        self.trace(format_args!("has failed: {cause}"));
+        let mut state = self.state.lock();
+        assert!(state.may_fail, "member {} has failed: {cause}", self.id);
+        state.failure = Some(cause.to_owned());
+    }
+}
+
+fn copy_files(from: &FaultDisk, to: &FaultDisk, path: &Path) {
+    match from.contents(path) {
+        Some(bytes) => to.plant(path, bytes),
+        None => from.list(path).unwrap().iter().for_each(|name| copy_files(from, to, &path.join(name))),
+    }
+}

@@ -1,0 +1,171 @@
+//! Messages between members. Each direction of a pair has its own state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_command::{Member, MemberId};
+use daybook_shard::{Inbound, Lane, Transport};
+use daybook_types::NodeId;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::process::Process;
+use crate::run::{chance, fingerprint, now_ms, random, trace, within};
+
+/// A fault of one direction. Without one, messages take 1 to 3 ms and each lane keeps its order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    Cut,
+    /// Messages arrive when the network heals.
+    Stalled,
+    /// Messages take up to 400 ms, in order.
+    Slow,
+    /// Messages are lost, duplicated and reordered.
+    Lossy,
+}
+
+#[derive(Default)]
+pub struct Network {
+    state: Mutex<State>,
+    sent: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    listeners: BTreeMap<NodeId, Inbound>,
+    faults: BTreeMap<(NodeId, NodeId), Link>,
+    /// By time of arrival and number.
+    in_flight: BTreeMap<(u64, u64), (NodeId, Bytes)>,
+    messages: u64,
+    last_arrival_ms: BTreeMap<Route, u64>,
+    stalled: Vec<(Route, Bytes)>,
+}
+
+/// Sender, receiver and lane.
+type Route = (NodeId, NodeId, Lane);
+
+/// The transport of one process.
+pub struct Socket {
+    pub network: Arc<Network>,
+    pub node: NodeId,
+    pub process: Arc<Process>,
+}
+
+impl Network {
+    pub fn start() -> Arc<Self> {
+        let network = Arc::new(Self::default());
+        tokio::spawn(network.clone().deliver());
+        network
+    }
+
+    pub fn listen(&self, node: NodeId, inbound: Inbound) {
+        self.state.lock().listeners.insert(node, inbound);
+    }
+
+    /// Reports a broken connection to all that `member` can reach.
+    pub fn close_connections(&self, member: MemberId) {
+        let state = self.state.lock();
+        for (node, inbound) in &state.listeners {
+            if *node != member.node && !state.faults.contains_key(&(member.node, *node)) {
+                inbound.disconnected(member);
+            }
+        }
+    }
+
+    pub fn set(&self, from: &[NodeId], to: &[NodeId], link: Link) {
+        let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+        trace(format_args!("{:?} -> {:?}: {link:?}", numbers(from), numbers(to)));
+        let pairs = from.iter().flat_map(|from| to.iter().map(|to| (*from, *to)));
+        self.state.lock().faults.extend(pairs.filter(|(from, to)| from != to).map(|pair| (pair, link)));
+    }
+
+    pub fn set_both_ways(&self, one: &[NodeId], other: &[NodeId], link: Link) {
+        self.set(one, other, link);
+        self.set(other, one, link);
+    }
+
+    pub fn heal(&self) {
+        trace("the network heals");
+        self.state.lock().faults.clear();
+        let stalled = std::mem::take(&mut self.state.lock().stalled);
+        for (route, message) in stalled {
+            self.send(route, message);
+        }
+    }
+
+    /// The faults between two nodes, in either direction.
+    pub fn faults(&self, one: NodeId, other: NodeId) -> Vec<Link> {
+        let state = self.state.lock();
+        [(one, other), (other, one)].iter().filter_map(|pair| state.faults.get(pair).copied()).collect()
+    }
+
+    fn send(&self, route: Route, message: Bytes) {
+        let (from, to, _) = route;
+        let mut state = self.state.lock();
+        match state.faults.get(&(from, to)).copied() {
+            Some(Link::Cut) => {}
+            Some(Link::Stalled) => state.stalled.push((route, message)),
+            Some(Link::Lossy) => {
+                for _ in 0..u8::from(chance(80)) + u8::from(chance(15)) {
+                    let delay_ms = if chance(5) { random(1..4000) } else { random(1..30) };
+                    state.queue(now_ms() + delay_ms, to, message.clone());
+                }
+            }
+            link @ (Some(Link::Slow) | None) => {
+                let last_ms = state.last_arrival_ms.entry(route).or_default();
+                let at_ms = (now_ms() + random(1..if link.is_some() { 400 } else { 4 })).max(*last_ms);
+                *last_ms = at_ms;
+                state.queue(at_ms, to, message);
+            }
+        }
+        self.sent.notify_one();
+    }
+
+    async fn deliver(self: Arc<Self>) {
+        loop {
+            match self.deliver_arrived() {
+                Some(wait_ms) => within(wait_ms, self.sent.notified()).await.unwrap_or(()),
+                None => self.sent.notified().await,
+            }
+        }
+    }
+
+    /// Returns the time until the next message arrives.
+    fn deliver_arrived(&self) -> Option<u64> {
+        let now_ms = now_ms();
+        loop {
+            let mut state = self.state.lock();
+            let next = state.in_flight.first_entry()?;
+            if next.key().0 > now_ms {
+                return Some(next.key().0 - now_ms);
+            }
+            let (to, message) = next.remove();
+            let Some(inbound) = state.listeners.get(&to).cloned() else { continue };
+            drop(state);
+            fingerprint(&message);
+            inbound.deliver(message).unwrap();
+        }
+    }
+}
+
+impl State {
+    fn queue(&mut self, at_ms: u64, to: NodeId, message: Bytes) {
+        self.messages += 1;
+        self.in_flight.insert((at_ms, self.messages), (to, message));
+    }
+}
+
+impl Transport for Socket {
+    fn send(&self, to: &Member, lane: Lane, message: Vec<Bytes>) {
+        if self.process.step() {
+            self.network.send((self.node, to.id.node, lane), message.concat().into());
+        }
+    }
+}
+
+impl std::fmt::Debug for Socket {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Socket").field(&self.node).finish()
+    }
+}
