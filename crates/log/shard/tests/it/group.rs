@@ -33,6 +33,8 @@ pub struct Group {
     pub sync: SyncPolicy,
     pub checkpoint_wal_bytes: u64,
     pub has_threads: bool,
+    /// Replaces the simulated disk of member 0, which is slow for large amounts.
+    pub real_disk: Option<Arc<dyn Disk>>,
     starts: u64,
 }
 
@@ -100,6 +102,7 @@ impl Group {
             sync,
             checkpoint_wal_bytes: 1 << 30,
             has_threads: false,
+            real_disk: None,
             starts: 0,
         };
         configure(&mut group);
@@ -151,7 +154,8 @@ impl Group {
 
     fn open(&self, node: usize) -> Storage {
         let own = &self.nodes[node];
-        let (disk, dir): (Arc<dyn Disk>, _) = (Arc::new(own.disk.clone()), Path::new("shard"));
+        let disk = self.real_disk.clone().filter(|_| node == 0).unwrap_or_else(|| Arc::new(own.disk.clone()));
+        let dir = Path::new("shard");
         let options = daybook_wal::Options {
             segment_bytes: 1 << 18,
             first_segment_bytes: 1 << 18,

@@ -1,5 +1,6 @@
 //! Checkpoints of followers, the log that is kept for them, and continuing from another member's checkpoint.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_command::{DeleteGroup, ProposeError, Terms};
@@ -7,6 +8,7 @@ use daybook_shard::Storage;
 use daybook_sim::FaultDisk;
 use daybook_types::{GroupId, Lsn};
 use daybook_wal::{SyncPolicy, UNSYNCED_BYTES_MAX};
+use daybook_world::{Disk, RealDisk};
 use tokio::time::{sleep, timeout};
 
 use crate::group::{Group, MS, SECOND, id};
@@ -116,7 +118,9 @@ async fn a_follower_takes_no_more_entries_while_its_checkpoint_is_far_behind() {
 #[tokio::test(start_paused = true)]
 async fn proposals_wait_before_unsynced_bytes_would_block_the_thread() {
     const ENTRY_BYTES: usize = 8 << 20;
-    let mut group = Group::with(1, |group| group.sync = SyncPolicy::Os).await;
+    let dir = tempfile::TempDir::new().unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).unwrap());
+    let mut group = Group::with(1, |group| (group.sync, group.real_disk) = (SyncPolicy::Os, Some(disk))).await;
     group.add_learner().await;
     group.kill(1).await;
     *group.nodes[0].sync_time.lock() = Duration::MAX;
