@@ -110,7 +110,9 @@ impl<M: ApplyTarget> Consensus<M> {
 
     /// openraft assumes that committed entries match. That is false if a majority has lost acknowledged writes.
     fn contradicted_entry(&self, request: &AppendEntriesRequest<Types>) -> Option<LogId> {
-        let committed = self.metrics(|metrics| metrics.local_committed)?;
+        let (term, committed) = self.metrics(|metrics| (metrics.current_term, metrics.local_committed));
+        // The log of a replaced leader may differ, and its request is refused anyway.
+        let committed = committed.filter(|_| request.vote.leader_id.term >= term)?;
         let mut ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
         ids.find(|id| lsn_of(id) <= lsn_of(&committed) && term_of(id) > term_of(&committed))
     }

@@ -205,3 +205,18 @@ async fn a_rolling_restart_never_waits_for_a_heartbeat() {
         sleep(3 * SECOND + 17 * MS).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_late_message_of_a_replaced_leader_is_not_taken_for_lost_writes() {
+    let group = Group::of(3).await;
+    group.isolate(1);
+    let (term, long) = (group.status(1).term.0, |value: u64| value.to_be_bytes().to_vec());
+    for (from, term, previous) in [(0, term + 2, vec![0]), (2, term + 1, [vec![1], long(term + 1), long(1)].concat())] {
+        let header =
+            [vec![1], long(id(from).to_u64()), vec![0, 0, 0, 1, b'0' + from as u8], long(id(1).to_u64()), long(0)];
+        let heartbeat = [header.concat(), vec![1], long(0), long(term), previous, vec![0; 5]].concat();
+        group.shard(1).inbound().deliver(heartbeat.into()).unwrap();
+        sleep(200 * MS).await;
+    }
+    assert_eq!((group.status(1).term.0, group.status(1).failure), (term + 2, None));
+}
