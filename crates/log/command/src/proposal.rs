@@ -71,7 +71,7 @@ type Reply = Result<(Lsn, usize, Vec<Outcome>), ProposeError>;
 pub struct Terms {
     /// If set, the proposal is refused unless this node leads in exactly this term. If not, a follower forwards it.
     pub term: Option<Term>,
-    /// The answer waits until this many members have the entry, and always for a quorum.
+    /// The answer waits until this many voters have the entry, and always for a quorum.
     pub replicas: usize,
     /// Whether [`Pending::reached`] can return at [`Stage::Written`].
     pub reports_written: bool,

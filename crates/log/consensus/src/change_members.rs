@@ -1,6 +1,6 @@
 //! The members of the group, and changes to them. One change runs at a time, and repeating a change has no effect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use daybook_command::{Member, MemberId, MemberStatus, Role};
@@ -67,10 +67,11 @@ impl<M: ApplyTarget> Consensus<M> {
         members
     }
 
-    /// On the leader, the number of members that have acknowledged the entry at `lsn`.
+    /// On the leader, the number of voters that have acknowledged the entry at `lsn`.
     pub fn replicas_of(&self, lsn: Lsn) -> usize {
         self.metrics(|metrics| {
-            metrics.replication.iter().flat_map(BTreeMap::values).flatten().filter(|id| lsn_of(id) >= lsn).count()
+            let matched = |voter: u64| metrics.replication.as_ref()?.get(&voter)?.as_ref().map(lsn_of);
+            metrics.membership_config.voter_ids().filter(|voter| matched(*voter) >= Some(lsn)).count()
         })
     }
 

@@ -77,7 +77,7 @@ impl ShardHandle {
         Self { terms: Terms { term: Some(term), ..self.terms }, ..self.clone() }
     }
 
-    /// A handle whose answers wait until `replicas` members have the entry. If that takes too long, the answer is
+    /// A handle whose answers wait until `replicas` voters have the entry. If that takes too long, the answer is
     /// `Unknown`, although the entry is applied.
     pub fn with_replicas(&self, replicas: usize) -> Self {
         Self { terms: Terms { replicas, ..self.terms }, ..self.clone() }

@@ -59,7 +59,8 @@ async fn a_barrier_of_a_single_node_writes_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn an_answer_can_wait_for_more_replicas_than_the_quorum() {
-    let group = Group::of(3).await;
+    let mut group = Group::of(3).await;
+    group.add_learner().await;
     let all = Terms { replicas: 3, ..Terms::default() };
     for node in [0, 1] {
         *group.nodes[2].sync_time.lock() = Duration::MAX;
