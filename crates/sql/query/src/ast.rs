@@ -3,7 +3,7 @@
 use datafusion::sql::sqlparser::ast::{Query, Statement};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
-use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use daybook_text::byte_of;
 
 use crate::dialect::Postgres;
@@ -18,6 +18,7 @@ pub fn parse_statement(text: &str) -> Result<Statement, SqlError> {
     let tokens = Tokenizer::new(&dialect, text).tokenize_with_location();
     let tokens = tokens.map_err(|error| syntax(text, &error.into()))?;
     operator_chains::refuse_long(&tokens)?;
+    refuse_misread(&tokens)?;
     let mut parser = Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
     let statement = parser.parse_statement().map_err(|error| syntax(text, &error))?;
     let next = parser.next_token();
@@ -37,6 +38,33 @@ pub fn parse_query(text: &str) -> Result<Query, SqlError> {
         Statement::Query(query) => Ok(*query),
         _ => Err(SqlError::syntax("a SELECT is expected here")),
     }
+}
+
+/// The parser would read `12abc` as `12 AS abc`, and ignore the precision in `INTERVAL(2) '…'`.
+fn refuse_misread(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
+    for (at, first) in tokens.iter().enumerate() {
+        let mut rest = tokens[at + 1..].iter().map(|next| &next.token);
+        match &first.token {
+            Token::Number(number, _) => {
+                if let Some(Token::Word(word)) = rest.next()
+                    && word.quote_style.is_none()
+                {
+                    return Err(SqlError::syntax(format!(
+                        "trailing junk after numeric literal at or near \"{number}{word}\""
+                    )));
+                }
+            }
+            Token::Word(word) if word.value.eq_ignore_ascii_case("interval") => {
+                let next: Vec<_> = rest.filter(|next| !matches!(next, Token::Whitespace(_))).take(4).collect();
+                if let [Token::LParen, places, Token::RParen, text @ Token::SingleQuotedString(_)] = next[..] {
+                    return Err(SqlError::unsupported("a precision before the text of an interval is not supported")
+                        .with_hint(format!("write {text}::interval({places})")));
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 fn syntax(text: &str, error: &ParserError) -> SqlError {

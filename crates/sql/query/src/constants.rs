@@ -31,7 +31,8 @@ impl AnalyzerRule for PostgresConstants {
                 Expr::InList(list) => (std::iter::once(&mut *list.expr).chain(&mut list.list).collect(), true),
                 _ => return Ok(Transformed::no(expr)),
             };
-            let is_changed = beside_floats(&mut parts, schema) || compares && beside_values(&mut parts, schema);
+            let is_changed = beside_floats(&mut parts, schema)
+                || compares && (beside_booleans(&mut parts, schema) || beside_values(&mut parts, schema));
             Ok(if is_changed { Transformed::yes(expr) } else { Transformed::no(expr) })
         })
     }
@@ -71,6 +72,17 @@ fn beside_values(parts: &mut [&mut Expr], schema: &DFSchema) -> bool {
         }
     }
     is_changed
+}
+
+/// Reads the strings in `flag = 't'` as booleans. Returns whether there are any.
+pub(crate) fn beside_booleans(parts: &mut [&mut Expr], schema: &DFSchema) -> bool {
+    let is_text = |part: &Expr| matches!(part, Expr::Literal(ScalarValue::Utf8(Some(_)), _));
+    let is_mixed = parts.iter().any(|part| is_text(part))
+        && parts.iter().any(|part| matches!(part.get_type(schema), Ok(DataType::Boolean)));
+    for part in parts.iter_mut().filter(|part| is_mixed && is_text(part)) {
+        **part = cast((**part).clone(), DataType::Boolean);
+    }
+    is_mixed
 }
 
 /// Normalizes `text` to the representation of the field's type.

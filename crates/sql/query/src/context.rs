@@ -192,6 +192,7 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     options.execution.time_zone = Some(settings.time_zone.clone());
     let mut rules = Analyzer::new().rules;
     rules.insert(0, Arc::new(PostgresConstants));
+    rules.push(Arc::new(functions::PostgresConversions));
     rules.push(Arc::new(PostgresArithmetic));
     rules.push(Arc::new(InfiniteTimes));
     let state = SessionStateBuilder::new().with_config(config).with_runtime_env(runtime).with_default_features();

@@ -1,8 +1,11 @@
 //! PostgreSQL functions that DataFusion lacks or implements differently.
 
+mod conversions;
+mod corrected;
 mod decimals;
 mod expand_array;
 mod input;
+mod interval_input;
 mod json;
 mod json_operators;
 mod lengths;
@@ -15,6 +18,7 @@ mod text;
 mod time;
 mod to_char;
 mod to_char_number;
+mod to_timestamp;
 mod tumble_hop;
 
 use std::fmt;
@@ -22,7 +26,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::Result;
+use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::FunctionRegistry;
 use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
@@ -30,10 +34,12 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
 
-use crate::QuerySettings;
+use crate::{QuerySettings, SqlError};
 
+pub(crate) use conversions::PostgresConversions;
 pub(crate) use decimals::{PRODUCT, QUOTIENT, SCALE_MAX, quotient};
 pub use input::bytea_of_text;
+pub(crate) use interval_input::interval_of_text;
 pub(crate) use numbers::round_to_even;
 pub use session::VERSION;
 #[cfg(test)]
@@ -42,6 +48,7 @@ pub(crate) use time::{DIVIDED, TIMES, difference};
 
 pub(crate) fn register(state: &mut SessionState, settings: &QuerySettings) {
     let all = [
+        corrected::FUNCTIONS.clone(),
         decimals::functions(),
         expand_array::functions(),
         input::functions(),
@@ -55,12 +62,17 @@ pub(crate) fn register(state: &mut SessionState, settings: &QuerySettings) {
         text::functions(),
         time::functions(&settings.time_zone),
         to_char::functions(),
+        to_timestamp::functions(&settings.time_zone),
         tumble_hop::functions(),
     ];
     for function in all.into_iter().flatten() {
         state.register_udf(function).expect("a state takes every scalar function");
     }
     state.register_udwf(session_window::session_start()).expect("a state takes every window function");
+}
+
+fn failure(sqlstate: &'static str, message: impl Into<String>) -> DataFusionError {
+    crate::provider::external(SqlError::new(sqlstate, message))
 }
 
 type Returns = fn(&ReturnFieldArgs<'_>, &str) -> Result<FieldRef>;

@@ -12,6 +12,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable, ScalarUDF, cast, lit};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
+use crate::constants::beside_booleans;
 use crate::functions::{DIVIDED, PRODUCT, QUOTIENT, SCALE_MAX, TIMES, bytea_of_text, difference};
 use crate::types::PG_TYPE_KEY;
 
@@ -63,6 +64,9 @@ impl ExprPlanner for Operators {
             read_bytea(&mut expr.right);
         } else if is_bytea(&expr.right, schema) {
             read_bytea(&mut expr.left);
+        }
+        if expr.op != BinaryOperator::StringConcat {
+            beside_booleans(&mut [&mut expr.left, &mut expr.right], schema);
         }
         let RawBinaryExpr { op, left, right } = &expr;
         let planned = match op {

@@ -136,7 +136,7 @@ fn on_own_stack<T: Send>(plan: impl FnOnce() -> Result<T, SqlError> + Send) -> R
     })
 }
 
-fn external(error: SqlError) -> DataFusionError {
+pub(crate) fn external(error: SqlError) -> DataFusionError {
     DataFusionError::External(Box::new(error))
 }
 

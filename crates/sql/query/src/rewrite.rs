@@ -20,7 +20,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use crate::walk_ast::{EachRelation, Pass, walk};
 use crate::{SqlError, operator_chains};
-pub(crate) use literals::with_seconds;
+pub(crate) use literals::{array_elements, with_seconds};
 pub use parameters::cast_parameters;
 pub use result_names::{column_names, output_name};
 
@@ -153,14 +153,26 @@ impl Pass for Rewriter {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         self.typed -= usize::from(is_typed(expr));
         match expr {
-            Expr::Cast { .. } => {
+            Expr::Cast { .. } | Expr::TypedString(_) => {
                 if let Err(error) = casts::checked(expr) {
                     return ControlFlow::Break(error);
                 }
             }
             Expr::Extract { .. } => synonyms::extract(expr),
-            Expr::TypedString(typed) => literals::literal(&typed.data_type, &mut typed.value.value),
-            Expr::Interval(interval) => literals::interval_literal(&mut interval.value),
+            Expr::Interval(interval) => {
+                if let Err(error) = literals::interval_literal(interval) {
+                    return ControlFlow::Break(error);
+                }
+            }
+            // Without parentheses, DataFusion negates only the first field of an interval.
+            Expr::UnaryOp { expr: inner, .. } if matches!(**inner, Expr::Interval(_)) => {
+                **inner = Expr::Nested(inner.clone())
+            }
+            Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } if literals::string(right).is_some() => {
+                if let Err(error) = literals::any_as_list(expr) {
+                    return ControlFlow::Break(error);
+                }
+            }
             Expr::AtTimeZone { timestamp, time_zone } => {
                 let arguments = vec![(**time_zone).clone(), (**timestamp).clone()];
                 *expr = call("timezone", arguments);

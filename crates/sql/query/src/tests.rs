@@ -3,6 +3,7 @@
 mod answers;
 mod correlated;
 mod errors;
+mod functions;
 mod planning;
 
 use std::collections::BTreeMap;

@@ -75,7 +75,13 @@ impl Compiled {
         let inputs: Vec<_> = self.inputs.iter().map(describe).collect();
         let plan = self.plan.display_indent_schema().to_string();
         let version = if plan.contains("json") { STATE_VERSION + JSON_REVISIONS } else { STATE_VERSION };
-        format!("{version}\n{}\n{}\n{plan}\n{}", daybook_query::VERSION, env!("CARGO_PKG_VERSION"), inputs.join("\n"))
+        let revised: String = daybook_query::revised_functions(&self.plan).into_iter().collect();
+        format!(
+            "{version}{revised}\n{}\n{}\n{plan}\n{}",
+            daybook_query::VERSION,
+            env!("CARGO_PKG_VERSION"),
+            inputs.join("\n")
+        )
     }
 }
 

@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListBuilder, StringArray, StringBuilder};
-use datafusion::arrow::datatypes::{DataType, Field};
-use datafusion::common::{Result, exec_datafusion_err, exec_err};
-use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::{DFSchema, Result, exec_datafusion_err, exec_err};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ExprSchemable, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility,
+};
 use daybook_value::{Cells, Json, Zone, write_json};
 
-use super::Function;
 use super::json_operators::{plain_text, texts_of};
 use super::text::{text_field, texts};
-use crate::types::{jsonb_field, marked};
+use super::{Function, failure};
+use crate::types::{PG_TYPE_KEY, jsonb_field, marked};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let any = |count| Signature::any(count, Volatility::Immutable);
@@ -21,6 +23,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let text: super::Returns = |_, _| Ok(text_field());
     let integer: super::Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::Int32, true)));
     vec![
+        json_in(),
         Function::new("jsonb_in", any(1), json, |args, _| jsonb_in(&args)).build(),
         Function::new("jsonb_typeof", any(1), text, |args, _| type_of(&args)).aliased(&["json_typeof"]).build(),
         Function::new("jsonb_array_length", any(1), integer, |args, _| array_length(&args))
@@ -32,7 +35,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         // The value columns of `jsonb_each` and `jsonb_each_text`.
         list("jsonb_object_values", &[]),
         list("jsonb_object_values_text", &[]),
-        Function::new("jsonb_build_object", variadic(), json, |args, _| build_object(&args))
+        Function::new("jsonb_build_object", variadic(), object_field, |args, _| build_object(&args))
             .aliased(&["json_build_object"])
             .build(),
         Function::new("jsonb_build_array", variadic(), json, |args, _| build_array(&args))
@@ -44,6 +47,53 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
             .build(),
         Function::new("jsonb_of_entries", any(1), json, |args, _| gathered(&args, object_of_entries)).build(),
     ]
+}
+
+/// `x::json`: checks the text and keeps it.
+fn json_in() -> Arc<ScalarUDF> {
+    let returns: super::Returns = |_, _| Ok(Arc::new(marked("json", DataType::Utf8, "json")));
+    Function::new("json_in", Signature::any(1, Volatility::Immutable), returns, |args, _| {
+        let texts = texts_of(&args, 0)?;
+        if let Some(text) = texts.iter().flatten().find(|text| Json::parse(text).is_none()) {
+            return exec_err!("invalid input syntax for type json: {text:.80}");
+        }
+        Ok(ColumnarValue::Array(Arc::new(texts)))
+    })
+    .build()
+}
+
+fn is_json(field: &Field) -> bool {
+    field.metadata().get(PG_TYPE_KEY).is_some_and(|kind| kind.starts_with("json"))
+}
+
+/// Corrects the annotation that distinguishes JSON from text: `CASE`, `coalesce` and subqueries lose it, and a cast to
+/// text would keep it. Returns `None` if it is correct.
+pub(super) fn marked_again(value: &Expr, schema: &DFSchema) -> Option<Expr> {
+    let is_marked = |value: &Expr| value.to_field(schema).is_ok_and(|(_, field)| is_json(&field));
+    let mut open = vec![value];
+    while let Some(branch) = open.pop() {
+        match branch {
+            Expr::Case(case) => {
+                open.extend(case.when_then_expr.iter().map(|(_, then)| &**then).chain(case.else_expr.as_deref()));
+            }
+            Expr::ScalarFunction(call) if matches!(call.name(), "coalesce" | "nullif" | "daybook_optional") => {
+                open.extend(&call.args)
+            }
+            _ if branch != value && is_marked(branch) => return Some(json_in().call(vec![value.clone()])),
+            _ => {}
+        }
+    }
+    let Expr::Cast(cast) = value else { return None };
+    let Expr::ScalarFunction(call) = &*cast.expr else { return None };
+    let is_text_of_json = call.name() == "daybook_text" && call.args.iter().any(is_marked);
+    super::conversions::converted(value, &DataType::Utf8).filter(|_| is_text_of_json)
+}
+
+fn object_field(args: &ReturnFieldArgs<'_>, _: &str) -> Result<FieldRef> {
+    if args.arg_fields.iter().step_by(2).any(|key| key.data_type().is_nested() || is_json(key)) {
+        return Err(failure("22023", "a key of a JSON object cannot be an array, a row or JSON; cast it to text"));
+    }
+    Ok(Arc::new(jsonb_field("jsonb")))
 }
 
 /// `x::jsonb`: normalizes the text to jsonb's output form.
@@ -161,7 +211,7 @@ impl JsonColumn {
 }
 
 /// The time zone of the timestamps in a value of this type.
-fn time_zone(data_type: &DataType) -> Option<&str> {
+pub(super) fn time_zone(data_type: &DataType) -> Option<&str> {
     match data_type {
         DataType::Timestamp(_, zone) => zone.as_deref(),
         DataType::List(item) => time_zone(item.data_type()),

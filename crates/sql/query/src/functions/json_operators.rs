@@ -118,7 +118,11 @@ fn walk<'a, 'b>(document: &'b Json<'a>, path: &[String]) -> Option<&'b Json<'a>>
 
 fn get_path(args: &ScalarFunctionArgs, text: Text) -> Result<ColumnarValue> {
     let (documents, paths) = (texts_of(args, 0)?, paths(args, 1)?);
-    each(&documents, |row, document| Ok(paths[row].as_ref().and_then(|path| walk(document, path)).and_then(text)))
+    let steps = args.args[1].to_array(args.number_rows)?;
+    let has_null = |row| steps.as_list_opt::<i32>().is_some_and(|steps| steps.value(row).logical_null_count() > 0);
+    each(&documents, |row, document| {
+        Ok(paths[row].as_ref().filter(|_| !has_null(row)).and_then(|path| walk(document, path)).and_then(text))
+    })
 }
 
 fn extract(args: &ScalarFunctionArgs, text: Text) -> Result<ColumnarValue> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, AsArray, Decimal128Array, Float32Array, Float64Array, Int32Array};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float32Array, Float64Array, Int32Array};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Field, Float32Type, Float64Type};
 use datafusion::common::{Result, exec_err};
@@ -50,7 +50,7 @@ pub(crate) fn round_to_even() -> Arc<ScalarUDF> {
         "daybook_round",
         Signature::any(1, Volatility::Immutable),
         |args, _| Ok(Arc::clone(&args.arg_fields[0])),
-        |args, _| round(args),
+        |args, _| Ok(ColumnarValue::Array(rounded(&args.args[0].to_array(args.number_rows)?)?)),
     );
     let round = round.simplified(|mut arguments, info| {
         let is_whole = !matches!(
@@ -66,8 +66,7 @@ pub(crate) fn round_to_even() -> Arc<ScalarUDF> {
 }
 
 /// Rounds to the nearest integer. Ties go to even for floats and away from zero for decimals.
-fn round(args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let array = args.args[0].to_array(args.number_rows)?;
+pub(super) fn rounded(array: &ArrayRef) -> Result<ArrayRef> {
     let rounded: Arc<dyn Array> = match array.data_type() {
         DataType::Float64 => {
             let rounded: Float64Array = array.as_primitive::<Float64Type>().unary(f64::round_ties_even);
@@ -85,7 +84,7 @@ fn round(args: ScalarFunctionArgs) -> Result<ColumnarValue> {
                 .unary(|value| (value.saturating_add(half * value.signum())) / unit * unit);
             Arc::new(rounded.with_precision_and_scale(*precision, *scale)?)
         }
-        _ => return Ok(args.args[0].clone()),
+        _ => Arc::clone(array),
     };
-    Ok(ColumnarValue::Array(rounded))
+    Ok(rounded)
 }

@@ -1,12 +1,11 @@
 //! String functions, and `daybook_text(x)`, which implements `x::text` with PostgreSQL's output format.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, ListBuilder, StringArray, StringBuilder};
 use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, exec_datafusion_err, exec_err};
 use datafusion::logical_expr::simplify::ExprSimplifyResult;
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
@@ -14,6 +13,7 @@ use daybook_value::{Cells, Zone, write_text};
 use regex::Regex;
 
 use super::Function;
+use super::json::time_zone;
 use super::json_operators::texts_of;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -160,12 +160,14 @@ fn like_escape(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
 }
 
 fn quote_literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
+    let prefix = if text.contains('\\') { "E" } else { "" };
+    format!("{prefix}'{}'", text.replace('\'', "''").replace('\\', "\\\\"))
 }
 
 /// `format('%s of %I', …)`.
 fn format_texts(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let arrays = args.args.iter().map(|value| texts(&value.to_array(args.number_rows)?)).collect::<Result<Vec<_>>>()?;
+    let arrays =
+        args.args.iter().map(|value| outputs(&value.to_array(args.number_rows)?)).collect::<Result<Vec<_>>>()?;
     let Some((templates, values)) = arrays.split_first() else { return exec_err!("format requires a format string") };
     let value = |at: usize, row: usize| values.get(at).map(|values| (!values.is_null(row)).then(|| values.value(row)));
     let written = templates.iter().enumerate().map(|(row, template)| {
@@ -208,130 +210,33 @@ fn each_text(args: &ScalarFunctionArgs, change: fn(&str) -> String) -> Result<Co
     Ok(ColumnarValue::Array(Arc::new(changed)))
 }
 
-/// Each value as PostgreSQL writes it.
+/// Each value cast to text. This differs from [`outputs`] for booleans, which are written in full.
 pub(crate) fn texts(array: &ArrayRef) -> Result<StringArray> {
-    if array.data_type() == &DataType::Null {
-        return Ok(StringArray::new_null(array.len()));
+    match array.data_type() {
+        DataType::Boolean => Ok(cast(array, &DataType::Utf8)?.as_string::<i32>().clone()),
+        _ => outputs(array),
     }
-    let mut builder = StringBuilder::with_capacity(array.len(), array.len() * 8);
-    let writer = Writer::new(array)?;
-    let mut text = String::new();
+}
+
+/// Each value as a client receives it.
+pub(super) fn outputs(array: &ArrayRef) -> Result<StringArray> {
+    let kind = array.data_type();
+    if kind.is_string() || kind.is_integer() || matches!(kind, DataType::Null | DataType::Struct(_) | DataType::Map(..))
+    {
+        return Ok(cast(array, &DataType::Utf8)?.as_string::<i32>().clone());
+    }
+    let cells =
+        Cells::of(&Field::new("value", kind.clone(), true), array).map_err(|error| exec_datafusion_err!("{error}"))?;
+    let zone = Zone::named(time_zone(kind).unwrap_or("UTC"));
+    let (mut builder, mut text) = (StringBuilder::with_capacity(array.len(), array.len() * 8), BytesMut::new());
     for row in 0..array.len() {
-        if array.is_null(row) {
+        if cells.is_null(row) {
             builder.append_null();
         } else {
             text.clear();
-            writer.write(row, &mut text)?;
-            builder.append_value(&text);
+            write_text(&mut text, &cells, row, zone).map_err(|error| exec_datafusion_err!("{error}"))?;
+            builder.append_value(String::from_utf8_lossy(&text));
         }
     }
     Ok(builder.finish())
-}
-
-/// Writes the values of one array.
-enum Writer {
-    Times(Box<Cells>, Zone),
-    Float64(ArrayRef),
-    Float32(ArrayRef),
-    Bytes(ArrayRef),
-    List(ArrayRef),
-    Plain(ArrayRef),
-}
-
-impl Writer {
-    fn new(array: &ArrayRef) -> Result<Self> {
-        Ok(match array.data_type() {
-            data_type if data_type.is_temporal() => {
-                let zone = if let DataType::Timestamp(_, Some(zone)) = data_type { &**zone } else { "UTC" };
-                let cells = Cells::of(&Field::new("time", data_type.clone(), true), array);
-                Self::Times(Box::new(cells.map_err(|error| exec_datafusion_err!("{error}"))?), Zone::named(zone))
-            }
-            DataType::Float64 => Self::Float64(Arc::clone(array)),
-            DataType::Float32 => Self::Float32(Arc::clone(array)),
-            DataType::Binary | DataType::LargeBinary | DataType::BinaryView => {
-                Self::Bytes(cast(array, &DataType::Binary)?)
-            }
-            DataType::List(_) | DataType::LargeList(_) | DataType::FixedSizeList(..) => Self::List(Arc::clone(array)),
-            _ => Self::Plain(cast(array, &DataType::Utf8)?),
-        })
-    }
-
-    fn write(&self, row: usize, text: &mut String) -> Result<()> {
-        match self {
-            Self::Times(cells, zone) => {
-                let mut out = BytesMut::with_capacity(32);
-                write_text(&mut out, cells, row, *zone).map_err(|error| exec_datafusion_err!("{error}"))?;
-                text.push_str(&String::from_utf8_lossy(&out));
-            }
-            Self::Float64(array) => write_float(array.as_primitive::<Float64Type>().value(row), text),
-            Self::Float32(array) => {
-                let value = array.as_primitive::<Float32Type>().value(row);
-                write_shortest(f64::from(value), &value.to_string(), text);
-            }
-            Self::Bytes(array) => {
-                text.push_str("\\x");
-                for byte in array.as_binary::<i32>().value(row) {
-                    let _ = write!(text, "{byte:02x}");
-                }
-            }
-            Self::List(array) => write_list(array, row, text)?,
-            Self::Plain(array) => text.push_str(array.as_string::<i32>().value(row)),
-        }
-        Ok(())
-    }
-}
-
-fn write_float(value: f64, text: &mut String) {
-    write_shortest(value, &value.to_string(), text);
-}
-
-fn write_shortest(value: f64, digits: &str, text: &mut String) {
-    match value {
-        value if value.is_nan() => text.push_str("NaN"),
-        value if value.is_infinite() => text.push_str(if value > 0.0 { "Infinity" } else { "-Infinity" }),
-        value if value != 0.0 && !(1e-5..1e15).contains(&value.abs()) => {
-            let scientific = format!("{value:e}");
-            match scientific.split_once('e') {
-                Some((digits, exponent)) => {
-                    let (sign, exponent) = exponent.strip_prefix('-').map_or(('+', exponent), |rest| ('-', rest));
-                    let _ = write!(text, "{digits}e{sign}{exponent:0>2}");
-                }
-                None => text.push_str(&scientific),
-            }
-        }
-        _ => text.push_str(digits),
-    }
-}
-
-fn write_list(array: &ArrayRef, row: usize, text: &mut String) -> Result<()> {
-    let values = match array.data_type() {
-        DataType::List(_) => array.as_list::<i32>().value(row),
-        DataType::LargeList(_) => array.as_list::<i64>().value(row),
-        _ => array.as_fixed_size_list().value(row),
-    };
-    let nested = matches!(values.data_type(), DataType::List(_) | DataType::LargeList(_) | DataType::FixedSizeList(..));
-    let writer = Writer::new(&values)?;
-    text.push('{');
-    let mut item = String::new();
-    for at in 0..values.len() {
-        if at > 0 {
-            text.push(',');
-        }
-        if values.is_null(at) {
-            text.push_str("NULL");
-            continue;
-        }
-        item.clear();
-        writer.write(at, &mut item)?;
-        let special = |c: char| matches!(c, '{' | '}' | ',' | '"' | '\\') || c.is_whitespace();
-        if !nested && (item.is_empty() || item.eq_ignore_ascii_case("null") || item.contains(special)) {
-            text.push('"');
-            text.extend(item.chars().flat_map(|c| matches!(c, '"' | '\\').then_some('\\').into_iter().chain([c])));
-            text.push('"');
-        } else {
-            text.push_str(&item);
-        }
-    }
-    text.push('}');
-    Ok(())
 }

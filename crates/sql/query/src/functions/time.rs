@@ -4,18 +4,23 @@ use std::sync::Arc;
 
 use chrono::{DateTime, Datelike, LocalResult, NaiveDateTime, TimeDelta, TimeZone, Utc};
 use datafusion::arrow::array::timezone::Tz;
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, TimestampMicrosecondArray};
-use datafusion::arrow::compute::cast;
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, Float64Array, Int64Array, IntervalMonthDayNanoArray, StringArray,
+    TimestampMicrosecondArray,
+};
+use datafusion::arrow::compute::{CastOptions, cast, cast_with_options};
 use datafusion::arrow::datatypes::{
-    DataType, Field, FieldRef, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit, TimeUnit,
-    TimestampMicrosecondType,
+    DataType, Field, FieldRef, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
+    TimeUnit, TimestampMicrosecondType,
 };
 use datafusion::common::{Result, ScalarValue, exec_datafusion_err, exec_err, plan_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility,
 };
 
+use super::text::texts;
 use super::{Call, Function};
+use crate::rewrite::with_seconds;
 
 /// The function that implements timestamp subtraction.
 const TIMESTAMP_DIFFERENCE: &str = "daybook_difference";
@@ -35,6 +40,13 @@ pub(super) fn functions(session_zone: &str) -> Vec<Arc<ScalarUDF>> {
             .build(),
         difference(),
         Function::new(
+            "round_seconds",
+            Signature::any(2, Volatility::Immutable),
+            |args, _| Ok(Arc::clone(&args.arg_fields[0])),
+            |args, _| round_seconds(&args),
+        )
+        .build(),
+        Function::new(
             "age",
             Signature::any(2, Volatility::Immutable),
             |_, _| Ok(Arc::new(Field::new("age", DataType::Interval(IntervalUnit::MonthDayNano), true))),
@@ -45,6 +57,46 @@ pub(super) fn functions(session_zone: &str) -> Vec<Arc<ScalarUDF>> {
         scaled(DIVIDED, |args, _| scale(&args, |value, factor| value / factor)),
         now("clock_timestamp", session_zone, &["statement_timestamp", "transaction_timestamp"]),
     ]
+}
+
+/// The precision in `x::timestamp(2)`, `x::time(2)` and `x::interval(2)`.
+fn round_seconds(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
+    let ColumnarValue::Scalar(ScalarValue::Int64(Some(places @ 0..=6))) = args.args[1] else {
+        return exec_err!("the precision of a time must be a constant from 0 to 6");
+    };
+    let unit = 10_i128.pow(6 - places as u32);
+    let round = |value: i64, origin: i128, unit: i128| {
+        let distance = i128::from(value) - origin;
+        let rounded = i64::try_from((distance + distance.signum() * (unit / 2)) / unit * unit + origin);
+        if value == i64::MAX || value == i64::MIN { value } else { rounded.unwrap_or(value) }
+    };
+    let times = args.args[0].to_array(args.number_rows)?;
+    if let Some(intervals) = times.as_primitive_opt::<IntervalMonthDayNanoType>() {
+        let rounded: IntervalMonthDayNanoArray = intervals
+            .unary(|value| IntervalMonthDayNano { nanoseconds: round(value.nanoseconds, 0, unit * 1000), ..value });
+        return Ok(ColumnarValue::Array(Arc::new(rounded)));
+    }
+    // PostgreSQL rounds ties of timestamps away from 2000-01-01.
+    let origin = if let DataType::Timestamp(..) = times.data_type() { 946_684_800_000_000 } else { 0 };
+    let rounded: Int64Array =
+        cast(&times, &DataType::Int64)?.as_primitive::<Int64Type>().unary(|value| round(value, origin, unit));
+    Ok(ColumnarValue::Array(cast(&rounded, times.data_type())?))
+}
+
+/// `extract(epoch FROM interval)`, in which a year has 365.25 days.
+pub(super) fn interval_epoch() -> Arc<ScalarUDF> {
+    let returns: super::Returns =
+        |args, _| Ok(Arc::new(Field::new("epoch", DataType::Float64, args.arg_fields[0].is_nullable())));
+    Function::new("interval_epoch", Signature::any(1, Volatility::Immutable), returns, |args, _| {
+        let intervals =
+            cast(&args.args[0].to_array(args.number_rows)?, &DataType::Interval(IntervalUnit::MonthDayNano))?;
+        let seconds: Float64Array = intervals.as_primitive::<IntervalMonthDayNanoType>().unary(|value| {
+            let days = f64::from(value.months / 12) * 365.25 + f64::from(value.months % 12) * MONTH_DAYS;
+            (days + f64::from(value.days)) * 86_400.0 + value.nanoseconds as f64 / 1e9
+        });
+        Ok(ColumnarValue::Array(Arc::new(seconds)))
+    })
+    .build()
 }
 
 /// `a - b` of timestamps: days and the time that is left.
@@ -143,10 +195,11 @@ fn round_micros(value: f64) -> f64 {
 }
 
 /// `time AT TIME ZONE zone`: an instant as the zone's local time, or a local time of the zone as an instant.
+/// A date or a text is first converted to an instant in the session's zone.
 fn zone_field(args: &ReturnFieldArgs<'_>, session_zone: &str) -> Result<FieldRef> {
     let zone = match args.arg_fields[1].data_type() {
-        DataType::Timestamp(_, Some(_)) => None,
-        DataType::Timestamp(_, None) | DataType::Date32 | DataType::Utf8 => Some(session_zone.into()),
+        DataType::Timestamp(_, Some(_)) | DataType::Date32 | DataType::Utf8 => None,
+        DataType::Timestamp(_, None) => Some(session_zone.into()),
         other => return plan_err!("AT TIME ZONE needs a timestamp, not {other}"),
     };
     Ok(Arc::new(Field::new("timezone", DataType::Timestamp(TimeUnit::Microsecond, zone), true)))
@@ -160,13 +213,24 @@ fn at_zone(args: ScalarFunctionArgs, session_zone: &str) -> Result<ColumnarValue
         }
         _ => return exec_err!("the zone of AT TIME ZONE must be a string constant"),
     };
-    let zone: Tz = zone.parse().map_err(|_| exec_datafusion_err!("time zone \"{zone}\" is not known"))?;
+    // An offset has the sign of POSIX: positive is west of Greenwich.
+    let iso = match zone.split_at_checked(1) {
+        Some(("+", offset)) => format!("-{offset}"),
+        Some(("-", offset)) => format!("+{offset}"),
+        _ => zone.clone(),
+    };
+    let zone: Tz = iso.parse().map_err(|_| exec_datafusion_err!("time zone \"{zone}\" is not known"))?;
     let times = args.args[1].to_array(args.number_rows)?;
     let (times, is_instant) = match times.data_type() {
         DataType::Timestamp(_, Some(old)) => {
             (cast(&times, &DataType::Timestamp(TimeUnit::Microsecond, Some(Arc::clone(old))))?, true)
         }
-        _ => (cast(&times, &DataType::Timestamp(TimeUnit::Microsecond, None))?, false),
+        DataType::Timestamp(..) => (cast(&times, &DataType::Timestamp(TimeUnit::Microsecond, None))?, false),
+        _ => {
+            let texts: StringArray = texts(&times)?.iter().map(|text| text.map(with_seconds)).collect();
+            let instants = DataType::Timestamp(TimeUnit::Microsecond, Some(session_zone.into()));
+            (cast_with_options(&texts, &instants, &CastOptions { safe: false, ..CastOptions::default() })?, true)
+        }
     };
     let times = times.as_primitive::<TimestampMicrosecondType>();
     let shifted = times.iter().map(|micros| match micros {
@@ -185,7 +249,7 @@ fn at_zone(args: ScalarFunctionArgs, session_zone: &str) -> Result<ColumnarValue
 }
 
 /// The instant of a local time: the later offset where clocks went back, and moved forward by the gap where they went forward.
-fn instant(zone: Tz, local: NaiveDateTime) -> NaiveDateTime {
+pub(super) fn instant(zone: Tz, local: NaiveDateTime) -> NaiveDateTime {
     match zone.from_local_datetime(&local) {
         LocalResult::Single(time) => time.naive_utc(),
         LocalResult::Ambiguous(_, later) => later.naive_utc(),

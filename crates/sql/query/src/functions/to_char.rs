@@ -14,9 +14,9 @@ use datafusion::arrow::datatypes::{
 use datafusion::common::{Result, exec_datafusion_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
 
-use super::Function;
 use super::text::text_field;
 use super::to_char_number::Numerals;
+use super::{Function, failure};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let to_char = Function::new(
@@ -44,6 +44,7 @@ fn numbers(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
             continue;
         };
         if !known.contains_key(pattern) {
+            refuse_escapes(pattern)?;
             let numerals = Numerals::parse(pattern)?;
             let scale = i8::try_from(numerals.scale).unwrap_or(i8::MAX);
             let digits = cast(&numbers, &DataType::Decimal128(DECIMAL128_MAX_PRECISION, scale))?;
@@ -63,11 +64,19 @@ fn times(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
         _ => None,
     };
     let times = cast(&times, &DataType::Timestamp(TimeUnit::Microsecond, zone.clone()))?;
+    let is_utc = matches!(zone.as_deref(), Some("UTC" | "Etc/UTC" | "+00:00"));
     let zone = zone.as_deref().map(str::parse::<Tz>).transpose()?;
     let patterns = cast(&args.args[1].to_array(args.number_rows)?, &DataType::Utf8)?;
     let pairs = times.as_primitive::<TimestampMicrosecondType>().iter().zip(patterns.as_string::<i32>().iter());
     let texts = pairs.map(|pair| match pair {
         (Some(micros), Some(pattern)) => {
+            refuse_escapes(pattern)?;
+            let has = |keyword| pattern.split('"').step_by(2).any(|unquoted| unquoted.contains(keyword));
+            if ["TZH", "TZM", "tzh", "tzm"].into_iter().any(has)
+                || zone.is_some() && !is_utc && (has("TZ") || has("tz"))
+            {
+                return Err(failure("0A000", "to_char does not support TZH and TZM, or TZ outside UTC; use OF"));
+            }
             let utc = DateTime::from_timestamp_micros(micros)
                 .ok_or_else(|| exec_datafusion_err!("the timestamp {micros} is out of range"))?
                 .naive_utc();
@@ -75,7 +84,7 @@ fn times(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
                 Some(zone) => {
                     let local = zone.from_utc_datetime(&utc);
                     let seconds = local.offset().fix().local_minus_utc();
-                    written(local.naive_local(), seconds, &local.format("%Z").to_string(), pattern)
+                    written(local.naive_local(), seconds, "UTC", pattern)
                 }
                 None => written(utc, 0, "", pattern),
             }))
@@ -84,6 +93,16 @@ fn times(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     });
     let texts: StringArray = texts.collect::<Result<Vec<_>>>()?.into();
     Ok(ColumnarValue::Array(Arc::new(texts)))
+}
+
+fn refuse_escapes(pattern: &str) -> Result<()> {
+    if pattern.contains('\\') && pattern.contains('"') {
+        return Err(failure(
+            "0A000",
+            "to_char does not support backslashes in a pattern with quotes; add the text with ||",
+        ));
+    }
+    Ok(())
 }
 
 /// All patterns. A pattern is listed before its prefixes.

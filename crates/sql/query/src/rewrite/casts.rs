@@ -1,19 +1,41 @@
 //! Makes casts to integers round, and casts to text use PostgreSQL's output format.
 
-use datafusion::sql::sqlparser::ast::{CastKind, CharacterLength, DataType, Expr, Parens, Value, ValueWithSpan};
+use datafusion::sql::sqlparser::ast::{Array, CastKind, CharacterLength, DataType, Expr, Parens, Value, ValueWithSpan};
 
 use super::call;
 use crate::SqlError;
 
-/// Parses an array literal, which may be malformed, and then calls [`rewrite`].
+/// Rewrites `x::type` or `type '…'`. Fails for a malformed array literal or an unsupported type.
 pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
     if let Expr::Cast { expr: inner, data_type: DataType::Array(_), .. } = expr
         && let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) = &**inner
     {
-        **inner = super::literals::array(text)?;
+        **inner = Expr::Array(Array { elem: super::literals::array(text)?, named: true });
         return Ok(());
     }
+    let places = match type_of(expr) {
+        Some(DataType::Interval { fields: Some(fields), .. }) => {
+            return Err(SqlError::unsupported(format!("a cast to INTERVAL {fields} is not supported"))
+                .with_hint("cast to INTERVAL"));
+        }
+        Some(
+            DataType::Timestamp(places, _) | DataType::Time(places, _) | DataType::Interval { precision: places, .. },
+        ) => places,
+        _ => None,
+    };
+    if let Expr::Cast { data_type: DataType::Interval { precision, .. }, .. } = expr {
+        *precision = None;
+    }
+    if let Expr::TypedString(typed) = expr {
+        super::literals::literal(&typed.data_type, &mut typed.value.value);
+        if let Some(function) = input(&typed.data_type) {
+            *expr = call(function, vec![Expr::Value(typed.value.clone())]);
+        }
+    }
     rewrite(expr);
+    if let Some(places @ 0..6) = places {
+        *expr = call("round_seconds", vec![expr.clone(), Expr::value(Value::Number(places.to_string(), false))]);
+    }
     Ok(())
 }
 
@@ -82,6 +104,7 @@ pub(super) fn type_of(expr: &Expr) -> Option<DataType> {
 /// The input function for a type that Arrow does not have.
 fn input(data_type: &DataType) -> Option<&'static str> {
     match data_type {
+        DataType::JSON => Some("json_in"),
         DataType::JSONB => Some("jsonb_in"),
         DataType::Uuid => Some("uuid_in"),
         DataType::Bytea => Some("bytea_in"),
@@ -120,6 +143,7 @@ fn length(data_type: &DataType) -> Option<u64> {
 
 fn is_literal(expr: &Expr) -> bool {
     match expr {
+        Expr::Value(ValueWithSpan { value: Value::Boolean(_), .. }) => false,
         Expr::Value(value) => !matches!(&value.value, Value::Number(text, _) if text.contains(['.', 'e', 'E'])),
         Expr::Nested(inner) => is_literal(inner),
         _ => false,

@@ -1,12 +1,13 @@
 //! Translates names and syntax that differ between PostgreSQL and DataFusion.
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, CastKind, DataType, DateTimeField, Expr, Function, FunctionArg, FunctionArgExpr,
-    FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident, LimitClause, ObjectNamePart, Query,
-    TimezoneInfo, UnaryOperator, Value,
+    BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+    FunctionArgumentList, FunctionArguments, Ident, LimitClause, ObjectNamePart, Query, TimezoneInfo, UnaryOperator,
+    Value,
 };
 
 use super::call;
+use super::literals::string;
 
 const FUNCTIONS: [(&str, &str); 9] = [
     // Without the `_all` suffix, these affect only the first match.
@@ -51,12 +52,26 @@ pub(super) fn function(function: &mut Function) -> Option<Expr> {
             let today = cast(call("now", vec![]), DataType::Date);
             Some(call("age", vec![today, since.clone()]))
         }
-        // An integer would be interpreted as a local time.
         ("to_timestamp", [FunctionArg::Unnamed(FunctionArgExpr::Expr(seconds))]) => {
-            let inner = std::mem::replace(seconds, Expr::value(Value::Null));
-            *seconds = cast(inner, DataType::DoublePrecision);
-            None
+            Some(call("to_timestamp_by_epoch", vec![cast(seconds.clone(), DataType::DoublePrecision)]))
         }
+        (_, [FunctionArg::Unnamed(FunctionArgExpr::Expr(a)), FunctionArg::Unnamed(FunctionArgExpr::Expr(b))]) => {
+            with_two_arguments(&own, a, b)
+        }
+        _ => None,
+    }
+}
+
+fn with_two_arguments(name: &str, first: &Expr, second: &Expr) -> Option<Expr> {
+    match name {
+        // Stored views can have the patterns of strftime, which DataFusion's functions read.
+        "to_timestamp" | "to_date" if !string(second).is_some_and(|pattern| pattern.contains('%')) => {
+            Some(call(&format!("{name}_by_pattern"), vec![first.clone(), second.clone()]))
+        }
+        "encode" if string(first).is_some() => {
+            Some(call(name, vec![call("bytea_in", vec![first.clone()]), second.clone()]))
+        }
+        "date_part" => Some(cast(with_fraction(string(first)?, second)?, DataType::DoublePrecision)),
         _ => None,
     }
 }
@@ -152,14 +167,25 @@ pub(super) fn fetch_first(query: &mut Query) {
     }
 }
 
-/// `extract(second FROM …)` has a fraction.
 pub(super) fn extract(expr: &mut Expr) {
-    let Expr::Extract { field: DateTimeField::Second | DateTimeField::Seconds, expr: time, .. } = expr else { return };
-    let time = std::mem::replace(&mut **time, Expr::value(Value::Null));
-    let unit = Expr::value(Value::SingleQuotedString("microsecond".to_owned()));
-    *expr = Expr::BinaryOp {
-        left: Box::new(call("date_part", vec![unit, time])),
-        op: BinaryOperator::Multiply,
-        right: Box::new(Expr::value(Value::Number("0.000001".to_owned(), false))),
+    if let Expr::Extract { field, expr: time, .. } = expr
+        && let Some(part) = with_fraction(&field.to_string(), time)
+    {
+        *expr = part;
+    }
+}
+
+/// The seconds and milliseconds of a time have a fraction.
+fn with_fraction(field: &str, time: &Expr) -> Option<Expr> {
+    let factor = match field.to_lowercase().trim_matches('\'') {
+        "second" | "seconds" => "0.000001",
+        "millisecond" | "milliseconds" => "0.001",
+        _ => return None,
     };
+    let unit = Expr::value(Value::SingleQuotedString("microsecond".to_owned()));
+    Some(Expr::BinaryOp {
+        left: Box::new(call("date_part", vec![unit, time.clone()])),
+        op: BinaryOperator::Multiply,
+        right: Box::new(Expr::value(Value::Number(factor.to_owned(), false))),
+    })
 }

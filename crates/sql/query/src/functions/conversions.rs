@@ -1,0 +1,161 @@
+//! Replaces the casts in which Arrow differs from PostgreSQL, including implicit ones and those of array elements.
+
+use std::sync::{Arc, LazyLock};
+
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, ListArray, ListBuilder, StringBuilder, UInt32Array,
+};
+use datafusion::arrow::compute::{CastOptions, cast, cast_with_options, take};
+use datafusion::arrow::datatypes::{DataType, Field};
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ExprSchemable, LogicalPlan, ScalarUDF, Signature, Volatility, lit,
+};
+use datafusion::optimizer::AnalyzerRule;
+
+use super::text::outputs;
+use super::{Function, corrected, failure, interval_of_text, json, numbers, time};
+use crate::arithmetic::rewrite;
+use crate::provider::external;
+use crate::rewrite::array_elements;
+
+/// Converts its first argument to the type of the second. Text has the type's output format, so true becomes `t`.
+static CONVERT: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
+    Function::new(
+        "daybook_convert",
+        Signature::any(2, Volatility::Immutable),
+        |args, _| {
+            Ok(Arc::new(Field::new("value", args.arg_fields[1].data_type().clone(), args.arg_fields[0].is_nullable())))
+        },
+        |args, _| Ok(ColumnarValue::Array(convert(&args.args[0].to_array(args.number_rows)?, args.return_type())?)),
+    )
+    .build()
+});
+
+/// Runs after type coercion. Leaves all other expressions unchanged, because a view is rebuilt if its plan changes.
+#[derive(Debug)]
+pub(crate) struct PostgresConversions;
+
+impl AnalyzerRule for PostgresConversions {
+    fn name(&self) -> &'static str {
+        "postgres_conversions"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        rewrite(plan, &|expr, schema| {
+            let replacement = match &expr {
+                Expr::Cast(cast) => {
+                    let to = cast.field.data_type();
+                    refuse_float_overflow(&cast.expr, to)?;
+                    cast.expr
+                        .get_type(schema)
+                        .ok()
+                        .filter(|from| differs(from, to))
+                        .and_then(|_| converted(&cast.expr, to))
+                }
+                Expr::ScalarFunction(call) => function(call, schema).filter(|other| *other != expr),
+                _ => None,
+            };
+            Ok(replacement.map_or(Transformed::no(expr), Transformed::yes))
+        })
+    }
+}
+
+pub(super) fn converted(value: &Expr, to: &DataType) -> Option<Expr> {
+    Some(CONVERT.call(vec![value.clone(), lit(ScalarValue::try_new_null(to).ok()?)]))
+}
+
+fn differs(from: &DataType, to: &DataType) -> bool {
+    match (from, to) {
+        (DataType::List(from), DataType::List(to)) => {
+            let (from, to) = (from.data_type(), to.data_type());
+            differs(from, to) || (from.is_floating() || from.is_decimal()) && to.is_integer()
+        }
+        (_, DataType::List(_) | DataType::Interval(_)) => from.is_string(),
+        (DataType::List(_) | DataType::Timestamp(..) | DataType::Time64(_) | DataType::Interval(_), _) => {
+            to.is_string()
+        }
+        _ => from.is_floating() && to.is_string(),
+    }
+}
+
+/// Corrects the functions that convert their arguments themselves.
+fn function(call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
+    let with = |change: &dyn Fn(&Expr) -> Option<Expr>| {
+        Some(call.func.call(call.args.iter().map(|value| change(value).unwrap_or_else(|| value.clone())).collect()))
+    };
+    match (call.name(), &call.args[..]) {
+        ("concat" | "concat_ws", _) => with(&|value| match value {
+            Expr::Cast(cast) if cast.expr.get_type(schema).ok()? == DataType::Boolean => {
+                converted(&cast.expr, cast.field.data_type())
+            }
+            _ => None,
+        }),
+        ("array_to_string", _) => with(&|value| {
+            let DataType::List(item) = value.get_type(schema).ok()? else { return None };
+            let item = item.data_type();
+            let differs = *item == DataType::Boolean || !item.is_nested() && differs(item, &DataType::Utf8);
+            converted(value, &DataType::new_list(DataType::Utf8, true)).filter(|_| differs)
+        }),
+        ("jsonb_build_object" | "jsonb_build_array" | "to_jsonb", _) => {
+            with(&|value| json::marked_again(value, schema))
+        }
+        ("date_part", [Expr::Literal(unit, _), value]) if unit.to_string().eq_ignore_ascii_case("epoch") => {
+            // A difference of timestamps has no months.
+            let is_difference = matches!(value, Expr::ScalarFunction(call) if call.func == time::difference());
+            (!is_difference && matches!(value.get_type(schema).ok()?, DataType::Interval(_)))
+                .then(|| time::interval_epoch().call(vec![value.clone()]))
+        }
+        // Operators are planned as calls that bypass the registered functions.
+        (name, _) => Some(corrected::FUNCTIONS.iter().find(|own| own.name() == name)?.call(call.args.clone())),
+    }
+}
+
+/// Arrow reads `1e400` as infinity and `1e-400` as zero.
+fn refuse_float_overflow(value: &Expr, to: &DataType) -> Result<()> {
+    let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = value else { return Ok(()) };
+    let number = match to {
+        DataType::Float32 => text.trim().parse::<f32>().map(f64::from),
+        DataType::Float64 => text.trim().parse(),
+        _ => return Ok(()),
+    };
+    let has_digits = text.chars().take_while(|c| !matches!(c, 'e' | 'E')).any(|c| matches!(c, '1'..='9'));
+    if has_digits && number.is_ok_and(|number| number == 0.0 || number.is_infinite()) {
+        return Err(failure("22003", format!("\"{text:.80}\" is out of range for a floating-point number")));
+    }
+    Ok(())
+}
+
+fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
+    let values: ArrayRef = match (values.data_type(), to) {
+        (DataType::List(from), DataType::List(item)) => {
+            if from.data_type().is_nested() != item.data_type().is_nested() {
+                return Err(failure("0A000", "the type in a cast of an array must have one [] for each dimension"));
+            }
+            // A slice shares the elements of other rows, which must not cause errors.
+            let lists = take(values, &UInt32Array::from_iter_values(0..values.len() as u32), None)?;
+            let lists = lists.as_list::<i32>();
+            let elements = convert(lists.values(), item.data_type())?;
+            Arc::new(ListArray::try_new(Arc::clone(item), lists.offsets().clone(), elements, lists.nulls().cloned())?)
+        }
+        (_, DataType::List(_)) => {
+            let mut lists = ListBuilder::new(StringBuilder::new());
+            for text in cast(values, &DataType::Utf8)?.as_string::<i32>() {
+                lists.append_option(text.map(array_elements).transpose().map_err(external)?);
+            }
+            return convert(&(Arc::new(lists.finish()) as ArrayRef), to);
+        }
+        (_, DataType::Interval(_)) => {
+            let texts = cast(values, &DataType::Utf8)?;
+            let read =
+                |text: Option<&str>| text.map(|text| interval_of_text(text, "second").map_err(external)).transpose();
+            Arc::new(texts.as_string::<i32>().iter().map(read).collect::<Result<IntervalMonthDayNanoArray>>()?)
+        }
+        _ if to.is_string() => Arc::new(outputs(values)?),
+        _ => numbers::rounded(values)?,
+    };
+    Ok(cast_with_options(&values, to, &CastOptions { safe: false, ..CastOptions::default() })?)
+}

@@ -1,0 +1,228 @@
+//! DataFusion's functions whose results differ from PostgreSQL's for some arguments. Each keeps its name and signature.
+
+use std::sync::{Arc, LazyLock};
+
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, ListArray, ListBuilder, StringArray, StringBuilder, UInt32Array,
+    make_comparator,
+};
+use datafusion::arrow::buffer::OffsetBuffer;
+use datafusion::arrow::compute::{SortOptions, cast, nullif, take};
+use datafusion::arrow::datatypes::{DataType, FieldRef, Float64Type};
+use datafusion::common::Result;
+use datafusion::execution::SessionStateDefaults;
+use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+};
+use regex::{Regex, RegexBuilder};
+
+use super::failure;
+use super::json_operators::texts_of;
+
+/// Characters per line of base64 (RFC 2045).
+const BASE64_LINE: usize = 76;
+
+pub(super) static FUNCTIONS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
+    let all = SessionStateDefaults::default_scalar_functions().into_iter();
+    all.filter(|inner| correction(inner.name()).is_some()).map(|inner| Arc::new(Corrected(inner).into())).collect()
+});
+
+type Correction = fn(&ScalarUDF, ScalarFunctionArgs) -> Result<ArrayRef>;
+
+fn correction(name: &str) -> Option<Correction> {
+    Some(match name {
+        "array_has" => array_has,
+        "array_length" => array_length,
+        "array_remove_all" => array_remove,
+        "decode" => decode,
+        "encode" => encode,
+        "regexp_match" => regexp_match,
+        "chr" | "make_date" => positive,
+        "ln" | "log" | "log10" | "exp" | "power" | "asin" | "acos" | "acosh" | "atanh" => in_domain,
+        _ => return None,
+    })
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Corrected(Arc<ScalarUDF>);
+
+impl ScalarUDFImpl for Corrected {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn aliases(&self) -> &[String] {
+        self.0.aliases()
+    }
+
+    fn signature(&self) -> &Signature {
+        self.0.signature()
+    }
+
+    fn coerce_types(&self, arguments: &[DataType]) -> Result<Vec<DataType>> {
+        self.0.coerce_types(arguments)
+    }
+
+    fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
+        self.0.return_type(arguments)
+    }
+
+    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        self.0.return_field_from_args(args)
+    }
+
+    fn simplify(&self, args: Vec<Expr>, info: &SimplifyContext) -> Result<ExprSimplifyResult> {
+        self.0.simplify(args, info)
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let data_type = args.return_type().clone();
+        let result = correction(self.name()).unwrap_or(original)(&self.0, args)?;
+        Ok(ColumnarValue::Array(cast(&result, &data_type)?))
+    }
+}
+
+fn original(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let rows = args.number_rows;
+    inner.invoke_with_args(args)?.into_array(rows)
+}
+
+fn doubles(array: &ArrayRef) -> Result<Vec<Option<f64>>> {
+    Ok(cast(array, &DataType::Float64)?.as_primitive::<Float64Type>().iter().collect())
+}
+
+/// `x = ANY(array)` is false for an empty array, and NULL if nothing matches and an element is NULL.
+fn array_has(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let lists = args.args[0].to_array(args.number_rows)?;
+    let found = original(inner, args)?;
+    let (Some(lists), Some(matches)) = (lists.as_list_opt::<i32>(), found.as_boolean_opt()) else { return Ok(found) };
+    let results = lists.iter().zip(matches).map(|(list, found)| match list? {
+        list if list.is_empty() => Some(false),
+        list => found.filter(|found| *found || list.logical_null_count() == 0),
+    });
+    Ok(Arc::new(results.collect::<BooleanArray>()))
+}
+
+/// An empty array has no dimensions.
+fn array_length(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let lengths = original(inner, args)?;
+    let is_empty: BooleanArray = doubles(&lengths)?.iter().map(|length| Some(*length == Some(0.0))).collect();
+    Ok(nullif(&lengths, &is_empty)?)
+}
+
+/// NULL removes the NULL elements.
+fn array_remove(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let lists = args.args[0].to_array(args.number_rows)?;
+    let Some(lists) = lists.as_list_opt::<i32>() else { return original(inner, args) };
+    let (item, offsets, values, nulls) = lists.clone().into_parts();
+    let unwanted = cast(&args.args[1].to_array(args.number_rows)?, values.data_type())?;
+    let compare = make_comparator(&values, &unwanted, SortOptions::default())?;
+    let (mut kept, mut lengths) = (Vec::new(), Vec::new());
+    for (row, ends) in offsets.windows(2).enumerate() {
+        let before = kept.len();
+        kept.extend((ends[0] as u32..ends[1] as u32).filter(|at| compare(*at as usize, row).is_ne()));
+        lengths.push(kept.len() - before);
+    }
+    let values = take(&values, &UInt32Array::from(kept), None)?;
+    Ok(Arc::new(ListArray::try_new(item, OffsetBuffer::from_lengths(lengths), values, nulls)?))
+}
+
+/// Base64 has padding, and a line break after each full line of data.
+fn encode(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    if texts_of(&args, 1)?.iter().next() != Some(Some("base64")) {
+        return original(inner, args);
+    }
+    let complete = |text: &str| {
+        let mut lines = String::new();
+        for line in text.as_bytes().chunks(BASE64_LINE) {
+            lines.push_str(&String::from_utf8_lossy(line));
+            lines.extend((line.len() == BASE64_LINE).then_some('\n'));
+        }
+        lines + &"=".repeat(text.len().next_multiple_of(4) - text.len())
+    };
+    let texts = cast(&original(inner, args)?, &DataType::Utf8)?;
+    Ok(Arc::new(texts.as_string::<i32>().iter().map(|text| text.map(complete)).collect::<StringArray>()))
+}
+
+/// White space is ignored.
+fn decode(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let texts: StringArray =
+        texts_of(&args, 0)?.iter().map(|text| Some(text?.replace([' ', '\t', '\r', '\n'], ""))).collect();
+    args.args[0] = ColumnarValue::Array(cast(&texts, &args.args[0].data_type())?);
+    original(inner, args)
+}
+
+/// A group that takes no part in the match is NULL.
+fn regexp_match(_: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let (texts, patterns) = (texts_of(&args, 0)?, texts_of(&args, 1)?);
+    let flags = if args.args.len() > 2 { texts_of(&args, 2)? } else { vec![""; args.number_rows].into() };
+    let (mut groups, mut compiled) = (ListBuilder::new(StringBuilder::new()), None);
+    for row in texts.iter().zip(patterns.iter().zip(&flags)) {
+        let (Some(text), (Some(pattern), Some(flags))) = row else {
+            groups.append_null();
+            continue;
+        };
+        let regex = match compiled.take() {
+            Some((source, regex)) if source == (pattern, flags) => regex,
+            _ => compile(pattern, flags)?,
+        };
+        let found = regex.captures(text);
+        for group in found.iter().flat_map(|found| found.iter().skip(usize::from(found.len() > 1))) {
+            groups.values().append_option(group.map(|group| group.as_str()));
+        }
+        groups.append(found.is_some());
+        compiled = Some(((pattern, flags), regex));
+    }
+    Ok(Arc::new(groups.finish()))
+}
+
+fn compile(pattern: &str, flags: &str) -> Result<Regex> {
+    let mut builder = RegexBuilder::new(pattern);
+    builder.dot_matches_new_line(true);
+    for flag in flags.chars() {
+        match flag {
+            'i' | 'c' => builder.case_insensitive(flag == 'i'),
+            'm' | 'n' | 's' => builder.multi_line(flag != 's').dot_matches_new_line(flag == 's'),
+            'x' => builder.ignore_whitespace(true),
+            _ => return Err(failure("22023", format!("regexp_match does not support the flag \"{flag}\""))),
+        };
+    }
+    builder.build().map_err(|error| failure("2201B", format!("invalid regular expression: {error}")))
+}
+
+/// There is no character 0 and no year 0, and DataFusion counts earlier years differently.
+fn positive(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    match doubles(&args.args[0].to_array(args.number_rows)?)?.into_iter().flatten().find(|number| *number <= 0.0) {
+        Some(number) => {
+            Err(failure("22023", format!("the first argument of {} must be positive, not {number}", inner.name())))
+        }
+        None => original(inner, args),
+    }
+}
+
+/// An undefined result or an overflow is an error instead of NaN or an infinity.
+fn in_domain(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let inputs =
+        args.args.iter().map(|value| doubles(&value.to_array(args.number_rows)?)).collect::<Result<Vec<_>>>()?;
+    let (name, results) = (inner.name(), original(inner, args)?);
+    for (row, result) in doubles(&results)?.into_iter().enumerate() {
+        let Some(result) = result else { continue };
+        let inputs = || inputs.iter().filter_map(|input| input[row]);
+        let (sqlstate, problem) = if matches!(name, "ln" | "log" | "log10") && inputs().any(|input| input <= 0.0) {
+            ("2201E", "undefined")
+        } else if result.is_nan() && !inputs().any(f64::is_nan) {
+            (if name == "power" { "2201F" } else { "22003" }, "undefined")
+        } else if result.is_infinite() && name != "atanh" && inputs().all(f64::is_finite) {
+            ("22003", "out of range")
+        } else {
+            continue;
+        };
+        let inputs: Vec<_> = inputs().map(|input| format!("{input:?}")).collect();
+        return Err(failure(
+            sqlstate,
+            format!("{name}({}) is {problem}; exclude such values with CASE", inputs.join(", ")),
+        ));
+    }
+    Ok(results)
+}

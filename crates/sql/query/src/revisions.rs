@@ -1,0 +1,56 @@
+//! Finds calls whose results have changed since an earlier release, although their plan has not.
+//!
+//! A view that stored the earlier result must be rebuilt. Other views must not be, because their topics may no longer
+//! have all records.
+
+use std::collections::BTreeSet;
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
+
+use crate::visit_plan_expressions;
+
+/// The names of the functions in an optimized plan that an earlier release could evaluate differently.
+pub fn revised_functions(plan: &LogicalPlan) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    // The visitor never fails.
+    let _ = visit_plan_expressions(plan, &mut |node, expr| {
+        if let Expr::ScalarFunction(call) = expr
+            && is_revised(call, node)
+        {
+            names.insert(call.name().to_owned());
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+    names
+}
+
+fn is_revised(call: &ScalarFunction, node: &LogicalPlan) -> bool {
+    let may_be = |at: usize, test: fn(&str) -> bool| match call.args.get(at) {
+        Some(Expr::Literal(value, _)) => test(&value.to_string()),
+        _ => true,
+    };
+    let has = |at: usize, test: fn(DataType) -> bool| {
+        call.args.get(at).and_then(|value| value.get_type(&merge_schema(&node.inputs())).ok()).is_none_or(test)
+    };
+    match call.name() {
+        "array_has" | "array_length" | "regexp_match" | "quote_literal" | "chr" | "make_date" => true,
+        "ln" | "log" | "log10" | "exp" | "power" | "asin" | "acos" | "acosh" | "atanh" => true,
+        "array_remove_all" => may_be(1, |element| element == "NULL"),
+        "daybook_text" => has(0, |kind| kind.is_floating() || kind.is_nested()),
+        "encode" => may_be(1, |format| format == "base64"),
+        "format" => {
+            may_be(0, |template| template.contains('L'))
+                || (1..call.args.len()).any(|at| has(at, |kind| !kind.is_string() && !kind.is_integer()))
+        }
+        "jsonb_get_path" | "jsonb_get_path_text" => has(1, |kind| kind.is_nested()),
+        "timezone" => {
+            may_be(0, |zone| zone.starts_with(['+', '-'])) || has(1, |kind| !matches!(kind, DataType::Timestamp(..)))
+        }
+        "to_char" => may_be(1, |pattern| ["TZ", "tz", "\\"].iter().any(|part| pattern.contains(part))),
+        _ => false,
+    }
+}
