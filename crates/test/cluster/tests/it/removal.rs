@@ -4,7 +4,7 @@ use std::fs;
 
 use daybook_test_server::Cluster;
 
-use crate::client::{Ledger, assert_refused, launch, operate};
+use crate::client::{Ledger, assert_refused, daybook, launch, operate};
 
 #[test]
 fn a_wiped_member_returns_under_a_new_id_and_replaces_its_old_one() {
@@ -51,4 +51,16 @@ fn removed_and_replaced_members_stop_and_do_not_return() {
     }
     cluster.wait_for(&[1, 4], &[]);
     ledger.check(&cluster);
+}
+
+#[test]
+fn the_last_member_of_a_cluster_is_restored_as_the_first_of_a_new_one() {
+    let root = tempfile::tempdir().unwrap();
+    let (mut old, mut ledger) = (Cluster::start(launch(&root.path().join("old")), 3), Ledger::default());
+    ledger.check(&old);
+    (1..=2).for_each(|node| drop(old.take(node).kill()));
+    let [backup, first] = ["backup", "member-1"].map(|name| root.path().join(name).display().to_string());
+    daybook(&["backup", &backup, "--allow-stale", "--http", old.member(3).http()]).unwrap();
+    daybook(&["restore", &backup, "--data", &first]).unwrap();
+    ledger.check(&Cluster::start(launch(root.path()), 3));
 }
