@@ -85,6 +85,12 @@ impl Cluster {
         eventually("a leader", WAIT_MAX, || self.leader_status()).0
     }
 
+    /// The member to kill in round `round`: the leader, or in every third round the next member.
+    pub fn victim(&self, round: u64) -> u32 {
+        let leader = self.leader();
+        if round % 3 == 2 { leader % self.launches.len() as u32 + 1 } else { leader }
+    }
+
     /// Waits until the leader reports exactly these members, and all running ones as ready.
     pub fn wait_for(&self, voters: &[u32], learners: &[u32]) {
         eventually(&format!("voters {voters:?} and learners {learners:?}"), WAIT_MAX, || {

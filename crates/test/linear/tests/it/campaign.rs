@@ -1,11 +1,11 @@
-//! One run: a server, its writers, the kills and the history check.
+//! One run: a server or a cluster, its writers, the kills and the history check.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use daybook_linear::{History, Request, StreamPart, check_history};
-use daybook_test_server::{Launch, Server};
+use daybook_test_server::{Cluster, Launch, Server};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
@@ -32,6 +32,7 @@ const CHECKER_STACK_BYTES: usize = 1024 * 1024 * 1024;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Campaign {
+    pub members: u32,
     pub writers: u64,
     pub streams: u64,
     /// Answered between a start and the next kill.
@@ -42,16 +43,17 @@ pub struct Campaign {
 
 impl Campaign {
     /// Reads the environment. The defaults suit a development build on two cores.
-    pub fn from_environment() -> Self {
+    pub fn from_environment(is_cluster: bool) -> Self {
         let number = |name: &str, default: u64| {
             let variable = format!("DAYBOOK_LINEAR_{name}");
             let text = std::env::var(&variable).ok();
             text.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{variable}={text} is not a number")))
         };
         Self {
-            writers: number("WRITERS", 200),
-            streams: number("STREAMS", 2000),
-            requests: number("REQUESTS", 3000),
+            members: if is_cluster { number("MEMBERS", 3) as u32 } else { 1 },
+            writers: number("WRITERS", if is_cluster { 16 } else { 200 }),
+            streams: number("STREAMS", if is_cluster { 300 } else { 2000 }),
+            requests: number("REQUESTS", if is_cluster { 300 } else { 3000 }),
             kills: number("KILLS", 3),
             seed: number("SEED", rand::random::<u32>().into()),
         }
@@ -89,10 +91,9 @@ impl Campaign {
             .set("wal.segment_bytes", "1048576")
             .set("checkpoint.wal_bytes", "1048576")
             .set("checkpoint.interval_ms", "200");
-        let mut server = launch.start().map_err(|error| error.to_string())?;
-        let launch = launch.at(&server);
+        let mut cluster = Cluster::start(launch, self.members);
         let (state, states) = watch::channel(ServerState::Up);
-        let shared = Arc::new(self.share(&server, states));
+        let shared = Arc::new(self.share(&cluster, states));
         make_topics(&shared).await?;
         let writer = |number| tokio::spawn(Writer::new(Arc::clone(&shared), number, self.seed).run());
         let writers: Vec<_> = (0..self.writers as usize).map(writer).collect();
@@ -101,14 +102,20 @@ impl Campaign {
         for kill in 0..self.kills {
             self.load(&shared).await?;
             tokio::time::sleep(Duration::from_micros(rng.random_range(0..DELAY_MICROS_MAX))).await;
+            let node = cluster.victim(kill);
+            let server = cluster.take(node);
             // Some kills interrupt a graceful shutdown.
             if rng.random_bool(0.3) {
                 server.begin_to_stop();
                 tokio::time::sleep(Duration::from_micros(rng.random_range(0..STOP_MICROS_MAX))).await;
             }
-            state.send_replace(ServerState::Down);
+            state.send_replace(if self.members == 1 { ServerState::Down } else { ServerState::Up });
             server.kill();
-            server = launch.start().map_err(|error| format!("after kill {}: {error}", kill + 1))?;
+            // Otherwise the member returns during the election.
+            if self.members > 1 && kill.is_multiple_of(2) {
+                self.load(&shared).await?;
+            }
+            cluster.restart(&[node]);
             state.send_replace(ServerState::Up);
         }
         self.load(&shared).await?;
@@ -117,30 +124,29 @@ impl Campaign {
             writer.await.map_err(|error| error.to_string())?;
         }
         if let Some(fault) = shared.fault.lock().take() {
-            return Err(format!("{fault}; server log:\n{}", server.log()));
+            return Err(format!("{fault}; server log:\n{}", cluster.members().map(Server::log).collect::<String>()));
         }
         let (loading, begin) = (begin.elapsed(), Instant::now());
         let mut history = shared.recorder.take();
+        let server = cluster.member(cluster.leader());
         history.found = reading::find(server.http(), server.kafka(), &history.requests).await?;
         println!("{loading:.1?} under load, {:.1?} reading", begin.elapsed());
-        let exit = server.terminate();
-        if !exit.status.success() {
-            return Err(format!("the server finally exited with {}; server log:\n{}", exit.status, exit.stderr));
-        }
+        cluster.terminate();
         Ok(history)
     }
 
-    fn share(self, server: &Server, states: watch::Receiver<ServerState>) -> Shared {
-        let requests = self.requests * (self.kills + 1);
+    fn share(self, cluster: &Cluster, states: watch::Receiver<ServerState>) -> Shared {
+        // A cluster also answers while a member is down or starting.
+        let requests = self.requests * (self.kills + 1) * if self.members > 1 { 8 } else { 1 };
         let tags = requests / REQUESTS_PER_TAG + 1;
         let stream = |number: u64| format!("{}-{number}", CATEGORIES[number as usize % CATEGORIES.len()]);
         Shared {
-            http: server.http().to_owned(),
+            http: cluster.members().map(|member| member.http().to_owned()).collect(),
             recorder: Recorder::default(),
             streams: (0..self.streams).map(stream).map(Seen::new).collect(),
             hot_streams: (requests / REQUESTS_PER_HOT_STREAM) as usize + 1,
             tags: (0..tags).map(|number| format!("tag:{number}")).map(Seen::new).collect(),
-            producers: (0..PRODUCERS).map(|_| kafka::producer(server.kafka())).collect(),
+            producers: (0..PRODUCERS).map(|_| kafka::producer(&cluster.addresses(Server::kafka))).collect(),
             server: states,
             fault: parking_lot::Mutex::default(),
             is_over: AtomicBool::new(false),
@@ -163,7 +169,7 @@ impl Campaign {
 
 /// Kafka's producers would make topics without an index of streams.
 async fn make_topics(shared: &Shared) -> Result<(), String> {
-    let mut connection = Connection::open(&shared.http).await.map_err(|error| error.to_string())?;
+    let mut connection = Connection::open(&shared.http[0]).await.map_err(|error| error.to_string())?;
     for category in CATEGORIES {
         let part =
             StreamPart { stream: format!("{category}-first"), expected: daybook_linear::Expected::NoStream, events: 1 };

@@ -60,6 +60,7 @@ pub async fn produce(producer: &FutureProducer, number: u32, request: &Request) 
                 | RDKafkaErrorCode::OperationTimedOut
                 | RDKafkaErrorCode::RequestTimedOut
                 | RDKafkaErrorCode::UnknownPartition
+                | RDKafkaErrorCode::DestroyBroker
                 | RDKafkaErrorCode::NotLeaderForPartition,
             ) => Ok(Outcome::Unknown),
             _ => Err(format!("{request:?} is answered {error}")),

@@ -19,7 +19,8 @@ const ATTEMPTS_MAX: u32 = 10;
 
 /// State shared by all writers.
 pub struct Shared {
-    pub http: String,
+    /// One address per member.
+    pub http: Vec<String>,
     pub recorder: Recorder,
     pub streams: Vec<Seen>,
     /// The number of streams, counted from the first, that many writers contend for.
@@ -188,7 +189,7 @@ impl Writer {
             if self.shared.is_over.load(Ordering::Relaxed) {
                 return None;
             }
-            match Connection::open(&self.shared.http).await {
+            match Connection::open(&self.shared.http[self.rng.random_range(0..self.shared.http.len())]).await {
                 Ok(connection) => return Some(connection),
                 // It was killed in this moment.
                 Err(_) => tokio::time::sleep(std::time::Duration::from_millis(5)).await,

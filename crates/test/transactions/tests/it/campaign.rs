@@ -1,4 +1,4 @@
-//! One run: a server, its clients, the kills and the history check.
+//! One run: a server or a cluster, its clients, the kills and the history check.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use daybook_test_server::{Launch, Server};
+use daybook_test_server::{Cluster, Launch, Server};
 use daybook_transactions::{History, Isolation, Plan, check_history};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -36,6 +36,7 @@ const DELAY_MICROS_MAX: u64 = 3_000;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Campaign {
+    pub members: u32,
     pub writers: u64,
     /// Transactions between a start and the next kill.
     pub ended: u64,
@@ -87,16 +88,17 @@ type Work = JoinHandle<()>;
 
 impl Campaign {
     /// Reads the environment. The defaults suit a development build on two cores.
-    pub fn from_environment() -> Self {
+    pub fn from_environment(is_cluster: bool) -> Self {
         let number = |name: &str, default: u64| {
             let variable = format!("DAYBOOK_TRANSACTIONS_{name}");
             let text = std::env::var(&variable).ok();
             text.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{variable}={text} is not a number")))
         };
         Self {
+            members: if is_cluster { number("MEMBERS", 3) as u32 } else { 1 },
             writers: number("WRITERS", 5),
-            ended: number("ENDED", 60),
-            kills: number("KILLS", 4),
+            ended: number("ENDED", if is_cluster { 20 } else { 60 }),
+            kills: number("KILLS", if is_cluster { 2 } else { 4 }),
             seed: number("SEED", rand::random::<u32>().into()),
         }
     }
@@ -122,11 +124,10 @@ impl Campaign {
             .set("wal.segment_bytes", "1048576")
             .set("checkpoint.wal_bytes", "1048576")
             .set("checkpoint.interval_ms", "100");
-        let mut server = launch.start().map_err(|error| error.to_string())?;
-        let launch = launch.at(&server);
-        make_topics(server.kafka())?;
+        let mut cluster = Cluster::start(launch, self.members);
+        make_topics(&cluster.addresses(Server::kafka))?;
         let shared = Arc::new(Shared {
-            bootstrap: server.kafka().to_owned(),
+            bootstrap: cluster.addresses(Server::kafka),
             recorder: Arc::default(),
             is_over: AtomicBool::new(false),
         });
@@ -136,7 +137,7 @@ impl Campaign {
         let begin = Instant::now();
         for kill in 0..self.kills {
             self.load(&shared)?;
-            server = self.kill_in_commit(kill, server, &launch, &shared, &mut rng)?;
+            self.kill_in_commit(kill, &mut cluster, &shared, &mut rng)?;
         }
         self.load(&shared)?;
         await_every_kind(&shared)?;
@@ -145,7 +146,7 @@ impl Campaign {
             worker.join().map_err(|_| "a worker panicked".to_owned())?;
         }
         if let Some(fault) = fault.lock().take() {
-            return Err(format!("{fault}; server log:\n{}", server.log()));
+            return Err(format!("{fault}; server log:\n{}", cluster.members().map(Server::log).collect::<String>()));
         }
         println!("{} transactions in {:.1?}", shared.recorder.ended(), begin.elapsed());
         // Taking a transactional id ends its open transaction.
@@ -153,10 +154,7 @@ impl Campaign {
             Instance::open(&shared, transactional_id, 1_000)?;
         }
         let found = reading::find(&shared)?;
-        let exit = server.terminate();
-        if !exit.status.success() {
-            return Err(format!("the server finally exited with {}; server log:\n{}", exit.status, exit.stderr));
-        }
+        cluster.terminate();
         Ok(History { found, ..shared.recorder.take() })
     }
 
@@ -212,11 +210,10 @@ impl Campaign {
     fn kill_in_commit(
         self,
         kill: u64,
-        server: Server,
-        launch: &Launch,
+        cluster: &mut Cluster,
         shared: &Arc<Shared>,
         rng: &mut StdRng,
-    ) -> Result<Server, String> {
+    ) -> Result<(), String> {
         let instance = Instance::open(shared, self.transactional_ids() - 1, 60_000)?;
         let transaction = instance.begin(Plan::Interrupt)?;
         if !instance.write(transaction, 0..PARTITIONS_PER_TOPIC) {
@@ -224,6 +221,8 @@ impl Campaign {
         }
         let delay = Duration::from_micros(rng.random_range(0..DELAY_MICROS_MAX));
         let commit = |instance: &Instance| instance.commit_within(transaction, INTERRUPTED);
+        let node = cluster.victim(kill);
+        let server = cluster.take(node);
         if kill == 0 {
             server.kill();
             let _ = commit(&instance)?;
@@ -238,11 +237,12 @@ impl Campaign {
         drop(instance);
         // Killed again before it has recovered.
         while rng.random_bool(0.3) {
-            let process = launch.spawn().map_err(|error| error.to_string())?;
+            let process = cluster.launch(node).spawn().map_err(|error| error.to_string())?;
             std::thread::sleep(Duration::from_millis(rng.random_range(0..300)));
             process.kill();
         }
-        launch.start().map_err(|error| format!("after kill {}: {error}", kill + 1))
+        cluster.restart(&[node]);
+        Ok(())
     }
 }
 

@@ -95,7 +95,8 @@ pub fn remedy(doing: &str, error: &KafkaError) -> Result<Remedy, String> {
     }
 }
 
-/// Whether this consumer error is expected while the server is killed.
+/// Whether this consumer error is expected while the server is killed. `UnknownPartition` is the library's own error
+/// for a partition without a leader.
 pub fn is_transient(error: &KafkaError) -> bool {
     matches!(
         error.rdkafka_error_code(),
@@ -107,6 +108,10 @@ pub fn is_transient(error: &KafkaError) -> bool {
                 | RDKafkaErrorCode::WaitingForCoordinator
                 | RDKafkaErrorCode::CoordinatorNotAvailable
                 | RDKafkaErrorCode::NotLeaderForPartition
+                | RDKafkaErrorCode::NotCoordinator
+                | RDKafkaErrorCode::LeaderNotAvailable
+                | RDKafkaErrorCode::UnknownPartition
+                | RDKafkaErrorCode::DestroyBroker
         )
     )
 }
