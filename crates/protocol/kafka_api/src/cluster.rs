@@ -4,6 +4,7 @@
 //! partitions, and is the controller and the coordinator of all groups and transactions.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use daybook_command::{MemberStatus, Role};
 use daybook_shards::ShardHandle;
@@ -13,6 +14,10 @@ use crate::broker::{Broker, Endpoint};
 use crate::error_code::ErrorCode;
 use crate::wire::messages::BrokerId;
 use crate::wire::text;
+
+/// A member remains a broker until it has been silent for this long, which covers an election and a restart. librdkafka
+/// discards a broker that is missing from one response, and a transaction that uses it as group coordinator can then hang.
+const BROKER_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The brokers at one moment.
 pub(crate) struct Cluster {
@@ -47,7 +52,8 @@ impl Cluster {
         let (members, infos) = (shard.members(), shard.member_infos());
         let is_in_sync =
             |member: &&MemberStatus| member.in_sync || member.silent_for.is_none() || broker_id(member.id.node) == this;
-        for info in members.iter().filter(is_in_sync).filter_map(|member| infos.get(member.id.node)) {
+        let is_broker = |member: &&MemberStatus| member.silent_for.is_none_or(|silence| silence < BROKER_SILENCE_MAX);
+        for info in members.iter().filter(is_broker).filter_map(|member| infos.get(member.id.node)) {
             let (node, rack) = (broker_id(info.node), info.rack.clone().map(text));
             if node == this {
                 self.brokers[0].rack = rack;
