@@ -19,12 +19,25 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::Local;
 
+const HOLD_AFTER_PULL_MAX: Duration = Duration::from_secs(600);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The sender may first have to write a checkpoint or hash a large file.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Local {
-    pub async fn send_snapshot(&self, mut stream: PeerStream) -> Result<(), PeerError> {
+    /// Keeps the log after the snapshot until the receiver has restarted and caught up. Otherwise it could need another.
+    pub async fn send_snapshot(&self, stream: PeerStream) -> Result<(), PeerError> {
+        let (hold, mut status) = (self.control.hold_log(), self.shard.status());
+        let sent = self.answer_pull(stream).await;
+        tokio::spawn(async move {
+            let all_in_sync = status.wait_for(|status| status.members.iter().all(|member| member.in_sync));
+            let _ = timeout(HOLD_AFTER_PULL_MAX, all_in_sync).await;
+            drop(hold);
+        });
+        sent
+    }
+
+    async fn answer_pull(&self, mut stream: PeerStream) -> Result<(), PeerError> {
         let mut answer = self.pin().await;
         loop {
             let kind = answer.unwrap_or_else(|error| Kind::Error(format!("{error:#}")));
@@ -38,9 +51,9 @@ impl Local {
     }
 
     async fn pin(&self) -> anyhow::Result<Kind> {
-        let (hold, pins) = (self.control.hold_log(), self.pins.clone());
+        let pins = self.pins.clone();
         self.control.checkpoint().await?;
-        Ok(Kind::Pin(spawn_blocking(move || pins.pin(hold)).await??.0))
+        Ok(Kind::Pin(spawn_blocking(move || pins.pin(())).await??.0))
     }
 
     /// Waits until the shard needs a snapshot, and pulls it. Returns the snapshot's LSN once it is complete and durable.
