@@ -93,8 +93,13 @@ impl LocalMember {
         let replace_after = Duration::from_millis(settings.cluster.replace_after_ms);
         let leader = services.add(MembershipService { local: Arc::clone(&local), replace_after });
         let cluster = Arc::new(Cluster { local, leader });
+        // A separate advertised address means that a proxy may forward strangers to a loopback port.
+        let requires_secret = settings.cluster.secret.is_some() || settings.cluster.advertised.is_some();
         let (open, closed) = oneshot::channel();
-        let port = (open, tokio::spawn(port.run(network, cluster.clone(), async { closed.await.unwrap_or(()) })));
+        let port = (
+            open,
+            tokio::spawn(port.run(network, cluster.clone(), requires_secret, async { closed.await.unwrap_or(()) })),
+        );
         let (ending_sender, ending) = watch::channel(None);
         let mut tasks = JoinSet::new();
         tasks.spawn(run_background(Arc::clone(&cluster), ending_sender));

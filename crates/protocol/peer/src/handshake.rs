@@ -105,7 +105,7 @@ impl Credentials {
     pub(crate) async fn admit(
         &self,
         stream: &mut PeerStream,
-        is_loopback: bool,
+        allows_open_join: bool,
         is_removed: impl FnOnce(MemberId) -> bool,
     ) -> Result<(Option<Member>, bool), PeerError> {
         let signed = stream.receive_bytes().await?;
@@ -117,7 +117,7 @@ impl Credentials {
         let id = hello.member.map(MemberId::from_u64);
         let admission = match id {
             Some(_) if hello.cluster_id != self.cluster_id => Admission::OtherCluster,
-            None if is_loopback && proof.mac.is_empty() => Admission::Accepted,
+            None if allows_open_join && proof.mac.is_empty() => Admission::Accepted,
             _ if !has_secret => Admission::WrongSecret,
             Some(id) if is_removed(id) => Admission::Removed,
             _ => Admission::Accepted,

@@ -64,11 +64,18 @@ impl PeerPort {
         self.0.local_addr()
     }
 
-    /// Serves until `shutdown` resolves, then closes all connections.
-    pub async fn run(self, network: Network, host: Arc<dyn Host>, shutdown: impl Future<Output = ()>) {
+    /// Serves until `shutdown` resolves, then closes all connections. A node can join without the secret only if the port
+    /// is bound to loopback and `requires_secret` is false.
+    pub async fn run(
+        self,
+        network: Network,
+        host: Arc<dyn Host>,
+        requires_secret: bool,
+        shutdown: impl Future<Output = ()>,
+    ) {
         // The caller's address does not count: behind a local proxy, every caller appears to be on loopback.
-        let is_loopback = self.local_addr().ip().to_canonical().is_loopback();
-        self.0.accept_until(&Acceptor { network, host, is_loopback }, shutdown).await.drain().await;
+        let allows_open_join = !requires_secret && self.local_addr().ip().to_canonical().is_loopback();
+        self.0.accept_until(&Acceptor { network, host, allows_open_join }, shutdown).await.drain().await;
     }
 }
 
@@ -76,7 +83,7 @@ impl PeerPort {
 pub(crate) struct Acceptor {
     pub network: Network,
     pub host: Arc<dyn Host>,
-    pub is_loopback: bool,
+    pub allows_open_join: bool,
 }
 
 impl Protocol for Acceptor {
@@ -131,7 +138,7 @@ impl Acceptor {
         let begin = async move {
             let mut stream = calls.recv().await.ok_or_else(PeerError::closed)?;
             let is_removed = |member| self.host.is_removed(member);
-            let caller = self.network.credentials().admit(&mut stream, self.is_loopback, is_removed).await?;
+            let caller = self.network.credentials().admit(&mut stream, self.allows_open_join, is_removed).await?;
             let request: Request = stream.receive().await?;
             Ok::<_, PeerError>((stream, caller, request))
         };

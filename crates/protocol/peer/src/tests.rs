@@ -34,13 +34,13 @@ fn credentials(node: Option<u32>, cluster_id: &str, secret: Option<&str>) -> Cre
     Credentials { member, cluster_id: cluster_id.to_owned(), secret: secret.map(|text| Secret(text.to_owned())) }
 }
 
-async fn listen(is_loopback: bool) -> String {
+async fn listen(allows_open_join: bool) -> String {
     let limits = Limits { connections_max: 100, shutdown_grace: std::time::Duration::ZERO };
     let listener = Listener::bind(([127, 0, 0, 1], 0).into(), limits).await.unwrap();
     let address = listener.local_addr().to_string();
     let network =
         Network::new(credentials(Some(1), "ours", Some("right")), ShardId(0), tokio::runtime::Handle::current());
-    let acceptor = Acceptor { network, host: Arc::new(Echo), is_loopback };
+    let acceptor = Acceptor { network, host: Arc::new(Echo), allows_open_join };
     tokio::spawn(async move { listener.accept_until(&acceptor, std::future::pending()).await });
     address
 }
@@ -54,8 +54,8 @@ async fn echo(address: &str, caller: &Credentials, kind: request::Kind, parts: V
 #[tokio::test]
 async fn only_a_join_on_loopback_needs_no_secret() {
     let join = request::Kind::Change(Change { kind: Some(change::Kind::Join(Registration::default())) });
-    for is_loopback in [true, false] {
-        let address = listen(is_loopback).await;
+    for allows_open_join in [true, false] {
+        let address = listen(allows_open_join).await;
         for (caller, expected) in [
             (credentials(Some(2), "ours", Some("right")), None),
             (credentials(Some(2), "ours", Some("wrong")), Some(PeerError::WrongSecret)),
@@ -64,7 +64,7 @@ async fn only_a_join_on_loopback_needs_no_secret() {
             (credentials(Some(REMOVED), "ours", Some("right")), Some(PeerError::Removed)),
             (credentials(None, "", Some("right")), None),
             (credentials(None, "", Some("wrong")), Some(PeerError::WrongSecret)),
-            (credentials(None, "", None), (!is_loopback).then_some(PeerError::WrongSecret)),
+            (credentials(None, "", None), (!allows_open_join).then_some(PeerError::WrongSecret)),
         ] {
             assert_eq!(echo(&address, &caller, join.clone(), Vec::new()).await.err(), expected, "{caller:?}");
         }

@@ -49,7 +49,13 @@ fn joining_checks_the_secret_and_never_founds_or_merges_a_cluster() {
     let token = daybook(&["cluster", "token", "--data", first.to_str().unwrap()]).unwrap();
 
     let single = launch(&root.path().join("single"));
-    single.start().unwrap().terminate();
+    for (key, value) in [("cluster.secret", "0123456789abcdef"), ("cluster.advertised", "localhost:0")] {
+        let server = single.clone().set(key, value).start().unwrap();
+        assert_refused(
+            &launch(&root.path().join("stranger")).set("cluster.join", server.cluster()),
+            "secret is missing",
+        );
+    }
     assert_refused(&single.set("cluster.join", &token), "cannot be merged");
 
     let new = launch(&root.path().join("new"));
