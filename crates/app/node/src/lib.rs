@@ -1,6 +1,7 @@
 //! One node: starts the engine and its listeners, and stops them in order. Wiring only.
 
 mod backup_routes;
+mod declare_sources;
 mod event_routes;
 pub mod inspect;
 mod node;

@@ -22,6 +22,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::declare_sources::DeclareSources;
 use crate::event_routes;
 use crate::node_metrics::NodeMetrics;
 use crate::sql_frontend::SqlFrontend;
@@ -79,7 +80,12 @@ impl Node {
         let http = bind_http(settings, &member).await?;
         let subscriptions = services.add(SubscriptionService(store.clone()));
         let sources = Sources::new(store.clone(), settings.node.run_sources).context("can't start the sources")?;
-        sources.declare(defined_sources(settings)?).await?;
+        let defined = defined_sources(settings)?;
+        if store.shard().members().len() == 1 {
+            sources.declare(defined).await?;
+        } else {
+            services.add(DeclareSources { sources: sources.clone(), defined, is_done: Arc::default() });
+        }
         let sql_frontend = SqlFrontend::open(settings, &member, sources.clone(), &stopped).await?;
         let node_metrics = NodeMetrics {
             recorded: metrics.clone(),
