@@ -52,7 +52,7 @@ pub(crate) struct Column {
     shape: Shape,
     has_numerics: bool,
     pub is_taken: bool,
-    is_masked: bool,
+    pub is_masked: bool,
 }
 
 impl Table {

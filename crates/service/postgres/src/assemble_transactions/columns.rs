@@ -66,7 +66,8 @@ impl Assembly {
             type_oid: column.type_id,
             is_key: is_key(column),
         };
-        let table = Table::new(&self.source, &self.types, oid, name, columns.iter().map(column).collect());
+        let mut table = Table::new(&self.source, &self.types, oid, name, columns.iter().map(column).collect());
+        self.mask_renamed(&mut table, self.tables.get(&oid).or(of_catalog.as_ref()));
         if !self.progress.tables.contains_key(&oid) {
             // Another session published the table since the last check.
             let mut progress = TableProgress::default();
@@ -83,6 +84,21 @@ impl Assembly {
         }
         self.described.insert(oid, Some(Arc::new(table)));
         Ok(())
+    }
+
+    /// Masks every column that may be a masked column under another name. The masks are checked against `known`, but the
+    /// change stream can be ahead of it or behind it.
+    fn mask_renamed(&self, table: &mut Table, known: Option<&CatalogTable>) {
+        let is_known = |name: &str| known.is_some_and(|known| known.columns.iter().any(|column| column.name == name));
+        for masked in &self.source.mask {
+            if masked.table != table.name && known.is_none_or(|known| known.name != masked.table) {
+                continue;
+            }
+            let is_missing = table.columns.iter().all(|column| column.name != masked.column);
+            for column in table.columns.iter_mut().filter(|column| !column.is_key) {
+                column.is_masked |= column.name == masked.column || (is_missing && !is_known(&column.name));
+            }
+        }
     }
 
     /// Describes the current columns of a table, as a record for the source's own topic.

@@ -207,3 +207,21 @@ async fn rows_are_copied_when_all_streamed_commits_are_visible() {
     consumer.catch_up(&client).await;
     assert_same(&consumer, &client, "t").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_masked_column_is_hidden_under_each_of_its_names() {
+    let Some(postgres) = Postgres::start(&[]) else { return };
+    let client = connect(&postgres).await;
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, email text)";
+    client.batch_execute(schema).await.unwrap();
+    let mut consumer = CaptureConsumer::new(&postgres, &[("mask", "t.email")]);
+    consumer.catch_up(&client).await;
+    consumer.repeats = true;
+    let changes = "ALTER TABLE t RENAME email TO mail; INSERT INTO t VALUES (1, 'secret');
+        ALTER TABLE t RENAME TO u; INSERT INTO u VALUES (2, 'secret');
+        ALTER TABLE u RENAME TO t; ALTER TABLE t RENAME mail TO email";
+    client.batch_execute(changes).await.unwrap();
+    consumer.catch_up(&client).await;
+    assert_eq!(consumer.rows("shop.public.t")[r#"{"id":1}"#]["mail"], "****");
+    assert_eq!(consumer.rows("shop.public.u")[r#"{"id":2}"#]["mail"], "****");
+}
