@@ -30,6 +30,10 @@ pub(crate) struct CatalogTable {
     pub rows_about: u64,
     /// Identifies the files of the table or of its partitions.
     pub files: String,
+    /// The highest column number, including generated and dropped columns.
+    pub last_column: u32,
+    /// The oids of the partitions that can hold rows.
+    pub partitions: Vec<u32>,
     /// In table order, without generated columns, which the change stream omits too.
     pub columns: Vec<CatalogColumn>,
 }
@@ -39,6 +43,8 @@ pub(crate) struct CatalogColumn {
     pub name: String,
     pub number: u32,
     pub type_oid: u32,
+    /// The enum labels (with their oids) and composite fields (with 0) in the type, at any depth.
+    pub type_parts: Vec<(u32, String)>,
     /// -1 if the type has no modifier.
     pub type_modifier: i32,
     /// The declared number of array dimensions, which PostgreSQL does not enforce.
@@ -102,7 +108,9 @@ const TABLES: &str = "SELECT c.oid, n.nspname, c.relname, c.relkind, c.relreplid
        greatest(c.reltuples, 0)::bigint,
        coalesce((SELECT sum(leaf.relfilenode::bigint)
                  FROM pg_catalog.pg_partition_tree(c.oid) part JOIN pg_catalog.pg_class leaf ON leaf.oid = part.relid),
-                c.relfilenode::bigint)
+                c.relfilenode::bigint),
+       c.relnatts,
+       (SELECT string_agg(relid::oid::text, ',') FROM pg_catalog.pg_partition_tree(c.oid) WHERE isleaf)
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition
   AND n.nspname NOT IN ('pg_catalog', 'information_schema')";
@@ -125,6 +133,22 @@ FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = a.atttypid
 JOIN pg_catalog.pg_class c ON c.oid = a.attrelid AND c.relkind IN ('r', 'p')
   AND c.relnamespace NOT IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)
 WHERE a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''";
+
+/// The oids of user-defined types start at 16384.
+const TYPE_PARTS: &str = "WITH RECURSIVE contains(whole, part) AS (
+  SELECT oid, greatest(typelem, typbasetype) FROM pg_catalog.pg_type WHERE greatest(typelem, typbasetype) >= 16384
+  UNION ALL SELECT rngtypid, rngsubtype FROM pg_catalog.pg_range
+  UNION ALL SELECT c.reltype, a.atttypid FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_class c ON c.oid = a.attrelid
+            WHERE a.atttypid >= 16384
+), used(root, part) AS (
+  SELECT atttypid, atttypid FROM pg_catalog.pg_attribute WHERE atttypid >= 16384
+  UNION SELECT used.root, contains.part FROM used JOIN contains ON contains.whole = used.part
+)
+SELECT root, e.oid, e.enumlabel::text FROM used JOIN pg_catalog.pg_enum e ON e.enumtypid = part
+UNION ALL
+SELECT root, 0::oid, concat_ws(' ', part, a.attnum, a.atttypid)
+FROM used JOIN pg_catalog.pg_type t ON t.oid = part JOIN pg_catalog.pg_attribute a ON a.attrelid = t.typrelid
+ORDER BY 1, 2, 3";
 
 /// All tables that can be captured, by oid. Partitions belong to their root.
 pub(crate) fn tables(connection: &mut Connection) -> Result<BTreeMap<u32, CatalogTable>, CaptureError> {
@@ -164,7 +188,9 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
     let text = |cell: &Option<String>| cell.clone().unwrap_or_default();
     let mut tables = BTreeMap::new();
     for row in connection.rows(&format!("{TABLES}{}", only("c.oid")))? {
-        let [oid, schema, table, kind, identity, of_partitions, own, files] = &row[..] else { continue };
+        let [oid, schema, table, kind, identity, of_partitions, own, files, last_column, partitions] = &row[..] else {
+            continue;
+        };
         let Some(oid) = number(oid) else { continue };
         let is_partitioned = kind.as_deref() == Some("p");
         let rows = if is_partitioned { of_partitions } else { own };
@@ -175,9 +201,16 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
             identity: Identity::from_char(text(identity).bytes().next().unwrap_or(b'd')),
             rows_about: text(rows).parse().unwrap_or_default(),
             files: text(files),
+            last_column: number(last_column).unwrap_or_default(),
+            partitions: text(partitions).split(',').filter_map(|oid| oid.parse().ok()).collect(),
             columns: Vec::new(),
         };
         tables.insert(oid, found);
+    }
+    let mut type_parts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for row in connection.rows(TYPE_PARTS)? {
+        let [of, oid, part] = &row[..] else { continue };
+        type_parts.entry(number(of)).or_default().push((number(oid).unwrap_or_default(), text(part)));
     }
     for row in connection.rows(&format!("{COLUMNS}{} ORDER BY a.attrelid, a.attnum", only("a.attrelid")))? {
         let [of, name, type_oid, type_name, collation, in_primary_key, in_identity_index, more @ ..] = &row[..] else {
@@ -188,6 +221,7 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
         table.columns.push(CatalogColumn {
             name: text(name),
             type_oid: number(type_oid).unwrap_or_default(),
+            type_parts: type_parts.get(&number(type_oid)).cloned().unwrap_or_default(),
             number: number(position).unwrap_or_default(),
             type_modifier: text(modifier).parse().unwrap_or(-1),
             dimensions: number(dimensions).unwrap_or_default(),

@@ -21,7 +21,16 @@ pub(crate) struct Layout {
     /// The hash of the table's files, which changes when PostgreSQL rewrites the table.
     #[serde(rename = "f")]
     files: u32,
+    /// The highest oid of an enum label. Labels that are added later change no row.
+    #[serde(rename = "e", default)]
+    last_label: u32,
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    partitions: Option<Partitions>,
 }
+
+/// The highest oid of a table's partitions, and the sum of the hashes of all their oids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Partitions(u32, u32);
 
 /// For a list of columns: the hash of their names and types, and the hash of the transactions that last altered them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,24 +48,30 @@ pub(crate) enum Outdated {
 
 impl Layout {
     pub fn of(table: &CatalogTable) -> Self {
+        let parts = table.columns.iter().flat_map(|column| &column.type_parts);
+        let last_label = parts.map(|(oid, _)| *oid).max().unwrap_or_default();
         Self {
-            last: table.columns.last().map_or(0, |column| column.number),
-            columns: Hashes::of(table, &table.columns),
-            key: Hashes::of(table, table.key()),
+            last: table.last_column,
+            last_label,
+            partitions: table.partitions.iter().max().map(|last| Partitions::upto(table, *last)),
+            columns: Hashes::of(table, &table.columns, last_label),
+            key: Hashes::of(table, table.key(), last_label),
             files: fingerprint(&table.files),
         }
     }
 
     /// Compares this earlier layout with the current table.
     pub fn outdated(&self, table: &CatalogTable) -> Outdated {
-        let now = Self::of(table);
         // A rewrite alone (VACUUM FULL) changes no value, and neither does an altered column alone (SET NOT NULL).
-        let is_rewritten = now.files != self.files;
+        let is_rewritten = fingerprint(&table.files) != self.files;
         let differ = |a: Hashes, b: Hashes| a.0 != b.0 || (is_rewritten && a.1 != b.1);
         let (old, added): (Vec<_>, Vec<_>) = table.columns.iter().partition(|column| column.number <= self.last);
-        let has_new_values = differ(Hashes::of(table, old), self.columns)
+        let has_new_values = differ(Hashes::of(table, old, self.last_label), self.columns)
             || added.iter().any(|column| is_rewritten || column.has_initial_value);
-        if differ(now.key, self.key) || (has_new_values && table.key().is_empty()) {
+        if differ(Hashes::of(table, table.key(), self.last_label), self.key)
+            || self.partitions.is_some_and(|partitions| !partitions.remain_in(table))
+            || (has_new_values && table.key().is_empty())
+        {
             Outdated::Keys
         } else if has_new_values {
             Outdated::Values
@@ -66,12 +81,31 @@ impl Layout {
     }
 }
 
+impl Partitions {
+    fn upto(table: &CatalogTable, last: u32) -> Self {
+        Self(last, table.partitions.iter().filter(|oid| **oid <= last).map(Self::hash).fold(0, u32::wrapping_add))
+    }
+
+    /// Whether none was detached or dropped. Also false if several older tables were attached, which costs only a copy.
+    fn remain_in(self, table: &CatalogTable) -> bool {
+        let added = Self::upto(table, self.0).1.wrapping_sub(self.1);
+        added == 0 || table.partitions.iter().any(|oid| Self::hash(oid) == added)
+    }
+
+    fn hash(oid: &u32) -> u32 {
+        fingerprint(&oid.to_string())
+    }
+}
+
 impl Hashes {
-    fn of<'c>(table: &CatalogTable, columns: impl IntoIterator<Item = &'c CatalogColumn>) -> Self {
+    fn of<'c>(table: &CatalogTable, columns: impl IntoIterator<Item = &'c CatalogColumn>, last_label: u32) -> Self {
         // A renamed table has another topic.
         let (mut names, mut versions) = (table.name.to_string(), String::new());
-        for CatalogColumn { number, name, type_oid, altered_by, .. } in columns {
+        for CatalogColumn { number, name, type_oid, type_parts, altered_by, .. } in columns {
             names.push_str(&format!("|{number}|{name}|{type_oid}"));
+            for (_, part) in type_parts.iter().filter(|(oid, _)| *oid <= last_label) {
+                names.push_str(&format!("|{part}"));
+            }
             versions.push_str(&format!("|{altered_by}"));
         }
         Self(fingerprint(&names), fingerprint(&versions))

@@ -225,3 +225,33 @@ async fn a_masked_column_is_hidden_under_each_of_its_names() {
     assert_eq!(consumer.rows("shop.public.t")[r#"{"id":1}"#]["mail"], "****");
     assert_eq!(consumer.rows("shop.public.u")[r#"{"id":2}"#]["mail"], "****");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_follow_changes_that_the_stream_omits() {
+    let Some(postgres) = Postgres::start(&[]) else { return };
+    let client = connect(&postgres).await;
+    let schema = "CREATE TYPE mood AS ENUM ('sad'); CREATE TYPE pair AS (a int, b mood[]);
+        CREATE TABLE t (id int PRIMARY KEY, p pair, g int GENERATED ALWAYS AS (id) STORED) PARTITION BY LIST (id);
+        CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2);
+        CREATE TABLE t3 PARTITION OF t FOR VALUES IN (3);
+        INSERT INTO t SELECT i, '(1,{sad})' FROM generate_series(1, 3) i";
+    client.batch_execute(schema).await.unwrap();
+    let mut consumer = CaptureConsumer::new(&postgres, &[("tables", "t")]);
+    consumer.catch_up(&client).await;
+    consumer.repeats = true;
+    for (change, copied) in [
+        ("ALTER TYPE mood ADD VALUE 'glad'; CREATE TABLE t4 PARTITION OF t DEFAULT", 0),
+        ("ALTER TYPE mood RENAME VALUE 'sad' TO 'blue'", 3),
+        ("ALTER TYPE pair ADD ATTRIBUTE c int", 3),
+        ("ALTER TABLE t ALTER g DROP EXPRESSION", 3),
+        ("ALTER TABLE t DETACH PARTITION t1", 2),
+        ("DROP TABLE t3", 1),
+    ] {
+        let before = reads(&consumer, "shop.public.t");
+        client.batch_execute(change).await.unwrap();
+        consumer.restart();
+        consumer.catch_up(&client).await;
+        assert_eq!(reads(&consumer, "shop.public.t") - before, copied, "{change}");
+    }
+    assert_eq!(consumer.rows("shop.public.t"), rows_of(&client, "(SELECT id, p::text, g FROM t)", &["id"]).await);
+}
