@@ -94,12 +94,16 @@ impl Drop for LogHold {
 }
 
 impl Operation {
-    pub async fn run(self, consensus: &Engine, wal: &Wal) -> Result<Lsn, ControlError> {
+    pub async fn run(self, consensus: &Engine, wal: &Wal, fits_checkpoint: bool) -> Result<Lsn, ControlError> {
         match self {
             Self::Change(change) => consensus.change_members(change).await?,
             Self::Transfer(to) => consensus.transfer_leadership(to).await?,
             Self::StepDown => consensus.step_down().await?,
             Self::Campaign => consensus.campaign().await?,
+            Self::Checkpoint | Self::Purge if !fits_checkpoint => {
+                let cause = "the disk is too full for a checkpoint; delete a topic or free other space".to_owned();
+                return Err(ControlError::Refused { cause });
+            }
             Self::Checkpoint => return Ok(checkpoint_now(consensus).await?),
             Self::Purge => return purge(consensus, wal).await,
         }

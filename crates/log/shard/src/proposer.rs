@@ -124,7 +124,9 @@ impl Proposer {
                 }
                 Some((operation, completion)) = self.requests.recv(), if operations.len() < OPERATIONS_MAX => {
                     let (consensus, wal) = (Arc::clone(&consensus), Arc::clone(&self.checkpoints.wal));
-                    operations.push(async move { (completion, operation.run(&consensus, &wal).await) }.boxed());
+                    self.checkpoints.space.measure(wal.bytes_after(consensus.status()?.checkpoint));
+                    let fits = self.checkpoints.space.fits_checkpoint();
+                    operations.push(async move { (completion, operation.run(&consensus, &wal, fits).await) }.boxed());
                 }
                 Some(result) = OptionFuture::from(forwarding.as_mut()) => self.forwarded(result)?,
                 () = flight.entry_completed() => {}
