@@ -256,7 +256,7 @@ impl Coordinator {
     ) -> Result<StreamsAnswer, GroupError> {
         self.check_group_id(group)?;
         request.check()?;
-        if request.is_joining() {
+        if request.may_grow() {
             self.check_bytes(request.bytes())?;
         }
         let answer = self.with_shard(group, |shard, now| {

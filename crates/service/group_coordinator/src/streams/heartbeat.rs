@@ -79,6 +79,12 @@ impl StreamsHeartbeat {
         self.epoch == Generation::JOINING
     }
 
+    /// Whether the request adds a member, or replaces details that the group stores.
+    pub(crate) fn may_grow(&self) -> bool {
+        let has_details = self.rack.is_some() || self.endpoint.is_some() || self.tags.is_some();
+        self.is_joining() || (has_details && !self.epoch.is_none())
+    }
+
     /// The memory that a new group with this member needs, without tasks.
     pub(crate) fn bytes(&self) -> usize {
         self.applied_to(Member::default()).bytes() + self.topology.as_deref().map_or(0, Topology::bytes)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use daybook_command::{Command, CommitOffsets, Outcome, ProposeError};
 use daybook_group_coordinator::assignment::{FixedTopics, KnownTopic};
+use daybook_group_coordinator::streams::StreamsHeartbeat;
 use daybook_group_coordinator::{
     ConsumerHeartbeat, Coordinator, Generation, GroupError, GroupState, InstanceId, JoinRequest, Joined, Leaver,
     MemberClaim, MemberId, Protocol, Settings, SyncRequest,
@@ -294,6 +295,18 @@ async fn bytes_over_all_groups_are_limited() {
     assert_eq!(coordinator.join(again).await.unwrap().member, first.member);
     coordinator.leave(&group("a"), &[Leaver { member: first.member, instance: None }]).await.unwrap();
     coordinator.join(large("c")).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_of_bytes_applies_to_later_streams_heartbeats() {
+    let coordinator = start(Settings { total_bytes_max: 20_000, ..Settings::default() });
+    let request = StreamsHeartbeat {
+        member: MemberId("m".into()),
+        epoch: Generation(1),
+        rack: Some("r".repeat(30_000).into()),
+        ..StreamsHeartbeat::default()
+    };
+    assert_eq!(coordinator.streams_heartbeat(&group("g"), &request).await, Err(GroupError::CoordinatorNotAvailable));
 }
 
 /// Many tasks on several threads, real clock: a deadlock or a lost wake-up would hang it.
