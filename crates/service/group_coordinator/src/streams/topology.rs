@@ -1,6 +1,6 @@
 //! The topology of an application, and the tasks and internal topics that follow from it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use thiserror::Error;
@@ -158,17 +158,20 @@ impl Topology {
             self.0.values().flat_map(|part| &part.repartition_sources).filter(|(_, topic)| topic.partitions > 0);
         partitions.extend(given.map(|(name, topic)| (name.clone(), topic.partitions)));
         let fixed = partitions.clone();
-        // Each round carries a count through at least one more subtopology.
-        for _ in 0..self.0.len() {
-            let mut changed = false;
-            for part in self.0.values() {
-                let count = largest(part.inputs(), partitions);
-                for name in part.repartition_sinks.iter().filter(|name| !fixed.contains_key(*name)) {
-                    changed |= raise(partitions, name, count);
+        let mut readers: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (id, part) in &self.0 {
+            part.inputs().for_each(|name| readers.entry(name).or_default().push((id, part)));
+        }
+        // The largest counts come first, so each subtopology needs only one visit.
+        let mut pending: BinaryHeap<_> = fixed.iter().map(|(name, count)| (*count, name.clone())).collect();
+        let mut visited = BTreeSet::new();
+        while let Some((count, input)) = pending.pop() {
+            for (_, part) in readers.get(&input).into_iter().flatten().filter(|(id, _)| visited.insert(*id)) {
+                for name in &part.repartition_sinks {
+                    if !fixed.contains_key(name) && raise(partitions, name, count) {
+                        pending.push((count, name.clone()));
+                    }
                 }
-            }
-            if !changed {
-                break;
             }
         }
         fixed

@@ -12,6 +12,8 @@ use daybook_types::GroupId;
 use crate::wire::BodyError;
 use crate::wire::reader::{Read, Reader};
 
+const NAME_BYTES_MAX: usize = 255;
+
 pub(crate) struct Request {
     pub group: GroupId,
     /// Without the client's id and host, and without the group's configs.
@@ -54,7 +56,7 @@ fn topology(from: &mut Reader<'_>, unsupported: &mut Option<&'static str>) -> Re
 }
 
 fn subtopology(from: &mut Reader<'_>, unsupported: &mut Option<&'static str>) -> Read<Subtopology> {
-    let (sources, patterns) = (from.list(Reader::text)?, from.list(Reader::text)?);
+    let (sources, patterns) = (from.list(short_name)?, from.list(short_name)?);
     if !patterns.is_empty() {
         *unsupported = Some("Patterns for source topics are not supported. Use group.protocol=classic.");
     }
@@ -82,7 +84,7 @@ fn subtopology(from: &mut Reader<'_>, unsupported: &mut Option<&'static str>) ->
 }
 
 fn internal_topic(from: &mut Reader<'_>) -> Read<(Arc<str>, InternalTopic)> {
-    let (name, partitions, replication_factor) = (from.text()?, from.i32()?, from.i16()?);
+    let (name, partitions, replication_factor) = (short_name(from)?, from.i32()?, from.i16()?);
     Ok((name, InternalTopic { partitions, replication_factor, configs: BTreeMap::from_iter(from.structs(pair)?) }))
 }
 
@@ -90,13 +92,22 @@ fn internal_topic(from: &mut Reader<'_>) -> Read<(Arc<str>, InternalTopic)> {
 fn owned(from: &mut Reader<'_>) -> Read<Option<Tasks>> {
     let (mut tasks, mut is_complete) = (Tasks::new(), true);
     for role in [Role::Active, Role::Standby, Role::Standby] {
-        let list = from.optional_structs(|from| Ok((from.text()?, from.list(Reader::i32)?)))?;
+        let list = from.optional_structs(|from| Ok((short_name(from)?, from.list(Reader::i32)?)))?;
         is_complete &= list.is_some();
         for (id, partitions) in list.unwrap_or_default() {
             tasks.extend(partitions.into_iter().map(|partition| (Task { subtopology: id.clone(), partition }, role)));
         }
     }
     Ok(is_complete.then_some(tasks))
+}
+
+/// Reads a name that is compared once for each partition or index that refers to it.
+fn short_name(from: &mut Reader<'_>) -> Read<Arc<str>> {
+    let name = from.text()?;
+    if name.len() > NAME_BYTES_MAX {
+        return Err(BodyError::Content(format!("a name has {} bytes; the maximum is {NAME_BYTES_MAX}", name.len())));
+    }
+    Ok(name)
 }
 
 fn pair(from: &mut Reader<'_>) -> Read<(Arc<str>, Arc<str>)> {
