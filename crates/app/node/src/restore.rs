@@ -16,6 +16,7 @@ use daybook_shard::{MemberId, Storage};
 use daybook_snapshot::Backup;
 use daybook_types::NodeId;
 
+const NODE_FILE: &str = "node.toml";
 const STAGING_DIR: &str = "restoring";
 /// The key of the cluster's members, in the space of single values.
 const MEMBERS_KEY: &str = "members";
@@ -27,27 +28,29 @@ pub fn restore(backup: &Backup, path: &Path, node_id: u32, mut progress: impl Fn
     DirBuilder::new().recursive(true).mode(0o750).create(path).with_context(cannot_write)?;
     let directory = File::open(path).with_context(cannot_write)?;
     ensure!(directory.try_lock().is_ok(), "{} is in use by another restore; wait until it ends", path.display());
+    let staging = path.join(STAGING_DIR);
+    let (staged_shard, shard) = (staging.join(Storage::shard_dir(SHARD)), path.join(Storage::shard_dir(SHARD)));
+    let (staged_node, node) = (staging.join(NODE_FILE), path.join(NODE_FILE));
+    if shard.exists() && !staged_shard.exists() && staged_node.exists() && !node.exists() {
+        // An earlier restore was interrupted between its two renames.
+        fs::rename(&shard, &staged_shard).with_context(cannot_write)?;
+    }
     let is_empty =
         names(path).with_context(cannot_write)?.iter().all(|name| name == STAGING_DIR || name == "lost+found");
     ensure!(is_empty, "{} is not empty; move it away, or restore to another directory with --data", path.display());
-    let staging = path.join(STAGING_DIR);
     if staging.exists() {
         fs::remove_dir_all(&staging).with_context(cannot_write)?;
     }
     let data = DataDir::open(&staging, node_id)?;
-    let kv = backup.restore(&staging.join(Storage::shard_dir(SHARD)), &mut progress)?;
+    let kv = backup.restore(&staged_shard, &mut progress)?;
     kv.commit(vec![Op::Remove { space: Space::Meta, key: MEMBERS_KEY.into() }])?;
     Storage::make_sole_voter(&kv, MemberId { node: NodeId(node_id), incarnation: 0 })?;
     drop((kv, data));
 
-    let mut names = names(&staging).with_context(cannot_write)?;
-    names.sort_by_key(|name| name == "node.toml");
-    for name in names {
-        fs::rename(staging.join(&name), path.join(&name))
-            .and_then(|()| directory.sync_all())
-            .with_context(cannot_write)?;
+    for (from, to) in [(staged_shard, shard), (staged_node, node)] {
+        fs::rename(from, to).and_then(|()| directory.sync_all()).with_context(cannot_write)?;
     }
-    fs::remove_dir(&staging).with_context(cannot_write)
+    fs::remove_dir_all(&staging).with_context(cannot_write)
 }
 
 fn names(dir: &Path) -> io::Result<Vec<OsString>> {

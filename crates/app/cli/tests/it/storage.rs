@@ -85,6 +85,11 @@ fn a_backup_of_a_running_server_is_incremental_and_can_be_restored() {
     assert_contains(&server.fail(&["backup", to, "--http", &server.http]), "is damaged at byte");
     assert_contains(&run(&["restore", to, "--data"], data.path()).unwrap_err(), "is not empty");
 
+    // The state of a restore that was interrupted before its last rename.
+    run(&["restore", to, "--data"], restored.path()).unwrap();
+    fs::create_dir(restored.path().join("restoring")).unwrap();
+    fs::rename(restored.path().join("node.toml"), restored.path().join("restoring/node.toml")).unwrap();
+
     run(&["restore", to, "--node-id", "7", "--data"], restored.path()).unwrap();
     run(&["log", "verify", "--data"], restored.path()).unwrap();
     let start_copy = || Server::start_with(restored.path(), &["--set", "node.id=7"]);
