@@ -14,12 +14,13 @@ use uuid::Uuid;
 use crate::CaptureError;
 use crate::catalog::{CatalogTable, Identity};
 use crate::connection::Connection;
-use crate::copy_query::{MustSee, fence, omitted_values, piece_of};
+use crate::copy_query::{MustSee, becomes_visible, fence, omitted_values, piece_of};
 use crate::copy_with_changes::{ChangeDecision, Copying, Seen};
 use crate::debezium_envelope::{ChangePosition, Envelope, Operation, TransactionPosition, tombstone};
 use crate::layout::Layout;
 use crate::outbox;
 use crate::progress::{Progress, TableProgress};
+use crate::recopy::Recopy;
 use crate::replication_stream::Message;
 use crate::step::{Mark, OutboxEvent, Record, Step};
 use crate::table::{Table, Value};
@@ -76,6 +77,8 @@ struct Transaction {
     /// Progress changes to apply on commit: table fingerprints, and tables to be copied from the beginning.
     fingerprints: Vec<(u32, u32)>,
     truncated: Vec<u32>,
+    /// The results of `can_read_back`, by table.
+    readable: HashMap<u32, bool>,
 }
 
 impl Gathered {
@@ -225,6 +228,7 @@ impl Assembly {
                     table_orders: HashMap::new(),
                     fingerprints: Vec::new(),
                     truncated: Vec::new(),
+                    readable: HashMap::new(),
                 });
             }
             M::Commit { end_lsn, .. } => return Ok(self.commit(end_lsn)),
@@ -368,11 +372,28 @@ impl Assembly {
         }
         self.gone(&table, &old, lsn)?;
         // The new key has no previous row from which a reader could take the omitted values.
-        let omitted = omitted_values(&mut self.connection, &table, &old, &new)?;
+        let must_read = new.contains(&Value::Absent) && self.can_read_back(oid)?;
+        let omitted = if must_read { omitted_values(&mut self.connection, &table, &new)? } else { Vec::new() };
         for (value, read) in new.iter_mut().filter(|value| **value == Value::Absent).zip(&omitted) {
             *value = read.as_ref().map_or(Value::Null, |text| Value::Text(text.as_bytes()));
         }
         self.change(&table, Operation::Create, None, Some(&new), lsn)
+    }
+
+    /// Whether a query sees the open transaction's changes. If it does not, the table is copied again later.
+    fn can_read_back(&mut self, oid: u32) -> Result<bool, CaptureError> {
+        let Some(open) = &mut self.open else { return Ok(true) };
+        if let Some(is_visible) = open.readable.get(&oid) {
+            return Ok(*is_visible);
+        }
+        let is_visible = becomes_visible(&mut self.connection, open.xid)?;
+        open.readable.insert(oid, is_visible);
+        if !is_visible && let Some(table) = self.progress.tables.get_mut(&oid) {
+            // This copy replaces all that have not begun.
+            table.again.truncate(1);
+            table.again.push(Recopy { after: fence(&mut self.connection)?, ..Recopy::default() });
+        }
+        Ok(is_visible)
     }
 
     fn delete(&mut self, oid: u32, old: &TupleData, is_whole: bool, lsn: u64) -> Result<(), CaptureError> {

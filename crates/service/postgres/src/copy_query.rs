@@ -134,21 +134,30 @@ pub(crate) fn fence(connection: &mut Connection) -> Result<u64, CaptureError> {
     Ok(fence.and_then(|xid| xid.parse().ok()).unwrap_or_default())
 }
 
-/// Reads the current values of the columns that are absent from `new`, a row whose key has changed.
+/// Waits about a second at most until other sessions see a streamed transaction. A longer wait might never end, because
+/// the commit can be waiting for this source as its standby.
+pub(crate) fn becomes_visible(connection: &mut Connection, xid: u32) -> Result<bool, CaptureError> {
+    for attempt in 0..10 {
+        let now = connection.value("SELECT pg_current_snapshot()")?.unwrap_or_default();
+        if now.parse::<Snapshot>().map_err(CaptureError::new)?.sees(xid) {
+            return Ok(true);
+        }
+        connection.query(&format!("SELECT pg_sleep(0.001 * 2 ^ {attempt})"))?;
+    }
+    Ok(false)
+}
+
+/// Reads the current values of the columns that are absent from `new`, a row whose key a visible transaction changed.
 ///
 /// If the values have changed since, a later change contains them too. The result is empty if the row or the columns no
 /// longer exist; a later change or copy then replaces the row.
 pub(crate) fn omitted_values(
     connection: &mut Connection,
     table: &Table,
-    old: &[Value<'_>],
     new: &[Value<'_>],
 ) -> Result<Vec<Option<String>>, CaptureError> {
     let absent = table.columns.iter().zip(new).filter(|(_, value)| **value == Value::Absent);
     let absent: Vec<_> = absent.map(|(column, _)| quote_identifier(&column.name)).collect();
-    if absent.is_empty() {
-        return Ok(Vec::new());
-    }
     let has_key = |row: &[Value<'_>]| {
         let conditions = table.columns.iter().zip(row).filter_map(|(column, value)| match value {
             Value::Text(text) if column.is_key => {
@@ -158,12 +167,9 @@ pub(crate) fn omitted_values(
         });
         conditions.collect::<Vec<_>>().join(" AND ")
     };
-    let (absent, old, new) = (absent.join(", "), has_key(old), has_key(new));
+    let (absent, new) = (absent.join(", "), has_key(new));
     let from = format!("{}.{}", quote_identifier(&table.name.schema), quote_identifier(&table.name.table));
-    // A change can be streamed shortly before other sessions see it. The row then still has its old key.
-    match connection
-        .rows(&format!("SELECT {absent} FROM {from} WHERE ({new}) OR ({old}) ORDER BY ({new}) DESC LIMIT 1"))
-    {
+    match connection.rows(&format!("SELECT {absent} FROM {from} WHERE {new} LIMIT 1")) {
         Ok(mut rows) => Ok(rows.pop().unwrap_or_default()),
         // The table or a column was renamed or dropped, or the key has another type.
         Err(error) if ["42P01", "42703", "22P02", "22003", "22007"].iter().any(|code| error.is(code)) => Ok(Vec::new()),

@@ -255,3 +255,32 @@ async fn rows_follow_changes_that_the_stream_omits() {
     }
     assert_eq!(consumer.rows("shop.public.t"), rows_of(&client, "(SELECT id, p::text, g FROM t)", &["id"]).await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_change_that_is_not_yet_visible_keeps_its_large_value() {
+    let Some(postgres) = Postgres::start(&[]) else { return };
+    let client = connect(&postgres).await;
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, w text); ALTER TABLE t ALTER w SET STORAGE EXTERNAL;
+        INSERT INTO t VALUES (1, repeat('a', 3000)), (2, repeat('b', 3000))";
+    client.batch_execute(schema).await.unwrap();
+    let mut consumer = CaptureConsumer::new(&postgres, &[]);
+    consumer.catch_up(&client).await;
+    consumer.repeats = true;
+    client.batch_execute("ALTER SYSTEM SET synchronous_standby_names = 'nobody'").await.unwrap();
+    client.batch_execute("SELECT pg_reload_conf()").await.unwrap();
+    // The checkpointer activates the setting.
+    while client.query_one("SHOW synchronous_standby_names", &[]).await.unwrap().get::<_, &str>(0).is_empty() {}
+    client.batch_execute("CHECKPOINT").await.unwrap();
+    let writer = connect(&postgres).await;
+    let writing = tokio::spawn(async move {
+        writer.batch_execute("DELETE FROM t WHERE id = 2; UPDATE t SET id = 2").await.unwrap();
+    });
+    while consumer.rows("shop.public.t").len() == 2 {
+        consumer.step().await.unwrap();
+    }
+    client.batch_execute("ALTER SYSTEM RESET synchronous_standby_names").await.unwrap();
+    client.batch_execute("SELECT pg_reload_conf()").await.unwrap();
+    writing.await.unwrap();
+    consumer.catch_up(&client).await;
+    assert_same(&consumer, &client, "t").await;
+}
