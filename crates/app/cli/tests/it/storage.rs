@@ -1,6 +1,7 @@
 //! Backups, damaged files, erasure and a full disk.
 
 use std::fs;
+use std::io::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -207,7 +208,10 @@ fn deleting_a_topic_frees_a_full_disk() {
         command
     };
     if !on_small_disk("true").output().is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: this user cannot mount a tmpfs in a namespace");
+        let cause = "this user cannot mount a tmpfs in a namespace";
+        assert!(std::env::var_os("DAYBOOK_REQUIRE_MOUNT").is_none(), "{cause}");
+        // The test harness hides the output of `eprintln!` in a test that passes.
+        return std::io::stderr().write_all(format!("skipped the full disk test: {cause}\n").as_bytes()).unwrap();
     }
     let server = Server::start_by(&mut on_small_disk(env!("CARGO_BIN_EXE_daybook")), data.path(), &[]);
     produce(&server, 0..3);
