@@ -182,16 +182,16 @@ fn a_scavenge_erases_new_events_from_every_file() {
     };
     // The secret is a small part of its segment.
     stream(&["append", "guest-1", "--type", "arrived"], &format!("\"{}\"\n", "kept".repeat(20_000)));
-    stream(&["append", "guest-2", "--type", "arrived"], "\"secret\"\n");
+    stream(&["append", "guest-2", "--type", "arrived"], "\"s3cr3t\"\n");
     stream(&["delete", "guest-2", "--tombstone"], "");
     // These are hidden by a later event in the partition's last batch.
     stream(&["append", "$$guest-3", "--type", "$metadata"], "{\"$maxCount\": 1}\n");
-    stream(&["append", "guest-3", "--type", "arrived"], "\"secret\"\n\"secret\"\n\"last\"\n");
-    assert_ne!(find(data.path(), "secret"), []);
+    stream(&["append", "guest-3", "--type", "arrived"], "\"s3cr3t\"\n\"s3cr3t\"\n\"last\"\n");
+    assert_ne!(find(data.path(), "s3cr3t"), []);
     let report = stream(&["scavenge"], "");
     assert_contains(&report, "finished, 3 events removed");
     assert_contains(&report, "still stored: in the stream index");
-    assert_eq!(find(data.path(), "secret"), []);
+    assert_eq!(find(data.path(), "s3cr3t"), []);
     drop(server);
     assert_eq!(start(data.path()).run(&["consume", "guest", "--format", "%o "]), "0 2 3 6 ");
 }
