@@ -7,6 +7,7 @@ mod setting;
 mod source;
 mod subscribe;
 mod transaction;
+mod view_selection;
 
 use std::sync::Arc;
 

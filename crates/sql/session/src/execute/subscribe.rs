@@ -1,6 +1,6 @@
 //! SUBSCRIBE: streams the changes to a query's result.
 //!
-//! A query that only selects a whole materialized view follows that view. Any other query becomes a temporary view,
+//! A query that only filters and projects a materialized view follows that view. Any other query becomes a temporary view,
 //! built from the log and maintained while the subscription lasts. Queries that cannot be maintained are refused.
 
 use std::collections::VecDeque;
@@ -9,16 +9,15 @@ use std::sync::Arc;
 use datafusion::arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch, new_null_array};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::DataFusionError;
-use datafusion::datasource::source_as_provider;
-use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_query::{SqlError, to_sql_error};
 use daybook_types::Lsn;
 use daybook_view::{Subscription, SubscriptionError, SubscriptionEvent, TemporaryView, ViewHandle};
 
+use super::view_selection::Selection;
 use crate::position::RequestedPosition;
-use crate::relations::{NOT_YET, PASSED, ViewScan, snapshot_error};
+use crate::relations::{NOT_YET, PASSED, snapshot_error};
 use crate::session::Session;
 use crate::statement::{Kind, Subscribe, SubscribeOptions};
 use crate::{Answer, Notices, omitted_records, output, view_progress};
@@ -46,11 +45,12 @@ impl Session {
             return Err(SqlError::unsupported("a SUBSCRIBE cannot have parameters")
                 .with_hint("write the values into the query"));
         }
-        let (view, temporary) = match whole_view(&planned.plan) {
-            Some(view) => (view, None),
+        let selected = Selection::of(&planned.plan, self.context().state()).filter(|_| planned.keep);
+        let (view, selection, temporary) = match selected {
+            Some((view, selection)) => (view, selection, None),
             None => {
                 let temporary = self.shared.views.temporary(&subscribe.select)?;
-                (ViewHandle::clone(&temporary), Some(temporary))
+                (ViewHandle::clone(&temporary), Selection::default(), Some(temporary))
             }
         };
         let from = match self.wanted(subscribe.as_of.as_ref(), parameters).await? {
@@ -76,6 +76,7 @@ impl Session {
             schema: Arc::clone(&schema),
             rows: Arc::clone(&planned.schema),
             view,
+            selection,
             temporary,
             notices: self.notices(),
             rejected: 0,
@@ -102,23 +103,12 @@ fn late(error: SqlError) -> SqlError {
     if error.sqlstate == crate::relations::NOT_YET { SqlError { sqlstate: "57014", ..error } } else { error }
 }
 
-/// Returns the view if the plan only scans all its columns.
-fn whole_view(plan: &LogicalPlan) -> Option<ViewHandle> {
-    let LogicalPlan::TableScan(scan) = plan else { return None };
-    let provider = source_as_provider(&scan.source).ok()?;
-    let view = provider.downcast_ref::<ViewScan>()?;
-    let is_whole = scan.projection.as_ref().is_none_or(|columns| {
-        columns.len() == view.view.schema().fields().len()
-            && columns.iter().enumerate().all(|(at, column)| at == *column)
-    });
-    (is_whole && scan.filters.is_empty() && scan.fetch.is_none()).then(|| view.view.clone())
-}
-
 struct Changes {
     schema: SchemaRef,
     /// The query's own columns.
     rows: SchemaRef,
     view: ViewHandle,
+    selection: Selection,
     /// Keeps the temporary view alive.
     temporary: Option<TemporaryView>,
     notices: Notices,
@@ -164,7 +154,8 @@ impl Changes {
             for rows in snapshot {
                 let rows = rows.map_err(|error| snapshot_error(&error))?;
                 let weights = vec![1; rows.num_rows()];
-                self.push(lsn, &rows, weights)?;
+                let selected = self.selection.rows(rows, weights).map_err(to_sql_error)?;
+                self.push(lsn, &selected.rows, selected.weights)?;
             }
         }
         if self.options.progress {
@@ -197,7 +188,8 @@ impl Changes {
     fn take(&mut self, event: SubscriptionEvent) -> Result<(), SqlError> {
         match event {
             SubscriptionEvent::Change(change) => {
-                self.push(change.lsn, &change.batch.rows, change.batch.weights.clone())
+                let selected = self.selection.change(&change.batch).map_err(to_sql_error)?;
+                self.push(change.lsn, &selected.rows, selected.weights)
             }
             SubscriptionEvent::Progress(lsn) if self.options.progress => self.progress(lsn),
             SubscriptionEvent::Progress(_) => Ok(()),

@@ -38,7 +38,7 @@ async fn a_view_is_followed_from_a_snapshot() {
 #[tokio::test]
 async fn a_query_is_followed_as_a_view_of_its_own() {
     let (node, topic, mut client) = Node::with_orders().await;
-    let mut changes = stream(&mut client, "SUBSCRIBE (SELECT customer FROM spend WHERE total > 5)").await;
+    let mut changes = stream(&mut client, "SUBSCRIBE (SELECT DISTINCT customer FROM spend WHERE total > 5)").await;
     assert_eq!(take(&mut changes, 1).await, ["1|false|ann"]);
     node.order(topic, 2, "bob", "40").await;
     assert_eq!(take(&mut changes, 1).await, ["1|false|bob"]);
@@ -54,4 +54,18 @@ async fn changes_after_an_lsn_come_with_progress() {
     let mut changes = stream(&mut client, &format!("SUBSCRIBE spend WITH (PROGRESS) AS OF LSN {from}")).await;
     let found = take(&mut changes, 2).await;
     assert_eq!(found, ["1|false|eve|1|1.00", "NULL|true|NULL|NULL|NULL"]);
+}
+
+#[tokio::test]
+async fn a_part_of_a_view_follows_that_view() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    client.sorted("SELECT * FROM spend").await;
+    let from = node.shard.applied();
+    for (id, customer, amount) in [(1, "ann", "20"), (7, "eve", "1"), (2, "bob", "40")] {
+        node.order(topic, id, customer, amount).await;
+    }
+    // A new view would not have these earlier changes.
+    let text = format!("SUBSCRIBE (SELECT upper(customer) FROM spend s WHERE total > 5) AS OF LSN {from}");
+    assert_eq!(take(&mut stream(&mut client, &text).await, 1).await, ["1|false|BOB"]);
+    assert_eq!(client.error("SUBSCRIBE (SELECT now() FROM spend)").await.sqlstate, "42P17");
 }
