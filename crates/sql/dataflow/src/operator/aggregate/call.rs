@@ -163,7 +163,7 @@ fn add(sums: &mut [Sum], rows: impl Iterator<Item = (usize, (usize, i64))>, valu
     for (index, (group, count)) in rows {
         let sum = &mut sums[group];
         sum.count += count;
-        sum.integer = sum.integer.wrapping_add(value(index).wrapping_mul(count.into()));
+        sum.add(value(index), count);
     }
 }
 

@@ -33,6 +33,11 @@ impl Column {
         match self {
             Self::Integer(values) => values.push(match kind {
                 Kind::Count => Some(sum.count.into()),
+                Kind::SumDecimal { precision, .. }
+                    if sum.carry != 0 || !Decimal128Type::is_valid_decimal_precision(sum.integer, *precision) =>
+                {
+                    return Err(exec_datafusion_err!("value overflows numeric format").into());
+                }
                 Kind::AvgDecimal { precision, scale, factor } if some => {
                     Some(average(sum, *precision, *scale, *factor)?)
                 }

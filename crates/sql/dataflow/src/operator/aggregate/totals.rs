@@ -1,5 +1,6 @@
 //! The stored totals of a group.
 
+use datafusion::arrow::datatypes::i256;
 use daybook_kv::{Table, TablesBatch};
 
 use crate::exact_sum::ExactSum;
@@ -21,16 +22,32 @@ pub(crate) struct Sum {
     pub count: i64,
     /// Their sum as an integer, wrapping; for bool_and and bool_or the count of those that are false.
     pub integer: i128,
+    /// The exact sum is `integer + carry * 2^128`. Not stored, because a step that leaves a carry fails.
+    pub carry: i64,
     /// Their sum, if they are floating-point numbers.
     pub float: Option<Box<ExactSum>>,
 }
 
 impl Sum {
-    pub const NONE: Self = Self { count: 0, integer: 0, float: None };
+    pub const NONE: Self = Self { count: 0, integer: 0, carry: 0, float: None };
+
+    /// Adds `value * weight` to the integer sum.
+    pub fn add(&mut self, value: i128, weight: i64) {
+        let term = if weight == 1 { Some(value) } else { value.checked_mul(weight.into()) };
+        if let Some(sum) = term.and_then(|term| term.checked_add(self.integer)) {
+            self.integer = sum;
+            return;
+        }
+        let term = i256::from_i128(value).wrapping_mul(i256::from_i128(weight.into()));
+        let (low, high) = term.wrapping_add(i256::from_i128(self.integer)).to_parts();
+        self.integer = low as i128;
+        self.carry += high as i64 + i64::from(self.integer < 0);
+    }
 
     pub fn merge(&mut self, other: &Self) {
         self.count += other.count;
-        self.integer = self.integer.wrapping_add(other.integer);
+        self.add(other.integer, 1);
+        self.carry += other.carry;
         if let Some(float) = &other.float {
             self.float.get_or_insert_default().merge(float);
         }
@@ -87,7 +104,7 @@ fn read(value: &mut &[u8]) -> Option<Totals> {
         let (has_float, rest) = value.split_first()?;
         *value = rest;
         let float = if *has_float == 1 { Some(Box::new(ExactSum::decode(value)?)) } else { None };
-        Some(Sum { count, integer, float })
+        Some(Sum { count, integer, carry: 0, float })
     });
     Some(Totals { rows, sums: sums.collect::<Option<_>>()? })
 }
