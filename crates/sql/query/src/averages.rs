@@ -13,6 +13,7 @@ use datafusion::logical_expr::{
     Aggregate, AggregateUDF, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, ScalarUDF,
 };
 
+use crate::aggregates::accurate;
 use crate::functions::quotient;
 use crate::walk_plan::transform_plan;
 
@@ -49,7 +50,7 @@ fn with_quotients(aggregate: &Aggregate) -> Result<LogicalPlan> {
             Expr::Column(Column::from_name(name))
         };
         // For no rows, the sum is NULL and so is the quotient.
-        let quotient = QUOTIENT.call(vec![part(sum_udaf()), part(count_udaf())]);
+        let quotient = QUOTIENT.call(vec![part(accurate(sum_udaf())), part(count_udaf())]);
         results.push(quotient.alias_qualified(column.relation.clone(), &column.name));
     }
     let input = LogicalPlanBuilder::from((*aggregate.input).clone());

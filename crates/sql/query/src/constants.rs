@@ -11,6 +11,7 @@ use daybook_value::Json;
 
 use crate::arithmetic::rewrite;
 use crate::rewrite::with_seconds;
+use crate::stable_types::fold_round_digits;
 use crate::types::PG_TYPE_KEY;
 
 /// Runs before type coercion. A decimal combined with a float becomes a float, whereas DataFusion would convert both to
@@ -28,6 +29,10 @@ impl AnalyzerRule for PostgresConstants {
             let (mut parts, compares): (Vec<&mut Expr>, _) = match &mut expr {
                 Expr::BinaryExpr(BinaryExpr { left, op, right }) => (vec![left, right], is_comparison(*op)),
                 Expr::Between(Between { expr, low, high, .. }) => (vec![expr, low, high], true),
+                Expr::ScalarFunction(call) if call.func.name() == "round" => {
+                    let is_changed = fold_round_digits(&mut call.args, schema);
+                    return Ok(Transformed::new_transformed(expr, is_changed));
+                }
                 Expr::InList(list) => (std::iter::once(&mut *list.expr).chain(&mut list.list).collect(), true),
                 _ => return Ok(Transformed::no(expr)),
             };

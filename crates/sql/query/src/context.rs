@@ -19,10 +19,11 @@ use crate::arithmetic::PostgresArithmetic;
 use crate::constants::PostgresConstants;
 use crate::infinite_times::InfiniteTimes;
 use crate::provider::Provider;
+use crate::subquery_order::{self, Destination};
 use crate::types::PostgresTypes;
 use crate::{
-    Names, QuerySettings, SqlError, arithmetic, ast, averages, correlated_subqueries, except_intersect, functions,
-    operators, rewrite, to_sql_error, volatility,
+    Names, QuerySettings, SqlError, aggregates, arithmetic, ast, averages, correlated_subqueries, except_intersect,
+    functions, in_subqueries, operators, rewrite, stable_types, to_sql_error, volatility,
 };
 
 /// Functions and types that a context has besides its own.
@@ -98,10 +99,20 @@ impl QueryContext {
 
     /// The plan of a parsed query. `parameters` are the types of `$1`, `$2`, … as far as they are known.
     pub fn plan_query(&self, query: Query, parameters: &[Option<FieldRef>]) -> Result<LogicalPlan, SqlError> {
-        match self.plan_named(query.clone(), parameters, false) {
+        self.plan_for(Destination::Client, &query, parameters)
+    }
+
+    pub(crate) fn plan_for(
+        &self,
+        destination: Destination,
+        query: &Query,
+        parameters: &[Option<FieldRef>],
+    ) -> Result<LogicalPlan, SqlError> {
+        let plan = |naming| self.plan_named(query.clone(), parameters, naming, destination);
+        match plan(Naming::Plain) {
             // A duplicate column name may be harmless, so retry.
             Err(error) if matches!(error.sqlstate, "42701" | "42702") => {
-                self.plan_named(query, parameters, true).map_err(|_| error)
+                plan(Naming::Repeated).or_else(|_| plan(Naming::LabeledCasts)).map_err(|_| error)
             }
             planned => planned,
         }
@@ -111,16 +122,23 @@ impl QueryContext {
         &self,
         mut query: Query,
         parameters: &[Option<FieldRef>],
-        may_repeat: bool,
+        naming: Naming,
+        destination: Destination,
     ) -> Result<LogicalPlan, SqlError> {
-        rewrite::rewrite(&mut query, may_repeat)?;
+        rewrite::rewrite(&mut query, naming != Naming::Plain)?;
         let provider = Provider::new(self);
+        rewrite::resolve_names(&mut query, &provider, naming != Naming::Plain)?;
+        if naming == Naming::LabeledCasts {
+            rewrite::label_casts(&mut query);
+        }
         let planner = SqlToRel::new_with_options(&provider, parser_options());
         let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
         let plan = planner
             .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
             .map_err(to_sql_error)?;
-        averages::as_quotients(plan)
+        subquery_order::preserve(plan, destination)
+            .and_then(in_subqueries::respect_nulls)
+            .and_then(averages::as_quotients)
             .and_then(arithmetic::widen_sums)
             .and_then(except_intersect::count_equal_rows)
             .and_then(correlated_subqueries::join_subqueries)
@@ -156,7 +174,8 @@ impl QueryContext {
     /// Returns the unoptimized plan of a SELECT whose result depends only on its inputs. Refuses, by name, functions
     /// that depend on time, randomness or the session. Also refuses duplicate column names.
     pub fn maintainable(&self, select: &str) -> Result<LogicalPlan, SqlError> {
-        let plan = self.plan(select)?;
+        let plan = self.plan_for(Destination::MaterializedView, &ast::parse_query(select)?, &[]);
+        let plan = plan.map_err(|error| error.located_in(select))?;
         volatility::refuse(&plan).map_err(|error| error.located_in(select))?;
         rewrite::refuse_equal_names(&plan)?;
         Ok(plan)
@@ -166,6 +185,16 @@ impl QueryContext {
     pub fn is_immutable(&self, plan: &LogicalPlan) -> bool {
         volatility::refuse(plan).is_ok()
     }
+}
+
+/// The successive attempts to give the planner the unique names that it requires.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Naming {
+    Plain,
+    /// An output column may have the name of another output or input column.
+    Repeated,
+    /// In addition, expressions may differ only in their casts.
+    LabeledCasts,
 }
 
 fn parser_options() -> ParserOptions {
@@ -189,6 +218,7 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     options.sql_parser.dialect = Dialect::PostgreSQL;
     options.sql_parser.parse_float_as_decimal = true;
     options.sql_parser.map_string_types_to_utf8view = false;
+    options.sql_parser.enable_subquery_sort_elimination = false;
     options.execution.time_zone = Some(settings.time_zone.clone());
     let mut rules = Analyzer::new().rules;
     rules.insert(0, Arc::new(PostgresConstants));
@@ -196,8 +226,9 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     rules.push(Arc::new(PostgresArithmetic));
     rules.push(Arc::new(InfiniteTimes));
     let state = SessionStateBuilder::new().with_config(config).with_runtime_env(runtime).with_default_features();
-    let mut state = state.with_analyzer_rules(rules).build();
+    let mut state = state.with_analyzer_rules(rules).with_optimizer_rules(stable_types::optimizer_rules()).build();
     functions::register(&mut state, settings);
+    aggregates::register(&mut state);
     operators::register(&mut state);
     state
 }

@@ -5,13 +5,14 @@
 
 mod outer;
 
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, JoinType, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::logical_plan::FetchType;
-use datafusion::logical_expr::utils::split_conjunction;
+use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
-    BinaryExpr, Expr, Join, LogicalPlan, LogicalPlanBuilder, Operator, Projection, Sort, Subquery, binary_expr, lit,
+    BinaryExpr, Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Operator, Projection, Sort, Subquery, binary_expr,
+    lit,
 };
 use datafusion::optimizer::decorrelate_lateral_join::DecorrelateLateralJoin;
 use datafusion::optimizer::{OptimizerContext, OptimizerRule};
@@ -20,10 +21,17 @@ use outer::{Outer, Rows, conditions, key};
 
 use crate::walk_plan::{transform_expr, transform_plan};
 
+/// A condition with more terms is not split, because each term adds a level to the rebuilt expression.
+const SPLIT_TERMS_MAX: usize = 100;
+
 /// Joins the correlated subqueries of `plan` to their outer rows.
 pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut joined = 0;
     let rewritten = transform_plan(plan, &mut |node| match &node {
+        LogicalPlan::Filter(filter) if is_product(&filter.input) => {
+            let rewritten = without_subqueries(subqueries_last(filter)?, &mut joined, Plain::Leave)?;
+            Ok(if rewritten.transformed { rewritten } else { Transformed::no(node) })
+        }
         LogicalPlan::Projection(_) | LogicalPlan::Filter(_) | LogicalPlan::Sort(_) => {
             without_subqueries(node, &mut joined, Plain::Leave)
         }
@@ -36,6 +44,35 @@ pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
         _ => Ok(Transformed::no(node)),
     })?;
     Ok(rewritten.data)
+}
+
+/// Whether `plan` joins relations without a condition, as in `FROM a, b`.
+fn is_product(plan: &LogicalPlan) -> bool {
+    let LogicalPlan::Join(join) = plan else { return false };
+    join.on.is_empty() && join.filter.is_none() || is_product(&join.left)
+}
+
+/// Applies the conditions without subqueries first, so that the outer values come from the joined rows and not from all
+/// combinations of rows.
+fn subqueries_last(filter: &Filter) -> Result<LogicalPlan> {
+    let is_late = |part: &Expr| {
+        Ok(matches!(
+            part,
+            Expr::ScalarSubquery(_)
+                | Expr::Exists(_)
+                | Expr::InSubquery(_)
+                | Expr::SetComparison(_)
+                | Expr::OuterReferenceColumn(..)
+        ))
+    };
+    let terms = split_conjunction(&filter.predicate).into_iter().cloned();
+    let (late, early): (Vec<_>, Vec<_>) =
+        terms.partition(|term| term.is_volatile() || term.exists(is_late).unwrap_or(true));
+    if late.is_empty() || early.len() + late.len() > SPLIT_TERMS_MAX {
+        return Ok(LogicalPlan::Filter(filter.clone()));
+    }
+    let input = LogicalPlanBuilder::from((*filter.input).clone());
+    [early, late].into_iter().filter_map(conjunction).try_fold(input, LogicalPlanBuilder::filter)?.build()
 }
 
 fn without_subqueries(node: LogicalPlan, joined: &mut usize, plain: Plain) -> Result<Transformed<LogicalPlan>> {

@@ -8,6 +8,7 @@ mod input;
 mod interval_input;
 mod json;
 mod json_operators;
+mod labeled;
 mod lengths;
 mod numbers;
 mod optional;
@@ -54,6 +55,7 @@ pub(crate) fn register(state: &mut SessionState, settings: &QuerySettings) {
         input::functions(),
         json::functions(),
         json_operators::functions(),
+        labeled::functions(),
         lengths::functions(),
         numbers::functions(),
         optional::functions(),

@@ -4,6 +4,7 @@
 //! differ. It does not execute plans and has no session: the SQL engine runs ad hoc plans, and views run maintained
 //! ones.
 
+mod aggregates;
 mod arithmetic;
 mod as_of;
 mod ast;
@@ -15,6 +16,7 @@ mod create_view;
 mod dialect;
 mod except_intersect;
 mod functions;
+mod in_subqueries;
 mod infinite_times;
 mod names;
 mod operator_chains;
@@ -24,6 +26,8 @@ mod revisions;
 mod rewrite;
 mod settings;
 mod sqlstate;
+mod stable_types;
+mod subquery_order;
 mod types;
 mod volatility;
 mod walk_ast;

@@ -1,6 +1,7 @@
 //! How DataFusion's planner asks for relations and functions: relations come from the `Names`, functions from the state.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit};
@@ -19,6 +20,7 @@ use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
 
 use crate::sqlstate::{nearest, to_sql_error};
+use crate::subquery_order::Destination;
 use crate::{Named, QueryContext, STACK_BYTES, SqlError, ast};
 
 /// Maximum nesting of views. Deeper nesting indicates a cycle or a mistake.
@@ -32,13 +34,30 @@ thread_local! {
     static VIEW_DEPTH: Cell<usize> = const { Cell::new(0) };
 }
 
+/// A schema, if the query names one, and a relation.
+type RelationName = (Option<String>, String);
+
 pub(crate) struct Provider<'a> {
     context: &'a QueryContext,
+    /// Relations that were resolved for their column names. The planner takes them, so that a view is not planned twice.
+    resolved: RefCell<HashMap<RelationName, Vec<Arc<dyn TableProvider>>>>,
 }
 
 impl<'a> Provider<'a> {
     pub(crate) fn new(context: &'a QueryContext) -> Self {
-        Self { context }
+        Self { context, resolved: RefCell::default() }
+    }
+
+    pub(crate) fn column_names(&self, schema: Option<&str>, name: &str) -> Result<Vec<String>, SqlError> {
+        let relation = self.relation(schema, name)?;
+        let names = field_names(&*relation);
+        self.resolved.borrow_mut().entry((schema.map(str::to_owned), name.to_owned())).or_default().push(relation);
+        Ok(names)
+    }
+
+    /// The columns of `events(…)`, if the query may read events.
+    pub(crate) fn event_column_names(&self, topic: Option<&str>) -> Option<Vec<String>> {
+        self.context.names().events(topic).ok().map(|events| field_names(&*events))
     }
 
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
@@ -70,7 +89,8 @@ impl<'a> Provider<'a> {
         }
         let plan = || {
             let outer = VIEW_DEPTH.replace(depth + 1);
-            let plan = ast::parse_query(&select).and_then(|query| self.context.plan_query(query, &[]));
+            let plan =
+                ast::parse_query(&select).and_then(|query| self.context.plan_for(Destination::OuterQuery, &query, &[]));
             VIEW_DEPTH.set(outer);
             plan
         };
@@ -136,13 +156,19 @@ fn on_own_stack<T: Send>(plan: impl FnOnce() -> Result<T, SqlError> + Send) -> R
     })
 }
 
+fn field_names(relation: &dyn TableProvider) -> Vec<String> {
+    relation.schema().fields().iter().map(|field| field.name().clone()).collect()
+}
+
 pub(crate) fn external(error: SqlError) -> DataFusionError {
     DataFusionError::External(Box::new(error))
 }
 
 impl ContextProvider for Provider<'_> {
     fn get_table_source(&self, name: TableReference) -> Result<Arc<dyn TableSource>> {
-        let relation = self.relation(name.schema(), name.table()).map_err(external)?;
+        let key = (name.schema().map(str::to_owned), name.table().to_owned());
+        let resolved = self.resolved.borrow_mut().get_mut(&key).and_then(Vec::pop);
+        let relation = resolved.map_or_else(|| self.relation(name.schema(), name.table()), Ok).map_err(external)?;
         Ok(provider_as_source(relation))
     }
 

@@ -1,11 +1,14 @@
 //! Rewrites a query's syntax tree before planning to give it PostgreSQL's semantics.
 
+mod cast_labels;
 mod casts;
 mod from;
-mod join_using;
 mod literals;
+mod named_windows;
 mod parameters;
 mod result_names;
+mod rows;
+mod scopes;
 mod subqueries;
 mod synonyms;
 
@@ -20,9 +23,11 @@ use datafusion::sql::sqlparser::ast::{
 
 use crate::walk_ast::{EachRelation, Pass, walk};
 use crate::{SqlError, operator_chains};
+pub(crate) use cast_labels::label_casts;
 pub(crate) use literals::{array_elements, with_seconds};
 pub use parameters::cast_parameters;
 pub use result_names::{column_names, output_name};
+pub(crate) use scopes::resolve_names;
 
 /// `may_repeat` allows a column to have the same name as one expanded from a wildcard. That column cannot be
 /// referenced.
@@ -74,31 +79,6 @@ fn is_typed(expr: &Expr) -> bool {
     matches!(expr, Expr::Cast { .. } | Expr::Array(_))
 }
 
-/// Converts `x IN (SELECT …)` and `EXISTS (…)` to scalar subqueries, which are allowed anywhere. Does not descend into
-/// subqueries.
-struct Values {
-    depth: usize,
-}
-
-impl Pass for Values {
-    fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<SqlError> {
-        self.depth += 1;
-        ControlFlow::Continue(())
-    }
-
-    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<SqlError> {
-        self.depth -= 1;
-        ControlFlow::Continue(())
-    }
-
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
-        if self.depth == 0 {
-            subqueries::as_value(expr);
-        }
-        ControlFlow::Continue(())
-    }
-}
-
 impl Pass for Rewriter {
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
         if relations(query) > RELATIONS_MAX {
@@ -110,21 +90,17 @@ impl Pass for Rewriter {
         if let SetExpr::Values(values) = &mut *query.body {
             casts::cast_alike(&mut values.rows);
         }
-        match &mut query.order_by {
-            Some(order) => walk(order, &mut Values { depth: 0 }),
-            None => ControlFlow::Continue(()),
-        }
+        subqueries::as_values(&mut query.order_by);
+        ControlFlow::Continue(())
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
-        if let Err(error) = join_using::refuse(select) {
-            return ControlFlow::Break(error);
-        }
+        select.selection.iter_mut().chain(&mut select.having).for_each(subqueries::rows_in_condition);
         result_names::name_columns(&mut select.projection, self.may_repeat);
         let joined = select.from.iter().flat_map(|from| from.joins.iter().map(|join| &join.relation));
         let factors = select.from.iter().map(|from| &from.relation).chain(joined);
         self.elements.extend(factors.filter_map(from::name_of_elements));
-        let _ = walk(&mut select.projection, &mut Values { depth: 0 });
+        subqueries::as_values(&mut select.projection);
         for item in &mut select.projection {
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
                 && row_function(expr).is_some()
@@ -142,6 +118,7 @@ impl Pass for Rewriter {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        subqueries::exists_with_offset(expr);
         self.typed += usize::from(is_typed(expr));
         if self.typed > TYPED_MAX {
             let message = format!("casts and arrays are nested more than {TYPED_MAX} levels deep");
@@ -152,6 +129,9 @@ impl Pass for Rewriter {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         self.typed -= usize::from(is_typed(expr));
+        if let Err(error) = rows::by_columns(expr) {
+            return ControlFlow::Break(error);
+        }
         match expr {
             Expr::Cast { .. } | Expr::TypedString(_) => {
                 if let Err(error) = casts::checked(expr) {
@@ -198,8 +178,8 @@ impl Pass for Rewriter {
             Expr::BinaryOp { op, right, .. } => {
                 plain_operator(op);
                 synonyms::negative_index(op, right);
-                synonyms::rows_by_columns(expr);
             }
+            Expr::InList { .. } => synonyms::not_in_null(expr),
             Expr::InSubquery { .. } => subqueries::row_in(expr),
             Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
                 let is_other = |escape: &mut ValueWithSpan| escape.value != Value::SingleQuotedString("\\".to_owned());

@@ -5,6 +5,7 @@ mod correlated;
 mod errors;
 mod functions;
 mod planning;
+mod queries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

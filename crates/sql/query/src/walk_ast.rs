@@ -15,6 +15,13 @@ pub fn visit_expressions(query: &mut Query, visit: &mut dyn FnMut(&mut Expr)) {
     let _ = walk(query, &mut EachExpr(visit));
 }
 
+type Visit<'a> = &'a mut dyn FnMut(&mut Expr) -> Result<(), SqlError>;
+
+/// Calls `visit` for every expression of `node` outside its subqueries, children before parents. Stops at the first error.
+pub(crate) fn visit_own_expressions(node: &mut impl VisitMut, visit: Visit<'_>) -> Result<(), SqlError> {
+    walk(node, &mut OwnExpr { visit, depth: 0 }).break_value().map_or(Ok(()), Err)
+}
+
 /// Runs `pass` over `node` and its descendants. Stops at the first error.
 pub(crate) fn walk(node: &mut impl VisitMut, pass: &mut dyn Pass) -> ControlFlow<SqlError> {
     node.visit(&mut Adapter(pass)).map_break(|error| *error)
@@ -67,6 +74,32 @@ pub(crate) struct EachRelation<'a>(pub &'a mut dyn FnMut(&ObjectName));
 impl Pass for EachRelation<'_> {
     fn pre_visit_relation(&mut self, name: &mut ObjectName) -> ControlFlow<SqlError> {
         (self.0)(name);
+        ControlFlow::Continue(())
+    }
+}
+
+struct OwnExpr<'a> {
+    visit: Visit<'a>,
+    depth: usize,
+}
+
+impl Pass for OwnExpr<'_> {
+    fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<SqlError> {
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<SqlError> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        if self.depth == 0
+            && let Err(error) = (self.visit)(expr)
+        {
+            return ControlFlow::Break(error);
+        }
         ControlFlow::Continue(())
     }
 }

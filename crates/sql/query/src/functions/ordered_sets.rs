@@ -1,9 +1,9 @@
-//! `mode()` and `percentile_disc(p)`, computed from a sorted list of the WITHIN GROUP values.
+//! `mode()`, `percentile_cont(p)` and `percentile_disc(p)`, computed from a sorted list of the WITHIN GROUP values.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, ListArray, UInt64Array};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, Float64Array, ListArray, UInt64Array};
 use datafusion::arrow::compute::{cast, partition, take};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Float64Type};
 use datafusion::common::{Result, exec_err, plan_err};
@@ -16,6 +16,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     vec![
         Function::new("mode_of", any(1), item, |args, _| mode(&args)).build(),
         Function::new("percentile_disc_of", any(2), item, |args, _| percentile(&args)).build(),
+        Function::new("percentile_cont_of", any(2), double, |args, _| interpolated(&args)).build(),
     ]
 }
 
@@ -27,6 +28,31 @@ fn item(args: &ReturnFieldArgs<'_>, _: &str) -> Result<FieldRef> {
         }
         other => plan_err!("a list is expected, not {other}"),
     }
+}
+
+fn double(args: &ReturnFieldArgs<'_>, setting: &str) -> Result<FieldRef> {
+    match item(args, setting)?.data_type() {
+        kind if kind.is_numeric() || kind.is_null() => Ok(Arc::new(Field::new("value", DataType::Float64, true))),
+        other => plan_err!("percentile_cont is supported only for numbers, not for {other}"),
+    }
+}
+
+/// The value at the given fraction of the order, interpolated linearly between its neighbors.
+fn interpolated(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
+    let lists = args.args[0].to_array(args.number_rows)?;
+    let parts = cast(&args.args[1].to_array(args.number_rows)?, &DataType::Float64)?;
+    let results = lists.as_list::<i32>().iter().zip(parts.as_primitive::<Float64Type>()).map(|row| {
+        let (Some(list), Some(part)) = row else { return Ok(None) };
+        if !(0.0..=1.0).contains(&part) {
+            return exec_err!("percentile value {part} is not between 0 and 1");
+        }
+        let values: Vec<_> = cast(&list, &DataType::Float64)?.as_primitive::<Float64Type>().iter().flatten().collect();
+        let Some(last) = values.len().checked_sub(1) else { return Ok(None) };
+        let at = part * last as f64;
+        let (low, high) = (values[at.floor() as usize], values[at.ceil() as usize]);
+        Ok(Some(if at.fract() == 0.0 { low } else { low + at.fract() * (high - low) }))
+    });
+    Ok(ColumnarValue::Array(Arc::new(Float64Array::from(results.collect::<Result<Vec<_>>>()?))))
 }
 
 /// The most frequent value; the first one in case of a tie.

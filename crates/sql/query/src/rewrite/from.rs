@@ -29,6 +29,16 @@ pub(super) fn rewrite(factor: &mut TableFactor) {
         *factor = records;
         return;
     }
+    if let TableFactor::UNNEST { array_exprs, alias, .. } = factor
+        && array_exprs.len() == 1
+    {
+        alias.get_or_insert_with(|| TableAlias {
+            explicit: true,
+            name: Ident::new("unnest"),
+            columns: vec![],
+            at: None,
+        });
+    }
     unnest(factor);
     name_series(factor);
 }
@@ -41,8 +51,11 @@ pub(super) fn is_row_function(name: &ObjectName) -> bool {
 /// Names the only column of a function in FROM after its alias: `g` in `generate_series(…) AS g`.
 fn name_series(factor: &mut TableFactor) {
     let (name, alias) = match factor {
-        TableFactor::UNNEST { array_exprs, alias: Some(alias), with_offset: false, with_ordinality: false, .. } => {
-            if array_exprs.len() == 1 && alias.columns.is_empty() {
+        TableFactor::UNNEST { array_exprs, alias, with_offset: false, with_ordinality: false, .. } => {
+            if array_exprs.len() == 1
+                && let Some(alias) = alias
+                && alias.columns.is_empty()
+            {
                 alias.columns.push(TableAliasColumnDef { name: alias.name.clone(), data_type: None });
             }
             return;

@@ -34,7 +34,7 @@ pub(super) fn name_columns(projection: &mut [SelectItem], may_repeat: bool) {
         if is_new && named {
             continue;
         }
-        let name = if is_new { name } else { format!("{name}{MARK}{at}") };
+        let name = if is_new { name } else { marked(&name, at) };
         *item = SelectItem::ExprWithAlias { expr, alias: Ident::with_quote('"', name) };
     }
 }
@@ -49,11 +49,16 @@ pub fn column_names(projection: &[SelectItem]) -> Option<Vec<String>> {
     projection.iter().map(name).collect()
 }
 
-fn folded(ident: &Ident) -> String {
+/// A unique name for the column at position `at` that is reported as `name`.
+pub(super) fn marked(name: &str, at: usize) -> String {
+    format!("{name}{MARK}{at}")
+}
+
+pub(super) fn folded(ident: &Ident) -> String {
     if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() }
 }
 
-fn last(name: &ObjectName) -> Option<String> {
+pub(super) fn last(name: &ObjectName) -> Option<String> {
     name.0.last().and_then(ObjectNamePart::as_ident).map(folded)
 }
 

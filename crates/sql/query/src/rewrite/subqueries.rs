@@ -1,12 +1,13 @@
 //! Rewrites subqueries into forms that the planner accepts.
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, ObjectNamePart, Query,
-    SelectItem, SetExpr, TableFactor, UnaryOperator,
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, LimitClause,
+    ObjectNamePart, Query, SelectItem, SetExpr, TableFactor, UnaryOperator, VisitMut,
 };
 
-use super::call;
+use super::{call, rows};
 use crate::ast::parse_query;
+use crate::walk_ast::visit_own_expressions;
 
 /// Rewrites `(SELECT x FROM pg_… WHERE …)` as `(SELECT min(x) …)`. The planner accepts a correlated scalar subquery
 /// only if it provably returns one row.
@@ -64,27 +65,62 @@ pub(super) fn is_one_row(query: &Query) -> bool {
 /// because of NULLs.
 pub(super) fn row_in(expr: &mut Expr) {
     let Expr::InSubquery { expr: row, subquery, negated: false } = &*expr else { return };
-    let Expr::Tuple(items) = &**row else { return };
-    let names = (0..items.len()).map(|at| format!("daybook_item{at}")).collect::<Vec<_>>();
-    let equal = names.iter().zip(items).map(|(name, item)| format!("daybook_in.{name} = ({item})"));
-    let equal = equal.collect::<Vec<_>>().join(" AND ");
-    let select = format!("SELECT 1 FROM ({subquery}) AS daybook_in ({}) WHERE {equal}", names.join(", "));
+    let Some(items) = rows::columns(row) else { return };
+    let (names, equal) = row_equality(&items);
+    let select = format!("SELECT 1 FROM ({subquery}) AS daybook_in ({names}) WHERE {equal}");
     // Parse the generated text. If that fails, the planner reports the unsupported expression.
     if let Ok(query) = parse_query(&select) {
         *expr = Expr::Exists { subquery: Box::new(query), negated: false };
     }
 }
 
-/// `x IN (SELECT …)` and `EXISTS (SELECT …)` as scalar subqueries that aggregate.
-pub(super) fn as_value(expr: &mut Expr) {
-    row_in(expr);
+/// The column list of the relation `daybook_in`, and the condition that its row equals `items`.
+fn row_equality(items: &[Expr]) -> (String, String) {
+    let names = (0..items.len()).map(|at| format!("daybook_item{at}")).collect::<Vec<_>>();
+    let equal = names.iter().zip(items).map(|(name, item)| format!("daybook_in.{name} = {item}"));
+    (names.join(", "), equal.collect::<Vec<_>>().join(" AND "))
+}
+
+/// Converts `(a, b) IN (SELECT …)` to a scalar subquery in the parts of a condition that distinguish NULL from false.
+pub(super) fn rows_in_condition(condition: &mut Expr) {
+    match condition {
+        Expr::BinaryOp { left, op: BinaryOperator::And | BinaryOperator::Or, right } => {
+            rows_in_condition(left);
+            rows_in_condition(right);
+        }
+        Expr::Nested(inner) => rows_in_condition(inner),
+        Expr::InSubquery { negated: false, .. } => {}
+        _ => {
+            let _ = visit_own_expressions(condition, &mut |part| {
+                if matches!(&*part, Expr::InSubquery { expr, .. } if rows::columns(expr).is_some()) {
+                    as_value(part);
+                }
+                Ok(())
+            });
+        }
+    }
+}
+
+/// Converts each `x IN (SELECT …)` and `EXISTS (…)` of `node` to a scalar subquery, which is allowed anywhere.
+pub(super) fn as_values(node: &mut impl VisitMut) {
+    let _ = visit_own_expressions(node, &mut |expr| {
+        as_value(expr);
+        Ok(())
+    });
+}
+
+fn as_value(expr: &mut Expr) {
     let (query, negated) = match expr {
         Expr::InSubquery { expr, subquery, negated } => {
             // The column name cannot conflict with a name in `expr`.
+            let (names, equal) = match rows::columns(expr) {
+                Some(items) => row_equality(&items),
+                None => ("daybook_item".to_owned(), format!("daybook_in.daybook_item = ({expr})")),
+            };
             let select = format!(
-                "SELECT CASE WHEN bool_or(daybook_in.daybook_item = ({expr})) THEN true \
-                             WHEN count(daybook_in.daybook_item = ({expr})) < count(*) THEN NULL ELSE false END \
-                 FROM ({subquery}) AS daybook_in (daybook_item)"
+                "SELECT CASE WHEN bool_or({equal}) THEN true \
+                             WHEN count({equal}) < count(*) THEN NULL ELSE false END \
+                 FROM ({subquery}) AS daybook_in ({names})"
             );
             // Parse the generated text. If that fails, the planner reports the unsupported expression.
             let Ok(query) = parse_query(&select) else { return };
@@ -98,6 +134,18 @@ pub(super) fn as_value(expr: &mut Expr) {
     };
     let value = Expr::Subquery(Box::new(query));
     *expr = if negated { Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(value) } } else { value };
+}
+
+/// Rewrites `EXISTS (… OFFSET n)` as a count, because the join for EXISTS ignores the offset.
+pub(super) fn exists_with_offset(expr: &mut Expr) {
+    if let Expr::Exists { subquery, negated } = &*expr
+        && let Some(LimitClause::LimitOffset { offset: Some(offset), .. }) = &subquery.limit_clause
+        && offset.value.to_string() != "0"
+        && let op = if *negated { "=" } else { ">" }
+        && let Ok(query) = parse_query(&format!("SELECT count(*) {op} 0 FROM ({subquery}) AS daybook_exists"))
+    {
+        *expr = Expr::Subquery(Box::new(query));
+    }
 }
 
 /// Builds a query that tests whether `query` has rows. Returns `None` if its input does not determine that, as for an

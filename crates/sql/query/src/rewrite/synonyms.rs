@@ -35,7 +35,7 @@ pub(super) fn function(function: &mut Function) -> Option<Expr> {
     if let "jsonb_agg" | "json_agg" | "jsonb_object_agg" | "json_object_agg" = &*own {
         return gathered(function, own.contains("object"));
     }
-    if let "mode" | "percentile_disc" = &*own {
+    if let "mode" | "percentile_disc" | "percentile_cont" = &*own {
         return ordered_set(function, &own);
     }
     let FunctionArguments::List(list) = &mut function.args else { return None };
@@ -127,22 +127,12 @@ pub(super) fn negative_index(op: &mut BinaryOperator, right: &mut Expr) {
     *right = Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(index) };
 }
 
-/// Rewrites `(a, b) = (c, d)` as `a = c AND b = d`, which also handles NULLs correctly. Likewise for `<>`.
-pub(super) fn rows_by_columns(expr: &mut Expr) {
-    let Expr::BinaryOp { left, op: op @ (BinaryOperator::Eq | BinaryOperator::NotEq), right } = &*expr else { return };
-    let (Expr::Tuple(left), Expr::Tuple(right)) = (&**left, &**right) else { return };
-    if left.len() != right.len() {
-        return;
-    }
-    let both = if *op == BinaryOperator::Eq { BinaryOperator::And } else { BinaryOperator::Or };
-    let binary = |left: Expr, op: &BinaryOperator, right: Expr| Expr::BinaryOp {
-        left: Box::new(left),
-        op: op.clone(),
-        right: Box::new(right),
-    };
-    let columns = left.iter().zip(right).map(|(left, right)| binary(left.clone(), op, right.clone()));
-    if let Some(columns) = columns.reduce(|left, right| binary(left, &both, right)) {
-        *expr = Expr::Nested(Box::new(columns));
+/// Rewrites `x NOT IN (a, NULL)` as `x NOT IN (a, NULL) AND NULL`, because the optimizer loses the NULL when it combines lists.
+pub(super) fn not_in_null(expr: &mut Expr) {
+    let null = Expr::value(Value::Null);
+    if matches!(&*expr, Expr::InList { list, negated: true, .. } if list.contains(&null)) {
+        let test = std::mem::replace(expr, null.clone());
+        *expr = Expr::Nested(Box::new(super::rows::binary(test, BinaryOperator::And, cast(null, DataType::Boolean))));
     }
 }
 

@@ -358,12 +358,6 @@ fn subqueries_and_joins_in_conditions() {
     assert_eq!(rows(matched), ["1", "2"]);
     assert_eq!(rows("SELECT a FROM t WHERE a = ANY (SELECT 2)"), ["2"]);
     assert_eq!(rows("SELECT u.a FROM (VALUES (1)) t(a) RIGHT JOIN (VALUES (2)) u(a) USING (a)"), ["2"]);
-    for merged in [
-        "SELECT a FROM (VALUES (1)) t(a) RIGHT JOIN (VALUES (2)) u(a) USING (a)",
-        "SELECT * FROM t NATURAL FULL JOIN v",
-    ] {
-        assert_eq!(rows_in(&context("UTC"), merged).expect_err(merged).sqlstate, "0A000");
-    }
     assert!(rows_in(&context("UTC"), "SELECT length(repeat('x', 2000000000))").is_err());
 }
 

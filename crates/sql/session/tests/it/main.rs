@@ -11,3 +11,4 @@ mod queries;
 mod sessions;
 mod subscriptions;
 mod tables;
+mod view_results;

@@ -1,0 +1,124 @@
+//! DataFusion's numeric aggregates with other accumulators where its own lose digits. Names and types are unchanged.
+
+mod moving;
+mod wide_sum;
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, FieldRef};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::execution::FunctionRegistry;
+use datafusion::execution::session_state::SessionState;
+use datafusion::logical_expr::expr::AggregateFunction;
+use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
+use datafusion::logical_expr::utils::AggregateOrderSensitivity;
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDF, AggregateUDFImpl, Expr, GroupsAccumulator, Operator, ReversedUDAF, Signature,
+};
+
+use moving::Recomputed;
+use wide_sum::WideSum;
+
+/// The aggregates that add up their arguments, besides `regr_…`.
+const SUMMING: [&str; 9] = ["sum", "avg", "var", "var_pop", "stddev", "stddev_pop", "covar_samp", "covar_pop", "corr"];
+
+pub(crate) fn register(state: &mut SessionState) {
+    let summing = state
+        .aggregate_functions()
+        .iter()
+        .filter(|(name, _)| SUMMING.contains(&name.as_str()) || name.starts_with("regr_"));
+    let functions: Vec<_> = summing.map(|(_, function)| accurate(Arc::clone(function))).collect();
+    for function in functions {
+        state.register_udaf(function).expect("a state takes every aggregate function");
+    }
+}
+
+pub(crate) fn accurate(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+    Arc::new(AggregateUDF::new_from_impl(Accurate(function)))
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Accurate(Arc<AggregateUDF>);
+
+impl Accurate {
+    /// The field to accumulate in, if `result` could overflow.
+    fn wide(&self, result: &FieldRef) -> Option<FieldRef> {
+        wide_sum::field(result).filter(|_| self.0.name() == "sum")
+    }
+}
+
+impl AggregateUDFImpl for Accurate {
+    fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        let Some(return_field) = self.wide(&args.return_field) else { return self.0.accumulator(args) };
+        Ok(Box::new(WideSum(self.0.accumulator(AccumulatorArgs { return_field, ..args })?)))
+    }
+
+    fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {
+        let Some(return_field) = self.wide(&args.return_field) else { return self.0.create_groups_accumulator(args) };
+        Ok(Box::new(WideSum(self.0.create_groups_accumulator(AccumulatorArgs { return_field, ..args })?)))
+    }
+
+    fn create_sliding_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        if args.return_field.data_type().is_floating() {
+            return Ok(Box::new(Recomputed::new(Arc::clone(&self.0), &args)));
+        }
+        let Some(return_field) = self.wide(&args.return_field) else { return self.0.create_sliding_accumulator(args) };
+        Ok(Box::new(WideSum(self.0.create_sliding_accumulator(AccumulatorArgs { return_field, ..args })?)))
+    }
+
+    fn state_fields(&self, mut args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
+        args.return_field = self.wide(&args.return_field).unwrap_or(args.return_field);
+        self.0.state_fields(args)
+    }
+
+    fn name(&self) -> &str {
+        self.0.inner().name()
+    }
+
+    fn aliases(&self) -> &[String] {
+        self.0.inner().aliases()
+    }
+
+    fn signature(&self) -> &Signature {
+        self.0.inner().signature()
+    }
+
+    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
+        self.0.inner().coerce_types(types)
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        self.0.inner().return_type(types)
+    }
+
+    fn is_nullable(&self) -> bool {
+        self.0.inner().is_nullable()
+    }
+
+    fn default_value(&self, data_type: &DataType) -> Result<ScalarValue> {
+        self.0.inner().default_value(data_type)
+    }
+
+    fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
+        self.0.inner().groups_accumulator_supported(args)
+    }
+
+    fn order_sensitivity(&self) -> AggregateOrderSensitivity {
+        self.0.inner().order_sensitivity()
+    }
+
+    fn reverse_expr(&self) -> ReversedUDAF {
+        self.0.inner().reverse_expr()
+    }
+
+    fn simplify_expr_op_literal(
+        &self,
+        call: &AggregateFunction,
+        argument: &Expr,
+        op: Operator,
+        literal: &Expr,
+        is_left: bool,
+    ) -> Result<Option<Expr>> {
+        self.0.inner().simplify_expr_op_literal(call, argument, op, literal, is_left)
+    }
+}

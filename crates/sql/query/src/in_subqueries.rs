@@ -1,0 +1,74 @@
+//! `IN (SELECT …)` in conditions that distinguish NULL from false.
+//!
+//! DataFusion's joins for IN yield only true or false, except for an uncorrelated NOT IN that is a whole condition. Its
+//! `= ANY` is slower but yields NULL as well, so that is used for the other cases.
+
+use std::sync::Arc;
+
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, JoinType, Result};
+use datafusion::logical_expr::expr::{InSubquery, SetComparison, SetQuantifier};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator};
+
+use crate::walk_plan::{transform_expr, transform_plan};
+
+pub(crate) fn respect_nulls(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let rewritten = transform_plan(plan, &mut |mut node| {
+        let is_changed = match &mut node {
+            LogicalPlan::Filter(filter) => condition(&mut filter.predicate, filter.input.schema(), true)?,
+            LogicalPlan::Join(Join { filter: Some(filter), schema, .. }) => condition(filter, schema, true)?,
+            _ => false,
+        };
+        // The optimizer converts subqueries to joins only in filters.
+        if is_changed
+            && let LogicalPlan::Join(join) = &mut node
+            && join.join_type == JoinType::Inner
+            && let Some(filter) = join.filter.take()
+        {
+            node = LogicalPlanBuilder::from(node).filter(filter)?.build()?;
+        }
+        Ok(Transformed::new_transformed(node, is_changed))
+    })?;
+    Ok(rewritten.data)
+}
+
+/// Rewrites an expression for which NULL has the same effect as false. `is_whole` is set if only ANDs enclose it. Returns
+/// whether something changed.
+fn condition(expr: &mut Expr, schema: &DFSchema, is_whole: bool) -> Result<bool> {
+    let is_anti_join =
+        |test: &InSubquery| is_whole && test.subquery.outer_ref_columns.is_empty() && test.expr.any_column_refs();
+    match expr {
+        Expr::BinaryExpr(BinaryExpr { left, op: op @ (Operator::And | Operator::Or), right }) => {
+            let is_whole = is_whole && *op == Operator::And;
+            return Ok(condition(left, schema, is_whole)? | condition(right, schema, is_whole)?);
+        }
+        Expr::InSubquery(test) if !test.negated || is_anti_join(test) => return Ok(false),
+        Expr::Not(inner) => {
+            if let Expr::InSubquery(test) = inner.as_ref()
+                && is_anti_join(test)
+            {
+                return Ok(false);
+            }
+        }
+        _ => {}
+    }
+    let rewritten = transform_expr(std::mem::take(expr), &mut |part| match part {
+        Expr::InSubquery(test) if is_nullable(&test, schema) => as_any(test).map(Transformed::yes),
+        _ => Ok(Transformed::no(part)),
+    })?;
+    *expr = rewritten.data;
+    Ok(rewritten.transformed)
+}
+
+fn is_nullable(test: &InSubquery, schema: &DFSchema) -> bool {
+    test.expr.nullable(schema).unwrap_or(true)
+        || test.subquery.subquery.schema().fields().iter().any(|field| field.is_nullable())
+}
+
+fn as_any(InSubquery { expr, mut subquery, negated }: InSubquery) -> Result<Expr> {
+    // Both sides may read the same table.
+    let item = subquery.subquery.schema().columns().into_iter().map(|item| Expr::Column(item).alias("daybook_item"));
+    subquery.subquery = Arc::new(LogicalPlanBuilder::from(subquery.subquery).project(item)?.build()?);
+    let any = Expr::SetComparison(SetComparison::new(expr, subquery, Operator::Eq, SetQuantifier::Any));
+    Ok(if negated { Expr::Not(Box::new(any)) } else { any })
+}

@@ -1,0 +1,328 @@
+//! Resolves the column names that the planner would resolve differently from PostgreSQL: columns merged by `USING`,
+//! wildcards over them, and names in `ORDER BY` that are both an input and an output column.
+//!
+//! All other names are left to the planner, which also reports unknown and ambiguous ones.
+
+mod joins;
+mod sort_keys;
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, Query, Select, SelectItem,
+    SelectItemQualifiedWildcardKind, SetExpr, TableAlias, VisitMut, WildcardAdditionalOptions,
+};
+
+use super::named_windows;
+use super::result_names::{folded, last};
+use crate::SqlError;
+use crate::provider::Provider;
+use crate::walk_ast::{Pass, walk};
+
+/// Expects that every computed column has an alias. `is_retry` is set if the planner has reported an ambiguous name.
+pub(crate) fn resolve_names(query: &mut Query, provider: &Provider<'_>, is_retry: bool) -> Result<(), SqlError> {
+    Resolver { provider, is_retry, with: vec![], scopes: vec![], merges: 0 }.query(query, false).map(drop)
+}
+
+/// The names of a relation's columns, or `None` if only the planner can determine them.
+type ColumnNames = Option<Vec<String>>;
+
+struct Resolver<'a> {
+    provider: &'a Provider<'a>,
+    is_retry: bool,
+    /// The visible WITH queries, innermost last.
+    with: Vec<(String, ColumnNames)>,
+    /// The visible FROM clauses, innermost last.
+    scopes: Vec<Scope>,
+    /// The number of joins with merged columns so far.
+    merges: usize,
+}
+
+/// The columns of a FROM clause, or of a part of it.
+#[derive(Default)]
+struct Scope {
+    /// In the order of `*`.
+    columns: Vec<InputColumn>,
+    relations: Vec<(String, ColumnNames)>,
+    /// Some columns are missing from `columns`.
+    is_partial: bool,
+    /// The planner would expand `*` to other columns.
+    needs_expansion: bool,
+}
+
+struct InputColumn {
+    name: String,
+    value: Expr,
+    origin: Origin,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Relation,
+    /// Merged, and equal to the leftmost column of this name, which the planner also chooses for a further `USING`.
+    Leftmost,
+    /// Merged by a right or full join.
+    Either,
+}
+
+impl Scope {
+    fn has(&self, name: &str) -> bool {
+        self.columns.iter().any(|column| column.name == name)
+    }
+
+    /// The position of the only column with this name.
+    fn position(&self, name: &str) -> Option<usize> {
+        let mut found = (0..self.columns.len()).filter(|at| self.columns[*at].name == name);
+        found.next().filter(|_| found.next().is_none())
+    }
+
+    fn names(&self) -> ColumnNames {
+        (!self.is_partial).then(|| self.columns.iter().map(|column| column.name.clone()).collect())
+    }
+
+    fn relation(&self, name: &str) -> Option<&ColumnNames> {
+        self.relations.iter().find(|(own, _)| own == name).map(|(_, columns)| columns)
+    }
+
+    fn append(&mut self, other: Self) {
+        self.columns.extend(other.columns);
+        self.relations.extend(other.relations);
+        self.is_partial |= other.is_partial;
+        self.needs_expansion |= other.needs_expansion;
+    }
+
+    /// Whether `expr` is a column of an enclosing query.
+    fn is_outer(&self, expr: &Expr) -> bool {
+        match expr {
+            _ if self.is_partial => false,
+            Expr::Identifier(name) => !self.has(&folded(name)),
+            Expr::CompoundIdentifier(parts) => {
+                matches!(&parts[..], [table, _] if self.relation(&folded(table)).is_none())
+            }
+            _ => false,
+        }
+    }
+
+    fn output_names(&self, projection: &[SelectItem]) -> ColumnNames {
+        let names = projection.iter().map(|item| match item {
+            SelectItem::Wildcard(options) if is_plain(options) => self.names(),
+            SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), options)
+                if is_plain(options) =>
+            {
+                self.relation(&last(name)?)?.clone()
+            }
+            _ => Some(vec![item_name(item)?]),
+        });
+        Some(names.collect::<Option<Vec<_>>>()?.concat())
+    }
+}
+
+impl Resolver<'_> {
+    /// `is_lateral` is set if the query's column names are those of a LATERAL relation.
+    fn query(&mut self, query: &mut Query, is_lateral: bool) -> Result<ColumnNames, SqlError> {
+        let outer = self.with.len();
+        if let Some(with) = &mut query.with {
+            for named in &mut with.cte_tables {
+                let name = folded(&named.alias.name);
+                if with.recursive
+                    && let SetExpr::SetOperation { left, .. } = &*named.query.body
+                {
+                    let columns = match &**left {
+                        SetExpr::Select(first) => first.projection.iter().map(item_name).collect(),
+                        _ => None,
+                    };
+                    self.with.push((name.clone(), renamed(columns, Some(&named.alias))));
+                }
+                let columns = self.query(&mut named.query, false)?;
+                self.with.push((name, renamed(columns, Some(&named.alias))));
+            }
+        }
+        let names = if let SetExpr::Select(select) = &mut *query.body {
+            let order = match query.order_by.as_mut().map(|order| &mut order.kind) {
+                Some(OrderByKind::Expressions(keys)) => &mut keys[..],
+                _ => &mut [],
+            };
+            let scope = self.select(select, order, is_lateral)?;
+            let names = scope.output_names(&select.projection);
+            if sort_keys::hide_aliases(select, order, &scope, self.is_retry) {
+                sort_keys::restore_names(query, names.as_deref().ok_or_else(unknown_columns)?)?;
+            }
+            names
+        } else {
+            self.body(&mut query.body, is_lateral)?
+        };
+        self.with.truncate(outer);
+        Ok(names)
+    }
+
+    fn body(&mut self, body: &mut SetExpr, is_lateral: bool) -> Result<ColumnNames, SqlError> {
+        // A chain of set operations is deep on the left.
+        let mut first = body;
+        while let SetExpr::SetOperation { left, right, .. } = first {
+            self.body(right, false)?;
+            first = left;
+        }
+        match first {
+            SetExpr::Select(select) => Ok(self.select(select, &mut [], is_lateral)?.output_names(&select.projection)),
+            SetExpr::Query(query) => self.query(query, is_lateral),
+            SetExpr::Values(values) => {
+                self.expressions(values)?;
+                Ok(values.rows.first().map(|row| (1..=row.len()).map(|at| format!("column{at}")).collect()))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn select(&mut self, select: &mut Select, order: &mut [OrderByExpr], is_lateral: bool) -> Result<Scope, SqlError> {
+        named_windows::inline(select, order)?;
+        let mut scope = self.tables(select, order)?;
+        let is_outer =
+            |item: &SelectItem| is_lateral && matches!(item, SelectItem::UnnamedExpr(expr) if scope.is_outer(expr));
+        let items: Vec<_> = select.projection.iter().map(|item| (item_name(item), is_outer(item))).collect();
+        let is_output =
+            |key: &Expr| bare_name(key).is_some_and(|key| items.iter().any(|(name, _)| name.as_ref() == Some(&key)));
+        self.within(&mut scope, &mut |this| {
+            this.expressions(&mut select.projection)?;
+            this.expressions(&mut select.selection)?;
+            this.expressions(&mut select.having)?;
+            if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
+                for key in keys {
+                    let is_input = bare_name(key).zip(this.scopes.last()).is_some_and(|(name, own)| own.has(&name));
+                    if is_input || !is_output(key) {
+                        this.expressions(key)?;
+                    }
+                }
+            }
+            keys(&mut select.distinct, order).filter(|key| !is_output(key)).try_for_each(|key| this.expressions(key))
+        })?;
+        for (item, (name, is_outer)) in select.projection.iter_mut().zip(items) {
+            if let (SelectItem::UnnamedExpr(expr), Some(name)) = (&*item, name)
+                && (is_outer || column_name(expr).is_none())
+            {
+                *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: quoted(&name) };
+            }
+        }
+        // The planner also omits the columns that a subquery has merged.
+        if scope.needs_expansion || self.merges > 0 && !scope.is_partial {
+            expand_wildcards(&mut select.projection, &scope)?;
+        }
+        Ok(scope)
+    }
+
+    /// Runs `resolve` with `scope` as the innermost scope.
+    fn within<T>(
+        &mut self,
+        scope: &mut Scope,
+        resolve: &mut dyn FnMut(&mut Self) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        self.scopes.push(std::mem::take(scope));
+        let result = resolve(self);
+        *scope = self.scopes.pop().unwrap_or_default();
+        result
+    }
+
+    fn expressions(&mut self, node: &mut impl VisitMut) -> Result<(), SqlError> {
+        walk(node, &mut References { resolver: self, depth: 0 }).break_value().map_or(Ok(()), Err)
+    }
+
+    /// The value of the merged column that `name` refers to.
+    fn merged(&self, name: &str) -> Option<Expr> {
+        let scope = self.scopes.iter().rev().find(|scope| scope.is_partial || scope.has(name))?;
+        let column = &scope.columns[scope.position(name)?];
+        (column.origin != Origin::Relation).then(|| column.value.clone())
+    }
+}
+
+/// Replaces references to merged columns, and resolves subqueries.
+struct References<'r, 'a> {
+    resolver: &'r mut Resolver<'a>,
+    depth: usize,
+}
+
+impl Pass for References<'_, '_> {
+    fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<SqlError> {
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
+        self.depth -= 1;
+        if self.depth == 0
+            && let Err(error) = self.resolver.query(query, false)
+        {
+            return ControlFlow::Break(error);
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        if self.depth == 0
+            && let Expr::Identifier(name) = expr
+            && let Some(value) = self.resolver.merged(&folded(name))
+        {
+            *expr = value;
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn expand_wildcards(projection: &mut Vec<SelectItem>, scope: &Scope) -> Result<(), SqlError> {
+    for item in std::mem::take(projection) {
+        match &item {
+            SelectItem::Wildcard(options) if scope.is_partial || !is_plain(options) => return Err(unknown_columns()),
+            SelectItem::Wildcard(_) => {
+                projection.extend(scope.columns.iter().map(|column| match column.value.clone() {
+                    expr @ Expr::CompoundIdentifier(_) => SelectItem::UnnamedExpr(expr),
+                    expr => SelectItem::ExprWithAlias { expr, alias: quoted(&column.name) },
+                }))
+            }
+            _ => projection.push(item),
+        }
+    }
+    Ok(())
+}
+
+/// The expressions of DISTINCT ON and ORDER BY, in which a name on its own refers to an output column.
+fn keys<'a>(distinct: &'a mut Option<Distinct>, order: &'a mut [OrderByExpr]) -> impl Iterator<Item = &'a mut Expr> {
+    let on = if let Some(Distinct::On(on)) = distinct { &mut on[..] } else { &mut [] };
+    on.iter_mut().chain(order.iter_mut().map(|key| &mut key.expr))
+}
+
+/// The planner requires an alias to name all columns or none.
+fn renamed(columns: ColumnNames, alias: Option<&TableAlias>) -> ColumnNames {
+    let alias = alias.filter(|alias| !alias.columns.is_empty());
+    alias.map(|alias| alias.columns.iter().map(|column| folded(&column.name)).collect()).or(columns)
+}
+
+fn item_name(item: &SelectItem) -> Option<String> {
+    match item {
+        SelectItem::UnnamedExpr(expr) => column_name(expr),
+        SelectItem::ExprWithAlias { alias, .. } => Some(folded(alias)),
+        _ => None,
+    }
+}
+
+fn column_name(expr: &Expr) -> Option<String> {
+    if let Expr::CompoundIdentifier(parts) = expr { parts.last().map(folded) } else { bare_name(expr) }
+}
+
+fn bare_name(expr: &Expr) -> Option<String> {
+    match expr {
+        Expr::Identifier(name) => Some(folded(name)),
+        Expr::Nested(inner) => bare_name(inner),
+        _ => None,
+    }
+}
+
+fn is_plain(options: &WildcardAdditionalOptions) -> bool {
+    *options == WildcardAdditionalOptions::default()
+}
+
+fn quoted(name: &str) -> Ident {
+    Ident::with_quote('"', name)
+}
+
+fn unknown_columns() -> SqlError {
+    SqlError::unsupported("this query is not supported over a relation with unnamed or duplicate columns")
+        .with_hint("name each relation in FROM and its columns: AS t (a, b)")
+}

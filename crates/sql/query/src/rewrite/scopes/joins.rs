@@ -1,0 +1,280 @@
+//! The columns of a FROM clause. `USING` and `NATURAL` merge two columns into one, which comes first and has the value of
+//! the side that has a row.
+
+use std::collections::HashSet;
+
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, JoinConstraint,
+    JoinOperator, ObjectName, OrderByExpr, Select, SelectItem, SelectItemQualifiedWildcardKind as Wildcard, SetExpr,
+    TableAlias, TableFactor, TableWithJoins,
+};
+
+use super::{ColumnNames, InputColumn, Origin, Resolver, Scope, folded, last, quoted, renamed, unknown_columns};
+use crate::SqlError;
+use crate::ast::parse_query;
+use crate::rewrite::call;
+use crate::rewrite::rows::{binary, combined};
+use crate::walk_ast::visit_own_expressions;
+
+/// A column that is NULL only where an outer join has no row of its relation.
+const PRESENT: &str = "daybook_present";
+
+/// The sides of a join that can be missing from a result row.
+#[derive(Clone, Copy)]
+struct Optional {
+    left: bool,
+    right: bool,
+}
+
+impl Resolver<'_> {
+    pub(super) fn tables(&mut self, select: &mut Select, order: &mut [OrderByExpr]) -> Result<Scope, SqlError> {
+        let mut scope = Scope::default();
+        for table in &mut select.from {
+            let joined = self.joined(table, &mut scope)?;
+            scope.append(joined);
+        }
+        scope.needs_expansion |= count_present_rows(select, order)?;
+        Ok(scope)
+    }
+
+    /// `before` has the preceding items of FROM, which a LATERAL relation can refer to.
+    fn joined(&mut self, table: &mut TableWithJoins, before: &mut Scope) -> Result<Scope, SqlError> {
+        self.name_subqueries(table);
+        let mut left = self.factor(&mut table.relation, before, &mut Scope::default())?;
+        for join in &mut table.joins {
+            let right = self.factor(&mut join.relation, before, &mut left)?;
+            match constraint(&mut join.join_operator) {
+                Some((JoinConstraint::On(condition), _)) => {
+                    left.append(right);
+                    self.within(&mut left, &mut |this| this.expressions(condition))?;
+                }
+                Some((JoinConstraint::None, _)) | None => left.append(right),
+                Some((constraint, optional)) => {
+                    self.merges += 1;
+                    left = merge(left, right, constraint, optional)?;
+                }
+            }
+        }
+        Ok(left)
+    }
+
+    /// The two columns that a join merges can be distinguished only by the names of their relations.
+    fn name_subqueries(&self, table: &mut TableWithJoins) {
+        let mut constraints = table.joins.iter_mut().filter_map(|join| constraint(&mut join.join_operator));
+        if !constraints.any(|(on, _)| matches!(on, JoinConstraint::Using(_) | JoinConstraint::Natural)) {
+            return;
+        }
+        let factors = table.joins.iter_mut().map(|join| &mut join.relation).chain([&mut table.relation]);
+        for (at, factor) in factors.enumerate() {
+            if let TableFactor::Derived { alias, .. } = factor {
+                alias.get_or_insert_with(|| table_alias(&format!("daybook_from{}_{at}", self.merges)));
+            }
+        }
+    }
+
+    fn factor(&mut self, factor: &mut TableFactor, before: &mut Scope, left: &mut Scope) -> Result<Scope, SqlError> {
+        let columns = match factor {
+            TableFactor::Table { name, args: None, .. } => self.table(name)?,
+            TableFactor::Derived { lateral: false, subquery, .. } => self.query(subquery, false)?,
+            TableFactor::NestedJoin { table_with_joins, alias } => {
+                let inner = self.joined(table_with_joins, before)?;
+                if alias.is_none() {
+                    return Ok(inner);
+                }
+                if inner.needs_expansion {
+                    return Err(SqlError::unsupported("an alias for a join with USING or NATURAL is not supported")
+                        .with_hint("write (SELECT * FROM a JOIN b USING (id)) AS name"));
+                }
+                inner.names()
+            }
+            _ => self.within(before, &mut |this| this.within(left, &mut |this| this.lateral(factor)))?,
+        };
+        let Some((qualifier, alias)) = name_of(factor) else {
+            return Ok(Scope { is_partial: true, ..Scope::default() });
+        };
+        let names = renamed(columns, alias).filter(|names| names.iter().collect::<HashSet<_>>().len() == names.len());
+        let columns = names.iter().flatten().map(|name| {
+            let value = Expr::CompoundIdentifier(qualifier.iter().cloned().chain([quoted(name)]).collect());
+            InputColumn { name: name.clone(), value, origin: Origin::Relation }
+        });
+        let (columns, is_partial) = (columns.collect(), names.is_none());
+        let relations = vec![(qualifier.last().map(folded).unwrap_or_default(), names)];
+        Ok(Scope { columns, relations, is_partial, needs_expansion: false })
+    }
+
+    fn table(&self, name: &ObjectName) -> Result<ColumnNames, SqlError> {
+        let parts: Vec<_> = name.0.iter().filter_map(|part| part.as_ident().map(folded)).collect();
+        match &parts[..] {
+            [name] => match self.with.iter().rfind(|(own, _)| own == name) {
+                Some((_, columns)) => Ok(columns.clone()),
+                None => self.provider.column_names(None, name).map(Some),
+            },
+            [.., schema, name] => self.provider.column_names(Some(schema), name).map(Some),
+            [] => Ok(None),
+        }
+    }
+
+    /// A LATERAL subquery or a function.
+    fn lateral(&mut self, factor: &mut TableFactor) -> Result<ColumnNames, SqlError> {
+        match factor {
+            TableFactor::Derived { subquery, alias, .. } => {
+                self.query(subquery, renamed(None, alias.as_ref()).is_none())
+            }
+            TableFactor::Table { name, args: Some(arguments), .. } if last(name).as_deref() == Some("events") => {
+                Ok(match &arguments.args[..] {
+                    [] => self.provider.event_column_names(None),
+                    [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(topic)))] => {
+                        topic.clone().into_string().and_then(|topic| self.provider.event_column_names(Some(&topic)))
+                    }
+                    _ => None,
+                })
+            }
+            _ => self.expressions(factor).map(|()| None),
+        }
+    }
+}
+
+fn merge(
+    mut left: Scope,
+    mut right: Scope,
+    constraint: &mut JoinConstraint,
+    optional: Optional,
+) -> Result<Scope, SqlError> {
+    let mut merged = Scope { needs_expansion: true, ..Scope::default() };
+    let is_either = |column: &InputColumn| column.origin == Origin::Either;
+    let needs_condition = left.columns.iter().chain(&right.columns).any(is_either);
+    let is_partial = left.is_partial || right.is_partial;
+    let names: Vec<_> = match &*constraint {
+        _ if is_partial && (optional.left || needs_condition) => return Err(unknown_columns()),
+        _ if is_partial => vec![],
+        JoinConstraint::Using(names) => names.iter().filter_map(last).collect(),
+        _ => left.columns.iter().map(|column| column.name.clone()).filter(|name| right.has(name)).collect(),
+    };
+    let mut equal = Vec::new();
+    for name in names {
+        let (left, right) = (take(&mut left, &name, "left")?, take(&mut right, &name, "right")?);
+        equal.push(binary(left.value.clone(), BinaryOperator::Eq, right.value.clone()));
+        let origin = if optional.left || is_either(&left) { Origin::Either } else { Origin::Leftmost };
+        let value = match optional {
+            Optional { left: false, .. } => left.value,
+            Optional { right: false, .. } => right.value,
+            _ => call("coalesce", vec![left.value, right.value]),
+        };
+        merged.columns.push(InputColumn { name, value, origin });
+    }
+    // Without common columns, the planner would turn an outer join into a cross join.
+    if needs_condition || !is_partial && equal.is_empty() {
+        *constraint = JoinConstraint::On(combined(equal, &BinaryOperator::And));
+    }
+    merged.append(left);
+    merged.append(right);
+    Ok(merged)
+}
+
+fn take(scope: &mut Scope, name: &str, side: &str) -> Result<InputColumn, SqlError> {
+    match scope.position(name) {
+        Some(at) => Ok(scope.columns.remove(at)),
+        None if scope.has(name) => {
+            Err(SqlError::new("42702", format!("the {side} side of the join has more than one column \"{name}\"")))
+        }
+        None => Err(SqlError::new(
+            "42703",
+            format!("column \"{name}\" of USING does not exist on the {side} side of the join"),
+        )),
+    }
+}
+
+/// Makes `count(b.*)` skip the rows in which an outer join has no row of `b`. Returns whether a column was added for that.
+fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr]) -> Result<bool, SqlError> {
+    let mut optional = Vec::new();
+    for table in &mut select.from {
+        optional_factors(table, false, &mut optional);
+    }
+    let names: Vec<_> = optional.iter().map(|factor| name_of(factor)?.0.last().map(folded)).collect();
+    let mut counted = HashSet::new();
+    let mut count = |expr: &mut Expr| {
+        if let Expr::Function(function) = expr
+            && let FunctionArguments::List(list) = &mut function.args
+            && let [FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(table))] = &list.args[..]
+            && let Some(table) = last(table)
+            && last(&function.name).as_deref() == Some("count")
+        {
+            if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) {
+                return Err(SqlError::unsupported(format!("count(DISTINCT {table}.*) is not supported"))
+                    .with_hint("count the distinct values of a key"));
+            }
+            if names.iter().flatten().any(|name| *name == table) {
+                let present = Expr::CompoundIdentifier(vec![quoted(&table), quoted(PRESENT)]);
+                list.args[0] = FunctionArg::Unnamed(FunctionArgExpr::Expr(present));
+                counted.insert(table);
+            }
+        }
+        Ok(())
+    };
+    visit_own_expressions(&mut select.projection, &mut count)?;
+    visit_own_expressions(&mut select.having, &mut count)?;
+    order.iter_mut().try_for_each(|key| visit_own_expressions(key, &mut count))?;
+    for (factor, name) in optional.into_iter().zip(names) {
+        let Some(name) = name.filter(|name| counted.contains(name)) else { continue };
+        let is_expanded = |item: &SelectItem| matches!(item, SelectItem::QualifiedWildcard(Wildcard::ObjectName(table), _) if last(table).as_ref() == Some(&name));
+        if select.projection.iter().any(is_expanded) {
+            return Err(SqlError::unsupported(format!("{name}.* together with count({name}.*) is not supported"))
+                .with_hint("list the columns"));
+        }
+        let mut subquery = Box::new(parse_query(&format!("SELECT *, true AS {PRESENT}"))?);
+        if let SetExpr::Select(inner) = &mut *subquery.body {
+            inner.from = vec![TableWithJoins { relation: factor.clone(), joins: vec![] }];
+        }
+        let lateral = matches!(factor, TableFactor::Derived { lateral: true, .. } | TableFactor::UNNEST { .. });
+        *factor = TableFactor::Derived { lateral, subquery, alias: Some(table_alias(&name)), sample: None };
+    }
+    Ok(!counted.is_empty())
+}
+
+/// Collects the relations that an outer join can replace by NULLs.
+fn optional_factors<'a>(table: &'a mut TableWithJoins, mut is_optional: bool, found: &mut Vec<&'a mut TableFactor>) {
+    let mut add = |factor: &'a mut TableFactor, is_optional| match factor {
+        TableFactor::NestedJoin { table_with_joins, alias: None } => {
+            optional_factors(table_with_joins, is_optional, found)
+        }
+        _ => found.extend(is_optional.then_some(factor)),
+    };
+    for join in table.joins.iter_mut().rev() {
+        let sides = constraint(&mut join.join_operator).map(|(_, sides)| sides);
+        add(&mut join.relation, is_optional || sides.is_some_and(|sides| sides.right));
+        is_optional |= sides.is_some_and(|sides| sides.left);
+    }
+    add(&mut table.relation, is_optional);
+}
+
+fn constraint(operator: &mut JoinOperator) -> Option<(&mut JoinConstraint, Optional)> {
+    let (on, left, right) = match operator {
+        JoinOperator::Join(on) | JoinOperator::Inner(on) => (on, false, false),
+        JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => (on, false, true),
+        JoinOperator::Right(on) | JoinOperator::RightOuter(on) => (on, true, false),
+        JoinOperator::FullOuter(on) => (on, true, true),
+        _ => return None,
+    };
+    Some((on, Optional { left, right }))
+}
+
+/// The name that qualifies a relation's columns, and its alias.
+fn name_of(factor: &TableFactor) -> Option<(Vec<Ident>, Option<&TableAlias>)> {
+    match factor {
+        TableFactor::Table { name, alias: None, args: None, .. } => {
+            Some((name.0.iter().filter_map(|part| part.as_ident().cloned()).collect(), None))
+        }
+        // The planner's name for a table function.
+        TableFactor::Table { name, alias: None, .. } => Some((vec![quoted(&format!("{}()", last(name)?))], None)),
+        TableFactor::Table { alias, .. }
+        | TableFactor::Derived { alias, .. }
+        | TableFactor::Function { alias, .. }
+        | TableFactor::UNNEST { alias, .. }
+        | TableFactor::NestedJoin { alias, .. } => alias.as_ref().map(|alias| (vec![alias.name.clone()], Some(alias))),
+        _ => None,
+    }
+}
+
+fn table_alias(name: &str) -> TableAlias {
+    TableAlias { explicit: true, name: quoted(name), columns: vec![], at: None }
+}

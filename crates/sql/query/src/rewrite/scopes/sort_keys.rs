@@ -1,0 +1,56 @@
+//! Inside an `ORDER BY` expression, a name refers to an input column. The planner prefers an output column of the same
+//! name, so such a column gets its name only after the sort.
+
+use std::collections::HashSet;
+
+use datafusion::sql::sqlparser::ast::{
+    Expr, OrderByExpr, Query, Select, SelectItem, SetExpr, TableAliasColumnDef, TableFactor,
+};
+
+use super::{Scope, bare_name, column_name, folded, keys, quoted};
+use crate::SqlError;
+use crate::ast::parse_query;
+use crate::rewrite::result_names::marked;
+use crate::walk_ast::{EachExpr, walk};
+
+/// Renames the output columns that hide an input column from a sort key. Returns whether there are any.
+pub(super) fn hide_aliases(select: &mut Select, order: &mut [OrderByExpr], scope: &Scope, is_retry: bool) -> bool {
+    let mut used = HashSet::new();
+    for key in keys(&mut select.distinct, order).filter(|key| bare_name(key).is_none()) {
+        // The planner either resolves a qualified name correctly or reports it as ambiguous.
+        let _ = walk(
+            key,
+            &mut EachExpr(&mut |part| used.extend(if is_retry { column_name(part) } else { bare_name(part) })),
+        );
+    }
+    let mut is_changed = false;
+    for (at, item) in select.projection.iter_mut().enumerate() {
+        let SelectItem::ExprWithAlias { expr, alias } = item else { continue };
+        let name = folded(alias);
+        let is_same = !is_retry && column_name(expr).as_ref() == Some(&name);
+        if is_same || !used.contains(&name) || !(scope.has(&name) || scope.is_partial) {
+            continue;
+        }
+        *alias = quoted(&marked(&name, at));
+        for key in keys(&mut select.distinct, order).filter(|key| bare_name(key).as_ref() == Some(&name)) {
+            *key = Expr::Identifier(alias.clone());
+        }
+        is_changed = true;
+    }
+    is_changed
+}
+
+/// Encloses `query` in one whose columns have `names`.
+pub(super) fn restore_names(query: &mut Query, names: &[String]) -> Result<(), SqlError> {
+    let inner = std::mem::replace(query, parse_query("SELECT * FROM (SELECT 1) AS daybook_sorted")?);
+    if let SetExpr::Select(select) = &mut *query.body
+        && let TableFactor::Derived { subquery, alias: Some(alias), .. } = &mut select.from[0].relation
+    {
+        **subquery = inner;
+        for (at, name) in names.iter().enumerate() {
+            let name = if names[..at].contains(name) { quoted(&marked(name, at)) } else { quoted(name) };
+            alias.columns.push(TableAliasColumnDef { name, data_type: None });
+        }
+    }
+    Ok(())
+}

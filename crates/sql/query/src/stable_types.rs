@@ -1,0 +1,67 @@
+//! Prevents optimizations that change the type of a decimal after the expressions around it were coerced to that type.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::simplify::SimplifyContext;
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, cast};
+use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+use datafusion::optimizer::single_distinct_to_groupby::SingleDistinctToGroupBy;
+use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+
+/// The scale of `round(x, n)` depends on whether `n` is a literal, so a constant `n` must be evaluated before coercion.
+/// Returns whether it was.
+pub(crate) fn fold_round_digits(arguments: &mut [Expr], schema: &DFSchema) -> bool {
+    let [_, digits] = arguments else { return false };
+    if digits.any_column_refs() || !digits.get_type(schema).is_ok_and(|kind| kind.is_integer()) {
+        return false;
+    }
+    let simplifier = ExprSimplifier::new(SimplifyContext::builder().build());
+    let folded =
+        simplifier.coerce(cast(digits.clone(), DataType::Int32), schema).and_then(|digits| simplifier.simplify(digits));
+    let Ok(literal @ Expr::Literal(..)) = folded else { return false };
+    *digits = literal;
+    true
+}
+
+/// DataFusion's optimizer rules, restricted to the cases in which they preserve types.
+pub(crate) fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
+    let mut rules = Optimizer::new().rules;
+    let own = SingleDistinct(SingleDistinctToGroupBy::new());
+    if let Some(rule) = rules.iter_mut().find(|rule| rule.name() == own.name()) {
+        *rule = Arc::new(own);
+    }
+    rules
+}
+
+/// The inner rule computes a sum beside a DISTINCT aggregate as a sum of sums, which has a larger precision.
+#[derive(Debug)]
+struct SingleDistinct(SingleDistinctToGroupBy);
+
+impl OptimizerRule for SingleDistinct {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.0.apply_order()
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        let LogicalPlan::Aggregate(aggregate) = &plan else { return Ok(Transformed::no(plan)) };
+        let would_widen = |call: &Expr| {
+            matches!(call, Expr::AggregateFunction(call) if call.func.name() == "sum" && !call.params.distinct)
+                && matches!(
+                    call.get_type(aggregate.input.schema()),
+                    Ok(DataType::Decimal128(..DECIMAL128_MAX_PRECISION, _) | DataType::Decimal256(..))
+                )
+        };
+        if aggregate.aggr_expr.iter().any(would_widen) {
+            Ok(Transformed::no(plan))
+        } else {
+            self.0.rewrite(plan, config)
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! `ORDER BY` in a subquery, a WITH query or a view.
+//!
+//! In PostgreSQL, rows keep their order through projections and filters. Parallel and maintained plans have no such
+//! order. The sort keys are therefore passed up as additional columns to each node that depends on the order, and that
+//! node sorts by them.
+
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::logical_expr::{
+    Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, LogicalPlanBuilder, Projection, Sort, SortExpr, Window,
+    WindowFrameUnits,
+};
+
+use crate::walk_plan::transform_plan;
+
+const ORDERED_AGGREGATES: [&str; 2] = ["array_agg", "string_agg"];
+const POSITIONAL_FUNCTIONS: [&str; 7] =
+    ["row_number", "ntile", "lag", "lead", "first_value", "last_value", "nth_value"];
+/// These would no longer treat all rows as peers if they had an order.
+const RANKING_FUNCTIONS: [&str; 4] = ["rank", "dense_rank", "percent_rank", "cume_dist"];
+
+/// The receiver of a plan's rows.
+#[derive(Clone, Copy)]
+pub(crate) enum Destination {
+    /// Sees the order of the rows.
+    Client,
+    /// Stores the rows without an order.
+    MaterializedView,
+    /// Decides later whether the order is needed.
+    OuterQuery,
+}
+
+pub(crate) fn preserve(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
+    let plan = transform_plan(plan, &mut |node| {
+        Ok(with_order(&node)?.map_or_else(|| Transformed::no(node), Transformed::yes))
+    })?
+    .data;
+    match destination {
+        Destination::Client => without_unused_sorts(sorted_again(&plan)?.unwrap_or(plan)),
+        Destination::MaterializedView => without_unused_sorts(plan),
+        Destination::OuterQuery => Ok(plan),
+    }
+}
+
+/// Returns a replacement for `node` if it depends on the order of a sorted input.
+fn with_order(node: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+    match node {
+        LogicalPlan::Limit(limit) => {
+            sorted_again(&limit.input)?.map(|input| node.with_new_exprs(node.expressions(), vec![input])).transpose()
+        }
+        LogicalPlan::Aggregate(aggregate) if aggregate.aggr_expr.iter().any(needs_order) => {
+            let (input, keys) = with_keys(&aggregate.input)?.unwrap_or_else(|| ((*aggregate.input).clone(), vec![]));
+            let calls = aggregate.aggr_expr.iter().map(|call| ordered(call, &keys)).collect();
+            Ok(Some(LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(input), aggregate.group_expr.clone(), calls)?)))
+        }
+        LogicalPlan::Window(window) if window.window_expr.iter().any(needs_order) => {
+            let Some((mut input, keys)) = with_keys(&window.input)? else { return Ok(None) };
+            // The calls of one node must have the same order.
+            for call in &window.window_expr {
+                input = LogicalPlan::Window(Window::try_new(vec![ordered(call, &keys)], Arc::new(input))?);
+            }
+            sort(input, keys, node).map(Some)
+        }
+        LogicalPlan::Distinct(Distinct::On(distinct)) if distinct.sort_expr.is_none() => {
+            let Some((input, keys)) = with_keys(&distinct.input)? else { return Ok(None) };
+            let order = distinct.on_expr.iter().map(|key| key.clone().sort(true, false)).chain(keys).collect();
+            let distinct = DistinctOn::try_new(
+                distinct.on_expr.clone(),
+                distinct.select_expr.clone(),
+                Some(order),
+                Arc::new(input),
+            )?;
+            Ok(Some(LogicalPlan::Distinct(Distinct::On(distinct))))
+        }
+        _ => Ok(None),
+    }
+}
+
+fn needs_order(call: &Expr) -> bool {
+    match call {
+        Expr::AggregateFunction(call) => {
+            ORDERED_AGGREGATES.contains(&call.func.name()) && call.params.order_by.is_empty()
+        }
+        Expr::WindowFunction(call) => {
+            let (name, frame) = (call.fun.name(), &call.params.window_frame);
+            let is_whole = frame.start_bound.is_unbounded() && frame.end_bound.is_unbounded();
+            call.params.order_by.is_empty()
+                && frame.units == WindowFrameUnits::Rows
+                && !RANKING_FUNCTIONS.contains(&name)
+                && (!is_whole || POSITIONAL_FUNCTIONS.contains(&name) || ORDERED_AGGREGATES.contains(&name))
+        }
+        _ => false,
+    }
+}
+
+fn ordered(call: &Expr, keys: &[SortExpr]) -> Expr {
+    let mut ordered = call.clone();
+    match &mut ordered {
+        // PostgreSQL removes duplicates by sorting.
+        Expr::AggregateFunction(own) if needs_order(call) && own.params.distinct => {
+            own.params.order_by = own.params.args.iter().take(1).map(|value| value.clone().sort(true, false)).collect();
+        }
+        Expr::AggregateFunction(own) if needs_order(call) && !keys.is_empty() => own.params.order_by = keys.to_vec(),
+        Expr::WindowFunction(own) if needs_order(call) => own.params.order_by = keys.to_vec(),
+        _ => return ordered,
+    }
+    ordered.alias(call.schema_name().to_string())
+}
+
+/// Sorts `plan` by the order of its subquery, unless it has its own ORDER BY.
+fn sorted_again(plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+    let mut node = plan;
+    while let LogicalPlan::Projection(Projection { input, .. }) = node {
+        node = input;
+    }
+    // A limit at the top has sorted its own input.
+    if matches!(node, LogicalPlan::Sort(_) | LogicalPlan::Distinct(_)) || matches!(plan, LogicalPlan::Limit(_)) {
+        return Ok(None);
+    }
+    with_keys(plan)?.map(|(input, keys)| sort(input, keys, plan)).transpose()
+}
+
+/// Sorts `input` and keeps the columns of `original`.
+fn sort(input: LogicalPlan, keys: Vec<SortExpr>, original: &LogicalPlan) -> Result<LogicalPlan> {
+    project(LogicalPlan::Sort(Sort { expr: keys, input: Arc::new(input), fetch: None }), columns(original))
+}
+
+/// If the rows of `plan` are sorted, returns it with the sort keys as additional last columns, and the order by those.
+fn with_keys(plan: &LogicalPlan) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>> {
+    let (input, keys) = match plan {
+        LogicalPlan::Sort(sort) => (plan.clone(), sort.expr.clone()),
+        LogicalPlan::Distinct(Distinct::On(DistinctOn { input, sort_expr: Some(keys), .. })) => {
+            (LogicalPlan::clone(input), keys.clone())
+        }
+        LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::Filter(_) | LogicalPlan::Limit(_) => {
+            let Some(sorted) = with_keys(plan.inputs()[0])? else { return Ok(None) };
+            sorted
+        }
+        _ => return Ok(None),
+    };
+    let names = (0_usize..).map(|at| format!("daybook_sort{at}"));
+    let names = names.filter(|name| !plan.schema().has_column_with_unqualified_name(name));
+    let added = keys.iter().zip(names).map(|(key, name)| key.expr.clone().alias(name));
+    let extended = match plan {
+        LogicalPlan::Sort(sort) => match &*sort.input {
+            // A subquery in a key refers to the input of the projection.
+            LogicalPlan::Projection(own) if keys.iter().any(has_subquery) => {
+                let input = project((*own.input).clone(), own.expr.iter().cloned().chain(added).collect())?;
+                LogicalPlan::Sort(Sort {
+                    expr: by_last_columns(&input, &keys),
+                    input: Arc::new(input),
+                    fetch: sort.fetch,
+                })
+            }
+            _ => project(input, columns(plan).into_iter().chain(added).collect())?,
+        },
+        LogicalPlan::Projection(own) => project(input, own.expr.iter().cloned().chain(added).collect())?,
+        LogicalPlan::Distinct(Distinct::On(own)) => {
+            let columns = own.select_expr.iter().cloned().chain(added).collect();
+            LogicalPlanBuilder::from(input).distinct_on(own.on_expr.clone(), columns, own.sort_expr.clone())?.build()?
+        }
+        LogicalPlan::SubqueryAlias(own) => LogicalPlanBuilder::from(input).alias(own.alias.clone())?.build()?,
+        _ => plan.with_new_exprs(plan.expressions(), vec![input])?,
+    };
+    let keys = by_last_columns(&extended, &keys);
+    Ok(Some((extended, keys)))
+}
+
+/// The order by the last columns of `plan`, in the directions of `keys`.
+fn by_last_columns(plan: &LogicalPlan, keys: &[SortExpr]) -> Vec<SortExpr> {
+    let last = columns(plan).into_iter().skip(plan.schema().fields().len() - keys.len());
+    keys.iter().zip(last).map(|(key, column)| key.with_expr(column)).collect()
+}
+
+fn has_subquery(key: &SortExpr) -> bool {
+    key.expr.exists(|part| Ok(matches!(part, Expr::ScalarSubquery(_)))).unwrap_or(false)
+}
+
+/// Removes the sorts of subqueries, except those that a limit may depend on.
+fn without_unused_sorts(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let rewritten = transform_plan(plan, &mut |node| {
+        if !matches!(node, LogicalPlan::SubqueryAlias(_)) {
+            return Ok(Transformed::no(node));
+        }
+        let mut has_limit = false;
+        node.transform_down(|mut node| {
+            let is_changed = !has_limit && matches!(node, LogicalPlan::Sort(_));
+            if !has_limit && let LogicalPlan::Sort(Sort { input, fetch: None, .. }) = &node {
+                node = LogicalPlan::clone(input);
+            }
+            has_limit |= matches!(node, LogicalPlan::Limit(_));
+            Ok(Transformed::new_transformed(node, is_changed))
+        })
+    })?;
+    Ok(rewritten.data)
+}
+
+fn columns(plan: &LogicalPlan) -> Vec<Expr> {
+    plan.schema().columns().into_iter().map(Expr::Column).collect()
+}
+
+fn project(input: LogicalPlan, columns: Vec<Expr>) -> Result<LogicalPlan> {
+    Projection::try_new(columns, Arc::new(input)).map(LogicalPlan::Projection)
+}

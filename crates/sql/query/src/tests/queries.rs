@@ -1,0 +1,59 @@
+//! Whole queries with the rows that PostgreSQL 15 returns for them, from `queries.txt`.
+
+use super::{context, names, rows, rows_in};
+
+#[test]
+fn queries_return_the_rows_of_postgres() {
+    let context = context("UTC");
+    let mut lines = include_str!("queries.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let with = lines.next().expect("the relations");
+    let mut differences = Vec::new();
+    while let (Some(query), Some(expected)) = (lines.next(), lines.next()) {
+        let (kind, expected) = expected.trim().split_once(':').expect("a kind of result");
+        let mut rows = rows_in(&context, &format!("{with} {query}")).unwrap_or_else(|error| vec![format!("{error:?}")]);
+        if kind == "rows" {
+            rows.sort();
+        }
+        if rows.join("; ") != expected.trim() {
+            differences.push(format!("{query}\n  expected{expected}\n  returned {}", rows.join("; ")));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn resolved_columns_keep_their_names() {
+    assert_eq!(names("SELECT * FROM v FULL JOIN t USING (a)"), ["a", "twice", "b", "c"]);
+    assert_eq!(names("SELECT -a AS a, b FROM t ORDER BY a + 1"), ["a", "b"]);
+}
+
+#[test]
+fn the_order_of_a_subquery_reaches_the_client_but_not_a_materialized_view() {
+    let query = "SELECT b FROM (SELECT * FROM t ORDER BY a DESC) s WHERE b <> ''";
+    assert_eq!(rows(query), ["z", "x"]);
+    assert!(!context("UTC").maintainable(query).expect("a plan").to_string().contains("Sort"));
+}
+
+#[test]
+fn a_sum_of_more_than_38_digits_is_an_error() {
+    let from = "FROM (SELECT g, 9500000000000000000::numeric(38, 18) AS n FROM generate_series(1, 72) g) s";
+    for (sum, rest) in [
+        ("sum(n)", ""),
+        ("avg(n)", ""),
+        ("sum(n)", "GROUP BY g % 2"),
+        ("sum(n) OVER (ORDER BY g ROWS 20 PRECEDING)", ""),
+    ] {
+        let error = rows_in(&context("UTC"), &format!("SELECT {sum} {from} {rest}")).expect_err(sum);
+        assert_eq!(error.sqlstate, "22003", "{error:?}");
+    }
+    assert_eq!(rows(&format!("SELECT sum(CASE WHEN g > 36 THEN -n ELSE n END) = 0 {from}")), ["true"]);
+}
+
+#[test]
+fn relations_are_joined_before_a_correlated_subquery_reads_them() {
+    let query = "SELECT x.a FROM t x, t y, t z WHERE x.a = y.a AND y.a = z.a \
+                 AND z.c < (SELECT max(c) FROM t WHERE t.a < x.a + y.a)";
+    let plan = context("UTC").optimized(query).expect("a plan").to_string();
+    assert!(!plan.contains("Cross Join"), "{plan}");
+    assert_eq!(rows(query), ["2"]);
+}

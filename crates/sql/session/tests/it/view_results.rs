@@ -1,0 +1,46 @@
+//! Materialized views store the rows that PostgreSQL returns for their queries.
+
+use crate::harness::Node;
+
+#[tokio::test]
+async fn views_store_the_rows_of_postgres() {
+    let node = Node::start().await;
+    let mut client = node.client();
+    for (name, columns, records) in [
+        ("z", "x text, id bigint", &[r#"{"x":"p","id":1}"#, r#"{"x":"q","id":2}"#, r#"{"x":"r","id":3}"#][..]),
+        ("b", "id bigint, y bigint", &[r#"{"id":1,"y":10}"#, r#"{"id":2}"#, r#"{"id":4,"y":40}"#, r#"{"id":null}"#]),
+        (
+            "m",
+            "k bigint, amount numeric(10, 2)",
+            &[r#"{"k":1,"amount":1.5}"#, r#"{"k":2,"amount":2.26}"#, r#"{"k":3,"amount":9.99}"#, r#"{"k":4}"#],
+        ),
+    ] {
+        let topic = node.topic(name).await;
+        for record in records {
+            node.append(topic, record, Some(record)).await;
+        }
+        client.done(&format!("CREATE TABLE {name} ({columns}) FROM TOPIC {name}")).await;
+    }
+    for (query, expected) in [
+        ("SELECT * FROM z FULL JOIN b USING (id)", "1|p|10; 2|q|NULL; 3|r|NULL; 4|NULL|40; NULL|NULL|NULL"),
+        ("SELECT count(b.*) FROM z LEFT JOIN b USING (id)", "2"),
+        ("SELECT id FROM z WHERE id NOT IN (SELECT id FROM b) OR id = 1", "1"),
+        ("SELECT k FROM m WHERE round(amount, 1) > 2.25", "2; 3"),
+        ("SELECT sum(amount), count(DISTINCT k) FROM m", "13.75|4"),
+        ("SELECT * FROM (SELECT k FROM m ORDER BY k DESC) s LIMIT 2", "3; 4"),
+        ("SELECT string_agg(x, ',') FROM (SELECT x FROM z ORDER BY id DESC) s", "r,q,p"),
+    ] {
+        client.done(&format!("CREATE MATERIALIZED VIEW v AS {query}")).await;
+        assert_eq!(client.sorted("SELECT * FROM v").await.join("; "), expected, "{query}");
+        client.done("DROP MATERIALIZED VIEW v").await;
+    }
+}
+
+#[tokio::test]
+async fn a_sum_of_more_than_38_digits_stalls_the_view() {
+    let (_node, _topic, mut client) = Node::with_orders().await;
+    // Modulo 2^128, this sum has 38 digits.
+    client.done("CREATE MATERIALIZED VIEW v AS SELECT sum('99000000000000000000'::numeric(38, 18)) FROM orders").await;
+    let error = client.error("SELECT * FROM v").await;
+    assert!(format!("{error:?}").contains("overflows numeric"), "{error:?}");
+}
