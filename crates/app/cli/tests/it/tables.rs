@@ -10,7 +10,10 @@ use crate::harness::{HANG_TIMEOUT, Server, dir};
 /// Returns the rows as JSON, and the notices and errors.
 fn sql(server: &Server, text: &str) -> (String, String) {
     let output = server.output(&["sql", "--sql", &server.sql, "--json", "-c", text], b"");
-    (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
+    (
+        String::from_utf8(output.stdout).expect("the output is UTF-8"),
+        String::from_utf8(output.stderr).expect("the output is UTF-8"),
+    )
 }
 
 fn produce(server: &Server, partition: &str, lines: &str) {
