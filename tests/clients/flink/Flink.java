@@ -10,6 +10,7 @@ import java.util.Map;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.flink.api.common.eventtime.WatermarkStrategy;
 import org.apache.flink.api.common.serialization.SimpleStringSchema;
+import org.apache.flink.api.common.typeinfo.Types;
 import org.apache.flink.configuration.Configuration;
 import org.apache.flink.connector.base.DeliveryGuarantee;
 import org.apache.flink.connector.kafka.sink.KafkaRecordSerializationSchema;
@@ -17,6 +18,7 @@ import org.apache.flink.connector.kafka.sink.KafkaSink;
 import org.apache.flink.connector.kafka.source.KafkaSource;
 import org.apache.flink.connector.kafka.source.enumerator.initializer.OffsetsInitializer;
 import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
+import org.apache.flink.util.Collector;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -37,7 +39,7 @@ public final class Flink {
     }
 
     interface Trouble {
-        void make() throws Exception;
+        void make(String lastValue) throws Exception;
     }
 
     private static final Map<String, Scenario> SCENARIOS = new LinkedHashMap<>();
@@ -65,7 +67,12 @@ public final class Flink {
 
     /** The job fails in the middle and continues from its last checkpoint. */
     private void exactlyOnce() throws Exception {
-        copy(() -> {
+        copy(lastValue -> {
+            // This task takes no checkpoint while it waits, so the record is in a transaction that will be aborted.
+            long deadline = System.nanoTime() + Duration.ofSeconds(30).toNanos();
+            while (read("read_uncommitted").stream().noneMatch(values -> values.contains(lastValue)) && System.nanoTime() < deadline) {
+                Thread.sleep(20);
+            }
             throw new IllegalStateException("a fault that the scenario wants");
         });
         // The records written after that checkpoint are in the topic, in aborted transactions.
@@ -77,7 +84,7 @@ public final class Flink {
 
     private void serverRestart() throws Exception {
         String[] address = System.getenv("CLIENTS_RESTART").split(":");
-        copy(() -> {
+        copy(lastValue -> {
             try (Socket restart = new Socket(address[0], Integer.parseInt(address[1]))) {
                 String word = new String(restart.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
                 if (!word.equals("ready\n")) {
@@ -118,7 +125,7 @@ public final class Flink {
                 .setTransactionalIdPrefix(to)
                 .setProperty("transaction.timeout.ms", "60000")
                 .build();
-        flink.fromSource(source, WatermarkStrategy.noWatermarks(), "from").map(Flink::slowly).sinkTo(sink);
+        flink.fromSource(source, WatermarkStrategy.noWatermarks(), "from").flatMap(Flink::slowly, Types.STRING).sinkTo(sink);
         flink.execute(to);
 
         for (List<String> partition : read("read_committed")) {
@@ -143,12 +150,12 @@ public final class Flink {
     }
 
     /** Slow enough for several checkpoints. */
-    private static String slowly(String value) throws Exception {
+    private static void slowly(String value, Collector<String> sink) throws Exception {
         Thread.sleep(1);
+        sink.collect(value);
         if (SEEN.incrementAndGet() == RECORDS / 2) {
-            trouble.make();
+            trouble.make(value);
         }
-        return value;
     }
 
     /** Values are {@code PARTITION NUMBER}. */
