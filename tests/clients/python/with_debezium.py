@@ -198,7 +198,12 @@ def capture_compared(beside):
         for number, ((key, value), (their_key, their_value)) in enumerate(zip(records, theirs)):
             what = f"{table}, record {number}"
             equal(their_key and json.loads(their_key), key and json.loads(key), f"{what}: key")
-            equal(comparable(their_value, True), comparable(value, False), what)
+            expected = comparable(their_value, True)
+            if expected and expected["op"] == "c" and UNCHANGED in their_value:
+                # After a key change, Daybook reads the large value that the stream omits.
+                query = f"SELECT long FROM {table} WHERE id = %s"
+                expected["after"]["long"] = beside.upstream.execute(query, [expected["after"]["id"]]).fetchone()[0]
+            equal(expected, comparable(value, False), what)
         equal(len(theirs), len(records), f"{table}: number of records")
 
 
