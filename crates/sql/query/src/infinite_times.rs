@@ -162,5 +162,5 @@ fn convert(args: ScalarFunctionArgs, _: &str) -> Result<ColumnarValue> {
 }
 
 fn refuse() -> Result<ColumnarValue> {
-    exec_err!("an infinite date or timestamp is out of range for this operation; exclude it with WHERE or CASE")
+    exec_err!("an infinite date or timestamp is out of range for this operation; exclude it with CASE")
 }

@@ -16,6 +16,7 @@ mod create_view;
 mod dialect;
 mod except_intersect;
 mod functions;
+mod guarded_calls;
 mod in_subqueries;
 mod infinite_times;
 mod names;

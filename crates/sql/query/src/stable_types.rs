@@ -26,12 +26,13 @@ pub(crate) fn fold_round_digits(arguments: &mut [Expr], schema: &DFSchema) -> bo
     true
 }
 
-/// DataFusion's optimizer rules, restricted to the cases in which they preserve types.
+/// DataFusion's optimizer rules, restricted to the cases in which they preserve types, and the rule that guards calls.
 pub(crate) fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     let mut rules = Optimizer::new().rules;
     let own = SingleDistinct(SingleDistinctToGroupBy::new());
-    if let Some(rule) = rules.iter_mut().find(|rule| rule.name() == own.name()) {
-        *rule = Arc::new(own);
+    if let Some(at) = rules.iter().position(|rule| rule.name() == own.name()) {
+        rules[at] = Arc::new(own);
+        rules.insert(at, Arc::new(crate::guarded_calls::GuardedCalls));
     }
     rules
 }

@@ -23,6 +23,7 @@ async fn views_store_the_rows_of_postgres() {
     }
     for (query, expected) in [
         ("SELECT * FROM z FULL JOIN b USING (id)", "1|p|10; 2|q|NULL; 3|r|NULL; 4|NULL|40; NULL|NULL|NULL"),
+        ("SELECT id FROM z WHERE id > 1 AND ln(id - 1) > 0.5", "3"),
         ("SELECT count(b.*) FROM z LEFT JOIN b USING (id)", "2"),
         ("SELECT id FROM z WHERE id NOT IN (SELECT id FROM b) OR id = 1", "1"),
         ("SELECT k FROM m WHERE round(amount, 1) > 2.25", "2; 3"),
