@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, OrderByExpr, Query, Select, SelectItem, SetExpr, TableAliasColumnDef, TableFactor,
+    Distinct, Expr, OrderByExpr, Query, Select, SelectItem, SetExpr, TableAliasColumnDef, TableFactor,
 };
 
 use super::{Scope, bare_name, column_name, folded, keys, quoted};
@@ -15,6 +15,18 @@ use crate::walk_ast::{EachExpr, walk};
 
 /// Renames the output columns that hide an input column from a sort key. Returns whether there are any.
 pub(super) fn hide_aliases(select: &mut Select, order: &mut [OrderByExpr], scope: &Scope, is_retry: bool) -> bool {
+    if matches!(select.distinct, Some(Distinct::Distinct)) {
+        // Every sort key must be an output column, so no input column is hidden.
+        for key in order.iter_mut().filter(|key| bare_name(&key.expr).is_none()) {
+            let alias = select.projection.iter().find_map(|item| match item {
+                SelectItem::ExprWithAlias { expr, alias } if *expr == key.expr => Some(alias),
+                _ => None,
+            });
+            if let Some(alias) = alias {
+                key.expr = Expr::Identifier(alias.clone());
+            }
+        }
+    }
     let mut used = HashSet::new();
     for key in keys(&mut select.distinct, order).filter(|key| bare_name(key).is_none()) {
         // The planner either resolves a qualified name correctly or reports it as ambiguous.
