@@ -10,7 +10,6 @@ use daybook_source::SourceDefinition;
 
 #[derive(Clone)]
 pub(crate) struct DeclareSources {
-    pub sources: Sources,
     pub defined: Vec<SourceDefinition>,
     pub is_done: Arc<AtomicBool>,
 }
@@ -19,17 +18,17 @@ impl Service for DeclareSources {
     const NAME: &'static str = "declare_sources";
     type Api = ();
 
-    fn start(&self, _shard: ShardHandle, stop: StopSignal) -> ((), impl Future<Output = ()> + Send + 'static) {
-        ((), stop.cancel(self.clone().declare()))
+    fn start(&self, shard: ShardHandle, stop: StopSignal) -> ((), impl Future<Output = ()> + Send + 'static) {
+        ((), stop.cancel(self.clone().declare(shard)))
     }
 }
 
 impl DeclareSources {
-    async fn declare(self) {
+    async fn declare(self, shard: ShardHandle) {
         if self.is_done.load(Ordering::Relaxed) {
             return;
         }
-        match self.sources.declare(self.defined).await {
+        match Sources::declare(&shard, self.defined).await {
             Ok(()) => self.is_done.store(true, Ordering::Relaxed),
             Err(error) => tracing::error!(%error, "cannot apply the sources of the configuration file in this term"),
         }

@@ -82,9 +82,9 @@ impl Node {
         let sources = Sources::new(store.clone(), settings.node.run_sources).context("can't start the sources")?;
         let defined = defined_sources(settings)?;
         if store.shard().members().len() == 1 {
-            sources.declare(defined).await?;
+            Sources::declare(shards.of_metadata(), defined).await?;
         } else {
-            services.add(DeclareSources { sources: sources.clone(), defined, is_done: Arc::default() });
+            services.add(DeclareSources { defined, is_done: Arc::default() });
         }
         let sql_frontend = SqlFrontend::open(settings, &member, sources.clone(), &stopped).await?;
         let node_metrics = NodeMetrics {

@@ -76,11 +76,10 @@ impl Sources {
     }
 
     /// Writes these source definitions to the log, unless it already has identical ones.
-    pub async fn declare(&self, sources: Vec<SourceDefinition>) -> Result<(), SqlError> {
+    pub async fn declare(shard: &ShardHandle, sources: Vec<SourceDefinition>) -> Result<(), SqlError> {
         for source in sources {
             let (kind, name, text, uses) = (DefinitionKind::Source, source.name.clone(), source.text(), Vec::new());
-            let definitions = self.inner.store.shard().definitions();
-            let shard = self.inner.store.shard();
+            let definitions = shard.definitions();
             let answer = match definitions.get(&name) {
                 Some(known) if known.kind == kind && known.text == text => continue,
                 Some(_) => shard.propose(AlterDefinition { kind, name, text, uses }).await,
