@@ -3,7 +3,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -117,7 +117,7 @@ impl DataDirLock {
              incarnation = {incarnation}\ncluster_id = {cluster_id:?}\n"
         );
         let node_file = self.path.join(NODE_FILE);
-        write_durably(&self.path, &node_file, &text).map_err(io_error("write", &node_file))?;
+        write_durably(&self.path, &node_file, &text, 0o666).map_err(io_error("write", &node_file))?;
         sync_name(&self.path).map_err(io_error("sync", &self.path))
     }
 
@@ -226,16 +226,17 @@ pub(crate) fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error
 }
 
 /// Creates the directory unless it exists. Missing parents get the default permissions.
-fn create_private(path: &Path) -> io::Result<()> {
+pub fn create_private(path: &Path) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
     }
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)
 }
 
-fn write_durably(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
+/// Replaces the TOML file `path` in `dir` atomically and durably. `mode` gives its permissions before the umask.
+pub fn write_durably(dir: &Path, path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let temporary = path.with_extension("toml.new");
-    let mut file = File::create(&temporary)?;
+    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;

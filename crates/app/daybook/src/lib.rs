@@ -54,7 +54,9 @@ pub use daybook_event_store::{
 pub use daybook_types::{Lsn, Position, StreamVersion};
 pub use daybook_wal::SyncPolicy;
 
-pub use crate::data_dir::{DataDir, DataDirError, DataDirLock, Identity, MEMBER_FILE, NODE_FILE, SHARD};
+pub use crate::data_dir::{
+    DataDir, DataDirError, DataDirLock, Identity, MEMBER_FILE, NODE_FILE, SHARD, create_private, write_durably,
+};
 pub use crate::daybook::Daybook;
 pub use crate::error::OpenError;
 pub use crate::install_snapshot::incoming_snapshot_dir;

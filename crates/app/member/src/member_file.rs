@@ -1,13 +1,11 @@
 //! `member.toml`: what a member remembers outside the log (`docs/formats/data-dir.md`). Only its owner can read it.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anyhow::Context;
-use daybook::MEMBER_FILE;
+use daybook::{MEMBER_FILE, write_durably};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -87,12 +85,7 @@ impl MemberFile {
     }
 
     fn write(&self, path: &Path, text: &str) -> io::Result<()> {
-        let temporary = path.with_extension("toml.new");
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(format!("# Written by daybook. Don't edit.\n{text}").as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        File::open(&self.directory)?.sync_all()
+        write_durably(&self.directory, path, &format!("# Written by daybook. Don't edit.\n{text}"), 0o600)
     }
 }
 

@@ -4,19 +4,17 @@
 //! has files but no `node.toml`, so it never starts on an incomplete one.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use daybook::{DataDir, SHARD};
+use daybook::{DataDir, NODE_FILE, SHARD, create_private};
 use daybook_kv::{Op, Space};
 use daybook_shard::{MemberId, Storage};
 use daybook_snapshot::Backup;
 use daybook_types::NodeId;
 
-const NODE_FILE: &str = "node.toml";
 const STAGING_DIR: &str = "restoring";
 /// The key of the cluster's members, in the space of single values.
 const MEMBERS_KEY: &str = "members";
@@ -25,7 +23,7 @@ const MEMBERS_KEY: &str = "members";
 /// `progress` receives byte counts. After an error, the call can be repeated.
 pub fn restore(backup: &Backup, path: &Path, node_id: u32, mut progress: impl FnMut(u64)) -> anyhow::Result<()> {
     let cannot_write = || format!("can't write to {}", path.display());
-    DirBuilder::new().recursive(true).mode(0o750).create(path).with_context(cannot_write)?;
+    create_private(path).with_context(cannot_write)?;
     let directory = File::open(path).with_context(cannot_write)?;
     ensure!(directory.try_lock().is_ok(), "{} is in use by another restore; wait until it ends", path.display());
     let staging = path.join(STAGING_DIR);
