@@ -34,7 +34,7 @@ pub(crate) fn after_rows(
     Box::pin(RecordBatchStreamAdapter::new(schema, rows.fuse()))
 }
 
-/// The notice for the view `name`, or for the temporary view of a subscription if there is no name.
+/// The notice for the view `name`. `None` means the temporary view of a subscription.
 pub(crate) fn of_view(name: Option<&str>, summary: &RejectedSummary) -> SqlError {
     let RejectedRecord { table, partition, offset, reason, .. } = &summary.oldest;
     let subject = name.map_or_else(|| "the subscription".to_owned(), |name| format!("view \"{name}\""));

@@ -266,7 +266,7 @@ async fn a_key_change_that_is_not_yet_visible_keeps_its_large_value() {
     let mut consumer = CaptureConsumer::new(&postgres, &[]);
     consumer.catch_up(&client).await;
     consumer.repeats = true;
-    client.batch_execute("ALTER SYSTEM SET synchronous_standby_names = 'nobody'").await.unwrap();
+    client.batch_execute("ALTER SYSTEM SET synchronous_standby_names = 'missing_standby'").await.unwrap();
     client.batch_execute("SELECT pg_reload_conf()").await.unwrap();
     // The checkpointer activates the setting.
     while client.query_one("SHOW synchronous_standby_names", &[]).await.unwrap().get::<_, &str>(0).is_empty() {}
