@@ -9,6 +9,8 @@ import json
 import os
 import pathlib
 import signal
+import socket
+import struct
 import subprocess
 import tempfile
 import urllib.request
@@ -236,6 +238,25 @@ def no_stale_reads(cluster):
             members[role].process.send_signal(signal.SIGCONT)
         eventually("a read", lambda: succeeds(lambda: positions.append(paused.head()), Exception))
         equal(positions[0], positions[1], "the last position")
+
+
+@scenario
+def minority(cluster):
+    """A member without a majority refuses to answer from its own state, unless the client allows it."""
+    *others, member = cluster.settle()
+    for other in others:
+        other.process.send_signal(signal.SIGSTOP)
+    try:
+        that("cannot confirm" in member.sql("SELECT 1"), "a query is refused")
+        equal("1", member.sql("SET daybook.stale_reads = on", "SELECT 1"), "a stale read")
+        # Clients retry this error without showing it, so send ListGroups (API 16, version 0) directly.
+        with socket.create_connection(member.addresses["kafka"].split(":"), PATIENCE_S) as connection:
+            connection.sendall(struct.pack(">ihhih", 10, 16, 0, 1, -1))
+            *_, code = struct.unpack(">iih", connection.makefile("rb").read(10))
+        equal(ck.KafkaError.COORDINATOR_LOAD_IN_PROGRESS, code, "the error of ListGroups")
+    finally:
+        for other in others:
+            other.process.send_signal(signal.SIGCONT)
 
 
 @scenario

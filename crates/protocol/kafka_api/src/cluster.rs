@@ -117,3 +117,10 @@ pub(crate) fn check_leads(shard: &ShardHandle) -> Result<(), ErrorCode> {
 pub(crate) fn leading(shard: &ShardHandle) -> Cow<'_, ShardHandle> {
     if shard.is_replicated() { Cow::Owned(shard.fenced(shard.status().borrow().term)) } else { Cow::Borrowed(shard) }
 }
+
+/// The error code of a follower's empty list of groups or transactions. Without a leader, no broker has the real list.
+pub(crate) fn empty_list_code(broker: &Broker) -> i16 {
+    let cluster = Cluster::of(broker);
+    let another_leads = cluster.has_leader() && cluster.leader.node != broker.advertised.node;
+    crate::error_code::code((!another_leads).then_some(ErrorCode::CoordinatorLoadInProgress))
+}

@@ -7,6 +7,7 @@ use daybook_share_coordinator::GroupInfo;
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
+use crate::cluster::empty_list_code;
 use crate::error_code;
 use crate::wire::messages::list_groups_response;
 use crate::wire::messages::{self, ListGroupsRequest, ListGroupsResponse};
@@ -18,7 +19,7 @@ const SHARE_TYPE: &str = "share";
 pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
     // Clients ask every broker and merge the lists.
     if broker.shards.of_whole_request().follows() {
-        return ListGroupsResponse::default();
+        return ListGroupsResponse::default().with_error_code(empty_list_code(broker));
     }
     let mut response = answer(
         &request,

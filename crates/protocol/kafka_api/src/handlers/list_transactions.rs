@@ -5,6 +5,7 @@ use daybook_types::{TimestampMs, TransactionalId};
 use regex::{Regex, RegexBuilder};
 
 use crate::broker::{Broker, Caller, now};
+use crate::cluster::empty_list_code;
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::list_transactions_response::TransactionState;
 use crate::wire::messages::{self, ListTransactionsRequest, ListTransactionsResponse, ProducerId};
@@ -33,7 +34,7 @@ pub(super) async fn handle(
 ) -> ListTransactionsResponse {
     // Clients ask every broker and merge the lists.
     if broker.shards.of_whole_request().follows() {
-        return ListTransactionsResponse::default();
+        return ListTransactionsResponse::default().with_error_code(empty_list_code(broker));
     }
     let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
     let Ok(pattern) = pattern.map(whole).transpose() else {
