@@ -43,7 +43,10 @@ impl Gossip for Service {
             .or_else(asked)
             .unwrap_or_else(|| Endpoint { host: "127.0.0.1".to_owned(), port: PORT_DEFAULT });
         let state = |leads| if leads { VNodeState::Leader } else { VNodeState::Follower };
-        let mut members = vec![member(self.instance, state(!self.shard.follows()), true, endpoint)];
+        // All members must report the same id for a member.
+        let own = Uuid::from_u64_pair(0, self.shard.status().borrow().member.to_u64());
+        let instance = if self.shard.is_replicated() { own } else { self.instance };
+        let mut members = vec![member(instance, state(!self.shard.follows()), true, endpoint)];
         let (status, infos) = (self.shard.status().borrow().clone(), self.shard.member_infos());
         for other in status.members.iter().filter(|other| other.id != status.member) {
             let Some(listeners) = infos.get(other.id.node).and_then(|info| info.listeners.as_ref()) else { continue };
