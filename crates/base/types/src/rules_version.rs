@@ -23,8 +23,10 @@ impl RulesVersion {
     pub const INITIAL: Self = Self(1);
     /// The rules of the first release with replication. Decision 18 lists what they change.
     pub const V2: Self = Self(2);
+    /// The rules of the first release with users and object storage. Decision 18 lists what they change.
+    pub const V3: Self = Self(3);
     /// The newest rules that this program implements.
-    pub const LATEST: Self = Self::V2;
+    pub const LATEST: Self = Self::V3;
 }
 
 impl fmt::Display for RulesVersion {
