@@ -1,0 +1,97 @@
+"""Certificates, an OpenID Connect server and the settings for a server with TLS and sign-in.
+
+Clients find them through the environment:
+
+  CLIENTS_CERTS     a directory with ca.pem, and with NAME.pem and NAME.key for `server`, for the user `carol`, and for
+                    `stranger`, who claims to be carol but is signed by another CA
+  CLIENTS_PASSWORD  the password of the administrator `admin`
+  CLIENTS_OIDC      the token endpoint of oidc/issuer.js
+  CLIENTS_DAYBOOK   the program
+"""
+
+import os
+import pathlib
+import secrets
+import subprocess
+import sys
+import tempfile
+
+HERE = pathlib.Path(__file__).resolve().parent
+# Kafka clients sign in again after this time (KIP-368).
+SESSION_MS = 2000
+
+
+def make_certificates(directory):
+    def certificate(name, subject, *extensions, ca=None):
+        words = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2",
+                 "-subj", f"/CN={subject}", "-keyout", f"{name}.key", "-out", f"{name}.pem"]
+        if ca:
+            words += ["-CA", f"{ca}.pem", "-CAkey", f"{ca}.key", "-addext", "basicConstraints=critical,CA:FALSE"]
+        for extension in extensions:
+            words += ["-addext", extension]
+        subprocess.run(words, cwd=directory, check=True, capture_output=True)
+
+    # Both have the same name, so that clients also present the stranger's certificate.
+    for ca in ["ca", "other-ca"]:
+        certificate(ca, "Test CA", "keyUsage=critical,keyCertSign")
+    certificate("server", "localhost", "subjectAltName=DNS:localhost,IP:127.0.0.1", ca="ca")
+    certificate("carol", "carol", "extendedKeyUsage=clientAuth", ca="ca")
+    certificate("stranger", "carol", "extendedKeyUsage=clientAuth", ca="other-ca")
+
+
+class Secure:
+    def __init__(self, oidc_packages):
+        self.directory = tempfile.TemporaryDirectory(prefix="daybook-certs-")
+        self.certs = pathlib.Path(self.directory.name)
+        make_certificates(self.certs)
+        self.password = secrets.token_hex(12)
+        self.issuer = subprocess.Popen(["node", HERE / "oidc" / "issuer.js", oidc_packages],
+                                       stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.url = self.issuer.stdout.readline().strip() or sys.exit("run: the OpenID Connect server did not start")
+        os.environ.update(CLIENTS_CERTS=str(self.certs), CLIENTS_PASSWORD=self.password, CLIENTS_OIDC=f"{self.url}/token")
+
+    def daybook_settings(self):
+        return {
+            "tls.certificate": self.certs / "server.pem",
+            "tls.key": self.certs / "server.key",
+            "tls.client_ca": self.certs / "ca.pem",
+            "security.admin_password": self.password,
+            "security.jwks": f"{self.url}/jwks",
+            "security.jwt_issuer": self.url,
+            "security.jwt_audience": "daybook",
+            "security.jwt_scope": "daybook",
+            "security.session_max_ms": SESSION_MS,
+        }
+
+    def kafka_settings(self):
+        """The same for Apache Kafka, except for client certificates, which need another listener there."""
+        keystore = self.certs / "keystore.pem"
+        keystore.write_text((self.certs / "server.key").read_text() + (self.certs / "server.pem").read_text())
+        os.environ["KAFKA_HEAP_OPTS"] = f"-Xmx1G -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={self.url}/jwks"
+        listener, package = "listener.name.plaintext", "org.apache.kafka.common.security"
+        return {
+            "listener.security.protocol.map": "PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT",
+            "inter.broker.listener.name": "PLAINTEXT",
+            "ssl.keystore.type": "PEM",
+            "ssl.keystore.location": keystore,
+            "ssl.truststore.type": "PEM",
+            "ssl.truststore.location": self.certs / "ca.pem",
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users": "User:admin;User:ANONYMOUS",
+            "connections.max.reauth.ms": SESSION_MS,
+            "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER",
+            "sasl.mechanism.inter.broker.protocol": "PLAIN",
+            "sasl.oauthbearer.jwks.endpoint.url": f"{self.url}/jwks",
+            "sasl.oauthbearer.expected.issuer": self.url,
+            "sasl.oauthbearer.expected.audience": "daybook",
+            f"{listener}.plain.sasl.jaas.config": f'{package}.plain.PlainLoginModule required username="admin" '
+                f'password="{self.password}" user_admin="{self.password}" user_alice="alice-password";',
+            f"{listener}.scram-sha-256.sasl.jaas.config": f"{package}.scram.ScramLoginModule required;",
+            f"{listener}.scram-sha-512.sasl.jaas.config": f"{package}.scram.ScramLoginModule required;",
+            f"{listener}.oauthbearer.sasl.jaas.config": f"{package}.oauthbearer.OAuthBearerLoginModule required;",
+            f"{listener}.oauthbearer.sasl.server.callback.handler.class": f"{package}.oauthbearer.OAuthBearerValidatorCallbackHandler",
+        }
+
+    def stop(self):
+        self.issuer.communicate()
+        self.directory.cleanup()
