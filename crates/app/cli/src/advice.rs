@@ -21,6 +21,18 @@ pub fn causes(error: &anyhow::Error) -> String {
 
 /// Returns a hint on how to fix the error, if there is one.
 pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
+    let is_tls_error = |cause: &(dyn std::error::Error + 'static)| {
+        let io = match cause.downcast_ref() {
+            Some(ureq::Error::Io(io)) => Some(io),
+            _ => cause.downcast_ref::<std::io::Error>(),
+        };
+        io.and_then(|io| io.get_ref()).is_some_and(|inner| inner.is::<rustls::Error>())
+    };
+    if error.chain().any(is_tls_error) {
+        return Some(
+            "check that the server uses TLS, that --ca names its CA, and that it accepts your --client-cert, if it needs one",
+        );
+    }
     for cause in error.chain() {
         if let Some(error) = cause.downcast_ref::<HttpError>() {
             return for_http(error);
@@ -56,6 +68,10 @@ fn for_http(error: &HttpError) -> Option<&'static str> {
             }
             "conflict" => Some("`daybook stream read` shows the current version; retry with it, or use --expected any"),
             "backup-stale" => Some("--allow-stale copies the server's last checkpoint instead"),
+            "tls-required" => Some("add --ca FILE, or --tls for a certificate of a public CA"),
+            "unauthenticated" => {
+                Some("sign in with --user and DAYBOOK_PASSWORD, with DAYBOOK_API_TOKEN, or with --client-cert")
+            }
             "too-large" => Some("append fewer lines at once"),
             _ => None,
         },

@@ -5,6 +5,7 @@ use clap::{Parser, Subcommand};
 use crate::bench::BenchArguments;
 use crate::commands::backup::{BackupArguments, RestoreArguments};
 use crate::commands::category::CategoryArguments;
+use crate::commands::cert::CertArguments;
 use crate::commands::cluster::ClusterArguments;
 use crate::commands::completions::CompletionsArguments;
 use crate::commands::config::ConfigArguments;
@@ -17,6 +18,7 @@ use crate::commands::serve::ServeArguments;
 use crate::commands::sql::SqlArguments;
 use crate::commands::stream::StreamArguments;
 use crate::commands::topic::TopicArguments;
+use crate::credentials::Credentials;
 
 /// Environment variable with the server's Kafka address.
 pub const BOOTSTRAP_VARIABLE: &str = "DAYBOOK_BOOTSTRAP";
@@ -39,6 +41,9 @@ pub struct Arguments {
     #[arg(long, global = true)]
     pub json: bool,
 
+    #[command(flatten)]
+    pub credentials: Credentials,
+
     #[command(subcommand)]
     pub command: Command,
 }
@@ -49,6 +54,8 @@ pub enum Command {
     Serve(ServeArguments),
     /// Show the effective configuration and where each value came from.
     Config(ConfigArguments),
+    /// Create certificates for TLS.
+    Cert(CertArguments),
     /// Show and change the members of a cluster.
     Cluster(ClusterArguments),
     /// Create, list, describe, alter and delete topics.

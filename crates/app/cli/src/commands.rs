@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod category;
+pub mod cert;
 pub mod cluster;
 pub mod completions;
 pub mod config;

@@ -7,6 +7,7 @@ mod advice;
 mod arguments;
 mod bench;
 mod commands;
+mod credentials;
 mod output;
 mod progress;
 mod session;
@@ -45,10 +46,15 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: Arguments) -> anyhow::Result<()> {
-    let session = session::Session { bootstrap: arguments.bootstrap, is_json: arguments.json };
+    let session = session::Session {
+        bootstrap: arguments.bootstrap,
+        is_json: arguments.json,
+        credentials: arguments.credentials,
+    };
     match arguments.command {
         Command::Serve(arguments) => commands::serve::run(&arguments),
         Command::Cluster(arguments) => commands::cluster::run(&session, arguments),
+        Command::Cert(arguments) => commands::cert::run(&session, &arguments),
         Command::Config(arguments) => commands::config::run(&session, &arguments),
         Command::Bench(arguments) => bench::run(&session, &arguments),
         Command::Backup(arguments) => commands::backup::backup(&session, &arguments),

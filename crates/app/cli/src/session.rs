@@ -5,11 +5,14 @@ use std::future::Future;
 use anyhow::Context;
 use daybook_kafka_client::{Cluster, ClusterOptions};
 
+use crate::credentials::Credentials;
+
 /// The global flags.
 #[derive(Debug)]
 pub struct Session {
     pub bootstrap: String,
     pub is_json: bool,
+    pub credentials: Credentials,
 }
 
 impl Session {

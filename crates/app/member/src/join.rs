@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use daybook::Identity;
 use daybook_command::MemberInfo;
+use daybook_listen::ServerTls;
 use daybook_peer::wire::change;
 use daybook_peer::{Credentials, Secret};
 use daybook_settings::JoinToken;
@@ -29,13 +30,18 @@ pub fn join_token(directory: &Path) -> anyhow::Result<String> {
 }
 
 /// Asks the cluster to admit this node. `info` has no node id or incarnation yet.
-pub(crate) async fn join(token: &JoinToken, file: &MemberFile, info: MemberInfo) -> anyhow::Result<Identity> {
+pub(crate) async fn join(
+    token: &JoinToken,
+    file: &MemberFile,
+    info: MemberInfo,
+    tls: Option<ServerTls>,
+) -> anyhow::Result<Identity> {
     let remembered = file.get();
     let incarnation = remembered.joining_as.unwrap_or_else(|| rand::random_range(1..=u32::MAX));
     let addresses: Vec<String> =
         token.addresses.iter().map(ToString::to_string).filter(|address| *address != remembered.address).collect();
     file.update(|file| (file.joining_as, file.joined_at) = (Some(incarnation), addresses.clone()))?;
-    let credentials = Credentials { secret: remembered.secret.map(Secret), ..Credentials::default() };
+    let credentials = Credentials { secret: remembered.secret.map(Secret), tls, ..Credentials::default() };
     let request = change::Kind::Join(registration(&MemberInfo { incarnation, ..info }, &remembered.address));
     let deadline = Instant::now() + JOIN_TIMEOUT;
     for (attempt, address) in addresses.iter().cycle().enumerate() {
@@ -47,7 +53,8 @@ pub(crate) async fn join(token: &JoinToken, file: &MemberFile, info: MemberInfo)
             }
             Err(ChangeError::Retry(cause)) if Instant::now() >= deadline => {
                 bail!(
-                    "can't join the cluster: {cause}; check that this is the address after cluster= in the ready line of a running member"
+                    "can't join the cluster: {cause}; check that this is the address after cluster= in the ready line of a running \
+                     member, and that both nodes have the same tls.cluster_ca or none"
                 )
             }
             Err(ChangeError::Retry(cause)) if attempt < addresses.len() => {

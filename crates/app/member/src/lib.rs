@@ -14,6 +14,7 @@ mod ports;
 mod routes;
 mod snapshot;
 mod status;
+mod transports;
 
 pub use daybook::NODE_FILE;
 pub use join::join_token;

@@ -11,6 +11,7 @@ use anyhow::{Context, bail};
 use axum::Router;
 use daybook::{DataDir, DataDirLock, Daybook, SHARD};
 use daybook_command::{Listeners, Member, MemberId, MemberInfo, MemberStatus, Role};
+use daybook_listen::Transport;
 use daybook_peer::{Credentials, Network, PeerPort, Secret};
 use daybook_settings::{Settings, WalSync};
 use daybook_shard::{ClusterOptions, Storage};
@@ -25,6 +26,8 @@ use crate::join::join;
 use crate::leader::MembershipService;
 use crate::member_file::{MemberFile, Remembered, boot_id};
 use crate::ports::Port;
+use crate::status::MemberRole;
+use crate::transports::Transports;
 
 const HEARTBEATS_PER_ELECTION_TIMEOUT: u32 = 10;
 /// How long the start waits for the other members to learn this one's addresses. The registration continues afterwards.
@@ -35,6 +38,7 @@ pub struct LocalMember {
     engine: Daybook,
     cluster: Arc<Cluster>,
     settings: Settings,
+    transport: Transport,
     services: Services,
     ending: watch::Receiver<Option<Ending>>,
     tasks: JoinSet<()>,
@@ -57,7 +61,9 @@ impl LocalMember {
     ///
     /// `expects_members` applies the port rules of a cluster to a node that no other node has joined yet.
     pub async fn open(settings: &Settings, options: daybook::Options, expects_members: bool) -> anyhow::Result<Self> {
-        let (data, file, port) = open_directory(settings, expects_members).await?;
+        let mut tasks = JoinSet::new();
+        let Transports { clients: transport, members } = Transports::load(settings, &mut tasks)?;
+        let (data, file, port) = open_directory(settings, &members, expects_members).await?;
         let (data, remembered) = (Arc::new(data), file.get());
         let id = MemberId { node: NodeId(data.node_id), incarnation: data.incarnation };
         let member = Member { id, address: remembered.address.into() };
@@ -65,6 +71,7 @@ impl LocalMember {
             member: Some(member.clone()),
             cluster_id: data.cluster_id.clone(),
             secret: remembered.secret.map(Secret),
+            tls: members.tls,
         };
         let network = Network::new(credentials, SHARD, Handle::current());
         let election_timeout = Duration::from_millis(settings.cluster.election_timeout_ms);
@@ -101,9 +108,8 @@ impl LocalMember {
             tokio::spawn(port.run(network, cluster.clone(), requires_secret, async { closed.await.unwrap_or(()) })),
         );
         let (ending_sender, ending) = watch::channel(None);
-        let mut tasks = JoinSet::new();
         tasks.spawn(run_background(Arc::clone(&cluster), ending_sender));
-        Ok(Self { engine, cluster, settings: settings.clone(), services, ending, tasks, port, data })
+        Ok(Self { engine, cluster, settings: settings.clone(), transport, services, ending, tasks, port, data })
     }
 
     pub fn engine(&self) -> &Daybook {
@@ -113,6 +119,19 @@ impl LocalMember {
     /// The advertised address of the member port, as `HOST:PORT`.
     pub fn address(&self) -> &str {
         &self.cluster.local.member.address
+    }
+
+    /// The transport of the client listeners.
+    pub fn transport(&self) -> Transport {
+        self.transport.clone()
+    }
+
+    /// Asks all members, and counts the voters that are ready. Returns 0 during a change of members.
+    pub async fn working_voters(&self) -> usize {
+        let status = self.cluster.local.cluster_status().await;
+        let working =
+            status.members.iter().filter(|member| member.role != MemberRole::Learner && member.problem.is_none());
+        if status.changing { 0 } else { working.count() }
     }
 
     /// The routes below `/cluster`.
@@ -201,7 +220,11 @@ async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Endi
     });
 }
 
-async fn open_directory(settings: &Settings, expects_members: bool) -> anyhow::Result<(DataDir, MemberFile, PeerPort)> {
+async fn open_directory(
+    settings: &Settings,
+    transport: &Transport,
+    expects_members: bool,
+) -> anyhow::Result<(DataDir, MemberFile, PeerPort)> {
     let (path, token) = (settings.data.clone(), settings.cluster.join.as_ref());
     let lock = spawn_blocking(move || DataDirLock::acquire(&path)).await??;
     let file = MemberFile::read(&settings.data)?;
@@ -224,8 +247,11 @@ async fn open_directory(settings: &Settings, expects_members: bool) -> anyhow::R
     let (data, port) = match token {
         Some(token) if lock.is_new() => {
             let secret = secret.or(token.secret.as_ref().map(|secret| secret.0.clone()));
-            let port = bind_member_port(settings, &file, Remembered { in_cluster: true, secret, ..before }).await?;
-            lock.initialize(&join(token, &file, own_info(settings, MemberId::default())).await?)?;
+            let port =
+                bind_member_port(settings, transport, &file, Remembered { in_cluster: true, secret, ..before }).await?;
+            lock.initialize(
+                &join(token, &file, own_info(settings, MemberId::default()), transport.tls.clone()).await?,
+            )?;
             (lock.open(settings.node.id)?, port)
         }
         Some(_) if !before.in_cluster => bail!(
@@ -241,7 +267,7 @@ async fn open_directory(settings: &Settings, expects_members: bool) -> anyhow::R
             let data = lock.open(settings.node.id)?;
             let secret = secret.or(before.secret.clone()).or_else(|| Some(Secret::generate().0));
             let remembered = Remembered { in_cluster: before.in_cluster || expects_members, secret, ..before };
-            (data, bind_member_port(settings, &file, remembered).await?)
+            (data, bind_member_port(settings, transport, &file, remembered).await?)
         }
     };
     Ok((data, file, port))
@@ -250,10 +276,11 @@ async fn open_directory(settings: &Settings, expects_members: bool) -> anyhow::R
 /// Binds the port, then stores `remembered` together with the facts of this start.
 async fn bind_member_port(
     settings: &Settings,
+    transport: &Transport,
     file: &MemberFile,
     mut remembered: Remembered,
 ) -> anyhow::Result<PeerPort> {
-    let port = Port::Cluster.bind(settings, &remembered, PeerPort::bind).await?;
+    let port = Port::Cluster.bind(settings, &remembered, |address| PeerPort::bind(address, transport.clone())).await?;
     let bound = port.local_addr().port();
     remembered.address = Port::Cluster.advertised(settings, bound).to_string();
     remembered.ports.insert(Port::Cluster.name().to_owned(), bound);

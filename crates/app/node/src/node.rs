@@ -73,7 +73,10 @@ impl Node {
             share: services.add(ShareService(share_settings(settings))),
         };
         let bind_kafka = |address| {
-            let options = kafka_options(settings, engine.directory());
+            let options = daybook_kafka_api::Options {
+                transport: member.transport(),
+                ..kafka_options(settings, engine.directory())
+            };
             daybook_kafka_api::Server::bind(address, options, shards.clone(), coordinators.clone())
         };
         let kafka = member.bind(Port::Kafka, bind_kafka).await?;
@@ -167,7 +170,11 @@ pub(crate) async fn catch_up(
 }
 
 async fn bind_http(settings: &Settings, member: &LocalMember) -> anyhow::Result<HttpPort> {
-    let options = PortOptions { host_name: Some(settings.http.listen.host.clone()), ..PortOptions::default() };
+    let options = PortOptions {
+        host_name: Some(settings.http.listen.host.clone()),
+        transport: member.transport(),
+        ..PortOptions::default()
+    };
     member.bind(Port::Http, |address| HttpPort::bind(address, options.clone())).await
 }
 

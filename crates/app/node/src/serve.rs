@@ -63,6 +63,7 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         announce(&node, settings, options)?;
         tokio::select! {
             () = node.member.must_stop() => {}
+            () = report_voters(&node.member), if options.is_supervised => {}
             () = stop.clone() => {}
         }
         node.stop().await?
@@ -84,6 +85,18 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
     }
 }
 
+/// Prints the number of working voters repeatedly, until the supervisor stops reading. It has no credentials to ask for them.
+/// Never returns.
+async fn report_voters(member: &LocalMember) {
+    const INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
+    let mut voters = 0;
+    while writeln!(std::io::stdout(), "{voters}").is_ok() {
+        tokio::time::sleep(INTERVAL).await;
+        voters = member.working_voters().await;
+    }
+    std::future::pending().await
+}
+
 /// Resolves on SIGTERM or SIGINT and, with `on_end_of_input`, when standard input is closed.
 pub fn stop_requested(on_end_of_input: bool) -> std::io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
@@ -103,7 +116,7 @@ pub fn stop_requested(on_end_of_input: bool) -> std::io::Result<impl Future<Outp
     })
 }
 
-/// Prints the ready line, the only line on standard output. Scripts wait for it.
+/// Prints the ready line, the only line on standard output of an unsupervised node. Scripts wait for it.
 fn announce(node: &Node, settings: &Settings, options: ServeOptions) -> anyhow::Result<()> {
     let status = node.member.engine().status().borrow().clone();
     tracing::info!(

@@ -96,7 +96,8 @@ impl SqlFrontend {
             SqlOptions { memory_bytes_max: settings.sql.memory_bytes_max.0 as usize, ..SqlOptions::default() };
         let sql = Sql::new(SqlParts { shard, views: views.clone(), sources: Some(Arc::new(sources)), options });
         let bind = |address| {
-            let binding = runtime.spawn(Server::bind(address, listener_options(settings), sql.clone()));
+            let options = Options { transport: member.transport(), ..listener_options(settings) };
+            let binding = runtime.spawn(Server::bind(address, options, sql.clone()));
             async { binding.await? }
         };
         let server = member.bind(Port::Sql, bind).await?;

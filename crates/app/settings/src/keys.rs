@@ -118,6 +118,38 @@ settings! {
         log_keep_bytes: ByteSize = "1GiB" in 1048576 ..= 1099511627776;
     }
 
+    /// Limits that apply to each listener.
+    listen: ListenSettings {
+        /// Maximum connections from one remote address that have not signed in yet. At most half of a listener's
+        /// connections are used for them.
+        pending_per_address_max: u32 = "1000" in 1 ..= 1000000;
+        /// Milliseconds in which a new connection must complete its TLS handshake.
+        handshake_timeout_ms: u64 = "10000" in 100 ..= 600000;
+    }
+
+    /// Encryption. All files are in PEM format, and are reloaded when they change.
+    tls: TlsSettings {
+        /// File with the certificate of this node, followed by any intermediate ones. Enables TLS for Kafka, HTTP and SQL.
+        certificate: Option<PathBuf> = "";
+        /// File with the private key of the certificate, without a passphrase.
+        key: Option<PathBuf> = "";
+        /// Whether ports with TLS refuse plain text. Disable it while clients and members are changing to TLS.
+        required: bool = "true";
+        /// File with the CAs whose client certificates identify users.
+        client_ca: Option<PathBuf> = "";
+        /// Whether clients without a certificate are refused.
+        require_client_certificate: bool = "false";
+        /// How the subject of a client certificate becomes a user name; Kafka's ssl.principal.mapping.rules. If empty, the
+        /// common name is used.
+        user_rules: Option<String> = "";
+        /// File with the CAs of the members' certificates. Enables mutual TLS between members.
+        cluster_ca: Option<PathBuf> = "";
+        /// File with the certificate for connections between members. If empty, tls.certificate is used.
+        cluster_certificate: Option<PathBuf> = "";
+        /// File with the private key of tls.cluster_certificate.
+        cluster_key: Option<PathBuf> = "";
+    }
+
     /// The Kafka listener.
     kafka: KafkaSettings {
         /// Address on which Kafka clients are served; port 0 picks a free one.

@@ -4,16 +4,16 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
-use daybook_listen::{Connection, Limits, Listener, Protocol, Task};
+use daybook_listen::{Connection, Limits, Listener, Protocol, Task, Transport};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::sleep;
 use tower::ServiceExt;
 use tracing::debug;
 
@@ -29,17 +29,23 @@ const REQUEST_WINDOW_BYTES: u32 = 1024 * 1024;
 /// HTTP/2 pings detect dead peers.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
+const TLS_REQUIRED: &str = concat!(
+    "HTTP/1.1 400 Bad Request\r\ncontent-type: application/problem+json\r\nconnection: close\r\n\r\n",
+    r#"{"type":"urn:daybook:problem:tls-required","title":"this server requires TLS; use https","status":400}"#,
+);
 
 #[derive(Clone, Debug)]
 pub struct PortOptions {
     /// Maximum concurrent connections; additional ones are closed immediately.
     pub connections_max: usize,
-    /// How long to wait for a complete HTTP/1.1 request head, and for the first byte of a new connection.
+    /// How long to wait for a complete HTTP/1.1 request head, and for the first request of a new connection.
     pub head_timeout: Duration,
     /// How long requests in flight may continue after shutdown begins.
     pub shutdown_grace: Duration,
     /// A name, without a port, that a loopback listener accepts in `Host` in addition to the local names.
     pub host_name: Option<String>,
+    /// TLS, and the limits before sign-in.
+    pub transport: Transport,
 }
 
 impl Default for PortOptions {
@@ -49,6 +55,7 @@ impl Default for PortOptions {
             head_timeout: Duration::from_secs(75),
             shutdown_grace: Duration::from_secs(3),
             host_name: None,
+            transport: Transport::default(),
         }
     }
 }
@@ -63,7 +70,7 @@ impl HttpPort {
     /// Binds to `addr`; port 0 takes a free one.
     pub async fn bind(addr: SocketAddr, options: PortOptions) -> io::Result<Self> {
         let limits = Limits { connections_max: options.connections_max, shutdown_grace: options.shutdown_grace };
-        let listener = Listener::bind(addr, limits).await?;
+        let listener = Listener::bind(addr, limits).await?.with_transport(options.transport.clone());
         Ok(Self { listener, options })
     }
 
@@ -94,10 +101,9 @@ impl Protocol for Http {
         "http"
     }
 
-    fn serve(&self, Connection { stream, peer, .. }: Connection) -> Task {
+    fn serve(&self, connection: Connection) -> Task {
         Box::pin(serve(
-            stream,
-            peer,
+            connection,
             self.router.clone(),
             Arc::clone(&self.policy),
             self.options.head_timeout,
@@ -118,13 +124,14 @@ impl Protocol for Http {
 }
 
 async fn serve(
-    stream: TcpStream,
-    peer: SocketAddr,
+    connection: Connection,
     router: Router,
     policy: Arc<HostPolicy>,
     head_timeout: Duration,
     watcher: Watcher,
 ) {
+    let peer = connection.peer;
+    let Some((stream, remote)) = connection.open(&["h2", "http/1.1"], TLS_REQUIRED.as_bytes()).await else { return };
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(head_timeout);
     builder
@@ -135,14 +142,12 @@ async fn serve(
         .initial_stream_window_size(REQUEST_WINDOW_BYTES)
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
-    // The protocol is unknown until the first byte arrives, so no protocol timeout applies yet.
-    match timeout(head_timeout, stream.peek(&mut [0])).await {
-        Ok(Ok(_)) => {}
-        Ok(Err(fault)) => return debug!(%peer, %fault, "closed an HTTP connection"),
-        Err(_) => return debug!(%peer, "closed an HTTP connection that sent no request"),
-    }
+    let has_request = Arc::new(AtomicBool::new(false));
+    let note_request = Arc::clone(&has_request);
     // Not a layer of the router, which would allocate several times for each request.
     let service = tower::service_fn(move |request| {
+        note_request.store(true, Ordering::Relaxed);
+        remote.signed_in();
         let (refusal, router) = (policy.refusal(&request), router.clone());
         async move {
             match refusal {
@@ -152,7 +157,18 @@ async fn serve(
         }
     });
     let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
-    if let Err(fault) = watcher.watch(connection.into_owned()).await {
-        debug!(%peer, fault = %fault, "closed an HTTP connection");
+    // No timeout of a protocol applies while the version of HTTP is unknown.
+    let unused = async {
+        sleep(head_timeout).await;
+        !has_request.load(Ordering::Relaxed)
+    };
+    tokio::select! {
+        biased;
+        result = watcher.watch(connection.into_owned()) => {
+            if let Err(fault) = result {
+                debug!(%peer, %fault, "closed an HTTP connection");
+            }
+        }
+        true = unused => debug!(%peer, "closed an HTTP connection that sent no request"),
     }
 }

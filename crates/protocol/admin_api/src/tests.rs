@@ -213,7 +213,7 @@ async fn a_connection_too_many_is_closed() {
 async fn a_connection_that_sends_nothing_is_closed() {
     let options = PortOptions { head_timeout: Duration::from_millis(50), ..PortOptions::default() };
     let port = start(Router::new(), options).await;
-    for beginning in [&b""[..], b"GET / HT"] {
+    for beginning in [&b""[..], b"GET / HT", b"PRI * "] {
         let mut idle = port.send(beginning).await;
         // This read returns only if the server closes the connection.
         let _ = read_until(&mut idle, b"nothing that it says").await;

@@ -22,7 +22,6 @@ mod handlers;
 mod isolation;
 mod layout;
 mod listener;
-mod logging_rate_limit;
 mod meter;
 mod options;
 mod quota;

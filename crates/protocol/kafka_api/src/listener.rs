@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daybook_listen::{Connection, Limits, Listener, Protocol, Task};
+use daybook_listen::{Connection, Limits, Listener, LogLimit, Protocol, Task};
 use daybook_shards::Shards;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -14,7 +14,6 @@ use tracing::{debug, error, warn};
 
 use crate::broker::{Broker, Coordinators, SharedBroker};
 use crate::fetch_session::FetchSessions;
-use crate::logging_rate_limit::LogLimit;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::quota::Quotas;
@@ -41,7 +40,7 @@ impl Server {
         coordinators: Coordinators,
     ) -> io::Result<Self> {
         let limits = Limits { connections_max: options.connections_max, shutdown_grace: options.shutdown_grace };
-        let listener = Listener::bind(addr, limits).await?;
+        let listener = Listener::bind(addr, limits).await?.with_transport(options.transport.clone());
         let (stop, stopping) = watch::channel(false);
         let options = options.within_wire_limits();
         let broker = Broker {
@@ -86,7 +85,8 @@ impl Protocol for Kafka {
         "kafka"
     }
 
-    fn serve(&self, Connection { stream, peer, .. }: Connection) -> Task {
+    fn serve(&self, connection: Connection) -> Task {
+        let peer = connection.peer;
         debug!(%peer, "accept");
         let (kafka, broker) = (self.clone(), Arc::clone(&self.broker));
         let held_ms = broker.quotas.record_connection(&broker.shards.catalog(), peer.ip(), broker.monotonic_ms());
@@ -97,12 +97,15 @@ impl Protocol for Kafka {
             Box::pin(async move {
                 let stopped = stopping.wait_for(|stopping| *stopping);
                 let _ = timeout(Duration::from_millis(held_ms.into()), stopped).await;
-                drop(stream);
+                drop(connection);
                 kafka.log_end(peer, &End::TooManyConnections);
             })
         } else {
-            let session = Session::new(stream, peer, broker);
-            Box::pin(async move { kafka.log_end(peer, &session.run().await) })
+            Box::pin(async move {
+                // Kafka's protocol has no error that could precede a request.
+                let Some((stream, remote)) = connection.open(&[], &[]).await else { return };
+                kafka.log_end(peer, &Session::new(stream, remote, broker).run().await);
+            })
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use daybook_listen::Transport;
+
 /// The comments give Kafka's name for a setting, if it has one, and Kafka's default if it differs.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -35,6 +37,8 @@ pub struct Options {
     pub idle_timeout: Duration,
     /// How long requests in flight may continue after shutdown begins.
     pub shutdown_grace: Duration,
+    /// TLS, and the limits before sign-in.
+    pub transport: Transport,
     /// `max.incremental.fetch.session.cache.slots`
     pub fetch_sessions_max: usize,
     /// `fetch.max.bytes`: the most bytes of records in one answer, whatever the client asks.
@@ -70,6 +74,7 @@ impl Default for Options {
             connection_in_flight_requests_max: 256,
             idle_timeout: Duration::from_secs(600),
             shutdown_grace: Duration::from_secs(2),
+            transport: Transport::default(),
             fetch_sessions_max: 1_000,
             fetch_bytes_max: 55 * 1024 * 1024,
             fetch_wait_max: Duration::from_secs(300),

@@ -15,11 +15,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use daybook_listen::{Remote, Stream};
 use daybook_share_coordinator::core::ConnectionId;
 use futures::FutureExt;
-use rustix::net::RecvFlags;
-use tokio::io::Interest;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Sleep, sleep_until};
 use tracing::trace;
@@ -43,7 +41,8 @@ static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 const ANSWERS_PER_WRITE_MAX: usize = 64;
 
 pub(crate) struct Session {
-    stream: TcpStream,
+    stream: Stream,
+    remote: Remote,
     peer: SocketAddr,
     number: u64,
     broker: SharedBroker,
@@ -67,13 +66,14 @@ struct InFlight {
 }
 
 impl Session {
-    pub fn new(stream: TcpStream, peer: SocketAddr, broker: SharedBroker) -> Self {
+    pub fn new(stream: Stream, remote: Remote, broker: SharedBroker) -> Self {
         let frames = FrameReader::new(broker.options.request_bytes_max);
         let in_flight = VecDeque::new();
         let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
         Self {
             stream,
-            peer,
+            peer: remote.address,
+            remote,
             number,
             broker,
             frames,
@@ -144,6 +144,7 @@ impl Session {
 
     /// Handles one whole request.
     async fn take(&mut self, request: Bytes) -> Result<(), End> {
+        self.remote.signed_in();
         let bytes = request.len();
         let read_at = Instant::now();
         self.broker.meter.bytes_in.increment((bytes + crate::wire::LENGTH_BYTES) as u64);
@@ -192,7 +193,7 @@ impl Session {
         let answer = tokio::select! {
             biased;
             answer = handlers::answer(&self.broker, &caller, head, body) => answer?,
-            () = peer_closed(&self.stream) => return Err(End::PeerClosed),
+            () = self.stream.closed() => return Err(End::PeerClosed),
         };
         trace!(peer = %self.peer, correlation_id = head.correlation_id, bytes = answer.bytes(), "answer");
         self.send(&answer.pieces).await?;
@@ -245,7 +246,7 @@ impl Session {
 
     async fn send(&mut self, pieces: &[AnswerPiece]) -> Result<(), End> {
         let bytes: usize = pieces.iter().map(AnswerPiece::bytes).sum();
-        transmit(&self.stream, pieces, self.broker.options.idle_timeout).await.map_err(End::Write)?;
+        transmit(&mut self.stream, pieces, self.broker.options.idle_timeout).await.map_err(End::Write)?;
         self.broker.meter.bytes_out.increment(bytes as u64);
         self.active = Instant::now();
         Ok(())
@@ -311,23 +312,4 @@ async fn unmuted(until: Option<tokio::time::Instant>) {
 async fn stopped(stopping: &mut watch::Receiver<bool>) {
     // A dropped sender also means shutdown.
     let _ = stopping.wait_for(|stopping| *stopping).await;
-}
-
-/// Resolves when the peer has closed the connection. A close after further unread requests is not detected.
-async fn peer_closed(stream: &TcpStream) {
-    loop {
-        let peeked = stream.try_io(Interest::READABLE, || {
-            let (read, _) = rustix::net::recv(stream, &mut [0u8; 1], RecvFlags::PEEK)?;
-            Ok(read)
-        });
-        match peeked {
-            Ok(0) => return,
-            Ok(_) => return pending().await,
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
-            Err(_) => return,
-        }
-        if stream.readable().await.is_err() {
-            return;
-        }
-    }
 }

@@ -1,10 +1,12 @@
-//! Writes answers to a socket: memory with vectored writes, file ranges with sendfile.
+//! Writes answers to a socket: memory with vectored writes, file ranges with sendfile unless TLS is in use.
 
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
+use std::task::Poll;
 use std::time::Duration;
 
-use tokio::io::Interest;
+use daybook_listen::Stream;
+use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
 use tokio::time::timeout;
@@ -15,11 +17,11 @@ use crate::answer::{AnswerPiece, FileRange};
 const PARTS_PER_WRITE_MAX: usize = 256;
 /// Maximum bytes per sendfile call. A socket buffer holds less, so a larger value would only delay other connections.
 const SENDFILE_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes read at a time from a file without a file descriptor.
-const READ_BYTES_MAX: usize = 128 * 1024;
+/// Bytes read at a time without sendfile. They stay in the processor's cache until they are encrypted.
+const READ_BYTES_MAX: usize = 256 * 1024;
 
 /// Writes all pieces in order. Fails if the peer reads nothing for `stall_max`.
-pub(crate) async fn transmit(stream: &TcpStream, pieces: &[AnswerPiece], stall_max: Duration) -> io::Result<()> {
+pub(crate) async fn transmit(stream: &mut Stream, pieces: &[AnswerPiece], stall_max: Duration) -> io::Result<()> {
     let mut left = pieces;
     while let Some(first) = left.first() {
         match first {
@@ -30,15 +32,18 @@ pub(crate) async fn transmit(stream: &TcpStream, pieces: &[AnswerPiece], stall_m
                 left = rest;
             }
             AnswerPiece::File(range) => {
-                write_file(stream, range, stall_max).await?;
+                match (&*stream, range.file.descriptor()) {
+                    (Stream::Plain(tcp), Some(file)) => write_file(tcp, file, range, stall_max).await?,
+                    _ => write_copy(stream, range, stall_max).await?,
+                }
                 left = &left[1..];
             }
         }
     }
-    Ok(())
+    unless_stalled(stall_max, stream.flush()).await
 }
 
-async fn write_memory(stream: &TcpStream, pieces: &[AnswerPiece], stall_max: Duration) -> io::Result<()> {
+async fn write_memory(stream: &mut Stream, pieces: &[AnswerPiece], stall_max: Duration) -> io::Result<()> {
     let mut parts: Vec<IoSlice<'_>> = pieces
         .iter()
         .filter_map(|piece| match piece {
@@ -46,23 +51,32 @@ async fn write_memory(stream: &TcpStream, pieces: &[AnswerPiece], stall_max: Dur
             _ => None,
         })
         .collect();
-    let mut left = parts.as_mut_slice();
+    write_parts(stream, &mut parts, stall_max).await
+}
+
+async fn write_parts(stream: &mut Stream, mut left: &mut [IoSlice<'_>], stall_max: Duration) -> io::Result<()> {
     while !left.is_empty() {
-        match stream.try_write_vectored(left) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => IoSlice::advance_slices(&mut left, written),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => writable(stream, stall_max).await?,
-            Err(error) => return Err(error),
+        match unless_stalled(stall_max, stream.write_vectored(left)).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut left, written),
+        }
+        if !left.is_empty() {
+            // Encrypting a large response must not delay the other connections of this thread.
+            yield_now().await;
         }
     }
     Ok(())
 }
 
-async fn write_file(stream: &TcpStream, range: &FileRange, stall_max: Duration) -> io::Result<()> {
+async fn write_file(
+    stream: &TcpStream,
+    file: BorrowedFd<'_>,
+    range: &FileRange,
+    stall_max: Duration,
+) -> io::Result<()> {
     let end = range.at + range.bytes as u64;
     let mut at = range.at;
     while at < end {
-        let Some(file) = range.file.descriptor() else { return write_copy(stream, range, stall_max).await };
         let bytes = usize::try_from(end - at).unwrap_or(usize::MAX).min(SENDFILE_BYTES_MAX);
         match stream.try_io(Interest::WRITABLE, || sendfile(stream, file, at, bytes)) {
             Ok(0) => return Err(file_ended()),
@@ -71,7 +85,9 @@ async fn write_file(stream: &TcpStream, range: &FileRange, stall_max: Duration) 
                 // Otherwise a fast peer would occupy this thread until the whole response is sent.
                 yield_now().await;
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => writable(stream, stall_max).await?,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                unless_stalled(stall_max, stream.writable()).await?
+            }
             Err(error) => return Err(error),
         }
     }
@@ -88,18 +104,19 @@ fn sendfile(stream: &TcpStream, file: BorrowedFd<'_>, at: u64, bytes: usize) -> 
     }
 }
 
-/// The fallback for the simulated disks of tests.
-async fn write_copy(stream: &TcpStream, range: &FileRange, stall_max: Duration) -> io::Result<()> {
+/// For TLS, and for the simulated disks of tests.
+async fn write_copy(stream: &mut Stream, range: &FileRange, stall_max: Duration) -> io::Result<()> {
+    let mut buffer = vec![0; range.bytes.min(READ_BYTES_MAX)];
     let mut done = 0;
     while done < range.bytes {
-        let mut buffer = vec![0; (range.bytes - done).min(READ_BYTES_MAX)];
+        buffer.truncate(range.bytes - done);
         let read = range.file.read_at(&mut buffer, range.at + done as u64).map_err(io::Error::other)?;
         if read == 0 {
             return Err(file_ended());
         }
-        buffer.truncate(read);
         done += read;
-        write_memory(stream, &[AnswerPiece::Memory(buffer.into())], stall_max).await?;
+        write_parts(stream, &mut [IoSlice::new(&buffer[..read])], stall_max).await?;
+        yield_now().await;
     }
     Ok(())
 }
@@ -109,8 +126,13 @@ fn file_ended() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "a segment file is shorter than its index says")
 }
 
-async fn writable(stream: &TcpStream, stall_max: Duration) -> io::Result<()> {
-    timeout(stall_max, stream.writable()).await.map_err(|_| {
+/// Most writes complete at once, and then no timer is created.
+async fn unless_stalled<T>(stall_max: Duration, write: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let mut write = std::pin::pin!(write);
+    if let Poll::Ready(result) = futures::poll!(&mut write) {
+        return result;
+    }
+    timeout(stall_max, write).await.map_err(|_| {
         io::Error::new(io::ErrorKind::TimedOut, format!("the peer read no data for {} seconds", stall_max.as_secs()))
     })?
 }

@@ -3,17 +3,24 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info, warn};
 
-use crate::protocol::{Connection, Protocol};
+use crate::connection::{Connection, PortContext, Transport};
+use crate::logging_rate_limit::LogLimit;
+use crate::pending::PendingCounts;
+use crate::protocol::Protocol;
 
 /// The pause after a failed accept. The usual cause is a lack of file descriptors, so an immediate retry would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The maximum number of log lines about refused connections per time window.
+const REFUSAL_LINES_MAX: u32 = 10;
+const REFUSAL_WINDOW: Duration = Duration::from_secs(60);
 
 /// The limits of one listener.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +36,7 @@ pub struct Listener {
     socket: TcpListener,
     local_addr: SocketAddr,
     limits: Limits,
+    transport: Transport,
 }
 
 impl Listener {
@@ -39,7 +47,13 @@ impl Listener {
     /// Returns the error of the operating system, for example if the address is in use.
     pub async fn bind(addr: SocketAddr, limits: Limits) -> io::Result<Self> {
         let socket = TcpListener::bind(addr).await?;
-        Ok(Self { local_addr: socket.local_addr()?, socket, limits })
+        Ok(Self { local_addr: socket.local_addr()?, socket, limits, transport: Transport::default() })
+    }
+
+    /// Replaces the default transport, which has no TLS.
+    #[must_use]
+    pub fn with_transport(self, transport: Transport) -> Self {
+        Self { transport, ..self }
     }
 
     /// The bound address, including the selected port.
@@ -51,7 +65,10 @@ impl Listener {
     ///
     /// Returns the connections that are still open. Their tasks continue to run.
     pub async fn accept_until(self, protocol: &dyn Protocol, shutdown: impl Future<Output = ()>) -> OpenConnections {
-        let mut open = OpenConnections { tasks: JoinSet::new(), limits: self.limits, protocol: protocol.name() };
+        let log_limit = LogLimit::new(REFUSAL_LINES_MAX, REFUSAL_WINDOW, Instant::now());
+        let port = Arc::new(PortContext { protocol: protocol.name(), transport: self.transport.clone(), log_limit });
+        let mut open =
+            OpenConnections { tasks: JoinSet::new(), limits: self.limits, port, pending: PendingCounts::default() };
         tokio::select! {
             biased;
             () = shutdown => {}
@@ -98,7 +115,8 @@ where
 pub struct OpenConnections {
     tasks: JoinSet<()>,
     limits: Limits,
-    protocol: &'static str,
+    port: Arc<PortContext>,
+    pending: PendingCounts,
 }
 
 impl OpenConnections {
@@ -111,7 +129,7 @@ impl OpenConnections {
             }
         };
         if timeout(grace, all_finished).await.is_err() {
-            let (protocol, connections) = (self.protocol, self.tasks.len());
+            let (protocol, connections) = (self.port.protocol, self.tasks.len());
             info!(protocol, connections, "closing connections that did not finish within the shutdown grace period");
             self.tasks.shutdown().await;
         }
@@ -120,10 +138,20 @@ impl OpenConnections {
     fn admit(&mut self, protocol: &dyn Protocol, stream: TcpStream, peer: SocketAddr) {
         // Responses are written whole, so waiting for more bytes to fill a packet only delays them.
         if let Err(fault) = stream.set_nodelay(true) {
-            debug!(protocol = self.protocol, %peer, %fault, "could not set TCP_NODELAY");
+            debug!(protocol = self.port.protocol, %peer, %fault, "could not set TCP_NODELAY");
         }
-        let connection = Connection { stream, peer };
         let (open, open_max) = (self.tasks.len(), self.limits.connections_max);
+        let mut connection =
+            Connection { stream, peer, pending: None, accepted_at: Instant::now(), port: Arc::clone(&self.port) };
+        if !connection.stream.local_addr().is_ok_and(|own| own.ip() == peer.ip()) {
+            let pending_max = self.port.transport.pending_per_address_max.min(open_max / 2);
+            let Some(permit) = self.pending.acquire(peer.ip(), pending_max) else {
+                let cause =
+                    "too many connections of this address have not signed in; see listen.pending_per_address_max";
+                return self.port.report_refusal(peer, "pending", cause);
+            };
+            connection.pending = Some(Arc::new(permit));
+        }
         if open < open_max {
             self.tasks.spawn(protocol.serve(connection));
         } else if let Some(refusal) = protocol.refuse(connection)
@@ -135,7 +163,7 @@ impl OpenConnections {
 
     fn log_panic(&self, ended: Result<(), JoinError>) {
         if let Err(fault) = ended {
-            error!(protocol = self.protocol, %fault, "a connection ended in a panic");
+            error!(protocol = self.port.protocol, %fault, "a connection ended in a panic");
         }
     }
 }

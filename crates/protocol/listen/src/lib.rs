@@ -1,12 +1,25 @@
-//! The accept loop that all protocols share: connection limits, a pause after accept errors, and graceful shutdown.
+//! The listener layer that all protocols share: the accept loop, connection limits, TLS, and graceful shutdown.
 //!
 //! A server implements [`Protocol`], binds a [`Listener`] and calls [`Listener::accept_until`]. When that returns, the port is
 //! closed. The server then asks its connections to finish and calls [`OpenConnections::drain`].
 //!
-//! This crate does not read from or write to a connection, and it defines no metrics.
+//! [`Connection::open`] performs the TLS handshake and returns a [`Stream`] and a description of the client. This crate reads a
+//! user name from a client certificate, but does not decide what that user may do.
 
 mod accept_loop;
+mod connection;
+mod logging_rate_limit;
+mod pending;
 mod protocol;
+mod stream;
+mod tls;
 
 pub use accept_loop::{Limits, Listener, OpenConnections};
-pub use protocol::{Connection, Protocol, Task};
+pub use connection::{Connection, Remote, Transport};
+pub use logging_rate_limit::LogLimit;
+pub use protocol::{Protocol, Task};
+pub use stream::Stream;
+pub use tls::{
+    BlockingTlsStream, ClientTls, ServerTls, TlsError, TlsOptions, UserRules, channel_binding, tls_failure,
+    write_dev_certificates,
+};

@@ -1,17 +1,8 @@
 //! The interface between the accept loop and a protocol.
 
-use std::net::SocketAddr;
 use std::pin::Pin;
 
-use tokio::net::TcpStream;
-
-/// An accepted connection, with `TCP_NODELAY` set. Dropping it closes the socket.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct Connection {
-    pub stream: TcpStream,
-    pub peer: SocketAddr,
-}
+use crate::connection::Connection;
 
 /// All work for one connection. It runs as a separate task, so a panic in it does not affect other connections.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;

@@ -7,6 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use daybook_listen::ServerTls;
 use daybook_shard::{MESSAGE_BYTES_MAX, Member, MemberId};
 use hmac::{Hmac, KeyInit, Mac};
 use prost::Message;
@@ -35,6 +36,8 @@ pub struct Credentials {
     pub cluster_id: String,
     /// Only a node that joins through a loopback listener may omit it.
     pub secret: Option<Secret>,
+    /// The TLS of this node's member port, whose certificate it also presents as a caller.
+    pub tls: Option<ServerTls>,
 }
 
 impl Secret {
@@ -63,7 +66,7 @@ impl Credentials {
     /// Connects to the member port at `address` (`HOST:PORT`) and sends `request`. Takes at most five seconds.
     pub async fn open(&self, address: &str, request: &Request) -> Result<PeerStream, PeerError> {
         let open = async {
-            let mut stream = PeerStream::connect(address).await?;
+            let mut stream = PeerStream::connect(address, self.tls.as_ref()).await?;
             self.greet(&mut stream).await?;
             stream.message_bytes_max = MESSAGE_BYTES_MAX;
             stream.send(request).await?;

@@ -2,7 +2,7 @@
 //!
 //! A member opens a separate connection to each other member for control messages, for the log, and for each snapshot or
 //! request, so a heartbeat never waits behind data. Every connection starts with a handshake that compares the cluster
-//! ids and proves that both sides have the cluster's secret. Traffic is not encrypted.
+//! ids and proves that both sides have the cluster's secret. With TLS, both sides also verify certificates.
 //!
 //! This crate does not interpret consensus messages, and passes all other requests to a [`Host`].
 

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_listen::{Connection, Limits, Listener, Protocol, Task};
+use daybook_listen::{Connection, Limits, Listener, Protocol, Remote, Task, Transport};
 use daybook_shard::MemberId;
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -55,9 +55,9 @@ pub struct PeerPort(Listener);
 
 impl PeerPort {
     /// Port 0 selects a free port.
-    pub async fn bind(address: SocketAddr) -> io::Result<Self> {
+    pub async fn bind(address: SocketAddr, transport: Transport) -> io::Result<Self> {
         let limits = Limits { connections_max: CONNECTIONS_MAX, shutdown_grace: SHUTDOWN_GRACE };
-        Listener::bind(address, limits).await.map(Self)
+        Ok(Self(Listener::bind(address, limits).await?.with_transport(transport)))
     }
 
     pub fn local_addr(&self) -> SocketAddr {
@@ -102,7 +102,9 @@ impl Protocol for Acceptor {
 }
 
 impl Acceptor {
-    async fn serve_connection(self, Connection { stream, peer, .. }: Connection) {
+    async fn serve_connection(self, connection: Connection) {
+        let peer = connection.peer;
+        let Some((stream, remote)) = connection.open(&["h2"], &[]).await else { return };
         let mut builder = auto::Builder::new(TokioExecutor::new()).http2_only();
         builder
             .http2()
@@ -117,7 +119,7 @@ impl Acceptor {
         let service = PeerServer::new(CallReceiver(sender)).max_decoding_message_size(ENCODED_FRAME_BYTES_MAX);
         let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
         let mut connection = pin!(async { drop(connection.await) });
-        let mut session = pin!(self.serve_call(calls));
+        let mut session = pin!(self.serve_call(calls, &remote));
         let result = tokio::select! {
             result = &mut session => {
                 let _ = timeout(if result.is_ok() { ANSWER_READ_TIMEOUT } else { REFUSAL_READ_TIMEOUT }, connection).await;
@@ -134,7 +136,7 @@ impl Acceptor {
         }
     }
 
-    async fn serve_call(&self, mut calls: mpsc::Receiver<PeerStream>) -> Result<(), PeerError> {
+    async fn serve_call(&self, mut calls: mpsc::Receiver<PeerStream>, remote: &Remote) -> Result<(), PeerError> {
         let begin = async move {
             let mut stream = calls.recv().await.ok_or_else(PeerError::closed)?;
             let is_removed = |member| self.host.is_removed(member);
@@ -143,6 +145,7 @@ impl Acceptor {
             Ok::<_, PeerError>((stream, caller, request))
         };
         let (stream, (member, has_secret), request) = timeout(HANDSHAKE_TIMEOUT, begin).await??;
+        remote.signed_in();
         let request = request.kind.filter(|_| request.shard == self.network.shard().0).ok_or(PeerError::Protocol)?;
         if let Some(member) = &member {
             self.network.note_address(member);

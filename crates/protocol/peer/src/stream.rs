@@ -2,11 +2,15 @@
 //!
 //! Messages are split into small frames, so that a caller cannot make the listener allocate much before the handshake.
 
+use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use daybook_listen::{ServerTls, tls_failure};
 use futures::Stream;
+use hyper_util::rt::TokioIo;
 use prost::Message;
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
@@ -47,7 +51,7 @@ impl PeerStream {
         M::decode(self.receive_bytes().await?).map_err(|_| PeerError::Protocol)
     }
 
-    pub(crate) async fn connect(address: &str) -> Result<Self, PeerError> {
+    pub(crate) async fn connect(address: &str, tls: Option<&ServerTls>) -> Result<Self, PeerError> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| PeerError::connection(&error))?
             .initial_connection_window_size(WINDOW_BYTES)
@@ -55,7 +59,10 @@ impl PeerStream {
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
-        let channel = endpoint.connect().await.map_err(|error| PeerError::connection(&error))?;
+        let mut socket = Some(TokioIo::new(dial(address, tls).await.map_err(|error| PeerError::connection(&error))?));
+        let connector = tower::service_fn(move |_| std::future::ready(socket.take().ok_or_else(PeerError::closed)));
+        let channel =
+            endpoint.connect_with_connector(connector).await.map_err(|error| PeerError::connection(&error))?;
         let (outgoing, frames) = frame_queue();
         let mut client = PeerClient::new(channel.clone()).max_decoding_message_size(ENCODED_FRAME_BYTES_MAX);
         let incoming = client.open(frames).await?.into_inner();
@@ -108,6 +115,24 @@ impl PeerStream {
     pub(crate) async fn ended(&mut self) -> PeerError {
         self.incoming.message().await.map_or_else(PeerError::from, |_| PeerError::closed())
     }
+}
+
+/// While TLS is not required, a member that does not use it yet is called in plain text.
+async fn dial(address: &str, tls: Option<&ServerTls>) -> io::Result<daybook_listen::Stream> {
+    let connect = || async { TcpStream::connect(address).await.and_then(|tcp| tcp.set_nodelay(true).map(|()| tcp)) };
+    if let Some(client) = tls.and_then(ServerTls::as_client) {
+        match client.connect(address, connect().await?).await {
+            Err(error) if tls_failure(&error).is_none() => {
+                if tls.is_some_and(ServerTls::is_required) {
+                    return Err(io::Error::other(format!(
+                        "no TLS handshake ({error}); check tls.cluster_ca on that member"
+                    )));
+                }
+            }
+            result => return result,
+        }
+    }
+    connect().await.map(daybook_listen::Stream::Plain)
 }
 
 pub(crate) fn frame_queue() -> (mpsc::Sender<Frame>, impl Stream<Item = Frame> + Send + 'static) {

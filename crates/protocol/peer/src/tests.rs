@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_listen::{Limits, Listener, Task};
+use daybook_listen::{Limits, Listener, ServerTls, Task, TlsOptions, Transport, write_dev_certificates};
 use daybook_shard::{Member, MemberId};
 use daybook_types::{NodeId, ShardId};
 
@@ -31,12 +31,22 @@ impl Host for Echo {
 
 fn credentials(node: Option<u32>, cluster_id: &str, secret: Option<&str>) -> Credentials {
     let member = node.map(|node| Member { id: MemberId { node: NodeId(node), incarnation: 1 }, address: "a:1".into() });
-    Credentials { member, cluster_id: cluster_id.to_owned(), secret: secret.map(|text| Secret(text.to_owned())) }
+    Credentials {
+        member,
+        cluster_id: cluster_id.to_owned(),
+        secret: secret.map(|text| Secret(text.to_owned())),
+        tls: None,
+    }
 }
 
 async fn listen(allows_open_join: bool) -> String {
+    listen_with(allows_open_join, None).await
+}
+
+async fn listen_with(allows_open_join: bool, tls: Option<ServerTls>) -> String {
     let limits = Limits { connections_max: 100, shutdown_grace: std::time::Duration::ZERO };
     let listener = Listener::bind(([127, 0, 0, 1], 0).into(), limits).await.unwrap();
+    let listener = listener.with_transport(Transport { tls, ..Transport::default() });
     let address = listener.local_addr().to_string();
     let network =
         Network::new(credentials(Some(1), "ours", Some("right")), ShardId(0), tokio::runtime::Handle::current());
@@ -84,7 +94,37 @@ async fn messages_of_any_shape_arrive_whole() {
 
 #[tokio::test]
 async fn a_large_message_before_the_handshake_closes_the_connection() {
-    let mut stream = PeerStream::connect(&listen(true).await).await.unwrap();
+    let mut stream = PeerStream::connect(&listen(true).await, None).await.unwrap();
     stream.send(&Hello { nonce: vec![0; 10_000].into(), ..Hello::default() }).await.unwrap();
     assert!(stream.receive::<Challenge>().await.is_err());
+}
+
+#[tokio::test]
+async fn members_verify_each_other_and_use_plain_text_only_while_tls_is_optional() {
+    let [ours, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    for directory in [&ours, &other] {
+        write_dev_certificates(directory.path(), &[], &[]).unwrap();
+    }
+    let tls = |own: &tempfile::TempDir, is_required| {
+        let (client_ca, files) = (Some(ours.path().join("ca.crt")), TlsOptions::of_dev_directory(own.path()));
+        Some(
+            ServerTls::load(TlsOptions { client_ca, is_required, requires_client_certificate: true, ..files }).unwrap(),
+        )
+    };
+    let (required, optional, foreign) = (tls(&ours, true), tls(&ours, false), tls(&other, false));
+    for (caller, listener, connects) in [
+        (&required, &required, true),
+        (&optional, &required, true),
+        (&optional, &None, true),
+        (&None, &optional, true),
+        (&required, &None, false),
+        (&None, &required, false),
+        (&foreign, &required, false),
+        (&optional, &foreign, false),
+    ] {
+        let address = listen_with(false, listener.clone()).await;
+        let caller = Credentials { tls: caller.clone(), ..credentials(Some(2), "ours", Some("right")) };
+        let echoed = echo(&address, &caller, request::Kind::Describe(Empty {}), vec![vec![7; 3_000_000].into()]).await;
+        assert_eq!(echoed.ok().map(|bytes| bytes.len()), connects.then_some(3_000_000), "{caller:?} to {listener:?}");
+    }
 }

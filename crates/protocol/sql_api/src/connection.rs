@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use daybook_listen::Remote;
 use daybook_session::{Session, Sql, SqlError, TransactionState};
 use pgwire::messages::response::{ReadyForQuery, TransactionStatus};
 use pgwire::messages::startup::{Authentication, BackendKeyData, ParameterStatus, SecretKey};
@@ -49,7 +50,7 @@ pub struct Connection<R, W> {
 }
 
 /// Serves a socket until it ends.
-pub async fn serve<R, W>(shared: Shared, reading: R, writing: W) -> End
+pub async fn serve<R, W>(shared: Shared, remote: Remote, reading: R, writing: W) -> End
 where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
@@ -68,7 +69,10 @@ where
             shared.cancels.cancel(process, secret);
             End::Terminated
         }
-        Ok(Arrival::Client(client)) => Connection::new(&shared, &client, input, output).run(client).await,
+        Ok(Arrival::Client(client)) => {
+            remote.signed_in();
+            Connection::new(&shared, &client, input, output).run(client).await
+        }
         Err(failure) => send_final_error(&mut output, ended(failure)).await,
     }
 }

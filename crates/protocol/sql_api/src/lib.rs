@@ -14,6 +14,7 @@ mod cancel;
 mod connection;
 mod copy_out;
 mod data_row;
+mod encryption;
 mod error_response;
 mod extended_query;
 mod frame;

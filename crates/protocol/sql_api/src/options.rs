@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use daybook_listen::Transport;
+
 /// Limits of the SQL listener.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -23,6 +25,8 @@ pub struct Options {
     pub keep_alive: Duration,
     /// How long to wait for connections to close at shutdown.
     pub shutdown_grace: Duration,
+    /// TLS, and the limits before sign-in.
+    pub transport: Transport,
 }
 
 impl Default for Options {
@@ -37,6 +41,7 @@ impl Default for Options {
             subscribers_max: 1000,
             keep_alive: Duration::from_secs(15),
             shutdown_grace: Duration::from_secs(2),
+            transport: Transport::default(),
         }
     }
 }

@@ -16,11 +16,13 @@ const KEPT_BYTES_MAX: usize = 256 * 1024;
 pub struct Output<W> {
     socket: W,
     buffer: BytesMut,
+    /// A cancelled flush may have left bytes in the buffer of TLS.
+    is_flushing: bool,
 }
 
 impl<W: AsyncWrite + Unpin> Output<W> {
     pub fn new(socket: W) -> Self {
-        Self { socket, buffer: BytesMut::new() }
+        Self { socket, buffer: BytesMut::new(), is_flushing: false }
     }
 
     /// Adds a message.
@@ -38,12 +40,15 @@ impl<W: AsyncWrite + Unpin> Output<W> {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.buffer.is_empty()
+        self.buffer.is_empty() && !self.is_flushing
     }
 
     /// Sends the buffer. Cancel safe: unsent bytes stay buffered.
     pub async fn flush(&mut self) -> Result<(), End> {
+        self.is_flushing = true;
         self.socket.write_all_buf(&mut self.buffer).await?;
+        self.socket.flush().await?;
+        self.is_flushing = false;
         if self.buffer.capacity() > KEPT_BYTES_MAX {
             self.buffer = BytesMut::new();
         }

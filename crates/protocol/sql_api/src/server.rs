@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use daybook_listen::{Connection, Limits, Listener, Protocol, Task};
 use daybook_session::{Sql, SqlError};
+use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tracing::{debug, error};
 
 use crate::cancel::Cancels;
 use crate::connection::{self, Shared};
+use crate::encryption;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::termination::End;
@@ -27,7 +29,7 @@ impl Server {
     /// Binds to `addr`; port 0 takes a free one.
     pub async fn bind(addr: SocketAddr, options: Options, sql: Sql) -> io::Result<Self> {
         let limits = Limits { connections_max: options.connections_max, shutdown_grace: options.shutdown_grace };
-        let listener = Listener::bind(addr, limits).await?;
+        let listener = Listener::bind(addr, limits).await?.with_transport(options.transport.clone());
         let (stop, stopping) = watch::channel(false);
         let shared =
             Shared { sql, options: Arc::new(options), cancels: Cancels::default(), meter: Meter::new(), stopping };
@@ -51,13 +53,14 @@ impl Protocol for Shared {
         "sql"
     }
 
-    fn serve(&self, Connection { stream, peer, .. }: Connection) -> Task {
-        let shared = self.clone();
+    fn serve(&self, connection: Connection) -> Task {
+        let (shared, peer) = (self.clone(), connection.peer);
         Box::pin(async move {
-            let (reading, writing) = stream.into_split();
+            let Some(((stream, remote), read)) = encryption::negotiate(connection).await else { return };
+            let (reading, writing) = tokio::io::split(stream);
             shared.meter.connections.increment(1.0);
             let gauge = shared.meter.connections.clone();
-            let end = connection::serve(shared, reading, writing).await;
+            let end = connection::serve(shared, remote, io::Cursor::new(read).chain(reading), writing).await;
             gauge.decrement(1.0);
             match end {
                 End::Panicked => error!(%peer, cause = %end, "closed a connection"),

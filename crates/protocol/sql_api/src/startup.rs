@@ -1,4 +1,4 @@
-//! Connection startup: declines encryption, handles cancel requests and identifies the client.
+//! Connection startup: handles cancel requests and identifies the client.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ use crate::termination::{End, Failure};
 /// PostgreSQL's limit on the size of a startup packet.
 const PACKET_BYTES_MAX: usize = 10_000;
 /// Requests for encryption before the startup packet; a client asks once for each kind.
-const NEGOTIATIONS_MAX: usize = 3;
-const CANCEL_REQUEST: u32 = 80_877_102;
-const SSL_REQUEST: u32 = 80_877_103;
-const GSSENC_REQUEST: u32 = 80_877_104;
+pub const NEGOTIATIONS_MAX: usize = 3;
+pub const CANCEL_REQUEST: u32 = 80_877_102;
+pub const SSL_REQUEST: u32 = 80_877_103;
+pub const GSSENC_REQUEST: u32 = 80_877_104;
 const MAJOR: u32 = 3;
 /// Protocol version 3.0, in its integer encoding.
 const NEWEST: i32 = 3 << 16;
@@ -56,8 +56,7 @@ where
         };
         let code = packet.try_get_u32().map_err(|_| End::protocol("the startup packet has no protocol version"))?;
         match code {
-            // Encryption will be added together with security for the other listeners. Until then, clients continue
-            // unencrypted.
+            // A server with a certificate has already answered these in `encryption`.
             SSL_REQUEST | GSSENC_REQUEST => {
                 output.buffer().put_u8(b'N');
                 output.flush().await?;

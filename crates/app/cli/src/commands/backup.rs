@@ -55,7 +55,7 @@ pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<
         with_progress(|progress| backup.verify(progress))?;
         return print(session, backup.origin(), json!({}), "no damage found");
     }
-    let client = Client::new(&arguments.server);
+    let client = Client::new(session, &arguments.server)?;
     let pinned: Pinned = client.post(if arguments.allow_stale { "/backup/pin-stale" } else { "/backup/pin" }, "")?;
     let origin = Origin { cluster_id: pinned.cluster_id, lsn: Lsn(pinned.lsn), time: TimestampMs(pinned.time_ms) };
     let transferred = with_progress(|progress| {

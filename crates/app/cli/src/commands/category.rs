@@ -32,7 +32,7 @@ struct Row {
 }
 
 pub fn run(session: &Session, arguments: &CategoryArguments) -> anyhow::Result<()> {
-    let client = Client::new(&arguments.server);
+    let client = Client::new(session, &arguments.server)?;
     match arguments.command {
         CategoryCommand::List => list(session, &client),
     }

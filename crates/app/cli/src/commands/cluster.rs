@@ -51,7 +51,7 @@ enum ClusterCommand {
 }
 
 pub fn run(session: &Session, arguments: ClusterArguments) -> anyhow::Result<()> {
-    let client = Client::new(&arguments.server);
+    let client = Client::new(session, &arguments.server)?;
     let (text, document): (String, Value) = match arguments.command {
         ClusterCommand::Status if session.is_json => return print_json(&client.get::<ClusterStatus>("/cluster")?),
         ClusterCommand::Status => return print_status(&client.get("/cluster")?),

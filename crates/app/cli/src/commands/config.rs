@@ -9,6 +9,7 @@ use daybook_source::shown_option;
 use serde::Serialize;
 
 use crate::arguments::{BOOTSTRAP_VARIABLE, CONFIG_VARIABLE, HTTP_VARIABLE, SQL_VARIABLE};
+use crate::credentials::CREDENTIAL_VARIABLES;
 use crate::output::{Column, Table, print_json};
 use crate::session::Session;
 use crate::values::Pair;
@@ -47,6 +48,10 @@ pub struct SettingFlags {
     #[arg(long, value_name = "TOKEN")]
     join: Option<String>,
 
+    /// Enables TLS on all ports with node.crt, node.key and ca.crt in this directory; see `daybook cert dev` [keys: tls.*].
+    #[arg(long, value_name = "DIR")]
+    certs: Option<String>,
+
     /// Does not connect to the databases of sources; for a restored copy [key: node.run_sources].
     #[arg(long)]
     without_sources: bool,
@@ -79,15 +84,16 @@ impl SettingFlags {
         if let Some(path) = &self.config {
             layers.read_file(path)?;
         }
-        layers.take_environment(environment, &FOREIGN_VARIABLES)?;
+        layers.take_environment(environment, &[&FOREIGN_VARIABLES[..], &CREDENTIAL_VARIABLES[..]].concat())?;
         for (key, value, flag) in self.assignments() {
-            layers.set_flag(key, value, flag);
+            layers.set_flag(key, &value, flag);
         }
         layers.resolve_settings()
     }
 
-    /// The key, value and flag of each setting on the command line. A dedicated flag comes after `--set` and overrides it.
-    pub fn assignments(&self) -> Vec<(&str, &str, &str)> {
+    /// The key, value and flag of each setting on the command line. A dedicated flag comes after `--set` and overrides it,
+    /// except for `--certs`.
+    pub fn assignments(&self) -> Vec<(&str, String, &str)> {
         let named = [
             ("data", "--data", self.data.as_deref()),
             ("kafka.listen", "--kafka", self.kafka.as_deref()),
@@ -97,8 +103,19 @@ impl SettingFlags {
             ("cluster.join", "--join", self.join.as_deref()),
             ("node.run_sources", "--without-sources", self.without_sources.then_some("false")),
         ];
-        let sets = self.sets.iter().map(|Pair { key, value }| (key.as_str(), value.as_str(), "--set"));
-        sets.chain(named.into_iter().filter_map(|(key, flag, value)| Some((key, value?, flag)))).collect()
+        let sets = self.sets.iter().map(|Pair { key, value }| (key.as_str(), value.clone(), "--set"));
+        let files = [
+            ("tls.certificate", "node.crt"),
+            ("tls.key", "node.key"),
+            ("tls.client_ca", "ca.crt"),
+            ("tls.cluster_ca", "ca.crt"),
+        ];
+        let certs =
+            self.certs.iter().flat_map(|dir| files.map(|(key, file)| (key, format!("{dir}/{file}"), "--certs")));
+        certs
+            .chain(sets)
+            .chain(named.into_iter().filter_map(|(key, flag, value)| Some((key, value?.to_owned(), flag))))
+            .collect()
     }
 }
 

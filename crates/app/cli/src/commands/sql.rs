@@ -45,10 +45,6 @@ pub struct SqlArguments {
     /// Token of a write that the results must include.
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
-
-    /// User name to connect with.
-    #[arg(long, value_name = "NAME", default_value = "daybook")]
-    user: String,
 }
 
 /// A connection and its output settings.
@@ -60,7 +56,7 @@ pub(crate) struct SqlSession {
 }
 
 pub fn run(session: &Session, arguments: &SqlArguments) -> anyhow::Result<()> {
-    let client = Client::connect(&arguments.sql, &arguments.user)?;
+    let client = Client::connect(&arguments.sql, &session.credentials)?;
     interrupt::install(client.canceller());
     let as_of = arguments.as_of.as_deref().map(as_of_clause);
     let mut work = SqlSession { client, printer: Printer::new(session.is_json), as_of };

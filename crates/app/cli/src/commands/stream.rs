@@ -43,7 +43,7 @@ enum StreamCommand {
 }
 
 pub fn run(session: &Session, arguments: StreamArguments) -> anyhow::Result<()> {
-    let client = Client::new(&arguments.server);
+    let client = Client::new(session, &arguments.server)?;
     match arguments.command {
         StreamCommand::Append(arguments) => block_on(append::run(session, client, arguments)),
         StreamCommand::Read(arguments) => read::run(session, &client, &arguments),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use daybook_listen::Stream;
 use daybook_world::{Disk, DiskError, DiskFile, RealDisk};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -14,11 +15,11 @@ use crate::answer::{AnswerPiece, FileRange};
 /// Larger than any socket's buffer, so that writes are partial.
 const LARGE: usize = 24 * 1024 * 1024;
 
-async fn connected() -> (TcpStream, TcpStream) {
+async fn connected() -> (Stream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let address = listener.local_addr().expect("it is bound");
     let (ours, theirs) = tokio::join!(TcpStream::connect(address), listener.accept());
-    (ours.expect("it accepts"), theirs.expect("it connects").0)
+    (Stream::Plain(ours.expect("it accepts")), theirs.expect("it connects").0)
 }
 
 fn pattern(bytes: usize, seed: u8) -> Vec<u8> {
@@ -82,14 +83,14 @@ async fn memory_and_files_arrive_in_their_order() {
         pieces.push(AnswerPiece::Memory(Bytes::copy_from_slice(&at.to_be_bytes())));
         expected.extend_from_slice(&at.to_be_bytes());
     }
-    let (ours, mut theirs) = connected().await;
+    let (mut ours, mut theirs) = connected().await;
     let receive = async {
         let mut received = Vec::new();
         theirs.read_to_end(&mut received).await.expect("it can be read");
         received
     };
     let send = async {
-        transmit(&ours, &pieces, Duration::from_secs(60)).await.expect("it can be written");
+        transmit(&mut ours, &pieces, Duration::from_secs(60)).await.expect("it can be written");
         drop(ours);
     };
     let (received, ()) = tokio::join!(receive, send);
@@ -99,19 +100,19 @@ async fn memory_and_files_arrive_in_their_order() {
 #[tokio::test]
 async fn a_file_that_is_too_short_is_an_error() {
     let (_dir, file) = file_of(b"short");
-    let (ours, _theirs) = connected().await;
+    let (mut ours, _theirs) = connected().await;
     let hidden: Arc<dyn DiskFile> = Arc::new(WithoutDescriptor(Arc::clone(&file)));
     for file in [file, hidden] {
         let piece = AnswerPiece::File(FileRange { file, at: 0, bytes: 6 });
-        let failed = transmit(&ours, &[piece], Duration::from_secs(60)).await.expect_err("a byte is missing");
+        let failed = transmit(&mut ours, &[piece], Duration::from_secs(60)).await.expect_err("a byte is missing");
         assert_eq!(failed.kind(), std::io::ErrorKind::UnexpectedEof);
     }
 }
 
 #[tokio::test]
 async fn a_peer_that_takes_nothing_is_given_up() {
-    let (ours, _theirs) = connected().await;
+    let (mut ours, _theirs) = connected().await;
     let piece = AnswerPiece::Memory(Bytes::from(vec![0; LARGE]));
-    let failed = transmit(&ours, &[piece], Duration::from_millis(20)).await.expect_err("the peer is idle");
+    let failed = transmit(&mut ours, &[piece], Duration::from_millis(20)).await.expect_err("the peer is idle");
     assert_eq!(failed.kind(), std::io::ErrorKind::TimedOut);
 }

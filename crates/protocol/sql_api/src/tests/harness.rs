@@ -58,7 +58,8 @@ impl TestServer {
     pub async fn connect(&self) -> Client {
         let (pipe, served) = tokio::io::duplex(PIPE_BYTES);
         let (reading, writing) = tokio::io::split(served);
-        let served = tokio::spawn(serve(self.shared.clone(), reading, writing));
+        let remote = daybook_listen::Remote::plain(([127, 0, 0, 1], 1).into());
+        let served = tokio::spawn(serve(self.shared.clone(), remote, reading, writing));
         Client { pipe, served }
     }
 

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use daybook_listen::Stream;
 use rand::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -11,6 +12,7 @@ use super::{fill, load};
 use crate::bench::arguments::{EventsBench, Span};
 use crate::bench::process::UsageMonitor;
 use crate::bench::report::{Latencies, Report, RunCounters};
+use crate::credentials::Credentials;
 use crate::session::Session;
 
 pub async fn run(
@@ -28,7 +30,7 @@ pub async fn run(
     let mut tasks = Vec::new();
     for _ in 0..readers {
         let (http, topic) = (http.to_owned(), bench.topic.clone());
-        tasks.push(tokio::spawn(read(http, topic, streams, events, begin, end)));
+        tasks.push(tokio::spawn(read(session.credentials.clone(), http, topic, streams, events, begin, end)));
     }
     let (mut records, mut answered) = (0, Latencies::new());
     for task in tasks {
@@ -42,6 +44,7 @@ pub async fn run(
 }
 
 async fn read(
+    credentials: Credentials,
     http: String,
     topic: String,
     streams: u64,
@@ -49,16 +52,23 @@ async fn read(
     begin: Instant,
     end: Instant,
 ) -> anyhow::Result<(u64, Latencies)> {
-    let mut stream = BufReader::new(TcpStream::connect(&http).await.with_context(|| format!("connecting to {http}"))?);
-    stream.get_ref().set_nodelay(true)?;
+    let tcp = TcpStream::connect(&http).await.with_context(|| format!("connecting to {http}"))?;
+    tcp.set_nodelay(true)?;
+    let mut stream = BufReader::new(match credentials.tls()? {
+        Some(tls) => tls.connect(&http, tcp).await?,
+        None => Stream::Plain(tcp),
+    });
+    let authorization =
+        credentials.authorization()?.map(|value| format!("authorization: {value}\r\n")).unwrap_or_default();
     let mut answered = Latencies::new();
     let mut reads = 0;
     let mut body = Vec::new();
     loop {
         let name = fill::name(&topic, rand::rng().random_range(0..streams));
-        let request = format!("GET /streams/{name}?limit={events} HTTP/1.1\r\nhost: {http}\r\n\r\n");
+        let request = format!("GET /streams/{name}?limit={events} HTTP/1.1\r\nhost: {http}\r\n{authorization}\r\n");
         let sent_at = Instant::now();
         stream.write_all(request.as_bytes()).await?;
+        stream.flush().await?;
         receive(&mut stream, &mut body).await?;
         let now = Instant::now();
         // Count in the raw text, because parsing would cost client CPU time.
@@ -75,7 +85,7 @@ async fn read(
 }
 
 /// Reads one response, which must have a content length.
-async fn receive(stream: &mut BufReader<TcpStream>, body: &mut Vec<u8>) -> anyhow::Result<()> {
+async fn receive(stream: &mut BufReader<Stream>, body: &mut Vec<u8>) -> anyhow::Result<()> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.context("the server closed the connection")?);

@@ -2,20 +2,19 @@
 //!
 //! A child stops when its standard input closes, so none outlives this process. A child that ends is not restarted.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use daybook_member::{ClusterStatus, MemberRole, NODE_FILE, Port, join_token, voters_of};
+use daybook_member::{NODE_FILE, Port, join_token, voters_of};
 use daybook_settings::{Address, Settings};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::commands::config::SettingFlags;
-use crate::commands::stream::client::Client;
 use crate::output::print_line;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -24,6 +23,8 @@ struct LocalCluster<'a> {
     flags: &'a SettingFlags,
     settings: &'a Settings,
     members: Vec<MemberProcess>,
+    /// What the first member prints after its ready line: the number of working voters, repeatedly.
+    voter_counts: Option<Lines<BufReader<ChildStdout>>>,
 }
 
 struct MemberProcess {
@@ -40,7 +41,7 @@ pub async fn run(flags: &SettingFlags, settings: &Settings, count: u8) -> anyhow
         !settings.data.join(NODE_FILE).exists(),
         "{data} is the directory of a single node; use another --data, or move its contents to {data}/member-1 to keep them"
     );
-    let mut cluster = LocalCluster { flags, settings, members: Vec::new() };
+    let mut cluster = LocalCluster { flags, settings, members: Vec::new(), voter_counts: None };
     let stop = daybook_node::stop_requested(false)?;
     let result = tokio::select! {
         biased;
@@ -73,9 +74,8 @@ impl LocalCluster<'_> {
             self.read_ready_lines().await?;
         }
         self.members.sort_by_key(|member| member.number);
-        while self.working_voters().await? < voters_of(count.into()) {
-            sleep(POLL_INTERVAL).await;
-        }
+        while self.working_voters().await? < voters_of(count.into()) {}
+        self.voter_counts = None;
         let fields = Port::ALL.map(|port| {
             let addresses: Vec<_> = self.members.iter().map(|member| member.address(port)).collect();
             format!("{}={}", port.name(), addresses.join(","))
@@ -127,10 +127,12 @@ impl LocalCluster<'_> {
         let mut reads = tokio::task::JoinSet::new();
         for (index, member) in self.members.iter_mut().enumerate() {
             if let Some(output) = member.child.stdout.take() {
-                reads.spawn_blocking(move || (index, BufReader::new(output).lines().next()));
+                let mut lines = BufReader::new(output).lines();
+                reads.spawn_blocking(move || (index, lines.next(), lines));
             }
         }
-        while let Some((index, line)) = reads.join_next().await.transpose()? {
+        while let Some((index, line, rest)) = reads.join_next().await.transpose()? {
+            self.voter_counts.get_or_insert(rest);
             let member = &mut self.members[index];
             member.ready_line =
                 line.with_context(|| format!("member {} failed to start; see its log above", member.number))??;
@@ -146,11 +148,10 @@ impl LocalCluster<'_> {
                 member.number
             );
         }
-        let client = Client::at(self.members[0].address(Port::Http));
-        let status: ClusterStatus = spawn_blocking(move || client.get("/cluster")).await??;
-        let working =
-            status.members.iter().filter(|member| member.role != MemberRole::Learner && member.problem.is_none());
-        Ok(if status.changing { 0 } else { working.count() })
+        let mut counts = self.voter_counts.take().context("no member has started")?;
+        let (count, counts) = spawn_blocking(move || (counts.next(), counts)).await?;
+        self.voter_counts = Some(counts);
+        Ok(count.context("a member ended during the start; see its log above")??.parse()?)
     }
 
     fn directory(&self, number: u8) -> PathBuf {

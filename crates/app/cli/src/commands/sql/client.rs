@@ -4,18 +4,22 @@ use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use bytes::{BufMut, BytesMut};
+use daybook_listen::{ClientTls, channel_binding};
 use fallible_iterator::FallibleIterator;
+use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256};
 use postgres_protocol::message::backend::{ErrorFields, Message};
 use postgres_protocol::message::frontend;
 use thiserror::Error;
 
 use super::interrupt;
 use super::print::{Printer, Shown};
+use crate::credentials::Credentials;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 * 1024;
+const DEFAULT_USER: &str = "daybook";
 const DATABASE: &str = "daybook";
 
 /// The server's SQL listener is unreachable.
@@ -41,9 +45,14 @@ pub struct ServerError {
     pub text: String,
 }
 
+/// A connection with or without TLS.
+trait Socket: Read + Write + std::fmt::Debug {}
+
+impl<T: Read + Write + std::fmt::Debug> Socket for T {}
+
 #[derive(Debug)]
 pub struct Client {
-    socket: TcpStream,
+    socket: Box<dyn Socket>,
     input: BytesMut,
     canceller: Canceller,
 }
@@ -65,10 +74,15 @@ impl Canceller {
 }
 
 impl Client {
-    pub fn connect(address: &str, user: &str) -> anyhow::Result<Self> {
-        let socket = open(address).map_err(|source| Unreachable { address: address.to_owned(), source })?;
+    pub fn connect(address: &str, credentials: &Credentials) -> anyhow::Result<Self> {
+        let (tls, user) = (credentials.tls()?, credentials.user.as_deref().unwrap_or(DEFAULT_USER));
+        let tcp = open(address).map_err(|source| Unreachable { address: address.to_owned(), source })?;
         // Queries are written whole.
-        socket.set_nodelay(true)?;
+        tcp.set_nodelay(true)?;
+        // The peer may use another protocol and wait for more input.
+        tcp.set_read_timeout(Some(CONNECT_TIMEOUT))?;
+        let (socket, binding) =
+            encrypt(tcp.try_clone()?, address, tls).with_context(|| format!("can't use TLS with {address}"))?;
         let canceller = Canceller { address: address.to_owned(), process: 0, secret: 0 };
         let mut client = Self { socket, input: BytesMut::new(), canceller };
         let parameters =
@@ -76,16 +90,22 @@ impl Client {
         let mut request = BytesMut::new();
         frontend::startup_message(parameters, &mut request)?;
         client.socket.write_all(&request)?;
-        // The peer may use another protocol and wait for more input.
-        client.socket.set_read_timeout(Some(CONNECT_TIMEOUT))?;
         loop {
             match client.message().with_context(|| format!("{address} does not respond as an SQL listener"))? {
+                Message::AuthenticationSasl(body) => {
+                    let offers_binding = body.mechanisms().any(|name| Ok(name == SCRAM_SHA_256_PLUS))?;
+                    let password = credentials
+                        .password
+                        .as_ref()
+                        .context("the server requires a password; set --user and DAYBOOK_PASSWORD")?;
+                    client.sign_in(password, binding.clone(), offers_binding)?;
+                }
                 Message::BackendKeyData(key) => {
                     client.canceller.process = key.process_id();
                     client.canceller.secret = key.secret_key();
                 }
                 Message::ReadyForQuery(_) => {
-                    client.socket.set_read_timeout(None)?;
+                    tcp.set_read_timeout(None)?;
                     return Ok(client);
                 }
                 Message::ErrorResponse(body) => return Err(server_error(body.fields(), "")?.into()),
@@ -149,6 +169,26 @@ impl Client {
         }
     }
 
+    fn sign_in(&mut self, password: &str, binding: Option<Vec<u8>>, offers_binding: bool) -> anyhow::Result<()> {
+        let (mechanism, binding) = match binding {
+            Some(data) if offers_binding => (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(data)),
+            Some(_) => (SCRAM_SHA_256, ChannelBinding::unrequested()),
+            None => (SCRAM_SHA_256, ChannelBinding::unsupported()),
+        };
+        let (mut scram, mut request) = (ScramSha256::new(password.as_bytes(), binding), BytesMut::new());
+        frontend::sasl_initial_response(mechanism, scram.message(), &mut request)?;
+        loop {
+            self.socket.write_all(&request.split())?;
+            match self.message()? {
+                Message::AuthenticationSaslContinue(body) => scram.update(body.data())?,
+                Message::AuthenticationSaslFinal(body) => return Ok(scram.finish(body.data())?),
+                Message::ErrorResponse(body) => return Err(server_error(body.fields(), "")?.into()),
+                _ => bail!("the server did not complete the sign-in"),
+            }
+            frontend::sasl_response(scram.message(), &mut request)?;
+        }
+    }
+
     fn message(&mut self) -> anyhow::Result<Message> {
         loop {
             if let Some(message) = Message::parse(&mut self.input).context("the server uses a different protocol")? {
@@ -163,6 +203,26 @@ impl Client {
             }
         }
     }
+}
+
+/// Starts TLS if it is configured. Also returns the data for channel binding.
+fn encrypt(
+    mut tcp: TcpStream,
+    address: &str,
+    tls: Option<ClientTls>,
+) -> anyhow::Result<(Box<dyn Socket>, Option<Vec<u8>>)> {
+    let Some(tls) = tls else { return Ok((Box::new(tcp), None)) };
+    let (mut request, mut answer) = (BytesMut::new(), [0]);
+    frontend::ssl_request(&mut request);
+    tcp.write_all(&request)?;
+    tcp.read_exact(&mut answer)?;
+    ensure!(
+        answer == *b"S",
+        "the server declined; set tls.certificate on the server, or connect without --tls and --ca"
+    );
+    let stream = tls.connect_blocking(address, tcp)?;
+    let binding = stream.conn.peer_certificates().and_then(|chain| channel_binding(chain.first()?));
+    Ok((Box::new(stream), binding.map(|data| data.to_vec())))
 }
 
 fn open(address: &str) -> io::Result<TcpStream> {

@@ -3,14 +3,17 @@
 use std::io::{BufReader, Read};
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Args;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
-use ureq::http::{Response, StatusCode};
-use ureq::{Agent, Body};
+use ureq::http::{HeaderValue, Request, Response, StatusCode, header};
+use ureq::middleware::MiddlewareNext;
+use ureq::{Agent, Body, SendBody};
 
 use crate::arguments::HTTP_VARIABLE;
+use crate::session::Session;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time until a response begins. An append waits for the disk, and a read for its token.
@@ -28,6 +31,7 @@ pub struct HttpArguments {
 #[derive(Debug)]
 pub struct Client {
     agent: Agent,
+    scheme: &'static str,
     address: String,
 }
 
@@ -62,6 +66,7 @@ impl HttpError {
     /// Whether a retry may succeed.
     pub fn is_retriable(&self) -> bool {
         match self {
+            Self::Unreachable { source: ureq::Error::Io(error), .. } => daybook_listen::tls_failure(error).is_none(),
             Self::Unreachable { .. } => true,
             Self::Problem { status, .. } => *status == StatusCode::SERVICE_UNAVAILABLE.as_u16(),
             Self::Foreign { .. } => false,
@@ -78,12 +83,18 @@ impl HttpError {
 }
 
 impl Client {
-    pub fn new(server: &HttpArguments) -> Self {
-        Self::at(&server.http)
-    }
-
-    pub fn at(address: &str) -> Self {
+    pub fn new(session: &Session, server: &HttpArguments) -> anyhow::Result<Self> {
+        let (credentials, address) = (&session.credentials, &server.http);
+        let scheme = if credentials.tls()?.is_some() || address.starts_with("https://") { "https" } else { "http" };
+        let authorization =
+            credentials.authorization()?.map(HeaderValue::try_from).transpose().context("--api-token is invalid")?;
+        let sign_in = move |mut request: Request<SendBody>, next: MiddlewareNext| {
+            request.headers_mut().extend(authorization.clone().map(|value| (header::AUTHORIZATION, value)));
+            next.handle(request)
+        };
         let config = Agent::config_builder()
+            .tls_config(credentials.http_tls()?)
+            .middleware(sign_in)
             .http_status_as_error(false)
             // The server is usually local, so ignore proxy settings in the environment.
             .proxy(None)
@@ -91,8 +102,9 @@ impl Client {
             .timeout_recv_response(Some(ANSWER_TIMEOUT))
             .build();
         // Accept a URL pasted from a browser.
-        let address = address.trim_start_matches("http://").trim_end_matches('/').to_owned();
-        Self { agent: config.into(), address }
+        let address =
+            address.trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/').to_owned();
+        Ok(Self { agent: config.into(), scheme, address })
     }
 
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, HttpError> {
@@ -153,7 +165,7 @@ impl Client {
     }
 
     fn url(&self, path: &str) -> String {
-        format!("http://{}{path}", self.address)
+        format!("{}://{}{path}", self.scheme, self.address)
     }
 }
 

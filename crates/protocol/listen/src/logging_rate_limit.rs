@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 /// Allows a fixed number of lines per window and counts the rest.
 #[derive(Debug)]
-pub(crate) struct LogLimit {
+pub struct LogLimit {
     lines_max: u32,
     window: Duration,
     state: Mutex<State>,

@@ -1,0 +1,120 @@
+//! The flags with which every command encrypts its connections and signs in.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, bail};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use clap::Args;
+use clap::builder::BoolishValueParser;
+use daybook_listen::ClientTls;
+use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig};
+
+const HEADING: &str = "Connecting to a secured server";
+
+/// The environment variables of [`Credentials`].
+pub const CREDENTIAL_VARIABLES: [&str; 7] = [TLS, CA, CLIENT_CERT, CLIENT_KEY, USER, PASSWORD, API_TOKEN];
+const TLS: &str = "DAYBOOK_TLS";
+const CA: &str = "DAYBOOK_CA";
+const CLIENT_CERT: &str = "DAYBOOK_CLIENT_CERT";
+const CLIENT_KEY: &str = "DAYBOOK_CLIENT_KEY";
+const USER: &str = "DAYBOOK_USER";
+const PASSWORD: &str = "DAYBOOK_PASSWORD";
+const API_TOKEN: &str = "DAYBOOK_API_TOKEN";
+
+#[derive(Clone, Default, Args)]
+pub struct Credentials {
+    /// Use TLS, and trust the CAs of the operating system.
+    #[arg(long, global = true, help_heading = HEADING, env = TLS, value_parser = BoolishValueParser::new())]
+    tls: bool,
+
+    /// Use TLS, and trust the CAs in this PEM file.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = CA)]
+    ca: Option<PathBuf>,
+
+    /// Use TLS, and present the certificate in this PEM file.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = CLIENT_CERT)]
+    client_cert: Option<PathBuf>,
+
+    /// The key of --client-cert, if it is in a separate file.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = CLIENT_KEY)]
+    client_key: Option<PathBuf>,
+
+    /// Sign in as this user.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", env = USER)]
+    pub user: Option<String>,
+
+    /// The password of --user. Prefer the variable: other users of this machine can see arguments.
+    #[arg(long, global = true, help_heading = HEADING, env = PASSWORD, hide_env_values = true)]
+    pub password: Option<String>,
+
+    /// Sign in with this API token or JWT instead of a password.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "TOKEN", env = API_TOKEN, hide_env_values = true)]
+    pub api_token: Option<String>,
+}
+
+impl Credentials {
+    /// Reads the files. `None` if no flag asks for TLS.
+    pub fn tls(&self) -> anyhow::Result<Option<ClientTls>> {
+        if self.client_key.is_some() && self.client_cert.is_none() {
+            bail!("--client-key needs --client-cert");
+        }
+        let uses_tls = self.tls || self.ca.is_some() || self.client_cert.is_some();
+        Ok(uses_tls.then(|| ClientTls::load(self.ca.as_deref(), self.certificate_and_key())).transpose()?)
+    }
+
+    /// The same CAs and certificate, in the form that the HTTP library takes.
+    pub fn http_tls(&self) -> anyhow::Result<TlsConfig> {
+        let roots = match &self.ca {
+            Some(ca) => RootCerts::new_with_certs(&certificates(ca)?),
+            None => RootCerts::PlatformVerifier,
+        };
+        let own = self.certificate_and_key().map(|(certificate, key)| {
+            anyhow::Ok(ClientCert::new_with_certs(
+                &certificates(certificate)?,
+                PrivateKey::from_pem(&std::fs::read(key)?)?,
+            ))
+        });
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        Ok(TlsConfig::builder()
+            .unversioned_rustls_crypto_provider(provider)
+            .root_certs(roots)
+            .client_cert(own.transpose()?)
+            .build())
+    }
+
+    /// The value of the HTTP header `Authorization`.
+    pub fn authorization(&self) -> anyhow::Result<Option<String>> {
+        Ok(match (&self.api_token, &self.password) {
+            (Some(token), _) => Some(format!("Bearer {}", token.trim())),
+            (None, Some(password)) => {
+                let user = self.user.as_ref().context("a password was given without a user; add --user")?;
+                Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))))
+            }
+            (None, None) => None,
+        })
+    }
+
+    fn certificate_and_key(&self) -> Option<(&Path, &Path)> {
+        let certificate = self.client_cert.as_deref()?;
+        Some((certificate, self.client_key.as_deref().unwrap_or(certificate)))
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
+    }
+}
+
+fn certificates(path: &Path) -> anyhow::Result<Vec<Certificate<'static>>> {
+    let mut certificates = Vec::new();
+    for item in ureq::tls::parse_pem(&std::fs::read(path)?) {
+        if let PemItem::Certificate(certificate) = item? {
+            certificates.push(certificate);
+        }
+    }
+    Ok(certificates)
+}
