@@ -41,10 +41,12 @@ pub enum Space {
     Definitions,
     /// Progress of sources, by name.
     Sources,
+    /// Users, API tokens and access rules.
+    Access,
 }
 
 impl Space {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Meta,
         Self::Topics,
         Self::Partitions,
@@ -65,6 +67,7 @@ impl Space {
         Self::Aborted,
         Self::Definitions,
         Self::Sources,
+        Self::Access,
     ];
 
     /// Spaces that grow with the number of events.
@@ -95,6 +98,7 @@ impl Space {
             Self::Aborted => 16,
             Self::Definitions => 23,
             Self::Sources => 24,
+            Self::Access => 50,
         }
     }
 }
@@ -122,6 +126,7 @@ impl fmt::Display for Space {
             Self::Aborted => "aborted",
             Self::Definitions => "definitions",
             Self::Sources => "sources",
+            Self::Access => "access",
         })
     }
 }

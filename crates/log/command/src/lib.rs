@@ -4,6 +4,8 @@
 //! A command's tag and layout are disk format (`docs/formats/entry.md`): tags are never reused, layouts only gain new tags.
 //! Whatever can be refused is refused in apply, so a refusal is part of the answer and not of proposing.
 
+mod access;
+mod acl;
 mod append;
 mod compaction;
 mod config;
@@ -26,6 +28,11 @@ mod topic;
 mod transaction;
 mod trim;
 
+pub use access::{
+    AccessRefusal, ApiToken, AppendAudit, AuditRefusal, DeleteUser, PutApiToken, PutUser, ScramMechanism,
+    ScramVerifier, SecretBytes, SetDecoyKey,
+};
+pub use acl::{Acl, AlterAcls, Operation, PatternType, Permission, ResourceType};
 pub use append::{AppendBatch, AppendRefusal, Appended};
 pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal};
 pub use config::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
@@ -103,4 +110,10 @@ declare::commands! {
     38 "expire_offsets" ExpireOffsets -> ();
     45 "put_member" PutMember -> Result<(), MemberRefusal>;
     46 "remove_member" RemoveMember -> ();
+    47 "put_user" PutUser -> Result<(), AccessRefusal>;
+    48 "delete_user" DeleteUser -> Result<(), AccessRefusal>;
+    49 "put_api_token" PutApiToken -> Result<(), AccessRefusal>;
+    50 "alter_acls" AlterAcls -> Result<(), AccessRefusal>;
+    51 "set_decoy_key" SetDecoyKey -> ();
+    52 "append_audit" AppendAudit -> Result<(), AuditRefusal>;
 }

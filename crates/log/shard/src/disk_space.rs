@@ -96,6 +96,7 @@ impl DiskSpace {
         let is_refused = |command: &Command| match command {
             Command::AppendBatch(_)
             | Command::AppendEvents(_)
+            | Command::AppendAudit(_)
             | Command::AppendToTransaction(_)
             | Command::AdvanceSource(_)
             | Command::IndexRecords(_) => true,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daybook_access::AccessState;
 use daybook_catalog::{Catalog, Members};
 use daybook_command::SharePartitionState;
 use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Memberships, SharePartitions};
@@ -33,6 +34,16 @@ impl ShardHandle {
     /// The topics as they are now.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.derived.catalog()
+    }
+
+    /// The users, tokens and rules as they are now.
+    pub fn access(&self) -> Arc<AccessState> {
+        self.derived.access()
+    }
+
+    /// Watches the users, tokens and rules.
+    pub fn watch_access(&self) -> watch::Receiver<Arc<AccessState>> {
+        self.derived.watch_access()
     }
 
     /// The addresses and versions of the cluster members. Empty on a node that no other node has ever joined.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use daybook_access::AccessState;
 use daybook_catalog::{Catalog, Members};
 use daybook_command::SharePartitionState;
 use daybook_consumer_group::{
@@ -25,6 +26,7 @@ use crate::steps::Steps;
 pub struct DerivedState {
     pub(crate) catalog: RwLock<Arc<Catalog>>,
     pub(crate) members: RwLock<Arc<Members>>,
+    pub(crate) access: watch::Sender<Arc<AccessState>>,
     pub(crate) logs: RwLock<HashMap<PartitionId, Arc<PartitionLog>>>,
     pub(crate) groups: RwLock<Groups>,
     pub(crate) subscriptions: RwLock<Subscriptions>,
@@ -46,6 +48,7 @@ impl DerivedState {
         Self {
             catalog: RwLock::default(),
             members: RwLock::default(),
+            access: watch::Sender::default(),
             logs: RwLock::default(),
             groups: RwLock::default(),
             subscriptions: RwLock::default(),
@@ -66,6 +69,16 @@ impl DerivedState {
     /// The topics as they are now.
     pub fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.catalog.read())
+    }
+
+    /// The users, tokens and rules as they are now.
+    pub fn access(&self) -> Arc<AccessState> {
+        Arc::clone(&self.access.borrow())
+    }
+
+    /// Watches the users, tokens and rules.
+    pub fn watch_access(&self) -> watch::Receiver<Arc<AccessState>> {
+        self.access.subscribe()
     }
 
     /// The members of the cluster as they are now.

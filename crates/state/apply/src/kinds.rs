@@ -1,6 +1,7 @@
 //! The kinds of state. Each kind is declared in one file in `kinds/` and listed in [`KINDS`]; restore, checkpoint and
 //! digest iterate over that list. A kind that is declared but not listed is reported by the compiler as dead code.
 
+mod access;
 mod committed_offsets;
 mod configs;
 mod counters;
@@ -36,6 +37,7 @@ pub(crate) const KINDS: &[&dyn Kind] = &[
     &rules_version::RulesVersionKind,
     &counters::CountersKind,
     &members::MembersKind,
+    &access::AccessKind,
     &configs::ConfigsKind,
     &topics::TopicsKind,
     &partitions::PartitionsKind,

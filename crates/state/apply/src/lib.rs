@@ -5,6 +5,7 @@
 //!
 //! `ShardState` is the writer, on the shard's thread. `DerivedState` is what readers share.
 
+mod access;
 mod checkpoint;
 mod definitions;
 mod derived;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use daybook_access::AccessChanges;
 use daybook_catalog::{Catalog, OFFSETS_TOPIC, Topic};
 use daybook_command::{
     AppendBatch, AppendRefusal, Appended, Command, CompactedTo, CompactionBounds, CompactionRefusal, ConfigResource,
@@ -49,6 +50,7 @@ pub(crate) struct Changed {
     /// Deleted partitions, with the keys that a checkpoint may hold for them.
     pub removed: BTreeMap<PartitionId, Removed>,
     pub definitions: BTreeSet<String>,
+    pub access: AccessChanges,
     /// Partitions whose ends or transactions the current entry changed; may contain duplicates.
     pub step: Vec<PartitionId>,
 }
@@ -194,6 +196,21 @@ impl ShardState {
             Command::DeleteSubscription(delete) => {
                 Outcome::DeleteSubscription(self.derived.subscriptions.write().delete(delete))
             }
+            Command::PutUser(put) => Outcome::PutUser(self.change_access(|access, out| access.put_user(put, out))),
+            Command::DeleteUser(delete) => {
+                Outcome::DeleteUser(self.change_access(|access, out| access.delete_user(delete, out)))
+            }
+            Command::PutApiToken(put) => {
+                Outcome::PutApiToken(self.change_access(|access, out| access.put_token(put, time, out)))
+            }
+            Command::AlterAcls(alter) => {
+                Outcome::AlterAcls(self.change_access(|access, out| access.alter_acls(alter, out)))
+            }
+            Command::SetDecoyKey(set) => {
+                self.change_access(|access, out| access.set_decoy_key(set, out));
+                Outcome::SetDecoyKey(())
+            }
+            Command::AppendAudit(append) => Outcome::AppendAudit(self.append_audit(at, time, append)),
             Command::PutMember(put) => Outcome::PutMember(Arc::make_mut(&mut self.derived.members.write()).put(&put.0)),
             Command::RemoveMember(remove) => {
                 Arc::make_mut(&mut self.derived.members.write()).remove(remove.node);
@@ -346,7 +363,7 @@ impl ShardState {
         self.set_rules(requested).map(Ok)
     }
 
-    fn change_catalog(
+    pub(crate) fn change_catalog(
         &mut self,
         change: impl FnOnce(&mut Catalog) -> Result<Arc<Topic>, TopicRefusal>,
     ) -> Result<Arc<Topic>, TopicRefusal> {
@@ -357,7 +374,7 @@ impl ShardState {
         Ok(topic)
     }
 
-    fn create_partitions(&mut self, ids: impl Iterator<Item = PartitionId>) {
+    pub(crate) fn create_partitions(&mut self, ids: impl Iterator<Item = PartitionId>) {
         let mut logs = self.derived.logs.write();
         for id in ids {
             let partition = Partition::create(id);

@@ -95,6 +95,17 @@ impl<A: Key, B: Key> Key for (A, B) {
     }
 }
 
+/// A key that its kind encodes itself.
+impl Key for Bytes {
+    fn write(&self, out: &mut Writer) {
+        out.raw(self);
+    }
+
+    fn take_last(key: &mut &[u8]) -> Option<Self> {
+        Some(Self::copy_from_slice(std::mem::take(key)))
+    }
+}
+
 impl Key for String {
     fn write(&self, out: &mut Writer) {
         out.raw(self.as_bytes());

@@ -9,7 +9,7 @@ use daybook_command::{
 use daybook_types::{TopicId, TopicName};
 
 use crate::dynamic_configs::DynamicConfigs;
-use crate::internal_topic::{RESERVED_NAMES, offsets_topic_configs};
+use crate::internal_topic::{AUDIT_RETENTION, AUDIT_TOPIC, RESERVED_NAMES, offsets_topic_configs};
 use crate::{Topic, TopicSettings};
 
 /// Topics by name and by id, and the configs of other resources. Clones share the topics.
@@ -34,7 +34,7 @@ impl Catalog {
         self.by_id.get(&id)
     }
 
-    /// Whether this is the name of one of Kafka's internal topics, and no ordinary topic from an earlier release has it.
+    /// Whether this is the name of an internal topic, and no ordinary topic from an earlier release has it.
     pub fn is_reserved(&self, name: &str) -> bool {
         RESERVED_NAMES.contains(&name) && self.topic(name).is_none_or(|topic| topic.settings.internal)
     }
@@ -102,7 +102,13 @@ impl Catalog {
         command: &AlterTopicConfigs,
         is_in_transaction: impl FnOnce() -> bool,
     ) -> Result<Arc<Topic>, TopicRefusal> {
-        let topic = self.changeable(command.id)?;
+        let sets_retention = |(name, value): &(String, Option<String>)| {
+            value.is_some() && AUDIT_RETENTION.iter().any(|(retention, _)| retention == name)
+        };
+        let topic = match self.topic(AUDIT_TOPIC) {
+            Some(audit) if audit.id == command.id && command.changes.iter().all(sets_retention) => Arc::clone(audit),
+            _ => self.changeable(command.id)?,
+        };
         let mut configs = topic.configs.clone();
         for (name, value) in &command.changes {
             match value {

@@ -1,18 +1,28 @@
-//! Kafka's internal topics: their reserved names, and the configs of the one that exists here.
+//! Internal topics: the names that Kafka and Daybook reserve, and the configs of those that exist here.
 //!
 //! Data from before version 2 of the rules can have ordinary topics with these names. A topic is therefore internal
 //! because of a config that only apply can set, not because of its name.
 
 use std::collections::BTreeMap;
 
+use daybook_command::CreateTopic;
+use daybook_types::{TopicId, TopicName};
+
 /// The read-only topic to which apply copies committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// The read-only topic of denied requests and administrative changes.
+pub const AUDIT_TOPIC: &str = "_audit";
+
+/// The only configs of the audit topic that can be changed.
+pub(crate) const AUDIT_RETENTION: [(&str, &str); 2] =
+    [("retention.ms", "7776000000"), ("retention.bytes", "1073741824")];
 
 /// Not among the definitions of topic configs, so clients cannot set it.
 pub(crate) const INTERNAL_CONFIG: &str = "daybook.internal";
 
-pub(crate) const RESERVED_NAMES: [&str; 4] =
-    [OFFSETS_TOPIC, "__transaction_state", "__share_group_state", "__cluster_metadata"];
+pub(crate) const RESERVED_NAMES: [&str; 5] =
+    [OFFSETS_TOPIC, AUDIT_TOPIC, "__transaction_state", "__share_group_state", "__cluster_metadata"];
 
 /// Sets everything that determines the size of the topic, so that broker defaults cannot prevent its compaction.
 /// These values are rules of apply.
@@ -26,4 +36,12 @@ pub(crate) fn offsets_topic_configs() -> BTreeMap<String, String> {
         ("segment.bytes", "8388608"),
     ];
     configs.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+/// Sets everything that removes records, so that broker defaults cannot. These values are rules of apply.
+pub fn create_audit_topic(id: TopicId) -> CreateTopic {
+    let fixed = [(INTERNAL_CONFIG, "true"), ("cleanup.policy", "delete"), ("segment.bytes", "67108864")];
+    let configs = fixed.into_iter().chain(AUDIT_RETENTION).map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let name = TopicName::new(AUDIT_TOPIC).expect("the constant is a valid name");
+    CreateTopic { id, name, partitions: 1, configs: configs.collect() }
 }

@@ -12,7 +12,7 @@ pub mod topic_config;
 
 pub use catalog::Catalog;
 pub use dynamic_configs::DynamicConfigs;
-pub use internal_topic::OFFSETS_TOPIC;
+pub use internal_topic::{AUDIT_TOPIC, OFFSETS_TOPIC, create_audit_topic};
 pub use members::Members;
 pub use settings::{RetentionIsOwn, TimestampKind, TopicSettings};
 pub use topic::Topic;

@@ -189,7 +189,7 @@ fn describe(command: &Command) -> String {
         Command::DeleteTopic(delete) => format!("{name} id {}", delete.id),
         Command::AlterTopicConfigs(alter) => format!("{name} id {} {:?}", alter.id, alter.changes),
         Command::CreatePartitions(create) => format!("{name} id {} total {}", create.id, create.total),
-        Command::AllocateProducerId(_) => name.to_owned(),
+        Command::AllocateProducerId(_) | Command::SetDecoyKey(_) => name.to_owned(),
         Command::CommitOffsets(commit) => {
             let offsets: Vec<String> =
                 commit.offsets.iter().map(|offset| format!("{}@{}", offset.partition, offset.offset)).collect();
@@ -251,6 +251,11 @@ fn describe(command: &Command) -> String {
         Command::CreateDefinition(create) => format!("{name} {} {}", create.kind, create.name),
         Command::PutMember(put) => format!("{name} node {}, version {}", put.0.node, put.0.version),
         Command::RemoveMember(remove) => format!("{name} node {}", remove.node),
+        Command::PutUser(put) => format!("{name} {:?}", put.name),
+        Command::DeleteUser(delete) => format!("{name} {:?}", delete.name),
+        Command::PutApiToken(put) => format!("{name} {}{}", put.id, if put.token.is_none() { " revoked" } else { "" }),
+        Command::AlterAcls(alter) => format!("{name} removes {} creates {}", alter.remove.len(), alter.create.len()),
+        Command::AppendAudit(append) => format!("{name} bytes {}", append.batch.len()),
         Command::DropDefinition(drop) => {
             format!("{name} {} {}{}", drop.kind, drop.name, if drop.cascade { " and its dependents" } else { "" })
         }

@@ -283,3 +283,42 @@ fn upgrade_rules_has_the_documented_encoding() {
     assert!(bytes.ends_with(&[35, 0, 0, 0, 4, 0, 0, 1, 2]));
     assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
 }
+
+#[test]
+fn access_commands_have_the_documented_encoding() {
+    use crate::{
+        Acl, AlterAcls, ApiToken, AppendAudit, DeleteUser, Operation, PatternType, Permission, PutApiToken, PutUser,
+        ResourceType, ScramMechanism, ScramVerifier, SecretBytes, SetDecoyKey,
+    };
+    let verifier = ScramVerifier { iterations: 4096, salt: "s".into(), stored_key: "k".into(), server_key: "v".into() };
+    let verifiers = vec![(ScramMechanism::Sha256, Some(verifier)), (ScramMechanism::Sha512, None)];
+    let token = Some(ApiToken { user: "u".into(), hash: SecretBytes("h".into()), expires: TimestampMs(7) });
+    let acl = Acl {
+        resource_type: ResourceType::View,
+        pattern: PatternType::Prefixed,
+        name: "n".into(),
+        principal: "p".into(),
+        host: "*".into(),
+        operation: Operation::Read,
+        permission: Permission::Deny,
+    };
+    let cases: [(Command, &[u8]); 6] = [
+        (
+            PutUser { administrator: Some(true), verifiers, ..PutUser::new("u") }.into(),
+            b"\0\0\0\x01u\0\x01\x01\0\0\0\x02\x01\x01\0\0\x10\0\0\0\0\x01s\0\0\0\x01k\0\0\0\x01v\x02\0",
+        ),
+        (DeleteUser { name: "u".into() }.into(), b"\0\0\0\x01u"),
+        (PutApiToken { id: "i".into(), token }.into(), b"\0\0\0\x01i\x01\0\0\0\x01u\0\0\0\x01h\0\0\0\0\0\0\0\x07"),
+        (
+            AlterAcls { remove: vec![], create: vec![acl] }.into(),
+            b"\0\0\0\0\0\0\0\x01\x65\x04\0\0\0\x01n\0\0\0\x01p\0\0\0\x01*\x03\x02",
+        ),
+        (SetDecoyKey(SecretBytes("k".into())).into(), b"\0\0\0\x01k"),
+        (AppendAudit { new_topic: TopicId::from_bytes([b't'; 16]), batch: "b".into() }.into(), b"ttttttttttttttttb"),
+    ];
+    for (tag, (command, body)) in (47..).zip(cases) {
+        let bytes = written(vec![command.clone()]);
+        assert!(bytes.ends_with(&[&[tag, 0, 0, 0, body.len() as u8], body].concat()), "{command:?}");
+        assert_eq!(Entry::decode(bytes).unwrap().commands, [command]);
+    }
+}

@@ -1,0 +1,241 @@
+//! Commands for users, API tokens and the audit topic. They contain no passwords or tokens, only values derived from them,
+//! and `Debug` hides those too.
+
+use std::fmt;
+
+use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_types::{TimestampMs, TopicId};
+use thiserror::Error;
+
+use crate::acl::coded;
+use crate::declare::Body;
+
+coded! {
+    /// The hash function of a SCRAM exchange. The codes are those of KIP-554.
+    ScramMechanism {
+        Sha256 = 1 "SCRAM-SHA-256",
+        Sha512 = 2 "SCRAM-SHA-512",
+    }
+}
+
+/// What the server stores instead of a password (RFC 5802, section 3).
+#[derive(Clone, PartialEq, Eq)]
+pub struct ScramVerifier {
+    pub iterations: u32,
+    pub salt: Bytes,
+    pub stored_key: Bytes,
+    pub server_key: Bytes,
+}
+
+/// A key or the hash of a token.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SecretBytes(pub Bytes);
+
+/// Creates or changes a user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PutUser {
+    pub name: String,
+    /// `Some(true)` only changes, `Some(false)` only creates, `None` does either.
+    pub must_exist: Option<bool>,
+    /// `None` keeps the current value, which is false for a new user.
+    pub administrator: Option<bool>,
+    /// Sets (`Some`) or removes (`None`) verifiers. Others are kept.
+    pub verifiers: Vec<(ScramMechanism, Option<ScramVerifier>)>,
+}
+
+/// Deletes a user, its tokens and the rules that allow it something. Rules that deny are kept, because a certificate or a
+/// JWT can still have the name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeleteUser {
+    pub name: String,
+}
+
+/// What the server stores about an API token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApiToken {
+    pub user: String,
+    /// SHA-256 of the whole token.
+    pub hash: SecretBytes,
+    pub expires: TimestampMs,
+}
+
+/// Creates (`Some`) or revokes (`None`) a token. Creating one also removes all expired tokens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PutApiToken {
+    pub id: String,
+    pub token: Option<ApiToken>,
+}
+
+/// Sets the key from which the salts of unknown users are derived, unless it is set already. Because the key is in the
+/// log, such a salt is the same on all members and after restarts, like a real one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetDecoyKey(pub SecretBytes);
+
+/// Appends a record batch to the audit topic. No other command can write to that topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AppendAudit {
+    /// The id of the topic, if it has to be created.
+    pub new_topic: TopicId,
+    pub batch: Bytes,
+}
+
+/// Why users, tokens or rules were not changed.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum AccessRefusal {
+    #[error("user {name:?} does not exist")]
+    UnknownUser { name: String },
+    #[error("user {name:?} already exists")]
+    UserExists { name: String },
+    #[error("user {name:?} has no password for {mechanism}")]
+    UnknownVerifier { name: String, mechanism: ScramMechanism },
+    #[error("there is no token with the id {id:?}")]
+    UnknownToken { id: String },
+    #[error("user {name:?} is the last administrator; create another one first")]
+    LastAdministrator { name: String },
+    #[error("{reason}")]
+    Invalid { reason: String },
+    #[error("the limit of {max} {what} is reached; delete some first")]
+    TooMany { what: &'static str, max: usize },
+}
+
+/// Why audit records were not appended.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+pub enum AuditRefusal {
+    #[error("an ordinary topic has the name _audit; delete it, or set security.audit = false")]
+    OrdinaryTopic,
+    #[error("the batch is damaged")]
+    DamagedBatch,
+}
+
+impl PutUser {
+    /// Creates the user if it does not exist, and changes nothing else.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), must_exist: None, administrator: None, verifiers: Vec::new() }
+    }
+}
+
+impl ScramVerifier {
+    pub fn write(&self, out: &mut Writer) {
+        out.u32(self.iterations);
+        out.bytes(&self.salt);
+        out.bytes(&self.stored_key);
+        out.bytes(&self.server_key);
+    }
+
+    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { iterations: from.u32()?, salt: copied(from)?, stored_key: copied(from)?, server_key: copied(from)? })
+    }
+}
+
+impl ApiToken {
+    pub fn write(&self, out: &mut Writer) {
+        out.text(&self.user);
+        out.bytes(&self.hash.0);
+        out.i64(self.expires.0);
+    }
+
+    pub fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { user: from.text()?, hash: SecretBytes(copied(from)?), expires: TimestampMs(from.i64()?) })
+    }
+}
+
+impl fmt::Debug for ScramVerifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ScramVerifier(..)")
+    }
+}
+
+impl fmt::Debug for SecretBytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SecretBytes(..)")
+    }
+}
+
+impl Body for PutUser {
+    fn write(&self, out: &mut Writer) {
+        out.text(&self.name);
+        write_optional(out, self.must_exist, |flag, out| out.bool(flag));
+        write_optional(out, self.administrator, |flag, out| out.bool(flag));
+        out.count(self.verifiers.len());
+        for (mechanism, verifier) in &self.verifiers {
+            out.u8(mechanism.code());
+            write_optional(out, verifier.as_ref(), ScramVerifier::write);
+        }
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            name: from.text()?,
+            must_exist: read_optional(from, Reader::bool)?,
+            administrator: read_optional(from, Reader::bool)?,
+            verifiers: from
+                .list(|from| Ok((ScramMechanism::read(from)?, read_optional(from, ScramVerifier::read)?)))?,
+        })
+    }
+}
+
+impl Body for DeleteUser {
+    fn write(&self, out: &mut Writer) {
+        out.text(&self.name);
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { name: from.text()? })
+    }
+}
+
+impl Body for PutApiToken {
+    fn write(&self, out: &mut Writer) {
+        out.text(&self.id);
+        write_optional(out, self.token.as_ref(), ApiToken::write);
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { id: from.text()?, token: read_optional(from, ApiToken::read)? })
+    }
+}
+
+impl Body for SetDecoyKey {
+    fn write(&self, out: &mut Writer) {
+        out.bytes(&self.0.0);
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self(SecretBytes(copied(from)?)))
+    }
+}
+
+impl Body for AppendAudit {
+    fn bytes(&self) -> usize {
+        self.batch.len()
+    }
+
+    fn write(&self, out: &mut Writer) {
+        out.topic(self.new_topic);
+        out.rest(self.batch.clone());
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { new_topic: from.topic()?, batch: from.rest() })
+    }
+}
+
+/// The state keeps these bytes. A slice would keep the whole entry in memory.
+fn copied(from: &mut Reader) -> Result<Bytes, DecodeError> {
+    Ok(Bytes::copy_from_slice(&from.slice()?))
+}
+
+fn write_optional<T>(out: &mut Writer, value: Option<T>, write: impl FnOnce(T, &mut Writer)) {
+    out.bool(value.is_some());
+    if let Some(value) = value {
+        write(value, out);
+    }
+}
+
+fn read_optional<T>(
+    from: &mut Reader,
+    read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
+) -> Result<Option<T>, DecodeError> {
+    from.bool()?.then(|| read(from)).transpose()
+}

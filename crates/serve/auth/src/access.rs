@@ -1,0 +1,231 @@
+//! The access control of a node: its options, and what all methods of signing in have in common.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use daybook_access::AccessState;
+use daybook_shards::ShardHandle;
+use daybook_types::TimestampMs;
+use daybook_world::{Clock, RealClock};
+use thiserror::Error;
+
+use crate::audit::{AuditEvent, AuditQueue, AuditResult};
+use crate::failure_limit::FailureLimit;
+use crate::identity::{Identity, Proof};
+use crate::jwt::{JwtOptions, JwtVerifier};
+use crate::password::PasswordChecks;
+
+/// The name of a client that has not signed in, as in Kafka.
+const ANONYMOUS: &str = "ANONYMOUS";
+pub(crate) const USER_NAME_BYTES_MAX: usize = 255;
+
+/// Signs clients in. Clones are cheap.
+#[derive(Clone)]
+pub struct Access(pub(crate) Arc<Shared>);
+
+pub(crate) struct Shared {
+    pub shard: ShardHandle,
+    pub options: AccessOptions,
+    pub audit: AuditQueue,
+    pub failures: FailureLimit,
+    pub passwords: PasswordChecks,
+    pub jwt: Option<Arc<JwtVerifier>>,
+}
+
+/// The settings in `[security]`. The default is a node on loopback without auditing.
+#[derive(Clone, Debug)]
+pub struct AccessOptions {
+    /// If false, the node is never open, whatever its log contains.
+    pub open_without_users: bool,
+    /// Whether clients that do not sign in are admitted as `User:ANONYMOUS` when the node is not open.
+    pub allow_anonymous: bool,
+    pub audit: bool,
+    /// Names of administrators in addition to those in the log.
+    pub administrators: Vec<String>,
+    pub jwt: Option<JwtOptions>,
+    /// The time after which a Kafka client must sign in again.
+    pub session_max: Option<Duration>,
+    /// Wrong passwords per minute for one user name from one address.
+    pub sign_in_failures_max: u32,
+    /// For the expiry of API tokens and sessions, and the time of audit records.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// Where a request comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Origin {
+    /// `kafka`, `http` or `sql`; `local` for the node itself.
+    pub protocol: &'static str,
+    pub address: IpAddr,
+}
+
+/// Why a client is not signed in. The messages can be sent to the client: they do not reveal whether a user exists.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum SignInError {
+    #[error("this server requires clients to sign in; provide a user and password, a token or a client certificate")]
+    Required,
+    #[error("the credentials are not valid")]
+    Invalid,
+    #[error("the token has expired; sign in with a new one")]
+    Expired,
+    #[error("the credentials of this connection were changed or revoked; sign in again")]
+    Revoked,
+    #[error("too many failed sign-ins from this address; try again in a minute")]
+    TooManyFailures,
+    #[error("the sign-in message is malformed: {reason}")]
+    Malformed { reason: &'static str },
+    #[error("the server cannot check the credentials at the moment; try again")]
+    Unavailable,
+}
+
+impl Access {
+    /// With default options: everything is allowed until a user exists.
+    pub fn open(shard: ShardHandle) -> Self {
+        Self::new(shard, AccessOptions::default())
+    }
+
+    /// `shard` holds the users. Audit records are written only while [`Self::run`] runs.
+    pub fn new(shard: ShardHandle, options: AccessOptions) -> Self {
+        Self(Arc::new(Shared {
+            shard,
+            audit: AuditQueue::default(),
+            failures: FailureLimit::new(options.sign_in_failures_max, Instant::now()),
+            passwords: PasswordChecks::new(),
+            jwt: options.jwt.clone().map(JwtVerifier::new),
+            options,
+        }))
+    }
+
+    /// Whether every client may do everything. This ends when the first user is created.
+    pub fn is_open(&self) -> bool {
+        self.is_open_in(&self.state())
+    }
+
+    /// Whether there is a way to sign in: a user, a JWT issuer, or an administrator who is named in the configuration.
+    pub fn has_identities(&self) -> bool {
+        self.has_identities_in(&self.state())
+    }
+
+    pub fn accepts_jwt(&self) -> bool {
+        self.0.jwt.is_some()
+    }
+
+    pub fn session_max(&self) -> Option<Duration> {
+        self.0.options.session_max
+    }
+
+    /// The users, tokens and rules as they are now.
+    pub fn state(&self) -> Arc<AccessState> {
+        self.0.shard.access()
+    }
+
+    /// The node itself, which may do everything.
+    pub fn internal(&self) -> Identity {
+        Identity::new(self, Origin { protocol: "local", address: Ipv4Addr::LOCALHOST.into() }, "", Proof::Internal)
+    }
+
+    /// A client that has not signed in. [`Identity::check`] reports whether it is admitted.
+    pub fn anonymous(&self, from: Origin) -> Identity {
+        Identity::new(self, from, ANONYMOUS, Proof::Anonymous)
+    }
+
+    /// `user` is the name in a client certificate that the listener has verified. The user need not exist.
+    pub fn sign_in_certificate(&self, from: Origin, user: &str) -> Result<Identity, SignInError> {
+        if !is_user_name(user) {
+            return Err(self.refuse(
+                from,
+                user,
+                SignInError::Invalid,
+                &"the name in the certificate is not a user name",
+            ));
+        }
+        Ok(Identity::new(self, from, user, Proof::Certificate))
+    }
+
+    /// `token` is an API token or a JWT. An open node ignores it. Tokens cannot be guessed, so failures are not limited.
+    pub async fn sign_in_bearer(&self, from: Origin, token: &str) -> Result<Identity, SignInError> {
+        match &self.0.jwt {
+            Some(jwt) if !token.starts_with(crate::api_token::PREFIX) => match jwt.verify(token).await {
+                Ok((user, expires)) => {
+                    let identity = Identity::new(self, from, &user, Proof::Jwt { expires });
+                    identity.admit().map(|()| identity)
+                }
+                Err(fault) => Err(self.refuse(from, "", fault.for_client(), &fault)),
+            },
+            _ if self.is_open() => Ok(self.anonymous(from)),
+            _ => self.sign_in_api_token(from, token),
+        }
+    }
+
+    pub(crate) fn is_open_in(&self, state: &AccessState) -> bool {
+        self.0.options.open_without_users && !self.has_identities_in(state)
+    }
+
+    fn has_identities_in(&self, state: &AccessState) -> bool {
+        state.has_users() || self.accepts_jwt() || !self.0.options.administrators.is_empty()
+    }
+
+    pub(crate) fn names_administrator(&self, state: &AccessState, name: &str) -> bool {
+        state.user(name).is_some_and(|user| user.administrator)
+            || self.0.options.administrators.iter().any(|named| named == name)
+    }
+
+    pub(crate) fn now(&self) -> TimestampMs {
+        TimestampMs(self.0.options.clock.now_ms())
+    }
+
+    /// Records a failed sign-in. Only the audit record contains `reason`.
+    pub(crate) fn refuse(
+        &self,
+        from: Origin,
+        user: &str,
+        error: SignInError,
+        reason: &dyn fmt::Display,
+    ) -> SignInError {
+        metrics::counter!("daybook_sign_in_failures_total", "protocol" => from.protocol).increment(1);
+        self.audit(|| AuditEvent::new(from, user, "sign_in", None, AuditResult::Denied).with_detail(reason));
+        error
+    }
+}
+
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Access").field(&self.0.options).finish()
+    }
+}
+
+impl Default for AccessOptions {
+    fn default() -> Self {
+        Self {
+            open_without_users: true,
+            allow_anonymous: false,
+            audit: false,
+            administrators: Vec::new(),
+            jwt: None,
+            session_max: None,
+            sign_in_failures_max: 30,
+            clock: Arc::new(RealClock),
+        }
+    }
+}
+
+/// Excludes the names that have a special meaning in rules.
+pub(crate) fn is_user_name(name: &str) -> bool {
+    (1..=USER_NAME_BYTES_MAX).contains(&name.len())
+        && !name.contains(char::is_control)
+        && name != "*"
+        && name != ANONYMOUS
+}
+
+pub(crate) fn random<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes).expect("the operating system provides random numbers");
+    bytes
+}
+
+/// Takes the same time wherever the values differ.
+pub(crate) fn secrets_match(a: &[u8], b: &[u8]) -> bool {
+    aws_lc_rs::constant_time::verify_slices_are_equal(a, b).is_ok()
+}

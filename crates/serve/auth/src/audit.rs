@@ -1,0 +1,194 @@
+//! The audit records of one member, from the request to the topic `_audit`.
+//!
+//! A request only adds to a bounded queue in memory. Equal denials that wait together become one record with a count. Denials
+//! and failures have their own limit, so that they cannot displace changes. Dropped records are counted in a record.
+
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_command::AppendAudit;
+use daybook_record::{BatchBuilder, Compression};
+use daybook_types::{RulesVersion, TimestampMs, TopicId};
+use indexmap::IndexMap;
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::sync::Notify;
+use uuid::Uuid;
+
+use crate::{Access, Origin, Resource};
+
+const WAITING_MAX: usize = 32_768;
+const WAITING_REFUSALS_MAX: usize = 1024;
+const TEXT_BYTES_MAX: usize = 512;
+/// Well below the default fetch size of clients.
+const BATCH_BYTES: usize = 256 * 1024;
+/// The pause between writes, which limits what denied clients can make the log write.
+const WRITE_INTERVAL: Duration = Duration::from_millis(250);
+const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum AuditResult {
+    Ok,
+    Failed,
+    Denied,
+}
+
+/// The fields of a record, as `docs/security.md` describes them.
+#[derive(Debug, PartialEq, Eq, Hash, Serialize)]
+pub(crate) struct AuditEvent {
+    user: Option<String>,
+    address: IpAddr,
+    protocol: &'static str,
+    action: String,
+    resource_type: Option<&'static str>,
+    resource: Option<String>,
+    result: AuditResult,
+    detail: Option<String>,
+}
+
+#[derive(Serialize)]
+struct AuditRecord<'a> {
+    #[serde(flatten)]
+    event: &'a AuditEvent,
+    count: u64,
+    node: u32,
+}
+
+#[derive(Default)]
+pub(crate) struct AuditQueue {
+    waiting: Mutex<Waiting>,
+    added: Notify,
+}
+
+#[derive(Default)]
+struct Waiting {
+    /// The time of the first occurrence, and the count. The number in the key keeps equal changes apart; it is 0 for refusals.
+    events: IndexMap<(AuditEvent, usize), (TimestampMs, u64)>,
+    refusals: usize,
+    dropped: u64,
+}
+
+impl AuditEvent {
+    /// `user` is empty if it is not known.
+    pub fn new(from: Origin, user: &str, action: &str, resource: Option<Resource<'_>>, result: AuditResult) -> Self {
+        Self {
+            user: shortened(user),
+            address: from.address.to_canonical(),
+            protocol: from.protocol,
+            action: shortened(action).unwrap_or_default(),
+            resource_type: resource.map(|resource| resource.resource_type.name()),
+            resource: resource.and_then(|resource| shortened(resource.name)),
+            result,
+            detail: None,
+        }
+    }
+
+    pub fn with_detail(self, detail: &dyn Display) -> Self {
+        Self { detail: shortened(&detail.to_string()), ..self }
+    }
+
+    pub fn failed(self, error: &dyn Display) -> Self {
+        let detail = self.detail.as_ref().map_or_else(|| error.to_string(), |detail| format!("{detail}: {error}"));
+        Self { result: AuditResult::Failed, ..self }.with_detail(&detail)
+    }
+}
+
+impl Access {
+    /// Writes the audit records until `stop`, and then those that are left. A follower forwards them to the leader.
+    pub async fn run(self, stop: impl Future<Output = ()>) {
+        let (stopping, mut is_stopping) = tokio::sync::watch::channel(false);
+        let deadline = async {
+            stop.await;
+            stopping.send_replace(true);
+            tokio::time::sleep(FINAL_WRITE_TIMEOUT).await;
+        };
+        let write = async {
+            while !*is_stopping.borrow() {
+                self.write_waiting().await;
+                tokio::select! {
+                    _ = async { tokio::join!(tokio::time::sleep(WRITE_INTERVAL), self.0.audit.added.notified()) } => {}
+                    _ = is_stopping.changed() => {}
+                }
+            }
+            self.write_waiting().await;
+        };
+        tokio::select! {
+            () = write => {}
+            () = deadline => tracing::warn!("stopping before the last audit records were written"),
+        }
+    }
+
+    /// An open node records nothing, because it does not know who its clients are.
+    pub(crate) fn audit(&self, event: impl FnOnce() -> AuditEvent) {
+        if self.0.options.audit && !self.is_open() {
+            let (event, now) = (event(), self.now());
+            self.0.audit.waiting.lock().add(event, now);
+            self.0.audit.added.notify_one();
+        }
+    }
+
+    async fn write_waiting(&self) {
+        let Waiting { mut events, dropped, .. } = std::mem::take(&mut *self.0.audit.waiting.lock());
+        if dropped > 0 {
+            let event = AuditEvent::new(self.internal().origin(), "", "drop_audit_records", None, AuditResult::Failed);
+            events.insert((event, 0), (self.now(), dropped));
+        }
+        let node = self.0.shard.status().borrow().member.node.0;
+        let mut events = events.into_iter();
+        while events.len() > 0 {
+            let mut batch = BatchBuilder::new(Compression::None);
+            while batch.bytes() < BATCH_BYTES
+                && let Some(((event, _), (time, count))) = events.next()
+            {
+                let value = serde_json::to_vec(&AuditRecord { event: &event, count, node }).expect("all keys are text");
+                batch.push(time, None, Some(&value), &[]);
+            }
+            let records = batch.len() as u64;
+            self.append(batch.build().expect("a small, uncompressed batch with records can be built"), records).await;
+        }
+    }
+
+    /// Retries until the log accepts the batch. After a change of leader, it can be appended twice.
+    async fn append(&self, batch: Bytes, records: u64) {
+        let (shard, command) = (&self.0.shard, AppendAudit { new_topic: TopicId(Uuid::new_v4()), batch });
+        loop {
+            if shard.rules() >= RulesVersion::V3
+                && let Ok(answer) = shard.propose(command.clone()).await
+            {
+                if let Err(refusal) = answer {
+                    count_dropped(records);
+                    tracing::error!(%refusal, records, "cannot write audit records");
+                }
+                return;
+            }
+            tokio::time::sleep(WRITE_INTERVAL).await;
+        }
+    }
+}
+
+impl Waiting {
+    fn add(&mut self, event: AuditEvent, time: TimestampMs) {
+        let is_refusal = event.result != AuditResult::Ok;
+        let key = (event, if is_refusal { 0 } else { self.events.len() });
+        if let Some((_, count)) = self.events.get_mut(&key) {
+            *count += 1;
+        } else if self.events.len() >= WAITING_MAX || (is_refusal && self.refusals >= WAITING_REFUSALS_MAX) {
+            self.dropped += 1;
+            count_dropped(1);
+        } else {
+            self.refusals += usize::from(is_refusal);
+            self.events.insert(key, (time, 1));
+        }
+    }
+}
+
+fn count_dropped(records: u64) {
+    metrics::counter!("daybook_audit_records_dropped_total").increment(records);
+}
+
+fn shortened(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned())
+}

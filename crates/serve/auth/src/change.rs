@@ -1,0 +1,164 @@
+//! Changes of users and rules. Each is authorized, proposed and audited here, so all protocols behave alike.
+
+use bytes::Bytes;
+use daybook_command::{
+    AccessRefusal, Acl, AlterAcls, DeleteUser, Operation, Proposable, ProposeError, PutUser, ScramVerifier,
+    SecretBytes, SetDecoyKey,
+};
+use daybook_types::RulesVersion;
+use thiserror::Error;
+
+use crate::access::{USER_NAME_BYTES_MAX, is_user_name, random};
+use crate::audit::{AuditEvent, AuditResult};
+use crate::{Denied, Identity, Resource, SCRAM_ITERATIONS};
+
+const SALT_BYTES_MAX: usize = 256;
+/// Bounds the size of a log entry.
+const ACL_CHANGE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Why users, tokens or rules were not changed. After `Propose(Unknown)` they may have been.
+#[derive(Clone, Debug, Error)]
+pub enum ChangeError {
+    #[error(transparent)]
+    Denied(#[from] Denied),
+    #[error(transparent)]
+    Refused(#[from] AccessRefusal),
+    #[error(
+        "the first user must be an administrator and must be created over loopback; run `daybook user create NAME --admin` on \
+         the server's machine, or set security.admin_password"
+    )]
+    FirstUser,
+    #[error(
+        "users and access rules need version 3 of the apply rules; upgrade all members, then run `daybook cluster upgrade`"
+    )]
+    NeedsUpgrade,
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+}
+
+impl Identity {
+    /// Requires ALTER on the cluster, except that a client that signed in with a password may replace it. Only administrators
+    /// may create or change administrators.
+    pub async fn put_user(&self, put: PutUser) -> Result<(), ChangeError> {
+        let only_sets_password = put.must_exist == Some(true)
+            && put.administrator.is_none()
+            && put.verifiers.iter().all(|(_, verifier)| verifier.is_some());
+        if !(only_sets_password && self.knows_password_of(&put.name)) {
+            self.authorize_user_change(&put.name)?;
+        }
+        if put.administrator == Some(true) {
+            self.authorize_administrator("creating an administrator")?;
+        }
+        validate(&put)?;
+        if !self.access().has_identities() && (put.administrator != Some(true) || !self.origin().address.is_loopback())
+        {
+            return Err(ChangeError::FirstUser);
+        }
+        if self.access().state().decoy_key().is_none() {
+            self.check_rules_version()?;
+            self.access().0.shard.propose(SetDecoyKey(SecretBytes(Bytes::copy_from_slice(&random::<32>())))).await?;
+        }
+        let action = if self.access().state().user(&put.name).is_some() { "alter_user" } else { "create_user" };
+        let events = vec![self.change_event(action, Resource::user(&put.name)).with_detail(&describe(&put))];
+        self.propose(put, events).await
+    }
+
+    /// Also deletes the user's tokens and the rules that allow it something.
+    pub async fn delete_user(&self, name: &str) -> Result<(), ChangeError> {
+        self.authorize_user_change(name)?;
+        self.propose(DeleteUser { name: name.to_owned() }, vec![self.change_event("delete_user", Resource::user(name))])
+            .await
+    }
+
+    /// Creates all of the rules or none. Requires ALTER on the cluster.
+    pub async fn create_acls(&self, acls: Vec<Acl>) -> Result<(), ChangeError> {
+        self.alter_acls(Vec::new(), acls).await
+    }
+
+    /// Deletes those of the rules that exist. Requires ALTER on the cluster.
+    pub async fn delete_acls(&self, acls: Vec<Acl>) -> Result<(), ChangeError> {
+        self.alter_acls(acls, Vec::new()).await
+    }
+
+    /// Deletes and creates rules in one step. Requires ALTER on the cluster.
+    pub async fn alter_acls(&self, remove: Vec<Acl>, create: Vec<Acl>) -> Result<(), ChangeError> {
+        self.authorize(Operation::Alter, Resource::CLUSTER)?;
+        let changes = remove.iter().map(|acl| ("delete_acl", acl)).chain(create.iter().map(|acl| ("create_acl", acl)));
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        for (action, acl) in changes {
+            acl.validate()?;
+            bytes += acl.name.len() + acl.principal.len() + acl.host.len() + 16;
+            if bytes > ACL_CHANGE_BYTES_MAX {
+                let reason =
+                    format!("the rules in this request exceed {ACL_CHANGE_BYTES_MAX} bytes; split the request");
+                return Err(AccessRefusal::Invalid { reason }.into());
+            }
+            let resource = Resource { resource_type: acl.resource_type, name: &acl.name };
+            events.push(self.change_event(action, resource).with_detail(acl));
+        }
+        if events.is_empty() { Ok(()) } else { self.propose(AlterAcls { remove, create }, events).await }
+    }
+
+    pub(crate) fn authorize_user_change(&self, name: &str) -> Result<(), Denied> {
+        self.authorize(Operation::Alter, Resource::CLUSTER)?;
+        if self.access().names_administrator(&self.access().state(), name) {
+            self.authorize_administrator("changing an administrator")?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn change_event(&self, action: &str, resource: Resource<'_>) -> AuditEvent {
+        self.event(action, resource, AuditResult::Ok)
+    }
+
+    pub(crate) async fn propose<C>(&self, command: C, events: Vec<AuditEvent>) -> Result<(), ChangeError>
+    where
+        C: Proposable<Answer = Result<(), AccessRefusal>>,
+    {
+        self.check_rules_version()?;
+        let access = self.access().clone();
+        let pending = access.0.shard.submit(command).await?;
+        // In its own task, so that a client cannot avoid the record by disconnecting.
+        let recorded = tokio::spawn(async move {
+            let result = pending.await.map_err(ChangeError::from).and_then(|applied| Ok(applied.answer?));
+            for event in events {
+                access.audit(|| match &result {
+                    Ok(()) => event,
+                    Err(error) => event.failed(error),
+                });
+            }
+            result
+        });
+        recorded.await.map_err(|_| ProposeError::Unknown)?
+    }
+
+    fn check_rules_version(&self) -> Result<(), ChangeError> {
+        if self.access().0.shard.rules() < RulesVersion::V3 { Err(ChangeError::NeedsUpgrade) } else { Ok(()) }
+    }
+}
+
+fn validate(put: &PutUser) -> Result<(), AccessRefusal> {
+    let is_usable = |verifier: &ScramVerifier| {
+        SCRAM_ITERATIONS.contains(&verifier.iterations) && (1..=SALT_BYTES_MAX).contains(&verifier.salt.len())
+    };
+    let reason = if !is_user_name(&put.name) {
+        format!(
+            "a user name must have 1 to {USER_NAME_BYTES_MAX} bytes without control characters, and cannot be * or ANONYMOUS"
+        )
+    } else if !put.verifiers.iter().filter_map(|(_, verifier)| verifier.as_ref()).all(is_usable) {
+        let (min, max) = SCRAM_ITERATIONS.into_inner();
+        format!("a SCRAM credential must have {min} to {max} iterations and a salt of 1 to {SALT_BYTES_MAX} bytes")
+    } else {
+        return Ok(());
+    };
+    Err(AccessRefusal::Invalid { reason })
+}
+
+fn describe(put: &PutUser) -> String {
+    let role = put.administrator.map(|is| format!("administrator = {is}"));
+    let verifiers = put
+        .verifiers
+        .iter()
+        .map(|(mechanism, new)| format!("{mechanism} {}", if new.is_some() { "set" } else { "removed" }));
+    role.into_iter().chain(verifiers).collect::<Vec<_>>().join(", ")
+}

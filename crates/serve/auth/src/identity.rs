@@ -1,0 +1,254 @@
+//! A client, and the decisions about its requests.
+//!
+//! `allows…` methods are silent, for filtering lists. `authorize…` methods also record a denial in the audit topic.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_access::{AccessState, AclIndex, AclQuery};
+use daybook_catalog::AUDIT_TOPIC;
+use daybook_command::{Acl, Operation, Permission, ResourceType, ScramMechanism, ScramVerifier};
+use daybook_types::TimestampMs;
+use thiserror::Error;
+
+use crate::audit::{AuditEvent, AuditResult};
+use crate::{Access, Origin, Resource, SignInError};
+
+/// Limits how late a subscription notices its expiry if the system time jumps.
+const EXPIRY_CHECK_MS_MAX: i64 = 60_000;
+
+/// Who makes a request, and from where. Clones are cheap.
+#[derive(Clone, Debug)]
+pub struct Identity(Arc<SignIn>);
+
+#[derive(Debug)]
+struct SignIn {
+    access: Access,
+    origin: Origin,
+    name: String,
+    principal: String,
+    proof: Proof,
+}
+
+/// How a client signed in. It stays signed in for as long as this is valid.
+#[derive(Debug)]
+pub(crate) enum Proof {
+    Internal,
+    Anonymous,
+    Certificate,
+    Password { mechanism: ScramMechanism, verifier: ScramVerifier },
+    ApiToken { id: String, expires: TimestampMs },
+    Jwt { expires: TimestampMs },
+}
+
+/// A request that the rules do not allow. The message names the missing permission.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[error("{message}")]
+pub struct Denied {
+    message: String,
+}
+
+impl Identity {
+    pub(crate) fn new(access: &Access, from: Origin, name: &str, proof: Proof) -> Self {
+        let origin = Origin { address: from.address.to_canonical(), ..from };
+        let (name, principal) = (name.to_owned(), Acl::principal_of(name));
+        Self(Arc::new(SignIn { access: access.clone(), origin, name, principal, proof }))
+    }
+
+    pub fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    /// `User:NAME`.
+    pub fn principal(&self) -> &str {
+        &self.0.principal
+    }
+
+    pub fn origin(&self) -> Origin {
+        self.0.origin
+    }
+
+    pub fn access(&self) -> &Access {
+        &self.0.access
+    }
+
+    pub fn is_anonymous(&self) -> bool {
+        matches!(self.0.proof, Proof::Anonymous)
+    }
+
+    /// Whether the client may do everything. True for every client of an open node.
+    pub fn is_administrator(&self) -> bool {
+        self.decide(|_| false)
+    }
+
+    /// When the API token or JWT expires.
+    pub fn expires(&self) -> Option<TimestampMs> {
+        match self.0.proof {
+            Proof::ApiToken { expires, .. } | Proof::Jwt { expires } => Some(expires),
+            _ => None,
+        }
+    }
+
+    /// Whether the client is still signed in. If not, all its requests are denied.
+    pub fn check(&self) -> Result<(), SignInError> {
+        self.check_in(&self.access().state())
+    }
+
+    /// Like [`Self::check`], and records a failure.
+    pub fn admit(&self) -> Result<(), SignInError> {
+        self.check().map_err(|error| self.access().refuse(self.origin(), self.name(), error.clone(), &error))
+    }
+
+    pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.allows_either(operation, &[resource])
+    }
+
+    /// For data that has several names: whether a rule allows the operation on one of them, and no rule denies it on any.
+    pub fn allows_either(&self, operation: Operation, resources: &[Resource<'_>]) -> bool {
+        self.decide(|acls| {
+            let mut is_allowed = false;
+            for resource in resources {
+                match acls.decide(self.query(operation, resource.resource_type), resource.name) {
+                    _ if changes_audit_topic(operation, *resource) => return false,
+                    Some(Permission::Deny) => return false,
+                    Some(Permission::Allow) => is_allowed = true,
+                    None => {}
+                }
+            }
+            is_allowed
+        })
+    }
+
+    /// For the streams of a category, which `topic` stores.
+    pub fn allows_stream(&self, operation: Operation, category: &str, topic: &str) -> bool {
+        self.allows_either(operation, &[Resource::category(category), Resource::topic(topic)])
+    }
+
+    /// Whether the operation is allowed on at least one possible resource of the type.
+    pub fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
+        self.decide(|acls| acls.allows_any(self.query(operation, resource_type)))
+    }
+
+    /// Whether the operation is allowed on every possible resource of the type.
+    pub fn allows_all(&self, operation: Operation, resource_type: ResourceType) -> bool {
+        self.decide(|acls| acls.allows_all(self.query(operation, resource_type)))
+    }
+
+    /// Whether the operation is allowed on the streams of every possible category.
+    pub fn allows_all_streams(&self, operation: Operation) -> bool {
+        let queries = [ResourceType::Category, ResourceType::Topic].map(|each| self.query(operation, each));
+        self.decide(|acls| {
+            queries.iter().any(|query| acls.allows_all(*query)) && !queries.iter().any(|query| acls.denies_any(*query))
+        })
+    }
+
+    /// The allowed operations as Kafka's bit field, in which the code of an operation is the number of its bit.
+    pub fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
+        let allowed = resource.operations().iter().filter(|operation| self.allows(**operation, resource));
+        allowed.fold(0, |bits, operation| bits | (1 << operation.code()))
+    }
+
+    pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Denied> {
+        if self.allows(operation, resource) { Ok(()) } else { Err(self.deny(operation, resource)) }
+    }
+
+    pub fn authorize_stream(&self, operation: Operation, category: &str, topic: &str) -> Result<(), Denied> {
+        if self.allows_stream(operation, category, topic) {
+            Ok(())
+        } else {
+            Err(self.deny(operation, Resource::category(category)))
+        }
+    }
+
+    /// For an `action`, such as `backup`, that no rule can allow.
+    pub fn authorize_administrator(&self, action: &str) -> Result<(), Denied> {
+        if self.is_administrator() {
+            return Ok(());
+        }
+        Err(self.record_denial(action, Resource::CLUSTER, format!("is not an administrator, which {action} requires")))
+    }
+
+    /// Records a denial that the caller has decided.
+    pub fn deny(&self, operation: Operation, resource: Resource<'_>) -> Denied {
+        let problem = format!("does not have {operation} on {resource}; ask an administrator to grant it");
+        self.record_denial(operation.name(), resource, problem)
+    }
+
+    /// Resolves when the client is no longer signed in, or `still_allowed` becomes false after a change of users or rules.
+    /// Cancel safe.
+    pub async fn lost(&self, still_allowed: impl Fn(&Identity) -> bool) {
+        let mut changes = self.access().0.shard.watch_access();
+        while self.check().is_ok() && still_allowed(self) {
+            let left_ms = self.expires().map(|expires| expires.0.saturating_sub(self.access().now().0));
+            // The sender is part of the shard's state, which `self` keeps alive.
+            let changed = async { changes.changed().await.unwrap_or(()) };
+            match left_ms.map(|ms| Duration::from_millis(ms.clamp(1, EXPIRY_CHECK_MS_MAX) as u64)) {
+                Some(left) => tokio::time::timeout(left, changed).await.unwrap_or(()),
+                None => changed.await,
+            }
+        }
+    }
+
+    /// Records an administrative change, or with `error` the attempt. Never blocks.
+    pub fn audit_change(&self, action: &str, resource: Resource<'_>, error: Option<&dyn Display>) {
+        self.access().audit(|| match error {
+            Some(error) => self.event(action, resource, AuditResult::Failed).with_detail(error),
+            None => self.event(action, resource, AuditResult::Ok),
+        });
+    }
+
+    pub(crate) fn event(&self, action: &str, resource: Resource<'_>, result: AuditResult) -> AuditEvent {
+        AuditEvent::new(self.origin(), self.name(), action, Some(resource), result)
+    }
+
+    /// Whether the client signed in with the current password of `user`.
+    pub(crate) fn knows_password_of(&self, user: &str) -> bool {
+        matches!(self.0.proof, Proof::Password { .. }) && self.name() == user && self.check().is_ok()
+    }
+
+    fn record_denial(&self, action: &str, resource: Resource<'_>, problem: String) -> Denied {
+        metrics::counter!("daybook_requests_denied_total", "protocol" => self.origin().protocol).increment(1);
+        self.access().audit(|| self.event(action, resource, AuditResult::Denied));
+        let message =
+            self.check().map_or_else(|error| error.to_string(), |()| format!("user {:?} {problem}", self.name()));
+        Denied { message }
+    }
+
+    fn decide(&self, by_rules: impl FnOnce(&AclIndex) -> bool) -> bool {
+        let (access, state) = (self.access(), self.access().state());
+        if access.is_open_in(&state) || matches!(self.0.proof, Proof::Internal) {
+            return true;
+        }
+        self.check_in(&state).is_ok()
+            && (access.names_administrator(&state, self.name()) || by_rules(state.acl_index()))
+    }
+
+    fn check_in(&self, state: &AccessState) -> Result<(), SignInError> {
+        let access = self.access();
+        let current = |mechanism| state.user(self.name())?.verifiers.get(mechanism);
+        match &self.0.proof {
+            Proof::Anonymous if !access.0.options.allow_anonymous && !access.is_open_in(state) => {
+                Err(SignInError::Required)
+            }
+            Proof::Password { mechanism, verifier } if current(mechanism) != Some(verifier) => {
+                Err(SignInError::Revoked)
+            }
+            Proof::ApiToken { expires, .. } | Proof::Jwt { expires } if *expires <= access.now() => {
+                Err(SignInError::Expired)
+            }
+            Proof::ApiToken { id, .. } if state.token(id).is_none() => Err(SignInError::Revoked),
+            _ => Ok(()),
+        }
+    }
+
+    fn query(&self, operation: Operation, resource_type: ResourceType) -> AclQuery<'_> {
+        AclQuery { principal: self.principal(), address: self.origin().address, operation, resource_type }
+    }
+}
+
+/// Only administrators may, because a rule for all topics must not let its holder remove evidence.
+fn changes_audit_topic(operation: Operation, resource: Resource<'_>) -> bool {
+    resource == Resource::topic(AUDIT_TOPIC)
+        && !matches!(operation, Operation::Read | Operation::Describe | Operation::DescribeConfigs)
+}

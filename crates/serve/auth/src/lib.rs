@@ -1,0 +1,28 @@
+//! Sign-in, authorization and auditing for all protocols (`docs/security.md`).
+//!
+//! A protocol gives a client's credentials to [`Access`] and receives an [`Identity`]. An identity holds no permissions: each
+//! decision reads the current users and rules, so a revocation also applies to open connections.
+
+mod access;
+mod api_token;
+mod audit;
+mod change;
+mod failure_limit;
+mod identity;
+mod jwt;
+mod password;
+mod resource;
+mod scram;
+
+pub use access::{Access, AccessOptions, Origin, SignInError};
+pub use api_token::NewApiToken;
+pub use change::ChangeError;
+pub use daybook_access::{AccessState, User};
+pub use daybook_command::{
+    AccessRefusal, Acl, Operation, PatternType, Permission, PutUser, ResourceType, ScramMechanism, ScramVerifier,
+};
+pub use identity::{Denied, Identity};
+pub use jwt::{JwksError, JwtOptions};
+pub use password::{SCRAM_ITERATIONS, verifier_of_salted_password, verifiers_of_password};
+pub use resource::Resource;
+pub use scram::{ChannelBinding, ScramExchange};

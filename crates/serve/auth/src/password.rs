@@ -1,0 +1,197 @@
+//! Verifiers, and signing in with a password that the client sends (SASL PLAIN, HTTP Basic).
+//!
+//! An unknown user is checked against a decoy verifier, so that it costs the same work and gets the same answer as a wrong
+//! password.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Instant;
+
+use aws_lc_rs::{digest, hmac, pbkdf2};
+use bytes::Bytes;
+use daybook_command::{ScramMechanism, ScramVerifier};
+use parking_lot::RwLock;
+use tokio::sync::Semaphore;
+
+use crate::access::{random, secrets_match};
+use crate::identity::Proof;
+use crate::{Access, Identity, Origin, SignInError};
+
+/// The iteration counts that Kafka's clients accept. New passwords use the lowest, like Kafka and PostgreSQL.
+pub const SCRAM_ITERATIONS: RangeInclusive<u32> = 4096..=16384;
+const SALT_BYTES: usize = 16;
+const CREDENTIALS_BYTES_MAX: usize = 4096;
+const ACCEPTED_MAX: usize = 16_384;
+const WAITING_MAX: usize = 4096;
+
+pub(crate) struct PasswordChecks {
+    /// Leaves half of the processors to clients that are signed in.
+    threads: Arc<Semaphore>,
+    queue: Arc<Semaphore>,
+    /// Exists only in this process.
+    key: [u8; 32],
+    /// Keyed hashes of correct passwords together with their verifiers, because Basic repeats the password in every request.
+    /// After a password change, the old entry can no longer match.
+    accepted: RwLock<HashSet<Bytes>>,
+}
+
+/// New verifiers for all mechanisms, for [`crate::PutUser`]. Takes a few milliseconds of processor time.
+pub fn verifiers_of_password(password: &str) -> Vec<(ScramMechanism, Option<ScramVerifier>)> {
+    let new = |mechanism| derive(mechanism, *SCRAM_ITERATIONS.start(), &random::<SALT_BYTES>(), &normalized(password));
+    ScramMechanism::ALL.iter().map(|mechanism| (*mechanism, Some(new(*mechanism)))).collect()
+}
+
+/// The verifier for the `SaltedPassword` of RFC 5802, which Kafka's admin clients compute themselves.
+pub fn verifier_of_salted_password(
+    mechanism: ScramMechanism,
+    iterations: u32,
+    salt: &[u8],
+    salted_password: &[u8],
+) -> ScramVerifier {
+    ScramVerifier {
+        iterations,
+        salt: Bytes::copy_from_slice(salt),
+        stored_key: hash(mechanism, &sign(mechanism, salted_password, b"Client Key")),
+        server_key: sign(mechanism, salted_password, b"Server Key"),
+    }
+}
+
+impl Access {
+    /// An open node ignores the credentials, because some clients always send a default user.
+    pub async fn sign_in_password(&self, from: Origin, user: &str, password: &str) -> Result<Identity, SignInError> {
+        if self.is_open() {
+            return Ok(self.anonymous(from));
+        }
+        self.limit_failures(from, user, false)?;
+        if user.len() + password.len() > CREDENTIALS_BYTES_MAX {
+            return self.conclude(from, user, None);
+        }
+        let stored = self.state().user(user).and_then(|user| user.verifiers.keys().next().copied());
+        let mechanism = stored.unwrap_or(ScramMechanism::Sha256);
+        let verifier = self.verifier_or_decoy(user, mechanism);
+        let checks = &self.0.passwords;
+        let tag = sign(mechanism, &checks.key, &[&verifier.stored_key[..], password.as_bytes()].concat());
+        if checks.accepted.read().contains(&tag) {
+            return self.conclude(from, user, Some(Proof::Password { mechanism, verifier }));
+        }
+        // The thread counts the failure, so that a client cannot avoid the limit by giving up on each slow answer.
+        let (access, name, password) = (self.clone(), user.to_owned(), password.to_owned());
+        let check = move || {
+            access.limit_failures(from, &name, false)?;
+            let is_correct = is_password(mechanism, &verifier, &password);
+            if is_correct {
+                access.0.passwords.remember(tag);
+            }
+            access.conclude(from, &name, is_correct.then_some(Proof::Password { mechanism, verifier }))
+        };
+        // A full queue counts as a failure too, because it reveals that the password is not among the accepted ones.
+        self.hash_off_thread(check).await.unwrap_or_else(|busy| self.limit_failures(from, user, true).and(Err(busy)))
+    }
+
+    /// Runs `work`, which hashes a password, on one of a limited number of threads. It runs even if the caller stops waiting.
+    /// Fails with `Unavailable` if too much work is waiting.
+    pub async fn hash_off_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, SignInError> {
+        let threads = Arc::clone(&self.0.passwords.threads);
+        let place = Arc::clone(&self.0.passwords.queue).try_acquire_owned().map_err(|_| SignInError::Unavailable)?;
+        let task = tokio::spawn(async move {
+            let _permits = (place, threads.acquire().await);
+            tokio::task::spawn_blocking(work).await.ok()
+        });
+        task.await.ok().flatten().ok_or(SignInError::Unavailable)
+    }
+
+    /// No password matches a decoy. It is computed for existing users too, so that both cases take the same time.
+    pub(crate) fn verifier_or_decoy(&self, user: &str, mechanism: ScramMechanism) -> ScramVerifier {
+        let state = self.state();
+        let key = state.decoy_key().map_or(&self.0.passwords.key[..], |key| &key.0[..]);
+        let seed = sign(mechanism, key, user.as_bytes());
+        let salt = seed.slice(..SALT_BYTES);
+        let decoy =
+            ScramVerifier { iterations: *SCRAM_ITERATIONS.start(), salt, stored_key: seed.clone(), server_key: seed };
+        state.user(user).and_then(|user| user.verifiers.get(&mechanism)).unwrap_or(&decoy).clone()
+    }
+
+    /// Ends an attempt with a password. `proof` is `None` if the password was wrong.
+    pub(crate) fn conclude(&self, from: Origin, user: &str, proof: Option<Proof>) -> Result<Identity, SignInError> {
+        // The password may have changed during the attempt.
+        let identity =
+            proof.map(|proof| Identity::new(self, from, user, proof)).filter(|identity| identity.check().is_ok());
+        self.limit_failures(from, user, identity.is_none())?;
+        identity.ok_or_else(|| self.refuse_password(from, user, SignInError::Invalid))
+    }
+
+    pub(crate) fn limit_failures(&self, from: Origin, user: &str, has_failed: bool) -> Result<(), SignInError> {
+        if self.0.failures.admits(from.address, user, has_failed, Instant::now()) {
+            return Ok(());
+        }
+        Err(self.refuse_password(from, user, SignInError::TooManyFailures))
+    }
+
+    /// An unknown name is not recorded: it may be a password in the wrong field, and random names would fill the topic.
+    fn refuse_password(&self, from: Origin, user: &str, error: SignInError) -> SignInError {
+        self.refuse(from, if self.state().user(user).is_some() { user } else { "" }, error.clone(), &error)
+    }
+}
+
+impl PasswordChecks {
+    pub fn new() -> Self {
+        let threads = std::thread::available_parallelism().map_or(1, |count| count.get().div_ceil(2));
+        Self {
+            threads: Arc::new(Semaphore::new(threads)),
+            queue: Arc::new(Semaphore::new(WAITING_MAX)),
+            key: random(),
+            accepted: RwLock::default(),
+        }
+    }
+
+    fn remember(&self, tag: Bytes) {
+        let mut accepted = self.accepted.write();
+        if accepted.len() >= ACCEPTED_MAX {
+            accepted.clear();
+        }
+        accepted.insert(tag);
+    }
+}
+
+/// Kafka's admin clients do not normalize a password before they hash it.
+fn is_password(mechanism: ScramMechanism, verifier: &ScramVerifier, password: &str) -> bool {
+    let matches = |text: &str| {
+        secrets_match(&derive(mechanism, verifier.iterations, &verifier.salt, text).stored_key, &verifier.stored_key)
+    };
+    let normal = normalized(password);
+    matches(&normal) || (normal != password && matches(password))
+}
+
+/// SASLprep (RFC 4013). Like PostgreSQL, uses a password with prohibited characters as it is.
+fn normalized(password: &str) -> Cow<'_, str> {
+    stringprep::saslprep(password).ok().filter(|normal| !normal.is_empty()).unwrap_or(Cow::Borrowed(password))
+}
+
+fn derive(mechanism: ScramMechanism, iterations: u32, salt: &[u8], password: &str) -> ScramVerifier {
+    let (mac, algorithm) = algorithms(mechanism);
+    let mut salted = vec![0; mac.digest_algorithm().output_len()];
+    let rounds = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
+    pbkdf2::derive(algorithm, rounds, salt, password.as_bytes(), &mut salted);
+    verifier_of_salted_password(mechanism, iterations, salt, &salted)
+}
+
+pub(crate) fn sign(mechanism: ScramMechanism, key: &[u8], message: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(hmac::sign(&hmac::Key::new(algorithms(mechanism).0, key), message).as_ref())
+}
+
+pub(crate) fn hash(mechanism: ScramMechanism, message: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(digest::digest(algorithms(mechanism).0.digest_algorithm(), message).as_ref())
+}
+
+fn algorithms(mechanism: ScramMechanism) -> (hmac::Algorithm, pbkdf2::Algorithm) {
+    match mechanism {
+        ScramMechanism::Sha256 => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),
+        ScramMechanism::Sha512 => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
+    }
+}

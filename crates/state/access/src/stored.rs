@@ -1,0 +1,90 @@
+//! The keys and values of the space `access` (`docs/formats/index.md`).
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader, Writer, decode, encode};
+use daybook_command::{Acl, ApiToken, ScramMechanism, ScramVerifier, SecretBytes};
+
+use crate::{AccessState, User};
+
+const VERSION: u8 = 1;
+
+// The first byte of a key.
+const USER: u8 = 1;
+const TOKEN: u8 = 2;
+const ACL: u8 = 3;
+const DECOY_KEY: u8 = 4;
+
+/// Encoded keys with their encoded values; `None` for a deleted key.
+#[derive(Default)]
+pub struct AccessChanges(pub BTreeMap<Bytes, Option<Bytes>>);
+
+impl AccessState {
+    /// The changes that lead from the empty state to this one.
+    pub fn encode(&self) -> AccessChanges {
+        let mut all = AccessChanges::default();
+        self.users().for_each(|(name, user)| all.user(name, Some(user)));
+        self.tokens().for_each(|(id, token)| all.token(id, Some(token)));
+        self.acls().for_each(|acl| all.acl(acl, true));
+        self.decoy_key.iter().for_each(|key| all.decoy_key(key));
+        all
+    }
+
+    /// Inserts one key of a checkpoint.
+    pub fn restore(&mut self, key: Bytes, value: Bytes) -> Result<(), DecodeError> {
+        let key = &mut Reader::new(key);
+        decode(value, VERSION, |value| {
+            match key.u8()? {
+                USER => drop(self.users.insert(key.text()?, read_user(value)?)),
+                TOKEN => drop(self.tokens.insert(key.text()?, ApiToken::read(value)?)),
+                ACL => self.acls.insert(&Acl::read(key)?),
+                DECOY_KEY => self.decoy_key = Some(SecretBytes(value.slice()?)),
+                _ => return Err(DecodeError::Malformed),
+            }
+            key.expect_end()
+        })
+    }
+}
+
+impl AccessChanges {
+    pub(crate) fn user(&mut self, name: &str, user: Option<&User>) {
+        self.0
+            .insert(encode(USER, |out| out.text(name)), user.map(|user| encode(VERSION, |out| write_user(user, out))));
+    }
+
+    pub(crate) fn token(&mut self, id: &str, token: Option<&ApiToken>) {
+        self.0.insert(encode(TOKEN, |out| out.text(id)), token.map(|token| encode(VERSION, |out| token.write(out))));
+    }
+
+    pub(crate) fn acl(&mut self, acl: &Acl, exists: bool) {
+        self.0.insert(encode(ACL, |out| acl.write(out)), exists.then(|| encode(VERSION, |_| ())));
+    }
+
+    pub(crate) fn decoy_key(&mut self, key: &SecretBytes) {
+        self.0.insert(encode(DECOY_KEY, |_| ()), Some(encode(VERSION, |out| out.bytes(&key.0))));
+    }
+}
+
+/// The values contain verifiers.
+impl fmt::Debug for AccessChanges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+fn write_user(user: &User, out: &mut Writer) {
+    out.bool(user.administrator);
+    out.count(user.verifiers.len());
+    for (mechanism, verifier) in &user.verifiers {
+        out.u8(mechanism.code());
+        verifier.write(out);
+    }
+}
+
+fn read_user(from: &mut Reader) -> Result<User, DecodeError> {
+    let administrator = from.bool()?;
+    let verifiers = from.list(|from| Ok((ScramMechanism::read(from)?, ScramVerifier::read(from)?)))?;
+    Ok(User { administrator, verifiers: verifiers.into_iter().collect() })
+}
