@@ -200,4 +200,22 @@ def cancel(store):
     equal((1,), store.db.execute("SELECT 1").fetchone(), "the connection goes on")
 
 
+@scenario
+def named_cursor(store):
+    table = store.create(store.db.execute)
+    with store.db.transaction(), store.db.cursor("page") as cursor:
+        cursor.execute(f"SELECT id FROM {table} WHERE id > %s AND customer = %s ORDER BY id", [10, "ann"])
+        equal([(12,), (15,)], cursor.fetchmany(2), "a cursor with parameters")
+        equal([("page", False)], store.db.execute("SELECT name, is_holdable FROM pg_cursors").fetchall(), "pg_cursors")
+    equal([], store.db.execute("SELECT name FROM pg_cursors").fetchall(), "after the transaction")
+
+
+@scenario
+def binary_copy(store):
+    for condition, rows in [("true", [(7, None, "ü")]), ("false", [])]:
+        with store.db.cursor().copy(f"COPY (SELECT 7::int, NULL::date, 'ü' WHERE {condition}) TO STDOUT (FORMAT binary)") as copy:
+            copy.set_types(["int4", "date", "text"])
+            equal(rows, list(copy.rows()), f"rows where {condition}")
+
+
 main(Store)

@@ -20,8 +20,7 @@ class Store(Orders):
         self.engine.dispose()
 
     def run(self, text):
-        # A definition changes what a transaction reads.
-        with self.engine.connect().execution_options(isolation_level="AUTOCOMMIT") as db:
+        with self.engine.begin() as db:
             db.execute(sa.text(text))
 
     def made(self):

@@ -1,10 +1,10 @@
-//! `COPY … TO STDOUT`: rows as lines.
+//! `COPY … TO STDOUT`: rows as lines or in the binary format.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::SendableRecordBatchStream;
 use daybook_session::CopyFormat;
-use daybook_value::{Cells, EncodeError, Zone, write_text};
+use daybook_value::{Cells, EncodeError, Zone, put_sized, write_binary, write_text};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -15,7 +15,8 @@ use crate::output::Output;
 use crate::portal::next_batch;
 use crate::termination::Failure;
 
-const TEXT: i8 = 0;
+/// The signature, no flags and an empty header extension.
+const BINARY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
 
 /// Returns the number of rows sent.
 pub async fn send<R, W>(
@@ -31,7 +32,8 @@ where
     W: AsyncWrite + Unpin,
 {
     let columns = schema.fields().len();
-    let head = CopyOutResponse::new(TEXT, columns as i16, vec![0; columns]);
+    let is_binary = format == CopyFormat::Binary;
+    let head = CopyOutResponse::new(is_binary.into(), columns as i16, vec![is_binary.into(); columns]);
     output.push(&PgWireBackendMessage::CopyOutResponse(head))?;
     if let CopyFormat::Csv { header: true, delimiter } = format {
         let mut line = BytesMut::new();
@@ -43,16 +45,27 @@ where
         }
         push_line(output, line)?;
     }
+    // Clients expect the header in the same message as the first row.
+    let mut binary = BytesMut::from(BINARY_HEADER);
     let mut count = 0;
     while let Some(batch) = next_batch(&mut stream, guard, output).await? {
         let rows = RowEncoder::new(&batch)?;
         for row in 0..rows.rows() {
-            push_line(output, line(rows.columns(), row, format, zone)?)?;
+            if is_binary {
+                put_tuple(&mut binary, rows.columns(), row, zone)?;
+                push_data(output, binary.split())?;
+            } else {
+                push_line(output, line(rows.columns(), row, format, zone)?)?;
+            }
             count += 1;
             if output.is_full() {
                 guard.send(output.flush()).await?;
             }
         }
+    }
+    if is_binary {
+        binary.put_i16(-1);
+        push_data(output, binary)?;
     }
     output.push(&PgWireBackendMessage::CopyDone(CopyDone::new()))?;
     Ok(count)
@@ -60,7 +73,23 @@ where
 
 fn push_line<W: AsyncWrite + Unpin>(output: &mut Output<W>, mut line: BytesMut) -> Result<(), Failure> {
     line.put_u8(b'\n');
-    output.push(&PgWireBackendMessage::CopyData(CopyData::new(Bytes::from(line))))
+    push_data(output, line)
+}
+
+fn push_data<W: AsyncWrite + Unpin>(output: &mut Output<W>, data: BytesMut) -> Result<(), Failure> {
+    output.push(&PgWireBackendMessage::CopyData(CopyData::new(Bytes::from(data))))
+}
+
+fn put_tuple(out: &mut BytesMut, columns: &[Cells], row: usize, zone: Zone) -> Result<(), EncodeError> {
+    out.put_i16(columns.len() as i16);
+    for cells in columns {
+        if cells.is_null(row) {
+            out.put_i32(-1);
+        } else {
+            put_sized(out, |out| write_binary(out, cells, row, zone))?;
+        }
+    }
+    Ok(())
 }
 
 fn line(columns: &[Cells], row: usize, format: CopyFormat, zone: Zone) -> Result<BytesMut, EncodeError> {
@@ -69,7 +98,7 @@ fn line(columns: &[Cells], row: usize, format: CopyFormat, zone: Zone) -> Result
     for (at, cells) in columns.iter().enumerate() {
         if at > 0 {
             line.put_u8(match format {
-                CopyFormat::Text => b'\t',
+                CopyFormat::Text | CopyFormat::Binary => b'\t',
                 CopyFormat::Csv { delimiter, .. } => delimiter,
             });
         }
@@ -83,7 +112,7 @@ fn line(columns: &[Cells], row: usize, format: CopyFormat, zone: Zone) -> Result
         cell.clear();
         write_text(&mut cell, cells, row, zone)?;
         match format {
-            CopyFormat::Text => put_escaped(&mut line, &cell),
+            CopyFormat::Text | CopyFormat::Binary => put_escaped(&mut line, &cell),
             CopyFormat::Csv { delimiter, .. } => put_csv(&mut line, &cell, delimiter),
         }
     }

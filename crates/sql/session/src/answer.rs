@@ -47,6 +47,8 @@ impl RowsTag {
 pub enum CopyFormat {
     /// PostgreSQL's text format: tabs, `\N`, backslashes.
     Text,
+    /// A signature, and then each value with its length, in the binary format of its type.
+    Binary,
     Csv {
         header: bool,
         delimiter: u8,

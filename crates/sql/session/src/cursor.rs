@@ -1,5 +1,8 @@
 //! Cursors, which fetch rows incrementally from a query or an unbounded subscription.
 
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::execution::SendableRecordBatchStream;
@@ -26,18 +29,31 @@ pub(crate) struct Cursor {
     rows: SendableRecordBatchStream,
     /// Rows that were read but not yet fetched.
     rest: Option<RecordBatch>,
-    hold: bool,
+    declaration: Arc<Declaration>,
     is_endless: bool,
 }
 
+/// A row of `pg_cursors`.
+#[derive(Debug)]
+pub(crate) struct Declaration {
+    pub name: String,
+    pub text: String,
+    pub hold: bool,
+    pub created_ms: i64,
+}
+
 impl Cursor {
+    pub fn declaration(&self) -> Arc<Declaration> {
+        Arc::clone(&self.declaration)
+    }
+
     pub fn schema(&self) -> SchemaRef {
         SchemaRef::clone(&self.schema)
     }
 
     /// Whether it outlives its transaction.
     pub fn is_held(&self) -> bool {
-        self.hold
+        self.declaration.hold
     }
 
     /// Takes at most `max` rows. For a subscription, returns as soon as any rows are available, or at `deadline`.
@@ -85,12 +101,13 @@ impl Session {
 
     pub(crate) async fn cursor_statement(
         &mut self,
+        text: &str,
         statement: &CursorStatement,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
         match statement {
             CursorStatement::Declare { name, hold, statement } => {
-                self.declare(name, *hold, statement, parameters).await
+                self.declare(text, name, *hold, statement, parameters).await
             }
             CursorStatement::Fetch { name, count, moves_only } => self.fetch(name, *count, *moves_only).await,
             CursorStatement::Close(None) => {
@@ -106,6 +123,7 @@ impl Session {
 
     async fn declare(
         &mut self,
+        text: &str,
         name: &str,
         hold: bool,
         statement: &Statement,
@@ -127,7 +145,10 @@ impl Session {
         let (Answer::Rows { schema, rows, .. } | Answer::Changes { schema, rows }) = answer else {
             return Err(SqlError::syntax("a cursor requires a SELECT or a SUBSCRIBE"));
         };
-        let cursor = Cursor { schema, rows, rest: None, hold: hold || is_endless, is_endless };
+        let created_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+        let declaration =
+            Declaration { name: name.to_owned(), text: text.to_owned(), hold: hold || is_endless, created_ms };
+        let cursor = Cursor { schema, rows, rest: None, declaration: Arc::new(declaration), is_endless };
         self.cursors.insert(name.to_owned(), cursor);
         Ok(done("DECLARE CURSOR"))
     }

@@ -115,6 +115,7 @@ impl Shared {
         let mut relations = self.relations.lock();
         if let Some((altered, relation)) = relations.get(&definition.name)
             && *altered == definition.altered
+            && *altered != crate::execute::pending::UNCOMMITTED
         {
             return Ok(Arc::clone(relation));
         }

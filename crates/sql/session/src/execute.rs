@@ -2,6 +2,7 @@
 
 mod define;
 mod explain;
+pub(crate) mod pending;
 mod query;
 mod setting;
 mod source;
@@ -41,6 +42,9 @@ impl Session {
             Kind::Cursor(CursorStatement::Fetch { name, moves_only: false, .. }) => {
                 Described { parameters: vec![], schema: Some(self.cursor(name)?.schema()) }
             }
+            Kind::Cursor(CursorStatement::Declare { statement, .. }) => {
+                Described { schema: None, ..Box::pin(self.describe_kind(&statement.kind, given)).await? }
+            }
             Kind::Execute { name, .. } => {
                 let statement = self.prepared_statement(name)?;
                 let described = Box::pin(self.describe_kind(&statement.kind, &[])).await?;
@@ -69,9 +73,11 @@ impl Session {
             Kind::Source(source) => self.source(source).await,
             Kind::CreateView(view) => self.create_view(&statement.text, view).await,
             Kind::Drop(drop) => self.drop_definitions(drop).await,
+            Kind::RenameView { name, to } => self.rename_view(name, to).await,
+            Kind::Refresh(name) => self.refresh(name),
             Kind::Setting(setting) => self.setting(setting),
-            Kind::Transaction(transaction) => self.transact(transaction),
-            Kind::Cursor(cursor) => self.cursor_statement(cursor, parameters).await,
+            Kind::Transaction(transaction) => self.transact(transaction).await,
+            Kind::Cursor(cursor) => self.cursor_statement(&statement.text, cursor, parameters).await,
             Kind::Prepare { name, statement } => self.prepare(name, statement),
             Kind::Execute { name, arguments } => self.execute_prepared(name, arguments.as_ref()).await,
             Kind::Nothing { tag } => Ok(done(tag)),

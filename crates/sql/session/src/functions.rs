@@ -102,6 +102,7 @@ const NO_TEXT: &[(&str, &[usize])] = &[
 const FLAGS: &[(&str, &[usize], bool)] = &[
     ("pg_type_is_visible", &[1], true),
     ("pg_function_is_visible", &[1], true),
+    ("pg_is_other_temp_schema", &[1], false),
     ("pg_relation_is_publishable", &[1], false),
     ("has_table_privilege", &[2, 3], true),
     ("has_schema_privilege", &[2, 3], true),
@@ -117,6 +118,7 @@ const SIZES: &[(&str, &[usize])] = &[
     ("pg_total_relation_size", &[1]),
     ("pg_database_size", &[1]),
     ("pg_indexes_size", &[1]),
+    ("pg_my_temp_schema", &[0]),
     ("txid_current", &[0]),
 ];
 

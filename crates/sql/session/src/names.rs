@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use crate::catalog;
 use crate::engine::Shared;
+use crate::execute::pending::UNCOMMITTED;
 use crate::read_at::ReadAt;
 use crate::relations::{TopicScan, ViewScan};
 use crate::settings::Settings;
@@ -50,7 +51,7 @@ impl SessionNames {
 
     /// The same resolver with the current definitions.
     pub fn now(&self) -> Self {
-        let definitions = self.shared.shard.definitions();
+        let definitions = self.at.definitions(&self.shared.shard);
         Self::new(Arc::clone(&self.shared), definitions, Arc::clone(&self.at), Arc::clone(&self.settings))
     }
 
@@ -76,7 +77,7 @@ impl SessionNames {
                 Ok(Named::Table(self.topic_scan(self.shared.relation(definition)?)))
             }
             DefinitionKind::View => Ok(Named::View { select: CreateView::parse(&definition.text)?.select }),
-            DefinitionKind::MaterializedView if self.from_log => {
+            DefinitionKind::MaterializedView if self.from_log || definition.created == UNCOMMITTED => {
                 Ok(Named::View { select: CreateView::parse(&definition.text)?.select })
             }
             DefinitionKind::MaterializedView => {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use daybook_relation::{Relation, ScanReport};
-use daybook_shards::Cut;
+use daybook_shards::{Cut, Definitions, ShardHandle};
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 
+use crate::cursor::Declaration;
 use crate::notices::Notices;
 use crate::omitted_records::Reports;
 
@@ -16,9 +17,16 @@ pub(crate) struct ReadAt {
     cut: Mutex<Option<Cut>>,
     reports: Mutex<Reports>,
     pub notices: Notices,
+    /// All definitions, if the open transaction has changed any.
+    pub uncommitted: Mutex<Option<Arc<Definitions>>>,
+    pub cursors: Mutex<Vec<Arc<Declaration>>>,
 }
 
 impl ReadAt {
+    pub fn definitions(&self, shard: &ShardHandle) -> Arc<Definitions> {
+        self.uncommitted.lock().clone().unwrap_or_else(|| shard.definitions())
+    }
+
     pub fn set(&self, cut: Cut) {
         *self.cut.lock() = Some(cut);
         self.reports.lock().clear();

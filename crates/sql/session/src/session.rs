@@ -6,11 +6,12 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_query::{Extras, QueryContext};
-use daybook_shards::Cut;
+use daybook_shards::{Cut, Definitions};
 use daybook_types::Lsn;
 
 use crate::cursor::Cursor;
 use crate::engine::Shared;
+use crate::execute::pending::Pending;
 use crate::names::SessionNames;
 use crate::plan::Plans;
 use crate::read_at::ReadAt;
@@ -43,12 +44,20 @@ pub(crate) struct Transaction {
     pub snapshot: Option<Cut>,
     /// Settings as they were before SET LOCAL.
     pub outer_settings: Option<Settings>,
-    pub savepoints: Vec<String>,
+    /// Each with the number of changes that were pending when it was set.
+    pub savepoints: Vec<(String, usize)>,
+    pub pending: Vec<Pending>,
 }
 
 impl Transaction {
     pub fn idle() -> Self {
-        Self { state: TransactionState::Idle, snapshot: None, outer_settings: None, savepoints: vec![] }
+        Self {
+            state: TransactionState::Idle,
+            snapshot: None,
+            outer_settings: None,
+            savepoints: vec![],
+            pending: vec![],
+        }
     }
 }
 
@@ -154,9 +163,15 @@ impl Session {
         self.context.insert(context).clone()
     }
 
+    /// The definitions, including those of the open transaction.
+    pub(crate) fn definitions(&self) -> Arc<Definitions> {
+        self.at.definitions(&self.shared.shard)
+    }
+
     /// Creates the name resolver for one plan.
     pub(crate) fn names(&self) -> SessionNames {
-        let definitions = self.shared.shard.definitions();
+        let definitions = self.definitions();
+        *self.at.cursors.lock() = self.cursors.values().map(Cursor::declaration).collect();
         let settings = Arc::new(self.settings.clone());
         SessionNames::new(Arc::clone(&self.shared), definitions, Arc::clone(&self.at), settings)
     }

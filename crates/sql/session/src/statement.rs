@@ -57,6 +57,11 @@ pub(crate) enum Kind {
     Source(SourceStatement),
     CreateView(CreateView),
     Drop(Drop),
+    RenameView {
+        name: String,
+        to: String,
+    },
+    Refresh(String),
     Setting(SettingStatement),
     Transaction(TransactionStatement),
     Cursor(CursorStatement),
@@ -139,7 +144,11 @@ fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         "DROP" | "ALTER" if words.remaining().get(1).is_some_and(|word| is_keyword(&word.token, "SOURCE")) => {
             source::parse(&words)
         }
+        // dbt drops the indexes that a model does not declare. The only index is a view's key, which remains.
+        "DROP" if words.sees(&["DROP", "INDEX", "IF", "EXISTS"]) => Ok(Kind::Nothing { tag: "DROP INDEX" }),
         "DROP" => Ok(Kind::Drop(Drop::parse(words)?)),
+        "ALTER" if words.remaining().iter().any(|word| is_keyword(&word.token, "RENAME")) => define::rename(words),
+        "REFRESH" => define::refresh(words),
         "SET" | "SHOW" | "RESET" => setting::parse(words),
         "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => {
             Ok(Kind::Transaction(TransactionStatement::parse(words)?))
@@ -171,7 +180,6 @@ fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {
         "ALTER" => {
             unsupported("ALTER is not supported", "DROP the object and CREATE it again: it is rebuilt from the log")
         }
-        "REFRESH" => unsupported("a materialized view needs no REFRESH", "it is updated from the log continuously"),
         "LISTEN" | "NOTIFY" => {
             unsupported("LISTEN and NOTIFY are not supported", "SUBSCRIBE (SELECT …) streams the changes of a query")
         }

@@ -101,8 +101,12 @@ impl Views {
     /// Plans a view without running it. The error names any part that cannot be maintained and gives its position in
     /// the SELECT.
     pub fn check(&self, create: &CreateView) -> Result<Checked, SqlError> {
+        self.check_with(create, self.inner.shard.definitions())
+    }
+
+    /// Like [`Self::check`], over definitions that need not be in the log yet.
+    pub fn check_with(&self, create: &CreateView, definitions: Arc<Definitions>) -> Result<Checked, SqlError> {
         let view = ViewDefinition::of(create, self.inner.options.retain)?;
-        let definitions = self.inner.shard.definitions();
         let compiled = Compiled::plan(&view.select, definitions)?;
         let Shape { schema, key, operators } = compiled.shape()?;
         let catalog = self.inner.shard.catalog();

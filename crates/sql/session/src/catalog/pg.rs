@@ -2,6 +2,7 @@
 
 mod attribute;
 mod class;
+mod cursors;
 mod empty;
 mod empty_queries;
 mod oids;
@@ -34,6 +35,7 @@ pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn T
         "pg_roles" | "pg_user" | "pg_authid" => Arc::new(small::pg_roles(names, name)),
         "pg_settings" => Arc::new(small::pg_settings(names)),
         "pg_stat_activity" => Arc::new(small::pg_stat_activity()),
+        "pg_cursors" => Arc::new(cursors::pg_cursors(names)),
         "pg_am" => Arc::new(small::pg_am()),
         "pg_tablespace" => Arc::new(small::pg_tablespace()),
         "pg_type" => Arc::new(types::pg_type_table()),

@@ -7,10 +7,12 @@ use daybook_command::{
 };
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns};
+use daybook_text::quoted;
 use daybook_types::Lsn;
 
 use crate::define_error::{propose, refusal};
 use crate::execute::done;
+use crate::execute::pending::Change;
 use crate::notices::counted;
 use crate::plan::plan;
 use crate::session::Session;
@@ -19,11 +21,10 @@ use crate::{Answer, TransactionState};
 
 impl Session {
     pub(super) async fn create_table(&mut self, text: &str) -> Result<Answer, SqlError> {
-        self.refuse_in_transaction("CREATE TABLE")?;
         let Some(table) = TableWithoutColumns::parse(text)? else { return self.define_table(text, None).await };
         let TableDefinition { name, if_not_exists, .. } = table.definition();
         let shard = self.shared.shard.clone();
-        if *if_not_exists && shard.definitions().get(name).is_some_and(|found| found.kind == DefinitionKind::Table) {
+        if *if_not_exists && self.definitions().get(name).is_some_and(|found| found.kind == DefinitionKind::Table) {
             return Ok(skipped("CREATE TABLE", name));
         }
         let inferred = tokio::task::spawn_blocking(move || table.infer(&shard)).await;
@@ -50,23 +51,22 @@ impl Session {
 
     pub(super) async fn create_view(&mut self, text: &str, view: &CreateView) -> Result<Answer, SqlError> {
         let tag = if view.materialized { "CREATE MATERIALIZED VIEW" } else { "CREATE VIEW" };
-        self.refuse_in_transaction(tag)?;
         refuse_system_name(&view.name)?;
         let moved = |error: SqlError| match view.select_offset {
             Some(offset) => error.moved_by(offset),
             None => SqlError { position: None, ..error },
         };
-        if view.materialized && view.or_replace && self.shared.shard.definitions().get(&view.name).is_some() {
+        if view.materialized && view.or_replace && self.definitions().get(&view.name).is_some() {
             return Err(SqlError::unsupported("a materialized view can't be replaced")
                 .with_hint("DROP MATERIALIZED VIEW, then CREATE it again: it is rebuilt from the log"));
         }
         let uses = if view.materialized {
-            self.shared.views.check(view).map_err(moved)?.uses
+            self.shared.views.check_with(view, self.definitions()).map_err(moved)?.uses
         } else {
             self.check_select(&view.select).map_err(moved)?
         };
         let kind = if view.materialized { DefinitionKind::MaterializedView } else { DefinitionKind::View };
-        let exists = self.shared.shard.definitions().get(&view.name).map(|found| found.kind);
+        let exists = self.definitions().get(&view.name).map(|found| found.kind);
         if view.or_replace && exists == Some(kind) {
             let alter = AlterDefinition { kind, name: view.name.clone(), text: text.to_owned(), uses };
             return self.alter(alter, tag).await;
@@ -100,11 +100,9 @@ impl Session {
         notice: Option<String>,
     ) -> Result<Answer, SqlError> {
         let (name, kind) = (create.name.clone(), create.kind);
-        let (lsn, outcome) = self.propose(create).await?;
-        match outcome {
-            Ok(()) => {
-                self.saw(lsn).await;
-                if kind == DefinitionKind::MaterializedView {
+        match self.change(Change::Create(create)).await? {
+            Ok(_) => {
+                if kind == DefinitionKind::MaterializedView && self.transaction.state == TransactionState::Idle {
                     self.wait_for_view(&name).await;
                 }
                 Ok(Answer::Done { tag: tag.to_owned(), notice })
@@ -117,18 +115,42 @@ impl Session {
     }
 
     pub(super) async fn alter(&mut self, alter: AlterDefinition, tag: &str) -> Result<Answer, SqlError> {
-        match self.propose(alter).await? {
-            (lsn, Ok(())) => {
-                self.saw(lsn).await;
-                Ok(done(tag))
-            }
-            (_, Err(error)) => Err(refusal(&error)),
+        self.change(Change::Alter(alter)).await?.map_err(|error| refusal(&error))?;
+        Ok(done(tag))
+    }
+
+    pub(super) async fn rename_view(&mut self, name: &str, to: &str) -> Result<Answer, SqlError> {
+        refuse_system_name(to)?;
+        let old = self.definitions().get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
+        if old.kind != DefinitionKind::View {
+            return Err(SqlError::unsupported(format!("the {} \"{name}\" cannot be renamed", old.kind))
+                .with_hint("DROP it and CREATE it again: it is rebuilt from the log"));
+        }
+        let text = format!("CREATE VIEW {} AS {}", quoted(to), CreateView::parse(&old.text)?.select);
+        let create = CreateDefinition { kind: old.kind, name: to.to_owned(), text, uses: old.uses.clone() };
+        for change in [Change::Create(create), Change::Vacate(name.to_owned())] {
+            self.defer(change)?.map_err(|error| refusal(&error))?;
+        }
+        if self.transaction.state == TransactionState::Idle {
+            let pending = self.take_pending(0);
+            self.commit_pending(pending).await?;
+        }
+        let is_used = self.definitions().users(name).next().is_some();
+        let notice =
+            is_used.then(|| format!("views that use \"{name}\" will read the view that has this name at COMMIT"));
+        Ok(Answer::Done { tag: "ALTER VIEW".to_owned(), notice })
+    }
+
+    /// A materialized view is always up to date, so only its name is checked.
+    pub(super) fn refresh(&self, name: &str) -> Result<Answer, SqlError> {
+        match self.definitions().get(name).ok_or_else(|| SqlError::unknown_relation(name))?.kind {
+            DefinitionKind::MaterializedView => Ok(done("REFRESH MATERIALIZED VIEW")),
+            kind => Err(refusal(&DefinitionRefusal::OtherKind { kind, name: name.to_owned() })),
         }
     }
 
     pub(super) async fn drop_definitions(&mut self, drop: &Drop) -> Result<Answer, SqlError> {
         let tag = format!("DROP {}", drop.kind.words());
-        self.refuse_in_transaction(&tag)?;
         let kind = match drop.kind {
             DropKind::Table => DefinitionKind::Table,
             DropKind::View => DefinitionKind::View,
@@ -137,18 +159,17 @@ impl Session {
         let mut notices = Vec::new();
         for name in &drop.names {
             let command = DropDefinition { kind, name: name.clone(), cascade: drop.cascade };
-            match self.propose(command).await? {
-                (lsn, Ok(gone)) => {
-                    self.saw(lsn).await;
+            match self.change(Change::Drop(command)).await? {
+                Ok(gone) => {
                     let others: Vec<_> = gone.iter().filter(|other| *other != name).map(String::as_str).collect();
                     if !others.is_empty() {
                         notices.push(format!("drop cascades to {}", others.join(", ")));
                     }
                 }
-                (_, Err(DefinitionRefusal::Unknown { .. })) if drop.if_exists => {
+                Err(DefinitionRefusal::Unknown { .. }) if drop.if_exists => {
                     notices.push(format!("{} \"{name}\" does not exist, skipping", drop.kind.words().to_lowercase()));
                 }
-                (_, Err(error)) => return Err(refusal(&error)),
+                Err(error) => return Err(refusal(&error)),
             }
         }
         Ok(Answer::Done { tag, notice: (!notices.is_empty()).then(|| notices.join("; ")) })
@@ -182,7 +203,7 @@ impl Session {
             return Ok(());
         }
         Err(SqlError::new("25001", format!("{what} cannot run inside a transaction block"))
-            .with_detail("a transaction reads one state of the log; a definition changes it")
+            .with_detail("it uses another database, where ROLLBACK would have no effect")
             .with_hint("COMMIT first"))
     }
 }

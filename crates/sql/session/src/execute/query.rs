@@ -59,7 +59,7 @@ impl Session {
         query: &QueryStatement,
         given: &[Option<DataType>],
     ) -> Result<Arc<Planned>, SqlError> {
-        let definitions = self.shared.shard.definitions();
+        let definitions = self.definitions();
         if let Some(planned) = self.plans.get(kind, given, &definitions) {
             return Ok(planned);
         }

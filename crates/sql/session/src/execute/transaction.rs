@@ -16,7 +16,7 @@ impl TransactionStatement {
 }
 
 impl Session {
-    pub(super) fn transact(&mut self, statement: &TransactionStatement) -> Result<Answer, SqlError> {
+    pub(super) async fn transact(&mut self, statement: &TransactionStatement) -> Result<Answer, SqlError> {
         let is_idle = self.transaction.state == TransactionState::Idle;
         match statement {
             TransactionStatement::Begin => {
@@ -28,7 +28,14 @@ impl Session {
             }
             TransactionStatement::Commit { chain } => {
                 let failed = self.transaction.state == TransactionState::Failed;
-                self.end(*chain);
+                let pending = self.take_pending(0);
+                self.end(false);
+                if !failed {
+                    self.commit_pending(pending).await?;
+                }
+                if *chain {
+                    self.begin();
+                }
                 let tag = if failed { "ROLLBACK" } else { "COMMIT" };
                 Ok(if is_idle { noticed(tag, "there is no transaction in progress") } else { done(tag) })
             }
@@ -45,7 +52,7 @@ impl Session {
                         format!("the limit of {SAVEPOINTS_MAX} savepoints has been reached"),
                     ));
                 }
-                self.transaction.savepoints.push(name.clone());
+                self.transaction.savepoints.push((name.clone(), self.transaction.pending.len()));
                 Ok(done("SAVEPOINT"))
             }
             TransactionStatement::Release(name) => {
@@ -56,6 +63,7 @@ impl Session {
             TransactionStatement::RollbackTo(name) => {
                 let at = self.savepoint(name)?;
                 self.transaction.savepoints.truncate(at + 1);
+                self.take_pending(self.transaction.savepoints[at].1);
                 self.transaction.state = TransactionState::Open;
                 Ok(done("ROLLBACK"))
             }
@@ -63,7 +71,7 @@ impl Session {
     }
 
     fn savepoint(&self, name: &str) -> Result<usize, SqlError> {
-        let found = self.transaction.savepoints.iter().rposition(|known| known == name);
+        let found = self.transaction.savepoints.iter().rposition(|(known, _)| known == name);
         found.ok_or_else(|| SqlError::new("3B001", format!("savepoint \"{name}\" does not exist")))
     }
 
@@ -77,6 +85,7 @@ impl Session {
             self.settings_changed();
         }
         self.cursors.retain(|_, cursor| cursor.is_held());
+        self.take_pending(0);
         self.transaction = Transaction::idle();
         if chain {
             self.begin();

@@ -45,7 +45,7 @@ impl CopyOut {
 
 fn format(words: &mut TokenCursor<'_>) -> Result<CopyFormat, SqlError> {
     words.accept(&["WITH"]);
-    let mut options = Options { csv: false, header: false, delimiter: None };
+    let mut options = Options { csv: false, binary: false, header: false, delimiter: None };
     if words.accept_token(&Token::LParen) {
         loop {
             options.take(words)?;
@@ -61,7 +61,9 @@ fn format(words: &mut TokenCursor<'_>) -> Result<CopyFormat, SqlError> {
         }
     }
     match options {
-        Options { csv: true, header, delimiter } => {
+        Options { binary: true, csv: false, header: false, delimiter: None } => Ok(CopyFormat::Binary),
+        Options { binary: true, .. } => Err(SqlError::syntax("FORMAT binary cannot be combined with other options")),
+        Options { csv: true, header, delimiter, .. } => {
             Ok(CopyFormat::Csv { header, delimiter: delimiter.unwrap_or(b',') })
         }
         Options { header: false, delimiter: None | Some(b'\t'), .. } => Ok(CopyFormat::Text),
@@ -71,6 +73,7 @@ fn format(words: &mut TokenCursor<'_>) -> Result<CopyFormat, SqlError> {
 
 struct Options {
     csv: bool,
+    binary: bool,
     header: bool,
     delimiter: Option<u8>,
 }
@@ -82,13 +85,17 @@ impl Options {
         match name.as_str() {
             "format" => match words.value()?.to_ascii_lowercase().as_str() {
                 "csv" => self.csv = true,
+                "binary" => self.binary = true,
                 "text" => self.csv = false,
                 other => {
                     let error = SqlError::unsupported(format!("COPY does not support the format \"{other}\""));
-                    return Err(error.with_hint("the supported formats are text and csv").at_byte(words.text, start));
+                    return Err(error
+                        .with_hint("the supported formats are text, csv and binary")
+                        .at_byte(words.text, start));
                 }
             },
             "csv" => self.csv = true,
+            "binary" => self.binary = true,
             "header" => {
                 self.header = !(words.accept(&["FALSE"]) || words.accept(&["OFF"])) && {
                     let _ = words.accept_any(&["TRUE", "ON"]);

@@ -57,6 +57,33 @@ pub(crate) fn create(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     Err(SqlError::unsupported(format!("CREATE {what} is not supported")).with_hint(hint).at_byte(words.text, at))
 }
 
+/// `ALTER VIEW name RENAME TO other`. As in PostgreSQL, `ALTER TABLE` also renames a view.
+pub(crate) fn rename(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+    words.expect("ALTER")?;
+    if !words.accept_any(&["TABLE", "VIEW"]) {
+        return Err(SqlError::unsupported("only a view that is not materialized can be renamed")
+            .with_hint("DROP the object and CREATE it again"));
+    }
+    let name = words.relation_name()?;
+    words.expect("RENAME")?;
+    words.expect("TO")?;
+    let to = words.identifier()?;
+    words.expect_end()?;
+    Ok(Kind::RenameView { name, to })
+}
+
+/// `REFRESH MATERIALIZED VIEW [CONCURRENTLY] name [WITH DATA]`.
+pub(crate) fn refresh(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
+    for keyword in ["REFRESH", "MATERIALIZED", "VIEW"] {
+        words.expect(keyword)?;
+    }
+    words.accept(&["CONCURRENTLY"]);
+    let name = words.relation_name()?;
+    words.accept(&["WITH", "DATA"]);
+    words.expect_end()?;
+    Ok(Kind::Refresh(name))
+}
+
 fn table(words: TokenCursor<'_>, or_replace: bool) -> Result<Kind, SqlError> {
     let at = words.byte();
     let unsupported =

@@ -53,3 +53,37 @@ async fn plans_and_dataflows_are_shown() {
     assert!(analyzed.iter().any(|line| line.starts_with("3 rows in")), "{analyzed:?}");
     assert_eq!(client.error("EXPLAIN MATERIALIZED VIEW orders").await.sqlstate, "42809");
 }
+
+#[tokio::test]
+async fn definitions_in_a_transaction_take_effect_at_commit() {
+    let (node, _topic, mut client) = Node::with_orders().await;
+    let mut other = node.client();
+    client.done("BEGIN; DROP TABLE orders CASCADE").await;
+    assert_eq!(client.error("SELECT * FROM spend").await.sqlstate, "42P01");
+    assert_eq!(client.done("COMMIT").await, "ROLLBACK");
+    client.done("BEGIN; CREATE VIEW ids AS SELECT 0 AS id; ROLLBACK").await;
+    client.done("BEGIN; CREATE VIEW ids AS SELECT id FROM orders").await;
+    client.done("CREATE MATERIALIZED VIEW n AS SELECT count(*) FROM ids").await;
+    client.done("SAVEPOINT a; DROP VIEW ids CASCADE; ROLLBACK TO a").await;
+    assert_eq!(client.rows("SELECT * FROM n").await, ["3"]);
+    assert_eq!(other.error("SELECT * FROM n").await.sqlstate, "42P01");
+    client.done("COMMIT").await;
+    assert_eq!(other.rows("SELECT * FROM n").await, ["3"]);
+
+    client.done("BEGIN; CREATE VIEW a AS SELECT 1; CREATE VIEW b AS SELECT 1").await;
+    other.done("CREATE VIEW b AS SELECT 2").await;
+    assert_eq!(client.error("COMMIT").await.sqlstate, "40001");
+    assert_eq!(client.error("SELECT * FROM a").await.sqlstate, "42P01");
+}
+
+#[tokio::test]
+async fn a_used_view_can_be_renamed_only_if_another_takes_its_name() {
+    let (_node, _topic, mut client) = Node::with_orders().await;
+    client
+        .done("CREATE VIEW a AS SELECT 1 AS x; CREATE VIEW b AS SELECT 2 AS x; CREATE VIEW c AS SELECT x FROM a")
+        .await;
+    assert_eq!(client.error("ALTER VIEW a RENAME TO old").await.sqlstate, "2BP01");
+    client.done("BEGIN; ALTER VIEW a RENAME TO old; ALTER TABLE b RENAME TO a; COMMIT").await;
+    assert_eq!(client.rows("SELECT old.x, c.x FROM old, c").await, ["1|2"]);
+    assert_eq!(client.error("SELECT * FROM b").await.sqlstate, "42P01");
+}

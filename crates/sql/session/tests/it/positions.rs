@@ -90,6 +90,6 @@ async fn a_transaction_reads_one_lsn() {
     client.error("SELECT nothing").await;
     client.done("ROLLBACK TO a").await;
     assert_eq!(client.rows("SELECT 1").await, ["1"]);
-    assert_eq!(client.error("DROP TABLE orders").await.sqlstate, "25001");
+    assert_eq!(client.error("DROP SOURCE shop").await.sqlstate, "25001");
     client.done("ROLLBACK").await;
 }

@@ -32,6 +32,16 @@ pub(crate) fn fill(query: &mut Query) {
                 }
                 _ => return,
             },
+            // These columns hold the name of a function, and the OID 0 is written as `-`.
+            Expr::BinaryOp { left, right, .. } => {
+                if let Expr::Identifier(column) = &**left
+                    && matches!(&*column.value, "typreceive" | "typsend")
+                    && right.to_string() == "0"
+                {
+                    **right = Expr::value(Value::SingleQuotedString("-".to_owned()));
+                }
+                return;
+            }
             _ => return,
         };
         if nothing(subquery).is_some() {

@@ -130,7 +130,12 @@ fn row(oid: i32, name: &str, length: i16, category: &str, element: i32, array: i
     let flag = |value| ScalarValue::Boolean(Some(value));
     let none = || ScalarValue::Utf8(None);
     let is_array = element != 0;
-    let function = |kind: &str| texts(if is_array { format!("array_{kind}") } else { format!("{name}{kind}") });
+    // ADBC identifies a type by the name of its receive function.
+    let has_separator =
+        matches!(category, "D" | "T" | "P") || matches!(name, "json" | "jsonb" | "numeric" | "uuid" | "pg_node_tree");
+    let separator = if has_separator { "_" } else { "" };
+    let function =
+        |kind: &str| texts(if is_array { format!("array_{kind}") } else { format!("{name}{separator}{kind}") });
     vec![
         int(oid),
         texts(name),

@@ -1,0 +1,183 @@
+"""Tools that are built on PostgreSQL's drivers, each with one scenario. The first argument names the tool."""
+
+import decimal
+import json
+import os
+import pathlib
+import subprocess
+import sys
+import tempfile
+
+import psycopg
+
+import scenario
+from scenario import equal, that
+from sql_orders import ORDERS, Orders
+
+NAMES = ["id", "customer", "amount", "paid", "at"]
+ROWS = [(order["id"], order["customer"], decimal.Decimal(order["amount"]), order["paid"]) for order in ORDERS]
+
+
+class Store(Orders):
+    lacks = {}
+
+    def __init__(self, address, name):
+        super().__init__(address, name)
+        self.uri = f"postgresql://ann@{self.sql}/daybook"
+        self.db = psycopg.connect(self.uri, autocommit=True)
+        self.create(self.db.execute)
+        self.select = f"SELECT * FROM {self.name} ORDER BY id"
+        self.temporary = tempfile.TemporaryDirectory(prefix="daybook-tool-")
+        self.directory = pathlib.Path(self.temporary.name)
+
+    def close(self):
+        self.db.close()
+        self.temporary.cleanup()
+
+    def run(self, program, *words):
+        ran = subprocess.run([pathlib.Path(sys.executable).with_name(program), *words], cwd=self.directory, text=True,
+                             stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        that(ran.returncode == 0, f"{program} {' '.join(words)} failed:\n{ran.stdout[-3000:]}")
+        return ran.stdout
+
+
+def same_orders(rows, what):
+    equal(ROWS, [(row[0], row[1], decimal.Decimal(row[2]), row[3]) for row in rows], what)
+
+
+def data_frames(store):
+    import adbc_driver_postgresql.dbapi
+    import pandas
+    import sqlalchemy
+
+    engine = sqlalchemy.create_engine(store.uri.replace("postgresql", "postgresql+psycopg"))
+    same_orders(pandas.read_sql_table(store.name, engine).sort_values("id").values, "a reflected table")
+    with engine.connect().execution_options(stream_results=True) as db:
+        chunks = pandas.read_sql(sqlalchemy.text(f"SELECT id FROM {store.name} WHERE id > :id"), db, params={"id": 300}, chunksize=300)
+        equal([300, 300, 100], [len(chunk) for chunk in chunks], "chunks from a cursor with a parameter")
+    with adbc_driver_postgresql.dbapi.connect(store.uri) as db:
+        same_orders(pandas.read_sql(store.select, db).values, "ADBC")
+
+
+def binary_copy(store):
+    import polars
+
+    for engine in ["connectorx", "adbc"]:
+        frame = polars.read_database_uri(store.select, store.uri, engine=engine)
+        same_orders(frame.rows(), engine)
+        that(frame.schema["at"] == polars.Datetime, f"the type of a timestamp with {engine}")
+    parts = polars.read_database_uri(store.select, store.uri, partition_on="id", partition_num=3)
+    same_orders(parts.sort("id").rows(), "in three parts")
+
+
+def attached(store):
+    import duckdb
+    import duckdb_extension_postgres_scanner as scanner
+
+    db = duckdb.connect()
+    db.load_extension(str(next(pathlib.Path(scanner.__path__[0]).rglob("*.duckdb_extension"))))
+    db.execute(f"ATTACH '{store.uri}' AS daybook (TYPE postgres, READ_ONLY)")
+    table = f"daybook.public.{store.name}"
+    equal(NAMES, [row[0] for row in db.execute(f"DESCRIBE {table}").fetchall()], "columns")
+    same_orders(db.execute(f"SELECT id, customer, amount, paid FROM {table} ORDER BY id").fetchall(), "all rows")
+    equal((1000,), db.execute(f"SELECT count(*) FROM {table}").fetchone(), "no columns")
+    filtered = f"""SELECT id FROM {table} WHERE paid AND customer = 'ann' AND amount < 13 AND "at" > '2020-01-01' ORDER BY id"""
+    equal([(6,), (12,)], db.execute(filtered).fetchall(), "filters")
+    equal((1000,), db.execute(f"FROM postgres_query('daybook', 'SELECT max(id) FROM {store.name}')").fetchone(), "postgres_query")
+
+
+def completion(store):
+    from pgcli.completion_refresher import CompletionRefresher
+    from pgcli.pgcompleter import PGCompleter
+    from pgcli.pgexecute import PGExecute
+    from pgspecial.main import PGSpecial
+    from prompt_toolkit.document import Document
+
+    db, special = PGExecute("daybook", "ann", "", store.host(), store.port()), PGSpecial()
+    completer = PGCompleter(pgspecial=special)
+    for refresh in CompletionRefresher.refreshers.values():
+        refresh(completer, db)
+    offered = completer.get_completions(Document(f"SELECT * FROM {store.name} WHERE custo"), None)
+    that("customer" in [each.text for each in offered], "a column is completed")
+    rows = lambda text: list(next(db.run(text, special))[1])
+    same_orders(rows(store.select), "a query")
+    that(store.name in [row[1] for row in rows(r"\dt")], r"\dt")
+    equal(NAMES, [row[0] for row in rows(rf"\d {store.name}")], r"\d")
+
+
+def driver_catalog(store):
+    import pyodbc
+
+    for options in ["", "UseDeclareFetch=1;Fetch=300"]:
+        db = pyodbc.connect(f"Driver=PostgreSQL Unicode;Server={store.host()};Port={store.port()};Database=daybook;Uid=ann;BoolsAsChar=0;{options}")
+        same_orders(db.execute(store.select), "all rows")
+        equal(2, db.execute(f"SELECT count(*) FROM {store.name} WHERE id < ? AND customer = ? AND paid = ?", 13, "ann", True).fetchval(), "parameters")
+        that(store.name in [row.table_name for row in db.cursor().tables()], "SQLTables")
+        equal(NAMES, [row.column_name for row in db.cursor().columns(store.name)], "SQLColumns")
+        equal([], db.cursor().primaryKeys(store.name).fetchall(), "SQLPrimaryKeys")
+        db.close()
+
+
+def models(store):
+    paid, spend = f"paid_{store.name}", f"spend_{store.name}"
+    output = dict(type="postgres", host=store.host(), port=store.port(), user="ann", password="", dbname="daybook", schema="public")
+    files = {
+        "profiles.yml": {"shop": {"target": "test", "outputs": {"test": output}}},
+        "dbt_project.yml": {"name": "shop", "profile": "shop", "flags": {"send_anonymous_usage_stats": False}},
+        "models/schema.yml": {"models": [{"name": spend, "columns": [{"name": "customer", "data_tests": ["unique", "not_null"]}]}]},
+    }
+    (store.directory / "models").mkdir()
+    for name, content in files.items():
+        (store.directory / name).write_text(json.dumps(content))
+    (store.directory / "models" / f"{spend}.sql").write_text(
+        "{{ config(materialized='materialized_view') }} SELECT customer, count(*) AS n FROM {{ ref('%s') }} GROUP BY 1" % paid)
+    # The second build replaces the view below the materialized view.
+    for condition, count in [("paid", 500), ("paid AND id <= 100", 50)]:
+        (store.directory / "models" / f"{paid}.sql").write_text(f"SELECT * FROM {store.name} WHERE {condition}")
+        store.run("dbt", "build")
+        equal((count,), store.db.execute(f"SELECT sum(n) FROM {spend}").fetchone(), f"the models with {condition}")
+    store.run("dbt", "docs", "generate")
+    catalog = json.loads((store.directory / "target" / "catalog.json").read_text())
+    equal(NAMES, list(catalog["nodes"][f"model.shop.{paid}"]["columns"]), "the documented columns")
+
+
+def chart(store):
+    config = store.directory / "config.py"
+    config.write_text(f"SECRET_KEY = '{os.urandom(32).hex()}'\nWTF_CSRF_ENABLED = False\nTALISMAN_ENABLED = False\n")
+    os.environ.update(SUPERSET_HOME=str(store.directory), SUPERSET_CONFIG_PATH=str(config))
+    from superset.app import create_app
+
+    app = create_app()
+    with app.app_context():
+        from flask_appbuilder import Model
+        from superset import appbuilder, db, security_manager
+
+        Model.metadata.create_all(db.engine)
+        appbuilder.add_permissions(update_perms=True)
+        security_manager.sync_role_definitions()
+        security_manager.add_user("ann", "Ann", "Lee", "ann@example.com", security_manager.find_role("Admin"), "secret")
+        db.session.commit()
+    web, headers = app.test_client(), {}
+
+    def call(path, **body):
+        response = web.open(f"/api/v1/{path}", method="POST" if body else "GET", json=body or None, headers=headers)
+        that(response.status_code < 300, f"{path}: {response.text[:1000]}")
+        return response.json
+
+    headers["Authorization"] = "Bearer " + call("security/login", username="ann", password="secret", provider="db")["access_token"]
+    database = call("database/", database_name="daybook", sqlalchemy_uri=store.uri)["id"]
+    that(store.name in [table["value"] for table in call(f"database/{database}/tables/?q=(schema_name:public)")["result"]], "tables")
+    equal(NAMES, [column["name"] for column in call(f"database/{database}/table_metadata/?name={store.name}&schema=public")["columns"]], "columns")
+    dataset = call("dataset/", database=database, schema="public", table_name=store.name)["id"]
+    day = {"columnType": "BASE_AXIS", "sqlExpression": "at", "label": "at", "timeGrain": "P1D", "expressionType": "SQL"}
+    filters = [{"col": "at", "op": "TEMPORAL_RANGE", "val": "2020-01-01 : 2200-01-01"}, {"col": "paid", "op": "==", "val": True}]
+    data = call("chart/data", datasource={"id": dataset, "type": "table"}, queries=[{"columns": [day], "metrics": ["count"], "filters": filters}])
+    equal([500], [row["count"] for row in data["result"][0]["data"]], "a time series")
+    equal([{"n": 1000}], call("sqllab/execute/", database_id=database, schema="public", sql=f"SELECT count(*) AS n FROM {store.name}")["data"], "SQL Lab")
+
+
+TOOLS = {"pandas": data_frames, "polars": binary_copy, "duckdb": attached, "pgcli": completion, "odbc": driver_catalog, "dbt": models,
+         "superset": chart}
+
+scenario.scenario(TOOLS[sys.argv.pop(1)])
+scenario.main(Store)
