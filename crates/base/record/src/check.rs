@@ -86,6 +86,8 @@ pub struct CheckedRecords {
     pub largest_record_bytes: usize,
     /// Indexes of the first [`WITHOUT_KEY_MAX`] records without a key, which a compacted topic refuses.
     pub without_key: Vec<i32>,
+    /// Whether any record has a header.
+    pub has_headers: bool,
     pub min_timestamp: TimestampMs,
     /// If this differs from the header, [`crate::with_max_timestamp`] corrects the batch, as Kafka's broker does.
     pub max_timestamp: TimestampMs,
@@ -106,6 +108,7 @@ pub fn check_records(batch: &[u8], bytes_max: usize) -> Result<CheckedRecords, B
 fn walk_all(mut source: impl Source, header: &BatchHeader) -> Result<CheckedRecords, BatchError> {
     let mut without_key = Vec::new();
     let mut largest_record_bytes = 0;
+    let mut has_headers = false;
     let mut timestamps: Option<(TimestampMs, TimestampMs)> = None;
     for index in 0..header.record_count {
         let record = record_reader::record(&mut source, index)?;
@@ -116,6 +119,7 @@ fn walk_all(mut source: impl Source, header: &BatchHeader) -> Result<CheckedReco
             without_key.push(index);
         }
         largest_record_bytes = record.bytes.max(largest_record_bytes);
+        has_headers |= !record.headers.is_empty();
         let at = record_timestamp(header, record.timestamp_delta);
         timestamps = Some(timestamps.map_or((at, at), |(min, max)| (min.min(at), max.max(at))));
     }
@@ -125,6 +129,7 @@ fn walk_all(mut source: impl Source, header: &BatchHeader) -> Result<CheckedReco
         records_bytes: source.consumed(),
         largest_record_bytes,
         without_key,
+        has_headers,
         min_timestamp,
         max_timestamp,
     })

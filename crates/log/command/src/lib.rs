@@ -22,6 +22,7 @@ mod proposal;
 mod rules;
 mod share;
 mod source;
+mod stage;
 mod status;
 mod subscription;
 mod topic;
@@ -51,15 +52,14 @@ pub use offsets::{
     CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, ExpireOffsets, GroupRefusal, OffsetToCommit,
 };
 pub use producer::{AllocateProducerId, ProducerIdAllocated};
-pub use proposal::{
-    Acknowledged, Applied, Inbox, Pending, Proposal, ProposalSender, ProposeError, Stage, Terms, Waiter,
-};
+pub use proposal::{Acknowledged, Applied, Inbox, Pending, Proposal, ProposalSender, ProposeError, Terms, Waiter};
 pub use rules::{RulesRefusal, UpgradeRules};
 pub use share::{
     AlterGroupConfigs, DeleteShareState, GroupConfigsRefusal, PutSharePartition, SharePartitionState, ShareRefusal,
     ShareRun,
 };
 pub use source::{AdvanceRefusal, AdvanceSource, Advanced};
+pub use stage::{Stage, SyncLog, UnknownStage};
 pub use status::{Leadership, ShardStatus, StatusWatch};
 pub use subscription::{DeleteSubscription, PutSubscription, SubscriptionMustBe, SubscriptionRefusal};
 pub use topic::{AlterTopicConfigs, CreatePartitions, CreateTopic, DeleteTopic, TopicRefusal};
@@ -116,4 +116,5 @@ declare::commands! {
     50 "alter_acls" AlterAcls -> Result<(), AccessRefusal>;
     51 "set_decoy_key" SetDecoyKey -> ();
     52 "append_audit" AppendAudit -> Result<(), AuditRefusal>;
+    56 "sync_log" SyncLog -> ();
 }

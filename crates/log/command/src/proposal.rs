@@ -8,29 +8,12 @@ use daybook_types::{FaultKind, Lsn, Term};
 use thiserror::Error;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-use crate::{Command, Outcome};
+use crate::{Command, Outcome, Stage, SyncLog};
 
 /// Maximum proposals queued for the proposer; each may hold many commands. Bytes have a separate limit.
 const PROPOSALS_WAITING_MAX: usize = 4096;
 /// A barrier has no effect, so it is repeated if the leader changes while it is in flight.
 const BARRIER_RETRIES_MAX: usize = 3;
-
-/// The progress of a write. Each stage implies those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Stage {
-    /// In this process.
-    Accepted,
-    /// In the leader's operating system.
-    Written,
-    /// In the log of a quorum, and fsynced there unless `wal.sync` is `os`.
-    Durable,
-    /// On as many members as the proposal requires.
-    Replicated,
-    /// A quorum has it; this LSN can't change.
-    Committed,
-    /// Applied to the state and visible to readers.
-    Applied,
-}
 
 /// A handle through which commands reach one shard. Clones share the shard's bound on bytes in flight.
 #[derive(Clone, Debug)]
@@ -75,6 +58,8 @@ pub struct Terms {
     pub replicas: usize,
     /// Whether [`Pending::reached`] can return at [`Stage::Written`].
     pub reports_written: bool,
+    /// Whether a quorum must fsync the entry under any sync policy. Needs version 3 of the rules.
+    pub syncs: bool,
 }
 
 /// How far a proposal had come when its caller was answered.
@@ -172,8 +157,14 @@ impl ProposalSender {
         Err(ProposeError::NotLeader)
     }
 
-    async fn enqueue(&self, commands: Vec<Command>, terms: Terms, is_barrier: bool) -> Result<Pending, ProposeError> {
-        let Terms { term, replicas, reports_written } = terms;
+    async fn enqueue(
+        &self,
+        mut commands: Vec<Command>,
+        terms: Terms,
+        is_barrier: bool,
+    ) -> Result<Pending, ProposeError> {
+        let Terms { term, replicas, reports_written, syncs } = terms;
+        commands.extend(syncs.then(|| SyncLog.into()));
         let written = reports_written.then(Arc::default);
         let bytes: usize = commands.iter().map(Command::bytes).sum();
         // A proposal larger than the limit takes all permits.
@@ -227,8 +218,9 @@ impl<A> Pending<A> {
     ///
     /// `Written` is reported only on the leader, and only with [`Terms::reports_written`]. Otherwise, and for all later
     /// stages, this waits for apply, which directly follows the commit and decides whether a command is refused.
-    pub async fn reached(mut self, stage: Stage) -> Result<Acknowledged<A>, ProposeError> {
-        match (stage, self.written.take()) {
+    /// Cancel-safe.
+    pub async fn reached(&mut self, stage: Stage) -> Result<Acknowledged<A>, ProposeError> {
+        match (stage, self.written.clone()) {
             (Stage::Accepted, _) => Ok(Acknowledged::Early(stage)),
             (Stage::Written, Some(written)) => tokio::select! {
                 biased;
@@ -249,10 +241,12 @@ impl<A> Future for Pending<A> {
     type Output = Result<Applied<A>, ProposeError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let (lsn, _, answer) =
+        let (lsn, _, mut answer) =
             ready!(Pin::new(&mut self.answer).poll(context)).unwrap_or(Err(ProposeError::Unknown))?;
+        let stage =
+            answer.pop_if(|last| matches!(last, Outcome::SyncLog(()))).map_or(Stage::Applied, |_| Stage::Durable);
         // Apply returns one outcome of the right kind per command. Without it, the result is not known.
         let answer = (self.unpack)(answer).ok_or(ProposeError::Unknown)?;
-        Poll::Ready(Ok(Applied { lsn, stage: Stage::Applied, answer }))
+        Poll::Ready(Ok(Applied { lsn, stage, answer }))
     }
 }

@@ -93,7 +93,7 @@ impl<M: ApplyTarget> Consensus<M> {
             // An earlier run of this member may have appended a copy of the request.
             return Some(Answer::Unknown);
         }
-        let terms = Terms { term: Some(forward.term), replicas: forward.replicas as usize, reports_written: false };
+        let terms = Terms { term: Some(forward.term), replicas: forward.replicas as usize, ..Terms::default() };
         let committed = async { self.proposals.send_with(forward.entry.commands, terms, Some).await?.position().await };
         Some(match committed.await {
             Ok((lsn, first)) => Answer::Committed { lsn, first: first as u32 },

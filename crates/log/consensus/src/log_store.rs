@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_command::{DecodeError, Entry};
+use daybook_command::{Command, DecodeError, Entry};
 use daybook_types::{Lsn, Term};
 use daybook_wal::{Failure, ReadError, Record, RecordRef, Wal};
 use futures::{Stream, TryStreamExt, stream};
@@ -224,6 +224,18 @@ fn is_alone(entries: &[RaftEntry]) -> bool {
     }
 }
 
+/// Whether the entry is fsynced under any sync policy.
+fn needs_sync(entry: &RaftEntry) -> bool {
+    match &entry.payload {
+        EntryPayload::Normal(commands) => {
+            commands.entry.commands.iter().any(|command| matches!(command, Command::SyncLog(_)))
+        }
+        // A founder that forgot a change of members would lead alone after a power failure.
+        EntryPayload::Membership(_) => true,
+        EntryPayload::Blank => false,
+    }
+}
+
 fn to_log_id(at: (Term, Lsn)) -> LogId {
     log_id(at.0, at.1)
 }
@@ -319,9 +331,8 @@ impl RaftLogStorage<Types> for LogStore {
         } else {
             self.wal.append(&records, on_durable).map_err(io::Error::other)?;
         }
-        // Whatever the sync policy: a founder that forgot a change of members would lead alone after a power failure.
         // The engine neither sends nor acknowledges the entry before this method returns.
-        if encoded.iter().any(|(kind, _)| *kind == record_kind::MEMBERSHIP) {
+        if entries.iter().any(needs_sync) {
             self.on_disk(|wal| wal.sync().map_err(io::Error::other)).await?;
         }
         let mut state = self.state.lock();

@@ -9,7 +9,7 @@ use daybook_command::{
     Stage, StatusWatch, Terms,
 };
 use daybook_segment::PartitionStore;
-use daybook_types::{Lsn, ShardId, Term, TopicId, TopicName};
+use daybook_types::{Lsn, RulesVersion, ShardId, Term, TopicId, TopicName};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -85,7 +85,8 @@ impl ShardHandle {
 
     /// A handle for callers that pass `stage` to [`Pending::reached`].
     pub fn acknowledging(&self, stage: Stage) -> Self {
-        Self { terms: Terms { reports_written: stage == Stage::Written, ..self.terms }, ..self.clone() }
+        let syncs = stage == Stage::Durable && self.rules() >= RulesVersion::V3;
+        Self { terms: Terms { reports_written: stage == Stage::Written, syncs, ..self.terms }, ..self.clone() }
     }
 
     /// Appends a command to the log, waits until it is applied, and returns its answer. A refusal by apply is part of the answer.

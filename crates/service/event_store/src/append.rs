@@ -322,10 +322,10 @@ impl EventStore {
     /// Appends and waits until the append has reached `stage`. Returns `None` if it is not committed yet; it can then still
     /// be lost or refused without a report.
     pub async fn append_until(&self, append: Append, stage: Stage) -> Result<Option<Appended>, AppendError> {
-        if stage >= Stage::Durable {
+        if stage > Stage::Durable {
             return self.append(append).await.map(Some);
         }
-        let PendingAppend { checks, matched, answer } =
+        let PendingAppend { checks, matched, mut answer } =
             self.through(self.shard.acknowledging(stage)).begin_append(append).await?;
         match answer.reached(stage).await? {
             Acknowledged::Early(_) => Ok(None),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use datafusion::arrow::array::timezone::Tz;
+use daybook_command::Stage;
 use daybook_query::{QuerySettings, SqlError};
 
 /// A setting's name, default, description and allowed values.
@@ -27,6 +28,7 @@ enum Kind {
         max: i64,
     },
     Zone,
+    Stage,
     /// One of these values, ignoring case.
     OneOf(&'static [&'static str]),
     /// Read-only.
@@ -43,6 +45,7 @@ const fn reported(name: &'static str, default: &'static str, kind: Kind, about: 
 
 const ROWS: &[Row] = &[
     row("daybook.token", "", Kind::Text, "The token of a write: every later SELECT waits until that write is visible."),
+    row("daybook.ack", "applied", Kind::Stage, "The acknowledgement stage that CREATE, ALTER and DROP wait for."),
     row(
         "daybook.wait_ms",
         "10000",
@@ -228,6 +231,10 @@ impl Settings {
         self.values.get("daybook.stale_reads").is_some_and(|value| value == "on")
     }
 
+    pub fn stage(&self) -> Stage {
+        self.values.get("daybook.ack").and_then(|value| value.parse().ok()).unwrap_or(Stage::Applied)
+    }
+
     pub fn rebuild(&self) -> bool {
         self.values.get("daybook.rebuild").is_some_and(|value| value == "on")
     }
@@ -280,6 +287,10 @@ fn checked(row: &Row, value: &str) -> Result<String, SqlError> {
             Ok(number) if (min..=max).contains(&number) => Ok(number.to_string()),
             _ => Err(invalid().with_hint(format!("an integer from {min} to {max}"))),
         },
+        Kind::Stage => value
+            .parse::<Stage>()
+            .map(|stage| stage.name().to_owned())
+            .map_err(|error| invalid().with_hint(error.to_string())),
         Kind::Zone => zone(value).ok_or_else(|| {
             invalid().with_hint("a name of the IANA database (Europe/Berlin) or an offset from UTC (+02:00)")
         }),

@@ -315,6 +315,9 @@ impl StateMachine for Values {
         let mut state = self.0.lock();
         state.times.push(entry.time);
         let apply = |command: &Command| {
+            if matches!(command, Command::SyncLog(_)) {
+                return Outcome::SyncLog(());
+            }
             let Command::DeleteGroup(command) = command else { panic!("the tests propose only one kind of command") };
             let id = ProducerId(state.values.len() as i64);
             state.values.push(command.group.0[..1024].trim().parse().unwrap());

@@ -1,5 +1,6 @@
 //! With `wal.sync=os`, a member that loses power forgets entries that it has acknowledged.
 
+use daybook_command::{Stage, Terms};
 use daybook_wal::SyncPolicy;
 use tokio::time::sleep;
 
@@ -73,4 +74,19 @@ async fn a_change_of_members_is_not_forgotten() {
     group.cut_power(0).await;
     group.start(0).await;
     assert_eq!((group.status(0).leadership, group.status(0).members.len()), (None, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_durable_write_survives_the_loss_of_all_power_and_an_applied_one_need_not() {
+    for (syncs, stage) in [(true, Stage::Durable), (false, Stage::Applied)] {
+        let mut group = unsynced(3).await;
+        group.write_all(0, 0..49).await;
+        assert_eq!(group.submit(1, 49, Terms { syncs, ..Terms::default() }).await.await.unwrap().stage, stage);
+        for node in 0..3 {
+            group.cut_power(node).await;
+        }
+        group.start(1).await;
+        group.start(2).await;
+        assert_eq!(group.values(group.leader().await).len() == 50, syncs);
+    }
 }

@@ -79,7 +79,7 @@ async fn a_killed_single_node_keeps_what_was_written_but_not_what_was_only_accep
     for (stage, kept) in [(Stage::Accepted, 0), (Stage::Written, 1)] {
         let mut group = Group::of(1).await;
         *group.nodes[0].sync_time.lock() = Duration::MAX;
-        let pending = group.submit(0, 0, Terms { reports_written: true, ..Terms::default() }).await;
+        let mut pending = group.submit(0, 0, Terms { reports_written: true, ..Terms::default() }).await;
         assert_eq!(pending.reached(stage).await, Ok(Acknowledged::Early(stage)));
         group.kill(0).await;
         *group.nodes[0].sync_time.lock() = MS;

@@ -273,7 +273,7 @@ fn written<'a>(api: &Api, appended: &Appended) -> AppendedOut<'a> {
         ids: None,
         last_position: appended.last_position.map(|position| position.0),
         repeated: appended.repeated,
-        stage: stage::name(appended.stage),
+        stage: appended.stage.name(),
         token: token::of(api, lsn).to_string(),
     }
 }

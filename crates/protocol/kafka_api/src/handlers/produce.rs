@@ -1,15 +1,16 @@
-//! Produce: batches are checked here and handed to the log; the answer comes when they are applied.
+//! Produce: batches are checked here and handed to the log; the answer comes at the requested stage.
 //!
 //! All partitions of a request are proposed together and so are in one entry. As in Kafka, a partition that fails
 //! validation does not affect the others.
 
 mod check;
+mod stage;
 
 use std::borrow::Cow;
 
 use daybook_command::{
-    AppendBatch, AppendRefusal, AppendToTransaction, Appended, Applied, Command, Outcome, Pending, ProposeError,
-    TransactionRefusal,
+    Acknowledged, AppendBatch, AppendRefusal, AppendToTransaction, Appended, Command, Outcome, Pending, ProposeError,
+    Stage, TransactionRefusal,
 };
 use daybook_shards::ShardHandle;
 use daybook_types::TransactionalId;
@@ -21,7 +22,7 @@ use crate::cluster::{Cluster, check_leads, leading};
 use crate::error_code::{self, ErrorCode};
 use crate::frame::Head;
 use crate::handlers::RequestError;
-use crate::handlers::produce::check::{Refusal, check};
+use crate::handlers::produce::check::{CheckedBatch, Refusal, check};
 use crate::session::End;
 use crate::topic_ref::TopicRef;
 use crate::wire::messages::produce_response::{
@@ -52,6 +53,7 @@ pub(crate) struct Waiting {
     proposal: Proposal,
     /// Members that must have the entry, if that is more than a majority.
     replicas: Option<usize>,
+    stage: Stage,
 }
 
 enum Proposal {
@@ -77,7 +79,7 @@ struct Slot {
 pub(crate) struct Produced {
     acks: i16,
     topics: Vec<TopicSlots>,
-    applied: Result<Applied, ProposeError>,
+    applied: Result<Acknowledged<Vec<Outcome>>, ProposeError>,
 }
 
 /// Checks a request. The caller must propose the commands, if any, and then call [`Waiting::proposed`].
@@ -89,6 +91,8 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
         _ => Some(ErrorCode::InvalidRequiredAcks),
     };
     let mut replicas = None;
+    // Only acks=1 allows an early answer. A mirror copies the headers of records, and must keep its own guarantee.
+    let mut stage = if request.acks == 1 { Stage::Accepted } else { Stage::Applied };
     let now = now();
     let transactional_id = request.transactional_id.as_ref().map(|id| TransactionalId::new(&id.0));
     let joins = caller.version >= JOINS_FROM;
@@ -111,18 +115,17 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
             let checked = match (request_refusal, &topic) {
                 (Some(error), _) => Err(error.into()),
                 (None, Err(error)) => Err((*error).into()),
-                (None, Ok(topic)) => {
-                    topic.partition(data.index).ok_or_else(|| ErrorCode::UnknownTopicOrPartition.into()).and_then(
-                        |partition| check(topic, data.records, caller.version, now).map(|batch| (partition, batch)),
-                    )
-                }
+                (None, Ok(topic)) => topic
+                    .partition(data.index)
+                    .ok_or_else(|| ErrorCode::UnknownTopicOrPartition.into())
+                    .and_then(|partition| check(topic, data.records, caller, now).map(|batch| (partition, batch))),
             };
-            let refusal = match checked {
-                Ok((partition, (batch, false))) => {
+            let refusal = match checked.inspect(|(_, batch)| stage = stage.and(batch.stage)) {
+                Ok((partition, CheckedBatch { batch, is_transactional: false, .. })) => {
                     commands.push(Command::AppendBatch(AppendBatch { partition, batch }));
                     None
                 }
-                Ok((partition, (batch, true))) => match transactional_id.clone() {
+                Ok((partition, CheckedBatch { batch, .. })) => match transactional_id.clone() {
                     Some(transactional_id) => {
                         let append = AppendToTransaction { transactional_id, partition, joins, batch };
                         commands.push(Command::AppendToTransaction(append));
@@ -139,7 +142,7 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
         }
         topics.push(TopicSlots { name: asked.name, id: asked.topic_id, partitions });
     }
-    (commands, Waiting { acks: request.acks, topics, proposal: Proposal::None, replicas })
+    (commands, Waiting { acks: request.acks, topics, proposal: Proposal::None, replicas, stage })
 }
 
 /// `min.insync.replicas`, if it asks for more than a commit does. As in Kafka, it is limited to the number of replicas.
@@ -159,7 +162,10 @@ fn replicas_above_majority(broker: &Broker, configured: usize) -> Result<Option<
 impl Waiting {
     /// The handle through which to propose the commands.
     pub fn shard<'a>(&self, broker: &'a Broker) -> Cow<'a, ShardHandle> {
-        let shard = leading(broker.shards.of_whole_request());
+        let mut shard = leading(broker.shards.of_whole_request());
+        if self.stage != Stage::Applied {
+            shard = Cow::Owned(shard.acknowledging(self.stage));
+        }
         match self.replicas {
             Some(replicas) => Cow::Owned(shard.with_replicas(replicas)),
             None => shard,
@@ -176,12 +182,11 @@ impl Waiting {
     /// Waits for the result of the request. Cancel-safe; must not be called again after it has returned.
     pub async fn outcome(&mut self) -> Produced {
         let applied = match &mut self.proposal {
-            Proposal::None => None,
-            Proposal::Pending(pending) => Some(pending.await),
-            Proposal::Refused(error) => Some(Err(error.clone())),
+            Proposal::None => Ok(Acknowledged::Early(Stage::Accepted)),
+            Proposal::Pending(pending) => pending.reached(self.stage).await,
+            Proposal::Refused(error) => Err(error.clone()),
         };
-        let nothing = Applied { lsn: Default::default(), stage: daybook_command::Stage::Applied, answer: Vec::new() };
-        Produced { acks: self.acks, topics: std::mem::take(&mut self.topics), applied: applied.unwrap_or(Ok(nothing)) }
+        Produced { acks: self.acks, topics: std::mem::take(&mut self.topics), applied }
     }
 }
 
@@ -194,7 +199,10 @@ pub(crate) fn answer(
 ) -> Result<Option<Answer>, End> {
     let Produced { acks, topics, applied } = produced;
     let version = head.version;
-    let mut outcomes = applied.map(|applied| applied.answer.into_iter());
+    let mut outcomes = applied.map(|acknowledged| match acknowledged {
+        Acknowledged::Early(_) => None,
+        Acknowledged::Applied(applied) => Some(applied.answer.into_iter()),
+    });
     let mut first_error = None;
     let mut responses = Vec::with_capacity(topics.len());
     for topic in topics {
@@ -202,7 +210,8 @@ pub(crate) fn answer(
         for slot in topic.partitions {
             let result = match (slot.refusal, &mut outcomes) {
                 (Some(refusal), _) => Err(refusal),
-                (None, Ok(outcomes)) => appended(version, outcomes.next()),
+                (None, Ok(None)) => Ok(None),
+                (None, Ok(Some(outcomes))) => appended(version, outcomes.next()).map(Some),
                 (None, Err(error)) => Err(Refusal::new(error_code::of_propose(error), error.to_string())),
             };
             if let Err(refusal) = &result {
@@ -261,19 +270,21 @@ fn appended(version: i16, outcome: Option<Outcome>) -> Result<Appended, Refusal>
     }
 }
 
-fn partition_response(version: i16, index: i32, result: Result<Appended, Refusal>) -> PartitionProduceResponse {
-    let response = PartitionProduceResponse::default().with_index(index);
+/// `Ok(None)` is an answer before the commit, which has no offsets.
+fn partition_response(version: i16, index: i32, result: Result<Option<Appended>, Refusal>) -> PartitionProduceResponse {
+    let response = PartitionProduceResponse::default()
+        .with_index(index)
+        .with_base_offset(-1)
+        .with_log_append_time_ms(-1)
+        .with_log_start_offset(-1);
     match result {
-        Ok(appended) => response
+        Ok(None) => response,
+        Ok(Some(appended)) => response
             .with_base_offset(appended.base_offset.0)
             .with_log_append_time_ms(appended.log_append_time.0)
             .with_log_start_offset(appended.start_offset.0),
         Err(Refusal { error, message, records }) => {
-            let response = response
-                .with_error_code(error_code::code(Some(error)))
-                .with_base_offset(-1)
-                .with_log_append_time_ms(-1)
-                .with_log_start_offset(-1);
+            let response = response.with_error_code(error_code::code(Some(error)));
             if version < RECORD_ERRORS_FROM {
                 return response;
             }

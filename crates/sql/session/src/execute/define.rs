@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use daybook_command::{
-    AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Proposable,
+    Acknowledged, AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Proposable,
+    Stage,
 };
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns};
@@ -102,7 +103,9 @@ impl Session {
         let (name, kind) = (create.name.clone(), create.kind);
         match self.change(Change::Create(create)).await? {
             Ok(_) => {
-                if kind == DefinitionKind::MaterializedView && self.transaction.state == TransactionState::Idle {
+                let is_applied =
+                    self.transaction.state == TransactionState::Idle && self.settings.stage() >= Stage::Durable;
+                if kind == DefinitionKind::MaterializedView && is_applied {
                     self.wait_for_view(&name).await;
                 }
                 Ok(Answer::Done { tag: tag.to_owned(), notice })
@@ -175,8 +178,23 @@ impl Session {
         Ok(Answer::Done { tag, notice: (!notices.is_empty()).then(|| notices.join("; ")) })
     }
 
+    /// Waits for the stage in `daybook.ack`. Returns `None` if the command is not committed yet.
+    pub(super) async fn propose_until_stage<C: Proposable>(
+        &mut self,
+        command: C,
+    ) -> Result<Option<(Lsn, C::Answer)>, SqlError> {
+        let (stage, shard) = (self.settings.stage(), &self.shared.shard);
+        let mut pending = shard.acknowledging(stage).submit(command).await.map_err(|error| propose(&error))?;
+        Ok(match pending.reached(stage).await.map_err(|error| propose(&error))? {
+            Acknowledged::Early(_) => None,
+            Acknowledged::Applied(applied) => Some((applied.lsn, applied.answer)),
+        })
+    }
+
+    /// For statements that depend on the answer, and so never return early.
     pub(super) async fn propose<C: Proposable>(&mut self, command: C) -> Result<(Lsn, C::Answer), SqlError> {
-        let pending = self.shared.shard.submit(command).await.map_err(|error| propose(&error))?;
+        let shard = self.shared.shard.acknowledging(self.settings.stage());
+        let pending = shard.submit(command).await.map_err(|error| propose(&error))?;
         let applied = pending.await.map_err(|error| propose(&error))?;
         Ok((applied.lsn, applied.answer))
     }

@@ -61,12 +61,13 @@ impl Session {
         if self.transaction.state != TransactionState::Idle {
             return self.defer(change);
         }
-        let (lsn, outcome) = match change {
-            Change::Create(create) => self.propose(create).await.map(without_names)?,
-            Change::Alter(alter) => self.propose(alter).await.map(without_names)?,
-            Change::Drop(drop) => self.propose(drop).await?,
-            Change::Vacate(name) => self.propose(drop_view(name)).await?,
+        let applied = match change {
+            Change::Create(create) => self.propose_until_stage(create).await?.map(without_names),
+            Change::Alter(alter) => self.propose_until_stage(alter).await?.map(without_names),
+            Change::Drop(drop) => self.propose_until_stage(drop).await?,
+            Change::Vacate(name) => self.propose_until_stage(drop_view(name)).await?,
         };
+        let Some((lsn, outcome)) = applied else { return Ok(Ok(Vec::new())) };
         self.saw(lsn).await;
         Ok(outcome)
     }

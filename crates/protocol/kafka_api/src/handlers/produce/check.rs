@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use daybook_catalog::{TimestampKind, Topic, TopicSettings};
-use daybook_command::AppendRefusal;
+use daybook_command::{AppendRefusal, Stage};
 use daybook_event::{BatchFactsFault, Facts};
 use daybook_record::{
     BatchHeader, CheckedRecords, Compression, RECORDS_BYTES_MAX, TimestampType, batches, check_records,
@@ -11,6 +11,8 @@ use daybook_record::{
 };
 use daybook_types::TimestampMs;
 
+use super::stage;
+use crate::broker::Caller;
 use crate::error_code::{self, ErrorCode};
 
 /// First version in which batches may be compressed with zstd (KIP-110).
@@ -37,13 +39,20 @@ impl From<ErrorCode> for Refusal {
     }
 }
 
-/// The batch to be written, as it came unless its largest timestamp had to be corrected; and whether it is of a transaction.
+/// A batch that can be proposed.
+pub(super) struct CheckedBatch {
+    /// As it came, unless its largest timestamp had to be corrected.
+    pub batch: Bytes,
+    pub is_transactional: bool,
+    pub stage: Stage,
+}
+
 pub(super) fn check(
     topic: &Topic,
     records: Option<Bytes>,
-    version: i16,
+    caller: &Caller,
     now: TimestampMs,
-) -> Result<(Bytes, bool), Refusal> {
+) -> Result<CheckedBatch, Refusal> {
     let settings = &topic.settings;
     if settings.internal {
         let refusal = AppendRefusal::InternalTopic { name: topic.name.clone() };
@@ -62,16 +71,20 @@ pub(super) fn check(
     if header.is_transactional() && !header.has_producer_id() {
         return Err(Refusal::new(ErrorCode::InvalidRecord, "a transactional batch needs a producer id"));
     }
-    if header.compression() == Compression::Zstd && version < ZSTD_FROM {
+    if header.compression() == Compression::Zstd && caller.version < ZSTD_FROM {
         let message = format!("zstd needs produce version {ZSTD_FROM} or later");
         return Err(Refusal::new(ErrorCode::UnsupportedCompressionType, message));
     }
-    let (batch, header) = look_at_records(settings, batch, header)?;
+    let (batch, header, has_headers) = look_at_records(settings, batch, header)?;
     if settings.streams {
         check_events(&batch)?;
     }
     check_timestamps(settings, &header, now)?;
-    Ok((batch, header.is_transactional()))
+    let mut stage = stage::of_client(&caller.client_id)?;
+    if has_headers && header.compression() == Compression::None {
+        stage = stage::of_records(&batch, stage)?;
+    }
+    Ok(CheckedBatch { batch, is_transactional: header.is_transactional(), stage })
 }
 
 fn only_batch(records: Option<Bytes>) -> Result<(usize, Bytes), Refusal> {
@@ -91,20 +104,20 @@ fn only_batch(records: Option<Bytes>) -> Result<(usize, Bytes), Refusal> {
 /// Inspects the records. Uncompressed batches are always inspected: it costs about 20 ns per record and detects a wrong
 /// record count in the header. Decompression costs far more, so compressed batches are inspected only for a compacted
 /// topic, where each record needs a key, for a topic that limits the size of records, or if the maximum timestamp is
-/// invalid: some clients leave it unset, and lookups by time depend on it.
+/// invalid: some clients leave it unset, and lookups by time depend on it. Also returns whether it saw a record header.
 fn look_at_records(
     settings: &TopicSettings,
     batch: Bytes,
     header: BatchHeader,
-) -> Result<(Bytes, BatchHeader), Refusal> {
+) -> Result<(Bytes, BatchHeader, bool), Refusal> {
     let is_max_doubtful = header.max_timestamp < header.base_timestamp;
     let is_compressed = header.compression() != Compression::None;
     let record_bytes_max = settings.max_decompressed_message_bytes;
     let limits_records = record_bytes_max < RECORDS_BYTES_MAX;
     if is_compressed && !settings.cleanup_compact && !limits_records && !is_max_doubtful {
-        return Ok((batch, header));
+        return Ok((batch, header, false));
     }
-    let CheckedRecords { without_key, max_timestamp, largest_record_bytes, .. } =
+    let CheckedRecords { without_key, has_headers, max_timestamp, largest_record_bytes, .. } =
         check_records(&batch, RECORDS_BYTES_MAX)
             .map_err(|fault| Refusal::new(error_code::of_batch(&fault), fault.to_string()))?;
     if is_compressed && largest_record_bytes > record_bytes_max {
@@ -119,9 +132,9 @@ fn look_at_records(
         return Err(Refusal { error: ErrorCode::InvalidRecord, message: Some(message), records: without_key });
     }
     if header.max_timestamp == max_timestamp || header.timestamp_type() == TimestampType::LogAppendTime {
-        return Ok((batch, header));
+        return Ok((batch, header, has_headers));
     }
-    Ok((with_max_timestamp(&batch, max_timestamp), BatchHeader { max_timestamp, ..header }))
+    Ok((with_max_timestamp(&batch, max_timestamp), BatchHeader { max_timestamp, ..header }, has_headers))
 }
 
 /// Every record of an event topic is indexed, so the record and its expected version must be readable.

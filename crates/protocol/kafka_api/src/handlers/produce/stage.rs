@@ -1,0 +1,33 @@
+//! The acknowledgement stage of a produce request (`docs/cluster.md`).
+
+use bytes::Bytes;
+use daybook_command::{Stage, UnknownStage};
+
+use super::check::Refusal;
+use crate::error_code::ErrorCode;
+
+/// The stage for records without the header. The client id can end in `daybook-ack=STAGE`.
+pub(super) fn of_client(client_id: &str) -> Result<Stage, Refusal> {
+    match client_id.rsplit_once('=') {
+        Some((name, stage)) if name.ends_with(Stage::HEADER) => parse(stage),
+        _ => Ok(Stage::Applied),
+    }
+}
+
+/// The stage that satisfies all records of a valid batch.
+pub(super) fn of_records(batch: &Bytes, default: Stage) -> Result<Stage, Refusal> {
+    let Ok(mut records) = daybook_record::records(batch) else { return Ok(default) };
+    let mut stage = Stage::Accepted;
+    while let Some(Ok(record)) = records.next_borrowed() {
+        stage = stage.and(match record.headers.iter().rfind(|(name, _)| *name == Stage::HEADER.as_bytes()) {
+            Some((_, value)) => parse(&String::from_utf8_lossy(value.unwrap_or_default()))?,
+            None => default,
+        });
+    }
+    Ok(stage)
+}
+
+fn parse(text: &str) -> Result<Stage, Refusal> {
+    text.parse()
+        .map_err(|error: UnknownStage| Refusal::new(ErrorCode::InvalidRecord, format!("{}: {error}", Stage::HEADER)))
+}
