@@ -37,6 +37,7 @@ mod v2_record;
 
 use daybook_event_store::EventStore;
 use tonic::service::Routes;
+use tonic::service::interceptor::InterceptedService;
 
 pub use options::{Endpoint, Options};
 
@@ -55,8 +56,9 @@ pub fn routes(store: EventStore, options: Options) -> Routes {
     let streams_v2 = StreamsServiceServer::new(streams_v2::Service::new(store.clone(), options.clone()))
         .max_decoding_message_size(message_bytes_max);
     let gossip = gossip::WithAuthority(GossipServer::new(gossip::Service::new(store.shard().clone(), &options)));
-    Routes::new(streams)
-        .add_service(streams_v2)
+    let redirect = gossip::RequiresLeader(store.shard().clone());
+    Routes::new(InterceptedService::new(streams, redirect.clone()))
+        .add_service(InterceptedService::new(streams_v2, redirect))
         .add_service(gossip)
         .add_service(ServerFeaturesServer::new(server_features::Service))
         .add_service(MonitoringServer::new(operator::Monitoring))

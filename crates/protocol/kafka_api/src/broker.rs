@@ -92,7 +92,7 @@ impl Broker {
     pub async fn refresh(&self, api_key: i16) {
         const WAIT_MAX: Duration = Duration::from_millis(500);
         let shard = self.shards.of_metadata();
-        if api_key != ApiKey::ApiVersions as i16 && shard.follows() {
+        if shard.follows() && ApiKey::try_from(api_key).is_ok_and(reads_local_state) {
             let _ = tokio::time::timeout(WAIT_MAX, shard.catch_up()).await;
         }
     }
@@ -125,6 +125,21 @@ impl Broker {
             rack: None,
         }
     }
+}
+
+/// False if a follower redirects the request, answers it without the log, or waits for a barrier in the handler.
+fn reads_local_state(api: ApiKey) -> bool {
+    use ApiKey::*;
+    let is_of_member =
+        matches!(api, JoinGroup | SyncGroup | Heartbeat | LeaveGroup | ConsumerGroupHeartbeat | ShareGroupHeartbeat);
+    let is_of_transaction =
+        matches!(api, InitProducerId | AddOffsetsToTxn | EndTxn | DescribeTransactions | ListTransactions);
+    let is_of_leader =
+        matches!(api, ListOffsets | OffsetForLeaderEpoch | ListGroups | DescribeGroups | ConsumerGroupDescribe);
+    !(is_of_member
+        || is_of_transaction
+        || is_of_leader
+        || matches!(api, ApiVersions | FindCoordinator | OffsetFetch | PushTelemetry))
 }
 
 /// The local clock, for checks made before proposing. The log assigns its own timestamps.

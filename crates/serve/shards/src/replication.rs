@@ -6,6 +6,11 @@ use daybook_types::{LeaderEpoch, NodeId};
 use crate::handle::ShardHandle;
 
 impl ShardHandle {
+    /// The id of this node.
+    pub fn node(&self) -> NodeId {
+        self.status().borrow().member.node
+    }
+
     /// Whether the shard has, or has had, other members.
     pub fn is_replicated(&self) -> bool {
         !self.member_infos().is_empty()

@@ -7,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use daybook_shards::ShardHandle;
 use tonic::codegen::{Service as Tower, http};
 use tonic::server::NamedService;
+use tonic::service::Interceptor;
 use tonic::{Request, Response, Status, async_trait};
 use uuid::Uuid;
 
@@ -67,6 +68,22 @@ fn member(instance: Uuid, state: VNodeState, is_alive: bool, endpoint: Endpoint)
         state: state.into(),
         is_alive,
         http_end_point: Some(EndPoint { address: endpoint.host, port: endpoint.port.into() }),
+    }
+}
+
+/// Directs a client that asks for the leader to it, so that it does not stay on a former leader. During an election the
+/// call is accepted, and waits for the result.
+#[derive(Clone)]
+pub(super) struct RequiresLeader(pub(super) ShardHandle);
+
+impl Interceptor for RequiresLeader {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        let value = request.metadata().get("requires-leader");
+        let is_required = value.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
+        if is_required && self.0.follows() && self.0.leader().is_some_and(|leader| leader.node != self.0.node()) {
+            return Err(super::error_code::not_leader(&self.0));
+        }
+        Ok(request)
     }
 }
 

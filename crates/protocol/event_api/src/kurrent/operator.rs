@@ -59,11 +59,11 @@ impl OperationsService for Operations {
     }
 
     async fn resign_node(&self, _: Request<Empty>) -> Result<Response<Empty>, Status> {
-        Err(Status::unimplemented("this is the only node, so it cannot resign"))
+        Err(Status::unimplemented("to change the leader, run `daybook cluster lead`"))
     }
 
     async fn set_node_priority(&self, _: Request<SetNodePriorityReq>) -> Result<Response<Empty>, Status> {
-        Err(Status::unimplemented("this is the only node; node priorities are not supported"))
+        Err(Status::unimplemented("node priorities are not supported; use `daybook cluster lead`"))
     }
 
     async fn restart_persistent_subscriptions(&self, _: Request<Empty>) -> Result<Response<Empty>, Status> {

@@ -24,7 +24,13 @@ pub(super) async fn handle(
     asked.dedup();
     let states = asked.into_iter().map(|id| {
         let key = TransactionalId::new(&id.0);
-        let found = broker.shards.of_transaction(&key).inspect_transactions(|all| all.get(&key).cloned());
+        let shard = broker.shards.of_transaction(&key);
+        if shard.follows() {
+            return TransactionState::default()
+                .with_error_code(ErrorCode::NotCoordinator.code())
+                .with_transactional_id(id);
+        }
+        let found = shard.inspect_transactions(|all| all.get(&key).cloned());
         state(&catalog, &id, found).with_transactional_id(id)
     });
     DescribeTransactionsResponse::default().with_transaction_states(states.collect())

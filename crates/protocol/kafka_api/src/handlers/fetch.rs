@@ -54,12 +54,13 @@ pub(super) async fn answer(
     };
     let mut targets = targets(&broker.shards.catalog(), &limits, &fetching.partitions);
     let near = route(broker, &rack, &mut targets).await;
-    let wait_max = if near.is_some() { Duration::ZERO } else { wait_max };
-    let Handled { output: mut gathered, busy } =
-        busy(wait_for_records(broker, targets, limits, bytes_min, wait_max)).await;
-    if let Some(replica) = near {
-        gathered.iter_mut().for_each(|gathered| gathered.redirect(replica));
-    }
+    let Handled { output: gathered, busy } = match near {
+        Some(replica) => {
+            let redirect = |target| PartitionReadResult::redirect(broker.shards.of_whole_request(), target, replica);
+            Handled { output: targets.iter().map(redirect).collect(), busy: Duration::ZERO }
+        }
+        None => busy(wait_for_records(broker, targets, limits, bytes_min, wait_max)).await,
+    };
     let throttle_ms = throttle(broker, caller, gathered.iter().map(|gathered| gathered.bytes).sum(), busy);
     if throttle_ms > 0 {
         // As in Kafka, a throttled response has no records. An existing session keeps its state, and no new one is

@@ -66,10 +66,18 @@ impl PartitionReadResult {
         }
     }
 
-    /// Replaces the records with a redirection.
-    pub fn redirect(&mut self, replica: BrokerId) {
-        if self.error.is_none() {
-            (self.bytes, self.pieces, self.aborted, self.preferred_replica) = (0, Vec::new(), None, Some(replica));
+    /// Directs the client to `replica` without reading records. Only the leader can say that an offset is out of range.
+    pub fn redirect(shard: &ShardHandle, target: &Target, replica: BrokerId) -> Self {
+        match target.partition.and_then(|id| shard.partition(id).ok_or(ErrorCode::UnknownTopicOrPartition)) {
+            Ok(ends) if (ends.start_offset..=ends.end_offset).contains(&target.from) => Self {
+                high_watermark: ends.end_offset.0,
+                last_stable_offset: ends.stable_offset.0,
+                log_start_offset: ends.start_offset.0,
+                preferred_replica: Some(replica),
+                ..Self::empty()
+            },
+            Ok(_) => Self::nothing(ErrorCode::OffsetOutOfRange),
+            Err(error) => Self::nothing(error),
         }
     }
 
