@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use daybook::EventStore;
 use daybook_command::{Member, MemberId, MemberInfo, MemberStatus};
 use daybook_listen::Task;
 use daybook_peer::wire::{ChangeAnswer, Changed, Retry, change, change_answer, request};
@@ -11,12 +12,14 @@ use daybook_peer::{Host, Incoming, Network};
 use daybook_shard::ShardControl;
 use daybook_shards::{ServiceHandle, ShardHandle};
 use daybook_snapshot::Pins;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::change::{ChangeError, RETRY_PAUSE, registration, send};
 use crate::leader::Leader;
 use crate::member_file::MemberFile;
+use crate::reports::ReceivedReports;
 
 /// How often a member repeats its registration. This is also how it learns of a removal that it has missed.
 const REGISTER_INTERVAL: Duration = Duration::from_secs(2);
@@ -33,6 +36,8 @@ pub(crate) struct Local {
     pub shard: ShardHandle,
     pub control: ShardControl,
     pub pins: Pins,
+    pub store: EventStore,
+    pub reports: Mutex<ReceivedReports>,
 }
 
 pub(crate) struct Cluster {
@@ -54,7 +59,7 @@ impl Local {
         }
     }
 
-    fn leader_address(&self) -> Option<String> {
+    pub fn leader_address(&self) -> Option<String> {
         let leader = self.shard.leader()?;
         self.shard.members().iter().find(|member| member.id == leader).map(|member| self.address_of(member))
     }
@@ -142,7 +147,8 @@ impl Host for Cluster {
                 request::Kind::Describe(_) => stream.send(&self.local.describe()).await,
                 request::Kind::Change(change) => stream.send(&self.answer_change(change.kind, has_secret).await).await,
                 request::Kind::Snapshot(_) => self.local.send_snapshot(stream).await,
-                request::Kind::Messages(_) => Ok(()),
+                request::Kind::Reports(_) => self.local.answer_reports(stream).await,
+                request::Kind::View(_) | request::Kind::Messages(_) => Ok(()),
             };
         })
     }

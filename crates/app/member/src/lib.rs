@@ -11,6 +11,7 @@ mod local_member;
 mod member_file;
 mod plan;
 mod ports;
+mod reports;
 mod routes;
 mod snapshot;
 mod status;

@@ -95,6 +95,8 @@ impl LocalMember {
             shard: engine.store().shard().clone(),
             control: engine.log().control(),
             pins: engine.pins(),
+            store: engine.store().clone(),
+            reports: Default::default(),
         });
         let mut services = Services::new(local.shard.clone());
         let replace_after = Duration::from_millis(settings.cluster.replace_after_ms);
@@ -206,6 +208,8 @@ impl LocalMember {
         })?;
         // Another leader may have sent the log during the pull. The state must never go back.
         if matches!(ending, Some(Ending::Snapshot(lsn)) if lsn > local.shard.applied()) {
+            // The sender may not have finished its scavenge.
+            local.file.update(|file| file.scavenged = 0)?;
             self.data.accept_snapshot()?;
         }
         Ok(ending)
@@ -217,7 +221,18 @@ async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Endi
         () = cluster.register_until_removed() => Some(Ending::Removed),
         lsn = cluster.local.pull_when_needed() => Some(Ending::Snapshot(lsn)),
         () = cluster.local.report_metrics() => None,
+        () = cluster.local.exchange_reports() => None,
+        () = scavenge_when_requested(&cluster.local) => None,
     });
+}
+
+async fn scavenge_when_requested(local: &Local) {
+    let remember = |request: Lsn| {
+        if let Err(error) = local.file.update(|file| file.scavenged = request.0) {
+            tracing::warn!(%error, "the scavenge will be repeated after a restart");
+        }
+    };
+    local.store.scavenge_when_requested(Lsn(local.file.get().scavenged), remember).await;
 }
 
 async fn open_directory(

@@ -26,6 +26,8 @@ pub(crate) struct Remembered {
     pub unsynced_boot: Option<String>,
     /// Acknowledged writes may be missing from the WAL. Cleared when the member has caught up.
     pub may_have_lost_writes: bool,
+    /// The LSN of the last request for a scavenge that this member has completed.
+    pub scavenged: u64,
     /// The ports of the last run, by the name of the listener.
     pub ports: BTreeMap<String, u16>,
 }

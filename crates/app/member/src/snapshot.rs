@@ -28,6 +28,7 @@ impl Local {
     /// Keeps the log after the snapshot until the receiver has restarted and caught up. Otherwise it could need another.
     pub async fn send_snapshot(&self, stream: PeerStream) -> Result<(), PeerError> {
         let (hold, mut status) = (self.control.hold_log(), self.shard.status());
+        self.forget_compaction_reports();
         let sent = self.answer_pull(stream).await;
         tokio::spawn(async move {
             let all_in_sync = status.wait_for(|status| status.members.iter().all(|member| member.in_sync));

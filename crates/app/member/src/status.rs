@@ -82,7 +82,12 @@ impl Local {
     pub fn describe(&self) -> Description {
         let status = self.shard.status().borrow().clone();
         let is_starting = self.info().listeners.is_none();
-        let problem = status.failure.as_deref().or(status.waiting_for()).or(is_starting.then_some("starting"));
+        let problem = status
+            .failure
+            .as_deref()
+            .or(status.waiting_for())
+            .or(status.is_disk_full.then_some("disk full"))
+            .or(is_starting.then_some("starting"));
         Description {
             member: self.member.id.to_u64(),
             applied_lsn: self.shard.applied().0,

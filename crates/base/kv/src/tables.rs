@@ -46,6 +46,8 @@ pub enum TablesError {
     Commit { source: fjall::Error },
     #[error("a key of a table has {bytes} bytes; the maximum is {TABLE_KEY_BYTES_MAX}")]
     Key { bytes: usize },
+    #[error("the tables in {} were closed while they were copied; try again", dir.display())]
+    Closed { dir: PathBuf },
 }
 
 impl TablesError {
@@ -53,7 +55,7 @@ impl TablesError {
         match self {
             Self::Locked { .. } | Self::Key { .. } | Self::TooMany { .. } => FaultKind::Reject,
             Self::Unreadable { .. } | Self::Open { .. } | Self::Read { .. } => FaultKind::Corrupt,
-            Self::Commit { .. } => FaultKind::Closed,
+            Self::Commit { .. } | Self::Closed { .. } => FaultKind::Closed,
         }
     }
 }
@@ -145,6 +147,19 @@ impl Tables {
         writes.commit().map_err(|source| TablesError::Commit { source })
     }
 
+    /// All entries as of this moment, for [`TablesBatch::put_exported`] in an empty directory. That directory must be
+    /// reopened before its tables are used. The iterator does not keep these tables open, and fails once they are closed.
+    pub fn export(&self) -> impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + Send + use<> {
+        let (open, dir) = (Arc::downgrade(&self.shared), self.shared.dir.clone());
+        self.shared.database.snapshot().iter(&self.shared.keyspace).map(move |entry| {
+            let (key, value) = entry.into_inner().map_err(|source| TablesError::Read { source })?;
+            if open.strong_count() == 0 {
+                return Err(TablesError::Closed { dir: dir.clone() });
+            }
+            Ok((key.into(), value.into()))
+        })
+    }
+
     /// Bytes on disk.
     pub fn disk_bytes(&self) -> u64 {
         self.shared.keyspace.disk_space()
@@ -215,6 +230,16 @@ pub struct TablesBatch {
 impl TablesBatch {
     pub fn put(&mut self, table: &Table, key: &[u8], value: impl Into<Vec<u8>>) -> Result<(), TablesError> {
         self.add(table, key, Some(value.into()))
+    }
+
+    /// Adds an entry of [`Tables::export`].
+    pub fn put_exported(&mut self, key: &[u8], value: &[u8]) -> Result<(), TablesError> {
+        if !(2..=TABLE_KEY_BYTES_MAX + 2).contains(&key.len()) {
+            return Err(TablesError::Key { bytes: key.len() });
+        }
+        self.bytes += key.len() + value.len();
+        self.ops.push((key.to_vec(), Some(value.to_vec())));
+        Ok(())
     }
 
     pub fn remove(&mut self, table: &Table, key: &[u8]) -> Result<(), TablesError> {

@@ -46,7 +46,7 @@ pub use events::{
     IndexRecords, StreamCheck, StreamConflict, StreamSpan, TermQuery,
 };
 pub use group_membership::{DeleteGroupMembership, PutGroupMembership};
-pub use member_info::{HostPort, Listeners, MemberInfo, MemberRefusal, PutMember, RemoveMember};
+pub use member_info::{HostPort, Listeners, MemberInfo, MemberRefusal, PutMember, RemoveMember, RequestScavenge};
 pub use member_status::{Member, MemberId, MemberStatus, Role, SnapshotNeeded};
 pub use offsets::{
     CommitOffsets, CommittedOffset, DeleteGroup, DeleteOffsets, ExpireOffsets, GroupRefusal, OffsetToCommit,
@@ -117,4 +117,5 @@ declare::commands! {
     51 "set_decoy_key" SetDecoyKey -> ();
     52 "append_audit" AppendAudit -> Result<(), AuditRefusal>;
     56 "sync_log" SyncLog -> ();
+    57 "request_scavenge" RequestScavenge -> ();
 }

@@ -47,6 +47,10 @@ pub struct RemoveMember {
     pub node: NodeId,
 }
 
+/// Makes every member run a scavenge, also one that is down now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestScavenge;
+
 /// Why a member was not stored.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum MemberRefusal {
@@ -112,5 +116,13 @@ impl Body for RemoveMember {
 
     fn read(from: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { node: NodeId(from.u32()?) })
+    }
+}
+
+impl Body for RequestScavenge {
+    fn write(&self, _: &mut Writer) {}
+
+    fn read(_: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self)
     }
 }

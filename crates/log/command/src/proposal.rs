@@ -94,7 +94,7 @@ pub enum ProposeError {
     Closed,
     #[error("the shard does not accept writes: {cause}. Reads continue; free space or replace the disk, then restart")]
     Poisoned { cause: Arc<str> },
-    #[error("the server's disk is full; delete a topic or free other space, then try again")]
+    #[error("a server's disk is full; delete a topic or free other space, then try again")]
     DiskFull,
     #[error("this node does not lead the shard")]
     NotLeader,

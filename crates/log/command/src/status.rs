@@ -31,6 +31,10 @@ pub struct ShardStatus {
     pub changing_members: bool,
     /// This member has applied everything that was committed when it started.
     pub caught_up: bool,
+    /// This member's disk has no room for records.
+    pub is_disk_full: bool,
+    /// This member no longer has the first entry, so it can add a member only by a snapshot.
+    pub is_log_purged: bool,
     pub snapshot_needed: Option<SnapshotNeeded>,
 }
 

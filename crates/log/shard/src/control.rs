@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use daybook_command::{Member, MemberId};
 use daybook_consensus::{ControlError, MemberChange};
@@ -23,6 +23,7 @@ pub(crate) const OPERATIONS_MAX: usize = 64;
 pub struct ShardControl {
     pub(crate) requests: mpsc::Sender<(Operation, Completion)>,
     pub(crate) holds: Arc<AtomicUsize>,
+    pub(crate) is_other_disk_full: Arc<AtomicBool>,
 }
 
 /// While it exists, up to four times `log_keep_bytes` of the log are kept.
@@ -72,6 +73,11 @@ impl ShardControl {
     /// Like [`Self::checkpoint`], and frees the log up to it even if other members then need a snapshot.
     pub async fn purge_log(&self) -> Result<Lsn, ControlError> {
         self.request(Operation::Purge).await
+    }
+
+    /// While set, records are refused as if this member's own disk were full. Returns the previous value.
+    pub fn set_other_disk_full(&self, is_full: bool) -> bool {
+        self.is_other_disk_full.swap(is_full, Ordering::Relaxed)
     }
 
     /// Keeps the log for a member that is pulling a checkpoint.

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use daybook_command::Command;
 use daybook_world::{Disk, DiskError, DiskFile};
@@ -26,6 +27,8 @@ pub struct DiskSpace {
     pending_bytes: u64,
     free_bytes: Option<u64>,
     is_full: bool,
+    /// See [`crate::ShardControl::set_other_disk_full`].
+    pub(crate) is_other_full: Arc<AtomicBool>,
 }
 
 impl DiskSpace {
@@ -105,7 +108,7 @@ impl DiskSpace {
             }
             _ => false,
         };
-        self.is_full && commands.iter().any(is_refused)
+        (self.is_full || self.is_other_full.load(Ordering::Relaxed)) && commands.iter().any(is_refused)
     }
 
     /// Whether a checkpoint is due early, because records need twice their space until it is written.

@@ -181,6 +181,7 @@ impl Proposer {
     fn tick(&mut self, now: Instant) {
         let wal_bytes = self.checkpoints.wal.bytes_after(self.status.checkpoint);
         self.checkpoints.space.measure(wal_bytes);
+        self.publisher.publish_storage(self.checkpoints.space.is_full(), self.checkpoints.wal.purged().is_some());
         metrics::gauge!("daybook_wal_bytes_since_checkpoint").set(wal_bytes as f64);
         metrics::gauge!("daybook_applied_lsn").set(self.status.applied.0 as f64);
         let options = self.consensus.options();

@@ -75,6 +75,14 @@ impl Publisher {
         members
     }
 
+    pub fn publish_storage(&self, is_disk_full: bool, is_log_purged: bool) {
+        self.sender.send_if_modified(|shown| {
+            let before = (shown.is_disk_full, shown.is_log_purged);
+            (shown.is_disk_full, shown.is_log_purged) = (is_disk_full, is_log_purged);
+            before != (is_disk_full, is_log_purged)
+        });
+    }
+
     pub fn publish_failure(&self, stopped: &Stopped) {
         tracing::error!(cause = %stopped.cause, "the shard no longer accepts writes; reads continue");
         metrics::gauge!("daybook_shard_failed").set(1.0);

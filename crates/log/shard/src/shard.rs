@@ -221,7 +221,8 @@ async fn begin(
 
     let (stop_sender, stop) = watch::channel(false);
     let (request_sender, requests) = mpsc::channel(OPERATIONS_MAX);
-    let control = ShardControl { requests: request_sender, holds: Arc::default() };
+    let is_other_disk_full = Arc::clone(&space.is_other_full);
+    let control = ShardControl { requests: request_sender, is_other_disk_full, holds: Arc::default() };
     let (holds, last) = (Arc::clone(&control.holds), (Lsn(0), Instant::now()));
     let checkpoints = CheckpointTrigger { wal, files, space, options, holds, last, is_requested: false };
     let channels = Channels { sender, control, inbound: consensus.inbound(), status: status_watch, stop: stop_sender };

@@ -10,13 +10,12 @@ use daybook_command::{MemberStatus, Role};
 use daybook_shards::ShardHandle;
 use daybook_types::NodeId;
 
-use crate::broker::{Broker, Endpoint};
+use crate::broker::{Broker, Caller, Endpoint};
 use crate::error_code::ErrorCode;
 use crate::wire::messages::BrokerId;
 use crate::wire::text;
 
-/// A member remains a broker until it has been silent for this long, which covers an election and a restart. librdkafka
-/// discards a broker that is missing from one response, and a transaction that uses it as group coordinator can then hang.
+/// A member remains a broker until it has been silent for this long, which covers an election and a restart.
 const BROKER_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The brokers at one moment.
@@ -28,7 +27,6 @@ pub(crate) struct Cluster {
     pub leader_epoch: i32,
     /// The leader first, so that tools regard it as the preferred one.
     pub replicas: Vec<BrokerId>,
-    /// Only the leader knows which members lag. A follower reports all replicas.
     pub in_sync: Vec<BrokerId>,
 }
 
@@ -49,9 +47,8 @@ impl Cluster {
     }
 
     fn add_members(&mut self, shard: &ShardHandle, this: BrokerId) {
-        let (members, infos) = (shard.members(), shard.member_infos());
-        let is_in_sync =
-            |member: &&MemberStatus| member.in_sync || member.silent_for.is_none() || broker_id(member.id.node) == this;
+        let (members, infos) = (shard.members_with_health(), shard.member_infos());
+        let is_in_sync = |member: &&MemberStatus| member.in_sync;
         let is_broker = |member: &&MemberStatus| member.silent_for.is_none_or(|silence| silence < BROKER_SILENCE_MAX);
         for info in members.iter().filter(is_broker).filter_map(|member| infos.get(member.id.node)) {
             let (node, rack) = (broker_id(info.node), info.rack.clone().map(text));
@@ -73,6 +70,23 @@ impl Cluster {
         self.replicas = voters().map(|member| broker_id(member.id.node)).collect();
         self.replicas.sort_by_key(|node| *node != self.leader.node);
         self.in_sync = voters().filter(is_in_sync).map(|member| broker_id(member.id.node)).collect();
+    }
+
+    /// Lists each voter that is down at the address of a follower, for librdkafka. It discards a broker that is missing
+    /// from a response, but a transactional producer keeps waiting for it as group coordinator. The follower answers
+    /// NOT_COORDINATOR, and adds nothing to the lists that an admin client collects from all brokers.
+    pub fn keep_lost_coordinators(&mut self, shard: &ShardHandle, caller: &Caller) {
+        let is_lost = |node: &&BrokerId| self.brokers.iter().all(|broker| broker.node != **node);
+        let lost: Vec<_> = self.replicas.iter().filter(is_lost).copied().collect();
+        let follows = |broker: &&Endpoint| broker.node != self.leader.node && self.in_sync.contains(&broker.node);
+        let (software, _) = caller.as_client().software;
+        if !lost.is_empty()
+            && (software.contains("rdkafka") || software.starts_with("confluent-kafka"))
+            && shard.inspect_transactions(|all| all.after(None).next().is_some())
+            && let Some(follower) = self.brokers.iter().find(follows).cloned()
+        {
+            self.brokers.extend(lost.into_iter().map(|node| Endpoint { node, ..follower.clone() }));
+        }
     }
 
     pub fn has_leader(&self) -> bool {

@@ -1,5 +1,6 @@
 //! The handle of one shard: proposing commands, and leadership. The other modules of this crate add the reads.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_apply::DerivedState;
@@ -9,9 +10,11 @@ use daybook_command::{
     Stage, StatusWatch, Terms,
 };
 use daybook_segment::PartitionStore;
-use daybook_types::{Lsn, RulesVersion, ShardId, Term, TopicId, TopicName};
+use daybook_types::{Lsn, NodeId, RulesVersion, ShardId, Term, TopicId, TopicName};
 use tokio::sync::watch;
 use uuid::Uuid;
+
+use crate::member_reports::MemberReport;
 
 /// Proposes to one shard and reads from it. Clones are cheap.
 #[derive(Clone, Debug)]
@@ -19,26 +22,31 @@ pub struct ShardHandle {
     id: ShardId,
     pub(crate) derived: Arc<DerivedState>,
     pub(crate) files: Arc<PartitionStore>,
-    log: Arc<LogChannels>,
+    pub(crate) log: Arc<LogChannels>,
     terms: Terms,
 }
 
 #[derive(Debug)]
-struct LogChannels {
+pub(crate) struct LogChannels {
     sender: ProposalSender,
     status: StatusWatch,
+    pub reports: watch::Sender<Arc<BTreeMap<NodeId, MemberReport>>>,
 }
 
 impl ShardHandle {
     /// A handle to state without a running log. It never leads, and its proposals fail with `Closed`.
     pub fn read_only(id: ShardId, derived: Arc<DerivedState>, files: Arc<PartitionStore>) -> Self {
-        let log = LogChannels { sender: ProposalSender::new(0).0, status: watch::channel(ShardStatus::default()).1 };
+        let log = LogChannels {
+            sender: ProposalSender::new(0).0,
+            status: watch::channel(ShardStatus::default()).1,
+            reports: watch::Sender::default(),
+        };
         Self { id, derived, files, log: Arc::new(log), terms: Terms::default() }
     }
 
     /// Connects the handle to the running log that applies to its state.
     pub fn connected(self, sender: ProposalSender, status: StatusWatch) -> Self {
-        Self { log: Arc::new(LogChannels { sender, status }), ..self }
+        Self { log: Arc::new(LogChannels { sender, status, reports: watch::Sender::default() }), ..self }
     }
 
     pub fn id(&self) -> ShardId {

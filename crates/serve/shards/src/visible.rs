@@ -7,6 +7,7 @@ use daybook_types::{Offset, PartitionId, ProducerId};
 use thiserror::Error;
 
 use crate::handle::ShardHandle;
+use crate::member_reports::MissedOffsets;
 use crate::records::ReadError;
 
 /// Approximate bytes read per step of [`VisibleRecords`].
@@ -43,6 +44,9 @@ pub struct VisibleRecords {
     ended: Vec<(ProducerId, Offset)>,
     next: Offset,
     is_ended: bool,
+    /// Each offset below this one was either found or counted as missed.
+    counted: Offset,
+    missed: MissedOffsets,
 }
 
 impl ShardHandle {
@@ -59,6 +63,8 @@ impl ShardHandle {
             to: to.clone(),
             ended,
             is_ended: false,
+            counted: first.unwrap_or(from.end),
+            missed: MissedOffsets::default(),
         }
     }
 }
@@ -87,6 +93,23 @@ impl VisibleRecords {
         if self.is_ended { 0 } else { self.to.end.0.saturating_sub(self.next.0).max(0) as u64 }
     }
 
+    /// The offsets since the last call whose records retention, compaction or a scavenge had removed.
+    pub fn take_missed(&mut self) -> MissedOffsets {
+        // Those after the last returned record belong to the next read, because a reader can stop and resume there.
+        if self.next >= self.to.end {
+            self.note_found(self.to.end, self.to.end);
+        }
+        std::mem::take(&mut self.missed)
+    }
+
+    fn note_found(&mut self, start: Offset, end: Offset) {
+        let start = start.min(self.to.end);
+        if start > self.counted {
+            self.missed += MissedOffsets::between(self.partition, self.counted, start);
+        }
+        self.counted = self.counted.max(end);
+    }
+
     fn chunk(&mut self) -> Result<Vec<Record>, VisibleError> {
         let fetched = match self.shard.read_below(self.partition, self.next, self.to.end, CHUNK_BYTES) {
             Ok(fetched) => fetched,
@@ -104,7 +127,13 @@ impl VisibleRecords {
             if header.base_offset >= self.to.end {
                 break;
             }
+            let before = found.len();
             self.add(&header, &bytes, &mut found)?;
+            if i64::from(header.record_count) == header.next_offset().0 - header.base_offset.0 {
+                self.note_found(header.base_offset, header.next_offset());
+            } else {
+                found[before..].iter().for_each(|record| self.note_found(record.offset, record.offset.next()));
+            }
         }
         // An empty read below the partition's end means that compaction removed the records.
         self.next = if next > self.next { next } else { self.to.end };

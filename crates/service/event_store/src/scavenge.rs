@@ -3,11 +3,12 @@
 //!
 //! Segments are rewritten without them, one at a time ([`daybook_segment::PartitionFiles::rewrite`]). Completed
 //! rewrites survive an interruption. Offsets, versions and positions never change. [`filter`] selects the records to
-//! keep from the local stream index, so a run is local to this member and needs neither the log nor a command
-//! (docs/decisions/0011-scavenge.md).
+//! keep from the local stream index, so a run is local to this member (docs/decisions/0011-scavenge.md).
+//! [`members`] starts the runs of the others.
 
 mod erasure;
 mod filter;
+mod members;
 
 use std::sync::{Arc, OnceLock};
 use std::thread;
@@ -17,8 +18,8 @@ use daybook_catalog::Topic;
 use daybook_command::ProposeError;
 use daybook_kv::KvError;
 use daybook_segment::{PartitionFiles, RewriteError, Rewritten};
-use daybook_shards::{Service, ShardHandle, StopSignal};
-use daybook_types::{Offset, PartitionId, TimestampMs, TopicId};
+use daybook_shards::{Scavenged, Service, ShardHandle, StopSignal};
+use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 use daybook_upkeep::rewrite::{Pace, Stop, Stopped, Takeover, TakeoverError};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -100,16 +101,22 @@ pub enum StartScavengeError {
 pub(crate) struct Scavenger {
     report: watch::Sender<Option<ScavengeReport>>,
     stop: Stop,
+    done: watch::Sender<Scavenged>,
     storage: OnceLock<Box<dyn LocalStorage>>,
 }
 
 impl Default for Scavenger {
     fn default() -> Self {
-        Self { report: watch::Sender::new(None), stop: Stop::default(), storage: OnceLock::new() }
+        Self {
+            report: watch::Sender::new(None),
+            stop: Stop::default(),
+            done: watch::Sender::default(),
+            storage: OnceLock::new(),
+        }
     }
 }
 
-/// The service that stops a running scavenge when the term ends. A request starts a scavenge.
+/// The service that stops the scavenge of a single node when the term ends. A request starts a scavenge.
 #[derive(Debug)]
 pub struct ScavengeService(pub EventStore);
 
@@ -121,7 +128,9 @@ impl Service for ScavengeService {
         let store = self.0.clone();
         ((), async move {
             stop.wait().await;
-            store.stop_scavenge().await;
+            if !store.shard.is_replicated() {
+                store.stop_scavenge().await;
+            }
         })
     }
 }
@@ -132,15 +141,19 @@ impl EventStore {
         let _ = self.scavenger.storage.set(Box::new(storage));
     }
 
-    /// Starts a run on the files of this member.
+    /// Starts a run on the files of this member, which asks the other members to run too.
     ///
     /// # Panics
     /// If called outside a tokio runtime.
     pub fn start_scavenge(&self) -> Result<ScavengeReport, StartScavengeError> {
+        self.start_run(true)
+    }
+
+    fn start_run(&self, is_origin: bool) -> Result<ScavengeReport, StartScavengeError> {
         let shard = match self.shard.leads() {
+            // The proposals of a run are valid under any leader.
+            _ if self.shard.leader().is_some() && self.shard.is_replicated() => self.shard.clone(),
             Some(leadership) => self.shard.fenced(leadership.term),
-            // A run proposes only empty entries, which a follower can forward.
-            None if self.shard.leader().is_some() && self.shard.members().len() > 1 => self.shard.clone(),
             None => return Err(StartScavengeError::NotLeader),
         };
         let new = ScavengeReport {
@@ -174,7 +187,8 @@ impl EventStore {
             return Err(StartScavengeError::Running { id });
         }
         let takeover = Takeover::new(shard, Handle::current(), self.scavenger.stop.clone());
-        let run = Run { store: self.clone(), takeover, runtime: Handle::current() };
+        let request = self.shard.member_infos().scavenge_requested;
+        let run = Run { store: self.clone(), is_origin, request, takeover, runtime: Handle::current() };
         match thread::Builder::new().name("scavenge".to_owned()).spawn(move || run.run()) {
             Ok(_) => Ok(new),
             Err(error) => {
@@ -198,7 +212,11 @@ impl EventStore {
 
     /// The report of the active run, or else of the last run since this process started.
     pub fn scavenge_report(&self) -> Option<ScavengeReport> {
-        self.scavenger.report.borrow().clone()
+        let mut report = self.scavenger.report.borrow().clone()?;
+        if report.state == ScavengeState::Finished {
+            report.still_stored.extend(members::still_stored(&self.shard));
+        }
+        Some(report)
     }
 
     /// Waits until no run is active. Returns the report of the last run.
@@ -229,6 +247,10 @@ pub(crate) enum ScavengeError {
 struct Run {
     store: EventStore,
     takeover: Takeover,
+    /// Whether a client started it on this member.
+    is_origin: bool,
+    /// The request in the log that it completes, or 0.
+    request: Lsn,
     runtime: Handle,
 }
 
@@ -237,17 +259,20 @@ impl Run {
         let began = Instant::now();
         tracing::info!("scavenge started");
         metrics::gauge!("daybook_scavenge_running").set(1.0);
-        let state = match self.erase() {
-            Ok(()) => ScavengeState::Finished,
-            // A closed shard also stops the run.
-            Err(ScavengeError::Stopped(_) | ScavengeError::Takeover(TakeoverError::Stopped(_))) => {
-                ScavengeState::Stopped
-            }
-            Err(ScavengeError::Takeover(TakeoverError::Propose(ProposeError::Closed | ProposeError::NotLeader))) => {
-                ScavengeState::Stopped
-            }
-            Err(error) => ScavengeState::Failed { cause: error.to_string() },
-        };
+        let erased = self.erase();
+        self.store.scavenger.done.send_modify(|done| done.ended = self.request);
+        let state =
+            match erased.and_then(|()| if self.is_origin { self.wait_for_members() } else { Ok(()) }) {
+                Ok(()) => ScavengeState::Finished,
+                // A closed shard also stops the run.
+                Err(ScavengeError::Stopped(_) | ScavengeError::Takeover(TakeoverError::Stopped(_))) => {
+                    ScavengeState::Stopped
+                }
+                Err(ScavengeError::Takeover(TakeoverError::Propose(
+                    ProposeError::Closed | ProposeError::NotLeader,
+                ))) if !self.store.shard.is_replicated() => ScavengeState::Stopped,
+                Err(error) => ScavengeState::Failed { cause: error.to_string() },
+            };
         metrics::gauge!("daybook_scavenge_running").set(0.0);
         metrics::counter!("daybook_scavenges_total", "result" => state.name()).increment(1);
         let Some(report) = self.store.scavenge_report() else { return };
@@ -272,6 +297,9 @@ impl Run {
     }
 
     fn erase(&mut self) -> Result<(), ScavengeError> {
+        if self.is_origin {
+            self.request_of_members()?;
+        }
         let scavenger = Arc::clone(&self.store.scavenger);
         let storage = scavenger.storage.get().map(Box::as_ref);
         storage.map_or(Ok(()), |storage| storage.checkpoint(&self.runtime)).map_err(ScavengeError::Files)?;
@@ -283,6 +311,9 @@ impl Run {
         let has_skipped = self.store.scavenge_report().is_some_and(|report| report.segments_skipped > 0);
         let places = erasure::still_stored(&self.store.shard, storage, is_indexing || has_skipped);
         self.report(|report| report.still_stored = places);
+        if !is_indexing && !has_skipped {
+            scavenger.done.send_modify(|done| done.finished = self.request);
+        }
         Ok(())
     }
 

@@ -222,7 +222,7 @@ impl Worker {
         };
         // Apply forgets aborted transactions below `done_to`. Another member may still have their records, and would
         // then serve them as committed.
-        let done_to = if leader.is_replicated() { Offset(0) } else { done_to };
+        let done_to = leader.compacted_by_all(partition, done_to);
         let answer = self.runtime.block_on(leader.propose(CompactedTo { partition, to, done_to }))?;
         Ok(answer.inspect_err(|refusal| tracing::info!(%partition, %refusal, "a compaction was refused")).ok())
     }

@@ -216,6 +216,10 @@ impl ShardState {
                 Arc::make_mut(&mut self.derived.members.write()).remove(remove.node);
                 Outcome::RemoveMember(())
             }
+            Command::RequestScavenge(_) => {
+                Arc::make_mut(&mut self.derived.members.write()).scavenge_requested = at.lsn;
+                Outcome::RequestScavenge(())
+            }
             Command::SyncLog(_) => Outcome::SyncLog(()),
             Command::TrimPartition(trim) => Outcome::TrimPartition(self.trim(trim)),
             Command::CompactedTo(compacted) => Outcome::CompactedTo(self.compact(time, compacted)),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use daybook_codec::DecodeError;
 use daybook_command::{MemberInfo, MemberRefusal};
-use daybook_types::NodeId;
+use daybook_types::{Lsn, NodeId};
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -16,6 +16,8 @@ const FORMAT_VERSION: u8 = 1;
 pub struct Members {
     by_node: BTreeMap<NodeId, MemberInfo>,
     next_node: NodeId,
+    /// The LSN of the last `RequestScavenge`, or 0.
+    pub scavenge_requested: Lsn,
 }
 
 impl Members {
@@ -67,6 +69,9 @@ impl Members {
             out.u32(self.next_node.0);
             out.count(self.by_node.len());
             self.iter().for_each(|member| member.write(out));
+            if self.scavenge_requested > Lsn(0) {
+                out.u64(self.scavenge_requested.0);
+            }
         })
     }
 
@@ -74,7 +79,8 @@ impl Members {
         daybook_codec::decode(value, FORMAT_VERSION, |from| {
             let next_node = NodeId(from.u32()?);
             let by_node = from.list(MemberInfo::read)?.into_iter().map(|member| (member.node, member)).collect();
-            Ok(Self { by_node, next_node })
+            let scavenge_requested = Lsn(if from.is_at_end() { 0 } else { from.u64()? });
+            Ok(Self { by_node, next_node, scavenge_requested })
         })
     }
 }

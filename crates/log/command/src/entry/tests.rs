@@ -322,3 +322,9 @@ fn access_commands_have_the_documented_encoding() {
         assert_eq!(Entry::decode(bytes).unwrap().commands, [command]);
     }
 }
+
+#[test]
+fn commands_without_fields_consist_of_their_tags() {
+    let commands = vec![crate::SyncLog.into(), crate::RequestScavenge.into()];
+    assert!(written(commands).ends_with(&[56, 0, 0, 0, 0, 57, 0, 0, 0, 0]));
+}

@@ -4,6 +4,7 @@ use std::task::{Context, Poll};
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use daybook_command::Role;
 use daybook_shards::ShardHandle;
 use tonic::codegen::{Service as Tower, http};
 use tonic::server::NamedService;
@@ -43,19 +44,21 @@ impl Gossip for Service {
             .clone()
             .or_else(asked)
             .unwrap_or_else(|| Endpoint { host: "127.0.0.1".to_owned(), port: PORT_DEFAULT });
-        let state = |leads| if leads { VNodeState::Leader } else { VNodeState::Follower };
-        // All members must report the same id for a member.
-        let own = Uuid::from_u64_pair(0, self.shard.status().borrow().member.to_u64());
-        let instance = if self.shard.is_replicated() { own } else { self.instance };
-        let mut members = vec![member(instance, state(!self.shard.follows()), true, endpoint)];
         let (status, infos) = (self.shard.status().borrow().clone(), self.shard.member_infos());
-        for other in status.members.iter().filter(|other| other.id != status.member) {
+        let state = |id, leads| match status.members.iter().find(|member| member.id == id) {
+            _ if leads => VNodeState::Leader,
+            Some(member) if member.role == Role::Learner => VNodeState::ReadOnlyReplica,
+            _ => VNodeState::Follower,
+        };
+        // All members must report the same id for a member.
+        let own = Uuid::from_u64_pair(0, status.member.to_u64());
+        let instance = if self.shard.is_replicated() { own } else { self.instance };
+        let mut members = vec![member(instance, state(status.member, !self.shard.follows()), true, endpoint)];
+        for other in self.shard.members_with_health().iter().filter(|other| other.id != status.member) {
             let Some(listeners) = infos.get(other.id.node).and_then(|info| info.listeners.as_ref()) else { continue };
             let endpoint = Endpoint { host: listeners.http.host.clone(), port: listeners.http.port };
-            // Only the leader knows which members do not answer.
-            let is_alive = other.in_sync || other.silent_for.is_none();
             let instance = Uuid::from_u64_pair(0, other.id.to_u64());
-            members.push(member(instance, state(status.leader == Some(other.id)), is_alive, endpoint));
+            members.push(member(instance, state(other.id, status.leader == Some(other.id)), other.in_sync, endpoint));
         }
         Ok(Response::new(ClusterInfo { members }))
     }

@@ -35,7 +35,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: MetadataRe
             some(broker, version, asked, may_create, with_operations).await
         }
     };
-    let cluster = Cluster::of(broker);
+    let mut cluster = Cluster::of(broker);
+    cluster.keep_lost_coordinators(broker.shards.of_whole_request(), caller);
     let brokers = cluster.brokers.into_iter().map(|node| {
         MetadataResponseBroker::default()
             .with_node_id(node.node)

@@ -27,7 +27,6 @@ pub(super) fn still_stored(shard: &ShardHandle, storage: Option<&dyn LocalStorag
             has_views,
             "in materialized views and their changelog topics: rows derived from the events, until you drop them",
         ),
-        (shard.members().len() > 1, "on the other members: all events, until you run a scavenge on each of them"),
         (true, "outside the data directory: earlier backups, and freed disk blocks until they are overwritten"),
     ];
     let places = places.into_iter().filter(|(applies, _)| *applies).map(|(_, place)| place.to_owned());

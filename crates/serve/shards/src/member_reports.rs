@@ -1,0 +1,99 @@
+//! What the members report about their own disks and views (decision 0035). It is not in the log, and can be old.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daybook_command::MemberStatus;
+use daybook_types::{Lsn, NodeId, Offset, PartitionId};
+
+use crate::handle::ShardHandle;
+
+/// The last report of one member, and the leader's view of that member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberReport {
+    /// As in [`MemberStatus`].
+    pub in_sync: bool,
+    pub silent_for: Duration,
+    /// How far its files are compacted. Only the leader receives this, and only for partitions with aborted transactions.
+    pub compacted: BTreeMap<PartitionId, Offset>,
+    pub scavenged: Scavenged,
+    /// By the name of the view's directory.
+    pub views: BTreeMap<String, ViewReport>,
+}
+
+/// The requests for a scavenge, named by their LSNs, that a member has handled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Scavenged {
+    /// The last one whose run has ended in any way.
+    pub ended: Lsn,
+    /// The last one whose run has erased all that it can.
+    pub finished: Lsn,
+}
+
+/// One materialized view on one member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ViewReport {
+    /// A hash of the plan and the program version. Only states with equal fingerprints can replace each other.
+    pub fingerprint: u64,
+    pub missed: MissedOffsets,
+    /// It is readable, and other members can copy it.
+    pub is_live: bool,
+    pub is_stalled: bool,
+    /// It is stalled because input that it needs was removed.
+    pub has_lost_input: bool,
+}
+
+/// Identifies the offsets whose records were already removed when a reader reached them. Fewer offsets sort first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MissedOffsets {
+    pub count: u64,
+    /// Does not depend on the order of the reads, or on how they were divided.
+    pub checksum: u64,
+}
+
+impl MissedOffsets {
+    pub(crate) fn between(partition: PartitionId, start: Offset, end: Offset) -> Self {
+        let mix = |value: u64| (value ^ (value >> 31)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let seed = mix(partition.topic.0.as_u64_pair().1 ^ partition.index.0 as u64);
+        let at = |offset: Offset| mix(mix(seed ^ offset.0 as u64));
+        Self { count: end.0.abs_diff(start.0), checksum: at(end).wrapping_sub(at(start)) }
+    }
+}
+
+impl std::ops::AddAssign for MissedOffsets {
+    fn add_assign(&mut self, other: Self) {
+        self.count = self.count.saturating_add(other.count);
+        self.checksum = self.checksum.wrapping_add(other.checksum);
+    }
+}
+
+impl ShardHandle {
+    /// Empty on a single node, and until a leader has sent them.
+    pub fn member_reports(&self) -> Arc<BTreeMap<NodeId, MemberReport>> {
+        Arc::clone(&self.log.reports.borrow())
+    }
+
+    /// Replaces the reports for all clones of this handle.
+    pub fn set_member_reports(&self, reports: BTreeMap<NodeId, MemberReport>) {
+        self.log.reports.send_replace(Arc::new(reports));
+    }
+
+    /// Like [`Self::members`], but a follower adds what a leader last reported. Without a report, a member counts as in sync.
+    pub fn members_with_health(&self) -> Vec<MemberStatus> {
+        let (mut members, reports, leader) = (self.members(), self.member_reports(), self.leader());
+        for member in members.iter_mut().filter(|member| member.silent_for.is_none()) {
+            let report = reports.get(&member.id.node).filter(|_| leader != Some(member.id));
+            member.in_sync = report.is_none_or(|report| report.in_sync);
+            member.silent_for = report.map(|report| report.silent_for);
+        }
+        members
+    }
+
+    /// On the leader, the offset up to which all members have compacted `partition`, if this one has reached `own`.
+    pub fn compacted_by_all(&self, partition: PartitionId, own: Offset) -> Offset {
+        let reports = self.member_reports();
+        let reported = |node| reports.get(&node).and_then(|report| report.compacted.get(&partition).copied());
+        self.member_infos().iter().map(|member| reported(member.node).unwrap_or(Offset(0))).fold(own, Offset::min)
+    }
+}

@@ -1,0 +1,93 @@
+//! A scavenge in a cluster. The request is in the log, and each member runs until it has completed the last request.
+
+use std::time::Duration;
+
+use daybook_command::{ProposeError, RequestScavenge};
+use daybook_shards::{Scavenged, ShardHandle};
+use daybook_types::{Lsn, RulesVersion};
+use daybook_upkeep::rewrite::TakeoverError;
+use tokio::time::{Instant, sleep};
+
+use super::{Run, ScavengeError, ScavengeState};
+use crate::store::EventStore;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause after an incomplete run doubles between these limits.
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(2);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+impl EventStore {
+    /// The requests that this member has handled.
+    pub fn scavenges_done(&self) -> Scavenged {
+        *self.scavenger.done.borrow()
+    }
+
+    /// Runs a scavenge whenever the log has a request after `finished`, and passes each completed request to `remember`.
+    /// A run that an operator has stopped is not repeated. Never returns.
+    pub async fn scavenge_when_requested(&self, mut finished: Lsn, remember: impl Fn(Lsn)) {
+        self.scavenger.done.send_replace(Scavenged { ended: finished, finished });
+        let (mut pause, mut ran_at) = (RETRY_PAUSE_MIN, Instant::now());
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let state = self.scavenger.report.borrow().as_ref().map(|report| report.state.clone());
+            let (done, requested) = (self.scavenges_done(), self.shard.member_infos().scavenge_requested);
+            if done.finished > finished {
+                (finished, pause) = (done.finished, RETRY_PAUSE_MIN);
+                remember(finished);
+            }
+            let is_retry_due =
+                requested > finished && state != Some(ScavengeState::Stopped) && ran_at.elapsed() >= pause;
+            let is_ready = self.shard.status().borrow().waiting_for().is_none();
+            if state == Some(ScavengeState::Running) {
+                ran_at = Instant::now();
+            } else if (requested > done.ended || is_retry_due) && is_ready && self.start_run(false).is_ok() {
+                (pause, ran_at) = ((pause * 2).min(RETRY_PAUSE_MAX), Instant::now());
+            }
+        }
+    }
+}
+
+impl Run {
+    /// Asks the other members to run too.
+    pub(super) fn request_of_members(&mut self) -> Result<(), ScavengeError> {
+        let shard = &self.store.shard;
+        if shard.is_replicated() && shard.rules() >= RulesVersion::V3 {
+            let proposed: Result<_, ProposeError> =
+                self.runtime.block_on(async { shard.submit(RequestScavenge).await?.await });
+            self.request = proposed.map_err(TakeoverError::from)?.lsn;
+        }
+        Ok(())
+    }
+
+    /// Waits until the runs of the members that are in sync have ended. A later request needs this thread, so it ends the wait.
+    pub(super) fn wait_for_members(&self) -> Result<(), ScavengeError> {
+        let shard = &self.store.shard;
+        let is_running = || {
+            let reports = shard.member_reports();
+            let ended = |node| reports.get(&node).map_or(Lsn(0), |report| report.scavenged.ended);
+            shard.members_with_health().iter().any(|member| member.in_sync && ended(member.id.node) < self.request)
+        };
+        while shard.member_infos().scavenge_requested == self.request && shard.leader().is_some() && is_running() {
+            self.store.scavenger.stop.sleep(CHECK_INTERVAL)?;
+        }
+        Ok(())
+    }
+}
+
+/// One sentence for each other member that has not confirmed the last request.
+pub(super) fn still_stored(shard: &ShardHandle) -> Vec<String> {
+    let (infos, reports) = (shard.member_infos(), shard.member_reports());
+    let describe = |node| {
+        let done = reports.get(&node).map(|report| report.scavenged).unwrap_or_default();
+        let until = match infos.scavenge_requested {
+            Lsn(0) => "you run a scavenge there; after `daybook cluster upgrade`, one scavenge covers all members",
+            requested if done.finished >= requested => return None,
+            requested if done.ended >= requested => {
+                "a scavenge succeeds there; see `daybook stream scavenge --show` on that node"
+            }
+            _ => "it has caught up and completed this scavenge, which it does by itself",
+        };
+        Some(format!("on node {node}: all events, until {until}"))
+    };
+    infos.iter().map(|member| member.node).filter(|node| *node != shard.node()).filter_map(describe).collect()
+}
