@@ -20,6 +20,7 @@ use crate::change::{ChangeError, RETRY_PAUSE, registration, send};
 use crate::leader::Leader;
 use crate::member_file::MemberFile;
 use crate::reports::ReceivedReports;
+use crate::send_rate::SendRate;
 
 /// How often a member repeats its registration. This is also how it learns of a removal that it has missed.
 const REGISTER_INTERVAL: Duration = Duration::from_secs(2);
@@ -36,6 +37,7 @@ pub(crate) struct Local {
     pub shard: ShardHandle,
     pub control: ShardControl,
     pub pins: Pins,
+    pub send_rate: SendRate,
     pub store: EventStore,
     pub reports: Mutex<ReceivedReports>,
 }

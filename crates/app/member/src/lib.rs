@@ -13,6 +13,7 @@ mod plan;
 mod ports;
 mod reports;
 mod routes;
+mod send_rate;
 mod snapshot;
 mod status;
 mod transports;

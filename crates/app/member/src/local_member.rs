@@ -26,6 +26,7 @@ use crate::join::join;
 use crate::leader::MembershipService;
 use crate::member_file::{MemberFile, Remembered, boot_id};
 use crate::ports::Port;
+use crate::send_rate::SendRate;
 use crate::status::MemberRole;
 use crate::transports::Transports;
 
@@ -95,6 +96,7 @@ impl LocalMember {
             shard: engine.store().shard().clone(),
             control: engine.log().control(),
             pins: engine.pins(),
+            send_rate: SendRate::new(settings.cluster.snapshot_bytes_per_second_max.0),
             store: engine.store().clone(),
             reports: Default::default(),
         });

@@ -41,14 +41,21 @@ impl Local {
     async fn answer_pull(&self, mut stream: PeerStream) -> Result<(), PeerError> {
         let mut answer = self.pin().await;
         loop {
-            let kind = answer.unwrap_or_else(|error| Kind::Error(format!("{error:#}")));
-            stream.send(&SnapshotPart { kind: Some(kind) }).await?;
+            self.send_part(&mut stream, answer).await?;
             let Some(Kind::Data(request)) = stream.receive::<SnapshotPart>().await?.kind else {
                 return Err(PeerError::Protocol);
             };
             let pins = self.pins.clone();
             answer = async { Ok(Kind::Data(spawn_blocking(move || pins.answer(request)).await??)) }.await;
         }
+    }
+
+    pub async fn send_part(&self, stream: &mut PeerStream, part: anyhow::Result<Kind>) -> Result<(), PeerError> {
+        let kind = part.unwrap_or_else(|error| Kind::Error(format!("{error:#}")));
+        if let Kind::Data(data) = &kind {
+            self.send_rate.wait(data.len()).await;
+        }
+        stream.send(&SnapshotPart { kind: Some(kind) }).await
     }
 
     async fn pin(&self) -> anyhow::Result<Kind> {

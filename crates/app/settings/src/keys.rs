@@ -116,6 +116,8 @@ settings! {
         replace_after_ms: u64 = "1800000" in 1000 ..= 9223372036854775807;
         /// Bytes of log kept for members that are behind. A member that is further behind pulls a snapshot.
         log_keep_bytes: ByteSize = "1GiB" in 1048576 ..= 1099511627776;
+        /// Bytes per second that this member sends as snapshots and copies of views. It must exceed the rate of writes.
+        snapshot_bytes_per_second_max: ByteSize = "256MiB" in 1048576 ..= 1099511627776;
     }
 
     /// Limits that apply to each listener.
