@@ -87,10 +87,20 @@ impl Leader {
         members.iter_mut().filter(|member| member.role == Role::Learner).for_each(|learner| {
             learner.in_sync &= infos.get(learner.id.node).is_some_and(|info| info.listeners.is_some());
         });
-        match plan::automatic(&members, replace_after) {
+        let (racks, leader) = (self.racks(), self.local.member.id);
+        match plan::automatic(&members, &racks, replace_after).or_else(|| plan::spread(&members, &racks, leader)) {
             Some(plan) => self.carry_out(plan).await,
             None => Ok(()),
         }
+    }
+
+    fn racks(&self) -> plan::Racks {
+        let infos = self.shard.member_infos();
+        self.shard
+            .members()
+            .iter()
+            .filter_map(|member| Some((member.id, infos.get(member.id.node)?.rack.clone()?)))
+            .collect()
     }
 
     async fn carry_out(&self, Plan { voters, remove }: Plan) -> Result<(), ChangeError> {
@@ -179,7 +189,7 @@ impl Leader {
             return Err(Refused(format!("node {node} is the only member")));
         }
         // A new leader may not have heard from all voters yet.
-        let plan = plan::removal(&members, member.id).ok_or_else(|| {
+        let plan = plan::removal(&members, &self.racks(), member.id).ok_or_else(|| {
             Retry(format!("without node {node}, no majority of the voters would be in sync; add a member, or remove the unreachable one first"))
         })?;
         if member.id != self.local.member.id {

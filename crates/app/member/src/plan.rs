@@ -2,13 +2,16 @@
 //!
 //! Invariants: only a learner that has caught up becomes a voter, and the number of voters never shrinks by itself.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use daybook_command::{MemberId, MemberStatus, Role};
 
 /// Further members remain learners. More voters would slow down every write.
 const VOTERS_MAX: usize = 5;
+
+/// The racks of the members that have one.
+pub(crate) type Racks = BTreeMap<MemberId, String>;
 
 /// Two steps, in this order.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,7 +27,7 @@ pub fn voters_of(members: usize) -> usize {
 }
 
 /// The change that the leader makes by itself, if any.
-pub(crate) fn automatic(members: &[MemberStatus], replace_after: Duration) -> Option<Plan> {
+pub(crate) fn automatic(members: &[MemberStatus], racks: &Racks, replace_after: Duration) -> Option<Plan> {
     let is_lost = |member: &&MemberStatus| {
         // A newer member that answers at the same address shows that the old directory is gone.
         let is_superseded = members
@@ -34,20 +37,35 @@ pub(crate) fn automatic(members: &[MemberStatus], replace_after: Duration) -> Op
         !member.in_sync && (is_superseded || is_silent)
     };
     let mut voters = voters(members);
-    let mut removals = members.iter().filter(is_lost).filter_map(|lost| removal(members, lost.id));
+    let mut removals = members.iter().filter(is_lost).filter_map(|lost| removal(members, racks, lost.id));
     if let Some(plan) = removals.find(|plan| plan.voters.len() == voters.len()) {
         return Some(plan);
     }
     let added = voters_of(voters.len() + candidates(members).count()).saturating_sub(voters.len());
-    voters.extend(candidates(members).take(added));
+    for _ in 0..added {
+        voters.extend(best_candidate(members, racks, &voters));
+    }
     (added > 0).then_some(Plan { voters, remove: None })
 }
 
+/// Moves the vote of a follower to a learner, if that spreads the voters more evenly over the racks.
+pub(crate) fn spread(members: &[MemberStatus], racks: &Racks, leader: MemberId) -> Option<Plan> {
+    let mut voters = voters(members);
+    let learner = best_candidate(members, racks, &voters)?;
+    let followers = voters.iter().copied().filter(|voter| *voter != leader && racks.contains_key(voter));
+    let follower = followers.max_by_key(|voter| voters_in_rack(racks, &voters, *voter))?;
+    let is_better = voters_in_rack(racks, &voters, learner) + 1 < voters_in_rack(racks, &voters, follower);
+    let all_work = members.iter().all(|member| member.in_sync || member.role == Role::Learner);
+    voters.remove(&follower);
+    voters.insert(learner);
+    (is_better && all_work).then_some(Plan { voters, remove: None })
+}
+
 /// Removes `member`, and gives its vote to a learner if possible. `None` if no working majority would remain.
-pub(crate) fn removal(members: &[MemberStatus], member: MemberId) -> Option<Plan> {
+pub(crate) fn removal(members: &[MemberStatus], racks: &Racks, member: MemberId) -> Option<Plan> {
     let mut voters = voters(members);
     if voters.remove(&member) {
-        voters.extend(candidates(members).next());
+        voters.extend(best_candidate(members, racks, &voters));
     }
     let working = members.iter().filter(|member| member.in_sync && voters.contains(&member.id)).count();
     (working * 2 > voters.len()).then_some(Plan { voters, remove: Some(member) })
@@ -55,6 +73,15 @@ pub(crate) fn removal(members: &[MemberStatus], member: MemberId) -> Option<Plan
 
 pub(crate) fn voters(members: &[MemberStatus]) -> BTreeSet<MemberId> {
     members.iter().filter(|member| member.role == Role::Voter).map(|member| member.id).collect()
+}
+
+fn best_candidate(members: &[MemberStatus], racks: &Racks, voters: &BTreeSet<MemberId>) -> Option<MemberId> {
+    candidates(members).filter(|id| !voters.contains(id)).min_by_key(|id| voters_in_rack(racks, voters, *id))
+}
+
+/// A member without a rack may share one with all voters.
+fn voters_in_rack(racks: &Racks, voters: &BTreeSet<MemberId>, member: MemberId) -> usize {
+    voters.iter().filter(|voter| racks.get(&member).is_none_or(|rack| racks.get(voter) == Some(rack))).count()
 }
 
 fn candidates(members: &[MemberStatus]) -> impl Iterator<Item = MemberId> {

@@ -30,7 +30,7 @@ fn plan(voters: &[u32], remove: Option<u32>) -> Option<Plan> {
 #[test]
 fn voters_grow_to_odd_numbers_and_never_shrink() {
     for unchanged in ["", "V", "VL", "VLl", "VV", "VVVL", "VVx", "VVxl", "VVvL", "VVVVVLL"] {
-        assert_eq!(automatic(&members(unchanged), REPLACE_AFTER), None, "{unchanged}");
+        assert_eq!(automatic(&members(unchanged), &Racks::new(), REPLACE_AFTER), None, "{unchanged}");
     }
     for (letters, expected) in [
         ("VLL", plan(&[1, 2, 3], None)),
@@ -39,7 +39,7 @@ fn voters_grow_to_odd_numbers_and_never_shrink() {
         ("VVVLLLL", plan(&[1, 2, 3, 4, 5], None)),
         ("VxVLL", plan(&[1, 3, 4], Some(2))),
     ] {
-        assert_eq!(automatic(&members(letters), REPLACE_AFTER), expected, "{letters}");
+        assert_eq!(automatic(&members(letters), &Racks::new(), REPLACE_AFTER), expected, "{letters}");
     }
 }
 
@@ -48,14 +48,25 @@ fn a_new_member_at_the_same_address_replaces_the_old_one_without_waiting() {
     for (letters, expected) in [("VvVL", plan(&[1, 3, 4], Some(2))), ("VvVl", None), ("VllL", plan(&[1], Some(2)))] {
         let mut members = members(letters);
         members[3].address = members[1].address.clone();
-        assert_eq!(automatic(&members, REPLACE_AFTER), expected, "{letters}");
+        assert_eq!(automatic(&members, &Racks::new(), REPLACE_AFTER), expected, "{letters}");
     }
 }
 
 #[test]
 fn a_removal_must_leave_a_working_majority() {
-    assert_eq!(removal(&members("VVv"), id(3)), plan(&[1, 2], Some(3)));
-    assert_eq!(removal(&members("VVv"), id(2)), None);
-    assert_eq!(removal(&members("VVvL"), id(2)), plan(&[1, 3, 4], Some(2)));
-    assert_eq!(removal(&members("V"), id(1)), None);
+    assert_eq!(removal(&members("VVv"), &Racks::new(), id(3)), plan(&[1, 2], Some(3)));
+    assert_eq!(removal(&members("VVv"), &Racks::new(), id(2)), None);
+    assert_eq!(removal(&members("VVvL"), &Racks::new(), id(2)), plan(&[1, 3, 4], Some(2)));
+    assert_eq!(removal(&members("V"), &Racks::new(), id(1)), None);
+}
+
+#[test]
+fn voters_are_spread_over_racks() {
+    let racks = |letters: &str| -> Racks { (1..).map(id).zip(letters.chars().map(String::from)).collect() };
+    assert_eq!(automatic(&members("VLLL"), &racks("aabc"), REPLACE_AFTER), plan(&[1, 3, 4], None));
+    assert_eq!(removal(&members("VVvLL"), &racks("abcac"), id(3)), plan(&[1, 2, 5], Some(3)));
+    assert_eq!(spread(&members("VVVL"), &racks("aabc"), id(2)), plan(&[2, 3, 4], None));
+    for (letters, placed) in [("VVVL", "aabb"), ("VVVL", "abcd"), ("VVVL", "aab"), ("VVvL", "aabc"), ("VVVl", "aabc")] {
+        assert_eq!(spread(&members(letters), &racks(placed), id(1)), None, "{letters} in {placed}");
+    }
 }
