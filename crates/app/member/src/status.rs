@@ -5,6 +5,7 @@ use std::time::Duration;
 use daybook::SHARD;
 use daybook_command::{MemberStatus, Role};
 use daybook_peer::wire::{Description, Empty, Request, request};
+use daybook_world::{Disk, RealDisk};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -91,9 +92,7 @@ impl Local {
         Description {
             member: self.member.id.to_u64(),
             applied_lsn: self.shard.applied().0,
-            disk_free_bytes: rustix::fs::statvfs(&self.directory)
-                .ok()
-                .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
+            disk_free_bytes: RealDisk::open(&self.directory).and_then(|disk| disk.bytes_free()).ok(),
             problem: problem.map(str::to_owned),
         }
     }

@@ -162,7 +162,7 @@ fn examine_log(
 fn rewrite_log(disk: &dyn Disk, salvage: &Salvage, saved: &Saved<'_>) -> anyhow::Result<()> {
     let shard = Storage::shard_dir(SHARD);
     let wal = Storage::wal_dir(&shard);
-    for name in disk.list(&wal)?.iter().filter(|name| !name.ends_with(".spare")) {
+    for name in disk.list(&wal)?.iter().filter(|name| !name.ends_with(daybook_wal::SPARE_SUFFIX)) {
         saved.keep(&wal.join(name))?;
     }
     if salvage.loss.is_some() {

@@ -10,14 +10,13 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use daybook::{DataDir, NODE_FILE, SHARD, create_private};
+use daybook_apply::MEMBERS_KEY;
 use daybook_kv::{Op, Space};
 use daybook_shard::{MemberId, Storage};
 use daybook_snapshot::Backup;
 use daybook_types::NodeId;
 
 const STAGING_DIR: &str = "restoring";
-/// The key of the cluster's members, in the space of single values.
-const MEMBERS_KEY: &str = "members";
 
 /// Restores `backup` to `path`, which must be missing or empty. The node gets a new cluster id and is its only member.
 /// `progress` receives byte counts. After an error, the call can be repeated.

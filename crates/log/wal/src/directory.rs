@@ -11,7 +11,8 @@ use crate::format::{FORMAT_VERSION, HeaderFault, SEGMENT_HEADER_BYTES, SegmentHe
 use crate::segment_reader::Source;
 
 pub(crate) const SEGMENT_SUFFIX: &str = ".wal";
-const SPARE_SUFFIX: &str = ".spare";
+/// Ends the name of a file that waits for reuse and is not part of the log.
+pub const SPARE_SUFFIX: &str = ".spare";
 pub(crate) const HARD_STATE: &str = "hard_state";
 pub(crate) const HARD_STATE_NEW: &str = "hard_state.new";
 

@@ -32,6 +32,7 @@ mod wal;
 mod writer;
 
 pub use background::Background;
+pub use directory::SPARE_SUFFIX;
 pub use error::{Damage, DamageReason, Failure, FailureCause, OpenError, ReadError};
 pub use format::PAYLOAD_BYTES_MAX;
 pub use hard_state::HARD_STATE_BYTES_MAX;

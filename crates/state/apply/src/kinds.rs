@@ -7,7 +7,7 @@ mod configs;
 mod counters;
 mod definitions;
 mod group_configs;
-mod members;
+pub(crate) mod members;
 mod memberships;
 mod partitions;
 mod pending_offsets;

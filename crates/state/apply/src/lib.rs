@@ -22,5 +22,6 @@ mod transactions;
 pub use checkpoint::RestoreError;
 pub use derived::{DerivedState, leader_epoch};
 pub use digest::Digest;
+pub use kinds::members::MEMBERS_KEY;
 pub use state::ShardState;
 pub use steps::{Cuts, STEPS_MAX, StepChanges, Steps};

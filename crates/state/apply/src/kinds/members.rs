@@ -12,7 +12,8 @@ use crate::RestoreError;
 use crate::state::ShardState;
 use crate::stored::{get_meta, put_meta};
 
-const KEY: &str = "members";
+/// The key of the cluster's members, in the space of single values.
+pub const MEMBERS_KEY: &str = "members";
 
 pub(super) struct MembersKind;
 
@@ -22,14 +23,14 @@ impl Kind for MembersKind {
     }
 
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
-        *state.derived.members.write() = Arc::new(get_meta(kv, KEY, Members::decode)?.unwrap_or_default());
+        *state.derived.members.write() = Arc::new(get_meta(kv, MEMBERS_KEY, Members::decode)?.unwrap_or_default());
         Ok(())
     }
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
         let members = state.derived.members();
         if *members != Members::default() {
-            content.ops.push(put_meta(KEY, members.encode()));
+            content.ops.push(put_meta(MEMBERS_KEY, members.encode()));
         }
     }
 
