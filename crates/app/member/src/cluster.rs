@@ -1,7 +1,7 @@
 //! The cluster as one member sees it: answers other members, reaches the leader, and keeps its own registration current.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use daybook::EventStore;
@@ -12,6 +12,7 @@ use daybook_peer::{Host, Incoming, Network};
 use daybook_shard::ShardControl;
 use daybook_shards::{ServiceHandle, ShardHandle};
 use daybook_snapshot::Pins;
+use daybook_view::Views;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -39,6 +40,8 @@ pub(crate) struct Local {
     pub pins: Pins,
     pub send_rate: SendRate,
     pub store: EventStore,
+    /// Set when the views have started.
+    pub views: OnceLock<Views>,
     pub reports: Mutex<ReceivedReports>,
 }
 

@@ -17,6 +17,7 @@ use daybook_settings::{Settings, WalSync};
 use daybook_shard::{ClusterOptions, Storage};
 use daybook_shards::Services;
 use daybook_types::{Lsn, NodeId, RulesVersion};
+use daybook_view::Views;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
@@ -99,6 +100,7 @@ impl LocalMember {
             send_rate: SendRate::new(settings.cluster.snapshot_bytes_per_second_max.0),
             store: engine.store().clone(),
             reports: Default::default(),
+            views: Default::default(),
         });
         let mut services = Services::new(local.shard.clone());
         let replace_after = Duration::from_millis(settings.cluster.replace_after_ms);
@@ -136,6 +138,16 @@ impl LocalMember {
         let working =
             status.members.iter().filter(|member| member.role != MemberRole::Learner && member.problem.is_none());
         if status.changing { 0 } else { working.count() }
+    }
+
+    /// Makes the running views available to backups and to other members. Only the first call has an effect.
+    pub fn share_views(&self, views: Views) {
+        let _ = self.cluster.local.views.set(views);
+    }
+
+    /// `None` before [`Self::share_views`].
+    pub fn views(&self) -> Option<Views> {
+        self.cluster.local.views.get().cloned()
     }
 
     /// The routes below `/cluster`.

@@ -11,9 +11,10 @@ use axum::{Json, Router};
 use daybook::Daybook;
 use daybook_event_api::http::Problem;
 use daybook_shard::ShardControl;
-use daybook_shards::ShardHandle;
+use daybook_shards::{DefinitionKind, ShardHandle};
 use daybook_snapshot::{Pins, SnapshotError};
 use daybook_types::Lsn;
+use daybook_view::{DumpPages, Views};
 use daybook_world::{Clock, RealClock};
 use serde_json::{Value, json};
 
@@ -22,17 +23,19 @@ struct Sender {
     shard: ShardHandle,
     control: ShardControl,
     pins: Pins,
+    /// `None` while the member is starting.
+    views: Option<Views>,
     cluster_id: String,
 }
 
 /// The router has no fallback, so it can be merged with others.
-pub fn routes(engine: &Daybook) -> Router {
+pub fn routes(engine: &Daybook, views: Option<Views>) -> Router {
     let (shard, cluster_id) = (engine.store().shard().clone(), engine.directory().cluster_id.clone());
     Router::new()
         .route("/backup/pin", post(pin_current))
         .route("/backup/pin-stale", post(pin_stale))
         .route("/backup/read", post(read))
-        .with_state(Sender { shard, control: engine.control(), pins: engine.pins(), cluster_id })
+        .with_state(Sender { shard, control: engine.control(), pins: engine.pins(), views, cluster_id })
 }
 
 async fn pin_current(State(sender): State<Sender>) -> Result<Json<Value>, Problem> {
@@ -41,21 +44,45 @@ async fn pin_current(State(sender): State<Sender>) -> Result<Json<Value>, Proble
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "backup-stale", "a current backup is not possible", detail)
     };
     sender.shard.read_barrier().await.map_err(|error| stale(&error))?;
+    let views = dump_views(&sender).await.transpose().map_err(|error| stale(&error))?;
     let lsn = sender.control.checkpoint().await.map_err(|error| stale(&error))?;
-    pin(sender, lsn).await
+    pin(sender, lsn, views.map(Ok)).await
 }
 
 /// For a member without a quorum, or a node that cannot write.
 async fn pin_stale(State(sender): State<Sender>) -> Result<Json<Value>, Problem> {
+    let (views, applied) = (dump_views(&sender).await, sender.shard.applied());
     let lsn = sender.control.checkpoint().await.unwrap_or_else(|_| sender.shard.status().borrow().checkpoint);
-    pin(sender, lsn).await
+    let views =
+        views.map(|views| if lsn >= applied { views } else { Err("they may be ahead of the checkpoint".to_owned()) });
+    pin(sender, lsn, views).await
 }
 
-async fn pin(sender: Sender, lsn: Lsn) -> Result<Json<Value>, Problem> {
+/// `None` if no view is defined. Call before the checkpoint of the shard, which must contain all that the views have read.
+async fn dump_views(sender: &Sender) -> Option<Result<DumpPages, String>> {
+    sender.shard.definitions().of_kind(DefinitionKind::MaterializedView).next()?;
+    Some(match &sender.views {
+        Some(views) => views.dump(None).await,
+        None => Err("the views have not started yet".to_owned()),
+    })
+}
+
+async fn pin(sender: Sender, lsn: Lsn, views: Option<Result<DumpPages, String>>) -> Result<Json<Value>, Problem> {
     let Sender { pins, cluster_id, .. } = sender;
-    let pin = blocking(move || pins.pin(())).await?;
+    let has_views = views.as_ref().map(Result::is_ok);
+    let pin = blocking(move || {
+        let pin = pins.pin(())?;
+        match views {
+            Some(Ok(pages)) => pins.attach_views(pin, pages)?,
+            Some(Err(cause)) => tracing::warn!(cause, "the backup does not include the materialized views"),
+            None => {}
+        }
+        Ok(pin)
+    })
+    .await?;
+    let time_ms = RealClock.now_ms();
     tracing::info!(lsn = lsn.0, "pinned a checkpoint for a backup");
-    Ok(Json(json!({ "pin": pin.0, "cluster_id": cluster_id, "lsn": lsn.0, "time_ms": RealClock.now_ms() })))
+    Ok(Json(json!({ "pin": pin.0, "cluster_id": cluster_id, "lsn": lsn.0, "time_ms": time_ms, "views": has_views })))
 }
 
 async fn read(State(sender): State<Sender>, request: Bytes) -> Result<Bytes, Problem> {

@@ -187,7 +187,7 @@ fn operator_routes(
     let shard_view = ShardView { status: member.engine().status(), wal_sync: wal_sync_name(settings.wal.sync) };
     daybook_admin_api::routes(OperatorOptions { shards: vec![shard_view], metrics: Arc::new(metrics), addresses })
         .merge(member.routes())
-        .merge(crate::backup_routes::routes(member.engine()))
+        .merge(crate::backup_routes::routes(member.engine(), member.views()))
 }
 
 pub(crate) fn install_metrics() -> anyhow::Result<PrometheusHandle> {

@@ -16,6 +16,8 @@ use daybook_shard::{MemberId, Storage};
 use daybook_snapshot::Backup;
 use daybook_types::NodeId;
 
+use crate::sql_frontend::VIEWS_DIR;
+
 const STAGING_DIR: &str = "restoring";
 
 /// Restores `backup` to `path`, which must be missing or empty. The node gets a new cluster id and is its only member.
@@ -40,6 +42,9 @@ pub fn restore(backup: &Backup, path: &Path, node_id: u32, mut progress: impl Fn
     }
     let data = DataDir::open(&staging, node_id)?;
     let kv = backup.restore(&staged_shard, &mut progress)?;
+    let pages = backup.view_pages()?.map(|page| page.map_err(|error| error.to_string()));
+    daybook_view::import_dump(pages, &staged_shard.join(VIEWS_DIR))
+        .map_err(|error| anyhow::anyhow!("can't restore the materialized views: {error}"))?;
     kv.commit(vec![Op::Remove { space: Space::Meta, key: MEMBERS_KEY.into() }])?;
     Storage::make_sole_voter(&kv, MemberId { node: NodeId(node_id), incarnation: 0 })?;
     drop((kv, data));

@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// Where the state of views is kept, in the directory of their shard.
-const VIEWS_DIR: &str = "views";
+pub(crate) const VIEWS_DIR: &str = "views";
 /// More threads than cores: a long computation occupies one or two threads, and other queries must still be served.
 const THREADS: usize = 16;
 /// Maximum delay for clients when all threads are computing or sleeping.
@@ -92,6 +92,7 @@ impl SqlFrontend {
             .spawn(Views::start(shard.clone(), directory, view_options(settings)))
             .await?
             .context("can't start the materialized views")?;
+        member.share_views(views.clone());
         let options =
             SqlOptions { memory_bytes_max: settings.sql.memory_bytes_max.0 as usize, ..SqlOptions::default() };
         let sql = Sql::new(SqlParts { shard, views: views.clone(), sources: Some(Arc::new(sources)), options });

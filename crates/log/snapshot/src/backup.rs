@@ -24,6 +24,7 @@ const INCOMING_DIR: &str = "checkpoint.incoming";
 const COMPLETE_PREFIX: &str = "checkpoint-";
 const MANIFEST_FILE: &str = "manifest";
 const INDEX_FILE: &str = "index.pages";
+const VIEWS_FILE: &str = "views.pages";
 const LOCK_FILE: &str = "backup.lock";
 /// As for a data directory: other users have no access.
 const DIRECTORY_MODE: u32 = 0o750;
@@ -50,17 +51,19 @@ struct Manifest {
     origin: Origin,
     /// The length of each page in the index file.
     pages: Vec<u32>,
-    /// The hash of each partition file.
+    /// The hash of each partition file, and then of the file of views if there is one.
     hashes: Vec<u128>,
 }
 
 impl Backup {
     /// Replaces the backup in `dir` with the pinned checkpoint, and releases the pin. Refuses a directory with other
     /// files, with a backup of another cluster, or with a later backup. After an error the previous backup is intact.
+    /// `has_views`: the sender has called [`crate::Pins::attach_views`].
     pub fn update(
         dir: &Path,
         origin: Origin,
         pin: PinId,
+        has_views: bool,
         exchange: Exchange<'_>,
     ) -> Result<Transferred, SnapshotError> {
         let mut receiver = Receiver::new(pin, exchange);
@@ -71,13 +74,17 @@ impl Backup {
             Manifest::read(previous)?.origin.check_successor(&origin, dir)?;
         }
         let incoming = dir.join(INCOMING_DIR);
+        remove(&incoming.join(VIEWS_FILE))?;
+        let views =
+            has_views.then(|| receiver.views(&OpenFile::writable(&incoming.join(VIEWS_FILE), 0)?)).transpose()?;
         let index = OpenFile::writable(&incoming.join(INDEX_FILE), 0)?;
         let mut pages = Vec::new();
         let partitions = receiver.index(|page, _| {
             pages.push(page.len() as u32);
             Ok(index.write(page, index.bytes()?)?)
         })?;
-        let hashes = receiver.files(&partitions, &incoming, previous, Reuse::Link)?;
+        let mut hashes = receiver.files(&partitions, &incoming, previous, Reuse::Link)?;
+        hashes.extend(views);
         let transferred = receiver.transferred;
         drop(receiver);
         index.sync()?;
@@ -124,13 +131,34 @@ impl Backup {
         Ok(store)
     }
 
+    /// The pages of views, if the backup has any. [`Self::restore`] checks them.
+    pub fn view_pages(&self) -> Result<impl Iterator<Item = Result<Bytes, SnapshotError>>, SnapshotError> {
+        let path = self.dir.join(VIEWS_FILE);
+        let file = path.exists().then(|| OpenFile::read_only(&path)).transpose()?;
+        let (mut at, end) = (0, file.as_ref().map_or(Ok(0), OpenFile::bytes)?);
+        let mut next = move || -> Result<_, SnapshotError> {
+            let Some(file) = file.as_ref().filter(|_| at < end) else { return Ok(None) };
+            let start = at + 4;
+            at = end.min(start + u64::from(Bytes::from(file.read(at..start)?).get_u32()));
+            Ok(Some(Bytes::from(file.read(start..at)?)))
+        };
+        Ok(std::iter::from_fn(move || next().transpose()))
+    }
+
     fn read_files(
         &self,
         partitions: &Partitions,
         copy_to: Option<&Path>,
         progress: &mut dyn FnMut(u64),
     ) -> Result<(), SnapshotError> {
-        for (number, (path, bytes)) in partitions.files().into_iter().enumerate() {
+        let files = partitions.files();
+        if let Some(hash) = self.manifest.hashes.get(files.len()) {
+            let file = OpenFile::read_only(&self.dir.join(VIEWS_FILE))?;
+            if file.hash(0..file.bytes()?, None)? != *hash {
+                return Err(SnapshotError::Damaged { file: file.path });
+            }
+        }
+        for (number, (path, bytes)) in files.into_iter().enumerate() {
             let file = OpenFile::read_only(&self.dir.join(&path))?;
             let copy = copy_to.map(|dir| OpenFile::writable(&dir.join(&path), 0)).transpose()?;
             if file.bytes()? < bytes || Some(&file.hash(0..bytes, copy.as_ref())?) != self.manifest.hashes.get(number) {

@@ -35,6 +35,8 @@ pub(crate) enum Request {
         range: Range<u64>,
     },
     Release,
+    /// The next page of the state of views. The last one is empty.
+    Views,
 }
 
 impl Request {
@@ -44,6 +46,7 @@ impl Request {
             Self::Hash { file, range } => (2, vec![*file, range.start, range.end]),
             Self::Read { file, range } => (3, vec![*file, range.start, range.end]),
             Self::Release => (4, Vec::new()),
+            Self::Views => (9, Vec::new()),
         };
         seal(|out| {
             out.u64(pin.0);
@@ -60,6 +63,7 @@ impl Request {
             2 => Self::Hash { file: from.u64()?, range: from.u64()?..from.u64()? },
             3 => Self::Read { file: from.u64()?, range: from.u64()?..from.u64()? },
             4 => Self::Release,
+            9 => Self::Views,
             tag => return Err(DecodeError::UnknownTag { tag }),
         };
         from.expect_end()?;

@@ -40,11 +40,14 @@ pub struct Pins {
 
 type Scan = Box<dyn Iterator<Item = Result<IndexEntry, KvError>> + Send>;
 
+type ViewPages = Box<dyn Iterator<Item = Result<Bytes, String>> + Send>;
+
 struct Pin {
     links: Links,
     files: Vec<(PathBuf, u64)>,
     scan: Scan,
     next_page: u64,
+    views: Option<ViewPages>,
     /// Restarts the idle timeout.
     used: SyncSender<()>,
     _hold: Box<dyn Send>,
@@ -86,8 +89,17 @@ impl Pins {
             }
         };
         thread::Builder::new().name("pin".to_owned()).spawn(expire).map_err(cannot(Verb::Create, &links.0))?;
-        pinned.insert(id, Pin { links, files: partitions.files(), scan, next_page: 0, used, _hold: Box::new(hold) });
+        pinned.insert(
+            id,
+            Pin { links, files: partitions.files(), scan, next_page: 0, views: None, used, _hold: Box::new(hold) },
+        );
         Ok(id)
+    }
+
+    /// Adds the state of views to a pin, as opaque pages that are not empty.
+    pub fn attach_views(&self, pin: PinId, pages: ViewPages) -> Result<(), SnapshotError> {
+        self.pinned.lock().get_mut(&pin).ok_or(SnapshotError::NotPinned)?.views = Some(pages);
+        Ok(())
     }
 
     /// Answers one request of a receiver. Safe on arbitrary input.
@@ -107,6 +119,10 @@ impl Pins {
                 let file = pin.open(file, &range, CHUNK_BYTES)?;
                 drop(pinned);
                 file.read(range)?
+            }
+            Request::Views => {
+                let page = pin.views.as_mut().and_then(Iterator::next).transpose();
+                page.map_err(|cause| SnapshotError::Exchange { cause })?.unwrap_or_default().into()
             }
             Request::Release => {
                 pinned.remove(&id);

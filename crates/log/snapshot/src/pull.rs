@@ -96,6 +96,23 @@ impl<'a> Receiver<'a> {
         Ok(partitions)
     }
 
+    /// Writes the pages of views to the empty `file`, each after its length. Returns the hash of the file.
+    pub fn views(&mut self, file: &OpenFile) -> Result<u128, SnapshotError> {
+        let mut hash = Xxh3Default::new();
+        loop {
+            let page = unseal(self.ask(&Request::Views)?)?.rest();
+            if page.is_empty() {
+                file.sync()?;
+                return Ok(hash.digest128());
+            }
+            self.transferred.bytes_received += page.len() as u64;
+            for part in [&(page.len() as u32).to_be_bytes()[..], &page[..]] {
+                hash.update(part);
+                file.write(part, file.bytes()?)?;
+            }
+        }
+    }
+
     /// Makes `to` contain exactly the files of `partitions`. Returns their hashes.
     pub fn files(
         &mut self,

@@ -88,8 +88,14 @@ impl<'a> Live<'a> {
             Some((topic, partitions)) => Some(Changelog::open(runner, topic, *partitions, progress.emitted)?),
             None => None,
         };
-        let kept =
-            Published { codec: Arc::clone(&codec), result, window, lsn: position.lsn, is_exact: progress.is_exact };
+        let kept = Published {
+            tables: tables.clone(),
+            codec: Arc::clone(&codec),
+            result,
+            window,
+            lsn: position.lsn,
+            is_exact: progress.is_exact,
+        };
         *runner.shared.kept.write() = Some(kept);
         *runner.shared.rejected.lock() = rejected;
         let mut about = runner.shared.about.lock();

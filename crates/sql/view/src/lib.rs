@@ -14,6 +14,7 @@ mod checkpoint;
 mod compiled;
 mod definition;
 mod dependencies;
+mod dump;
 mod error;
 mod handle;
 mod names;
@@ -33,6 +34,7 @@ mod views;
 
 pub use change_history::Change;
 pub use definition::ViewDefinition;
+pub use dump::{DumpPages, import_dump};
 pub use error::{SnapshotError, SubscriptionError, ViewsError};
 pub use handle::{TemporaryView, ViewHandle};
 pub use names::DefinedNames;

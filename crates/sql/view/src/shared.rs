@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
+use daybook_kv::Tables;
 use daybook_shards::ShardHandle;
 use daybook_types::{Lsn, PartitionId, TimestampMs, TopicId};
 use daybook_world::Clock;
@@ -57,6 +58,7 @@ pub(crate) enum Stop {
 
 /// The result and its history, updated under the lock one whole step at a time.
 pub(crate) struct Published {
+    pub tables: Tables,
     pub codec: Arc<RowCodec>,
     pub result: ResultRows,
     pub window: Window,

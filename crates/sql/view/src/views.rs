@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
 use crate::dependencies::{version, visible_to};
+use crate::dump::{DumpPages, dump, state_name};
 use crate::error::ViewsError;
 use crate::handle::{TemporaryView, ViewHandle};
 use crate::options::ViewOptions;
@@ -156,6 +157,15 @@ impl Views {
         set.temporary.push(Arc::downgrade(&shared));
         drop(set);
         Ok(TemporaryView { handle: ViewHandle { shared } })
+    }
+
+    /// The stored state of all views, or of the one with the directory name `only`, for [`crate::import_dump`]. It is
+    /// not ahead of the LSN that is applied on return.
+    pub async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String> {
+        let is_wanted = |running: &&Running| only.is_none_or(|name| name == state_name(&running.dir));
+        let begin = |running: &Running| dump(ViewHandle { shared: Arc::clone(&running.shared) }, running.dir.clone());
+        let dumps: Vec<_> = self.inner.running.lock().views.values().filter(is_wanted).map(begin).collect();
+        Ok(Box::new(futures::future::try_join_all(dumps).await?.into_iter().flatten()))
     }
 
     /// Checkpoints and stops all views.

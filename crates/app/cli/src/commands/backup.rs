@@ -46,6 +46,8 @@ struct Pinned {
     cluster_id: String,
     lsn: u64,
     time_ms: i64,
+    /// Absent if there are no views. False if the server cannot provide their state.
+    views: Option<bool>,
 }
 
 pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<()> {
@@ -59,20 +61,28 @@ pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<
     let pinned: Pinned = client.post(if arguments.allow_stale { "/backup/pin-stale" } else { "/backup/pin" }, "")?;
     let origin = Origin { cluster_id: pinned.cluster_id, lsn: Lsn(pinned.lsn), time: TimestampMs(pinned.time_ms) };
     let transferred = with_progress(|progress| {
-        Backup::update(dir, origin.clone(), PinId(pinned.pin), &mut |request| {
+        Backup::update(dir, origin.clone(), PinId(pinned.pin), pinned.views == Some(true), &mut |request| {
             let answer = client.post_bytes("/backup/read", &request).map_err(|error| error.to_string())?;
             progress(answer.len() as u64);
             Ok(Bytes::from(answer))
         })
     })?;
     let (received, reused) = (transferred.bytes_received, transferred.bytes_reused);
-    let result = format!(
+    let mut result = format!(
         "written to {} and verified, {} copied, {} unchanged",
         dir.display(),
         counted(received, "byte"),
         counted(reused, "byte")
     );
-    print(session, &origin, json!({ "bytes_copied": received, "bytes_unchanged": reused }), &result)
+    if pinned.views == Some(false) {
+        result.push_str("\nmaterialized views are not included; a restore rebuilds them from the remaining records");
+    }
+    print(
+        session,
+        &origin,
+        json!({ "bytes_copied": received, "bytes_unchanged": reused, "views": pinned.views }),
+        &result,
+    )
 }
 
 pub fn restore(session: &Session, arguments: &RestoreArguments) -> anyhow::Result<()> {
@@ -82,8 +92,7 @@ pub fn restore(session: &Session, arguments: &RestoreArguments) -> anyhow::Resul
     let node = if arguments.node_id == 1 { String::new() } else { format!(" --set node.id={}", arguments.node_id) };
     let result = format!(
         "verified and restored to {data}\n\
-         start it with `daybook serve --data {data}{node}`; add --without-sources if the original is still running\n\
-         materialized views are rebuilt from the restored records"
+         start it with `daybook serve --data {data}{node}`; add --without-sources if the original is still running"
     );
     print(session, backup.origin(), json!({ "node_id": arguments.node_id }), &result)
 }

@@ -1,0 +1,92 @@
+//! The stored state of views as a sequence of pages, for backups and for other members (`docs/formats/views.md`).
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_kv::{Tables, TablesBatch, TablesError, TablesOptions};
+
+use crate::handle::ViewHandle;
+
+const FORMAT_VERSION: u8 = 1;
+/// A page exceeds this by at most one entry.
+const PAGE_BYTES: usize = 1024 * 1024;
+/// How long a dump waits for a view to catch up, and then for its checkpoint. After that it takes the previous one.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// Pages that are never empty, or the cause of a failure. Reading them blocks.
+pub type DumpPages = Box<dyn Iterator<Item = Result<Bytes, String>> + Send>;
+
+/// Fixes a recent checkpoint of the view whose state is in `dir`.
+pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, String> {
+    if view.wait(view.shared.shard.applied(), WAIT_MAX).await.is_ok() {
+        let _ = tokio::time::timeout(WAIT_MAX, view.checkpoint_and_wait()).await;
+    }
+    let export = move || -> Result<DumpPages, TablesError> {
+        let running = view.shared.kept.read().as_ref().map(|kept| kept.tables.export());
+        // A stalled view is included, or its copy would be rebuilt from incomplete input without an error.
+        let (mut entries, opened) = match running {
+            Some(entries) => (entries, None),
+            None if !dir.exists() => return Ok(Box::new(std::iter::empty())),
+            None => Tables::open(&dir, TablesOptions::default()).map(|tables| (tables.export(), Some(tables)))?,
+        };
+        let name = state_name(&dir);
+        Ok(Box::new(std::iter::from_fn(move || {
+            let _keep_open = &opened;
+            page(&name, &mut entries).map_err(|error| error.to_string()).transpose()
+        })))
+    };
+    tokio::task::spawn_blocking(export).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+}
+
+/// Creates the directory of each dumped view in `dir`, where it must not exist yet. Blocks until they are durable.
+pub fn import_dump(
+    pages: impl Iterator<Item = Result<Bytes, String>>,
+    dir: &Path,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    std::fs::create_dir_all(dir)?;
+    let mut open: Option<(String, Tables)> = None;
+    for page in pages {
+        let mut from = Reader::new(page?);
+        from.format_version(FORMAT_VERSION)?;
+        let name = from.text()?;
+        if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-')) {
+            return Err(DecodeError::Malformed.into());
+        }
+        let tables = match open.take().filter(|(open, _)| *open == name) {
+            Some((_, tables)) => tables,
+            None => Tables::open(&dir.join(&name), TablesOptions::default())?,
+        };
+        let mut batch = TablesBatch::default();
+        while !from.is_at_end() {
+            batch.put_exported(&from.slice()?, &from.slice()?)?;
+        }
+        tables.commit(batch, true)?;
+        open = Some((name, tables));
+    }
+    Ok([dir, &dir.join("..")].into_iter().try_for_each(|dir| std::fs::File::open(dir)?.sync_all())?)
+}
+
+/// Names one version of a view on all members.
+pub(crate) fn state_name(dir: &Path) -> String {
+    dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+fn page(
+    name: &str,
+    entries: &mut impl Iterator<Item = Result<(Bytes, Bytes), TablesError>>,
+) -> Result<Option<Bytes>, TablesError> {
+    let (mut out, mut bytes) = (Writer::default(), 0);
+    out.u8(FORMAT_VERSION);
+    out.text(name);
+    while bytes < PAGE_BYTES
+        && let Some((key, value)) = entries.next().transpose()?
+    {
+        bytes += 2 * size_of::<u32>() + key.len() + value.len();
+        out.bytes(&key);
+        out.bytes(&value);
+    }
+    Ok((bytes > 0).then(|| out.into_bytes()))
+}
