@@ -153,7 +153,8 @@ impl Host for Cluster {
                 request::Kind::Change(change) => stream.send(&self.answer_change(change.kind, has_secret).await).await,
                 request::Kind::Snapshot(_) => self.local.send_snapshot(stream).await,
                 request::Kind::Reports(_) => self.local.answer_reports(stream).await,
-                request::Kind::View(_) | request::Kind::Messages(_) => Ok(()),
+                request::Kind::View(name) => self.local.send_view(stream, &name).await,
+                request::Kind::Messages(_) => Ok(()),
             };
         })
     }

@@ -17,6 +17,7 @@ mod send_rate;
 mod snapshot;
 mod status;
 mod transports;
+mod view_copies;
 
 pub use daybook::NODE_FILE;
 pub use join::join_token;

@@ -17,7 +17,7 @@ use daybook_settings::{Settings, WalSync};
 use daybook_shard::{ClusterOptions, Storage};
 use daybook_shards::Services;
 use daybook_types::{Lsn, NodeId, RulesVersion};
-use daybook_view::Views;
+use daybook_view::{OtherMembers, Views};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
@@ -30,6 +30,7 @@ use crate::ports::Port;
 use crate::send_rate::SendRate;
 use crate::status::MemberRole;
 use crate::transports::Transports;
+use crate::view_copies::ViewFetcher;
 
 const HEARTBEATS_PER_ELECTION_TIMEOUT: u32 = 10;
 /// How long the start waits for the other members to learn this one's addresses. The registration continues afterwards.
@@ -138,6 +139,11 @@ impl LocalMember {
         let working =
             status.members.iter().filter(|member| member.role != MemberRole::Learner && member.problem.is_none());
         if status.changing { 0 } else { working.count() }
+    }
+
+    /// How views reach the other members. Must be called on a runtime.
+    pub fn view_fetcher(&self) -> Arc<dyn OtherMembers> {
+        Arc::new(ViewFetcher { local: Arc::downgrade(&self.cluster.local), runtime: Handle::current() })
     }
 
     /// Makes the running views available to backups and to other members. Only the first call has an effect.

@@ -121,6 +121,7 @@ impl Local {
             compacted: if is_final { self.compacted() } else { Vec::new() },
             scavenge_ended: scavenged.ended.0,
             scavenge_finished: scavenged.finished.0,
+            views: self.views.get().into_iter().flat_map(|views| views.reports()).map(encode_view).collect(),
             ..Report::default()
         }
     }
@@ -138,6 +139,12 @@ impl Local {
         let topics = catalog.topics().filter(|topic| topic.settings.is_compacted());
         topics.flat_map(|topic| topic.partition_ids()).filter_map(report).collect()
     }
+}
+
+fn encode_view((name, view): (String, ViewReport)) -> ReportedView {
+    let ViewReport { fingerprint, missed, is_live, is_stalled, has_lost_input } = view;
+    let (missed_count, missed_checksum) = (missed.count, missed.checksum);
+    ReportedView { name, fingerprint, missed_count, missed_checksum, is_live, is_stalled, has_lost_input }
 }
 
 fn decode(report: &Report) -> MemberReport {

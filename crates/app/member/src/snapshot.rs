@@ -129,7 +129,7 @@ async fn exchange(stream: &mut PeerStream, request: Bytes) -> anyhow::Result<Byt
     Ok(answer)
 }
 
-async fn receive(stream: &mut PeerStream) -> anyhow::Result<Kind> {
+pub(crate) async fn receive(stream: &mut PeerStream) -> anyhow::Result<Kind> {
     let part: SnapshotPart = timeout(ANSWER_TIMEOUT, stream.receive()).await.map_err(PeerError::from)??;
     match part.kind.ok_or(PeerError::Protocol)? {
         Kind::Error(cause) => bail!("the sender failed: {cause}"),

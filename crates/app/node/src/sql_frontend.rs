@@ -89,7 +89,7 @@ impl SqlFrontend {
         let (threads, runtime) = Threads::start()?;
         let directory = settings.data.join(Storage::shard_dir(shard.id())).join(VIEWS_DIR);
         let views = runtime
-            .spawn(Views::start(shard.clone(), directory, view_options(settings)))
+            .spawn(Views::start(shard.clone(), directory, view_options(settings, member)))
             .await?
             .context("can't start the materialized views")?;
         member.share_views(views.clone());
@@ -135,11 +135,12 @@ impl SqlFrontend {
     }
 }
 
-fn view_options(settings: &Settings) -> ViewOptions {
+fn view_options(settings: &Settings, member: &LocalMember) -> ViewOptions {
     let sql = &settings.sql;
     ViewOptions {
         memory_bytes_max: sql.view_memory_bytes_max.0 as usize,
         checkpoint_interval: Duration::from_millis(sql.view_checkpoint_interval_ms),
+        other_members: Some(member.view_fetcher()),
         ..ViewOptions::default()
     }
 }

@@ -35,6 +35,7 @@ pub(crate) fn describe(view: &ViewHandle) -> Option<String> {
     let progress = match status.state {
         ViewState::Backfilling { done, of } => format!("is being built: {}", read(done, of)),
         ViewState::CatchingUp { done, of } => format!("is catching up: {}", read(done, of)),
+        ViewState::Copying { from } => format!("is being copied from node {from}"),
         ViewState::Opening if status.lag_records > 0 => format!("is being built: {}", read(0, status.lag_records)),
         ViewState::Opening => "is being started".to_owned(),
         _ => return None,

@@ -176,7 +176,7 @@ impl Live<'_> {
         let went = self.advance(Goal { cut: &cut, is_exact: ahead.is_exact, skips_lsns: true });
         self.changelog = changelog;
         went.map_err(|error| match error {
-            RunError::Reopen(reason) => RunError::Stalled(format!(
+            RunError::Reopen(reason) => RunError::InputLost(format!(
                 "the state that its changelog topic reflects is no longer available ({reason}); drop the view and \
                  create it again with another topic"
             )),

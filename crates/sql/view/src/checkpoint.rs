@@ -9,6 +9,7 @@ use std::time::Instant;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_dataflow::{CompileError, DataflowError, StateTables, ZBatch};
 use daybook_kv::{Table, Tables, TablesBatch, TablesError, TablesOptions};
+use daybook_shards::MissedOffsets;
 use daybook_types::{Lsn, TimestampMs, TopicId};
 
 use crate::change_history::{Change, Window};
@@ -31,6 +32,7 @@ const POSITION: &[u8] = b"position";
 const PROGRESS: &[u8] = b"progress";
 const TOPICS: &[u8] = b"topics";
 const REJECTED: &[u8] = b"rejected";
+const MISSED: &[u8] = b"missed";
 /// Followed by the relation's id.
 const DECODER: &str = "decoder ";
 
@@ -74,6 +76,7 @@ impl<'a> Live<'a> {
         let codec = Arc::new(codec);
         let found = found.unwrap_or_else(|| LoadedCheckpoint::nothing(runner));
         let inputs = open_inputs(runner, &meta)?;
+        let missed = read_missed(&meta)?;
         let LoadedCheckpoint { position, progress, topics, rejected } = found;
         let result = tables.table(RESULT).map_err(state_failed)?;
         let bytes_max = runner.options.memory_bytes_max;
@@ -100,6 +103,7 @@ impl<'a> Live<'a> {
         *runner.shared.rejected.lock() = rejected;
         let mut about = runner.shared.about.lock();
         about.names = topics;
+        (about.report.missed, about.report.has_lost_input) = (missed, false);
         about.ends = position.partitions.iter().map(|(partition, cut)| (*partition, cut.end.0)).collect();
         about.checkpoint = (!is_new).then_some((position.lsn, progress.time));
         drop(about);
@@ -119,6 +123,8 @@ impl<'a> Live<'a> {
             is_exact: progress.is_exact,
             was_exact: progress.was_exact,
             has_stepped: progress.has_stepped,
+            missed,
+            is_compared: progress.is_exact || missed.count == 0,
             changelog,
             is_dirty: false,
             checkpointed: Instant::now(),
@@ -179,6 +185,7 @@ impl<'a> Live<'a> {
     fn put_meta(&self, meta: &Table, progress: Progress, batch: &mut TablesBatch) -> Result<(), TablesError> {
         batch.put(meta, POSITION, self.position.encode())?;
         batch.put(meta, PROGRESS, progress.encode())?;
+        batch.put(meta, MISSED, [self.missed.count, self.missed.checksum].map(u64::to_be_bytes).concat())?;
         batch.put(meta, TOPICS, encode_topics(&self.runner.shared.about.lock().names))?;
         batch.put(meta, REJECTED, self.runner.shared.rejected.lock().encode())?;
         for input in &self.inputs {
@@ -237,6 +244,14 @@ fn read_meta(runner: &Runner, meta: &Table) -> Result<Option<LoadedCheckpoint>, 
     let rejected =
         get(REJECTED)?.map_or_else(|| Some(RejectedRecords::new(max)), |bytes| RejectedRecords::decode(bytes, max));
     Ok(Some(LoadedCheckpoint { position, progress, topics, rejected: rejected.ok_or_else(malformed)? }))
+}
+
+fn read_missed(meta: &Table) -> Result<MissedOffsets, RunError> {
+    match meta.get(MISSED).map_err(lost)? {
+        None => Ok(MissedOffsets::default()),
+        Some(mut bytes) if bytes.len() == 16 => Ok(MissedOffsets { count: bytes.get_u64(), checksum: bytes.get_u64() }),
+        Some(_) => Err(RunError::Rebuild("the stored state is malformed".to_owned())),
+    }
 }
 
 /// Written before any state. A fingerprint without a checkpoint counts as no state.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use daybook_world::{Clock, RealClock};
 
-use crate::Retain;
+use crate::{OtherMembers, Retain};
 
 /// Limits that apply to each view.
 #[derive(Clone, Debug)]
@@ -31,6 +31,8 @@ pub struct ViewOptions {
     /// The pause before retrying a temporary failure. It is ten times longer if an operator must act.
     pub retry_pause: Duration,
     pub clock: Arc<dyn Clock>,
+    /// Without this, a view neither compares nor copies its state.
+    pub other_members: Option<Arc<dyn OtherMembers>>,
 }
 
 impl Default for ViewOptions {
@@ -46,6 +48,7 @@ impl Default for ViewOptions {
             rejected_max: 1000,
             retry_pause: Duration::from_secs(1),
             clock: Arc::new(RealClock),
+            other_members: None,
         }
     }
 }

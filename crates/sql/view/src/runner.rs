@@ -9,7 +9,7 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use daybook_shards::ShardHandle;
-use daybook_types::{Lsn, TimestampMs};
+use daybook_types::{Lsn, NodeId, TimestampMs};
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -47,6 +47,11 @@ pub(crate) enum RunError {
     /// A permanent failure. The reason includes the remedy.
     #[error("{0}")]
     Stalled(String),
+    /// Like `Stalled`, unless another member has read the input that was removed.
+    #[error("{0}")]
+    InputLost(String),
+    #[error("node {0} has read input that this view has missed")]
+    Incomplete(NodeId),
     /// The stored state is unusable; rebuild from the beginning.
     #[error("{0}")]
     Rebuild(String),
@@ -97,6 +102,8 @@ impl Runner {
                     tracing::warn!(view = %self.shared.name, %reason, "rebuilding the view from the log");
                     self.forget()?;
                 }
+                Err(RunError::InputLost(reason)) => self.recover_from_others(reason)?,
+                Err(RunError::Incomplete(node)) => self.copy_from(node)?,
                 Err(RunError::Reopen(reason)) => {
                     tracing::warn!(view = %self.shared.name, %reason, "resuming from the view's last checkpoint");
                     if self.rest(ViewState::Opening, self.options.retry_pause) {
@@ -142,6 +149,7 @@ impl Runner {
             }
             if live.ticked.elapsed() >= TICK {
                 live.tick();
+                live.prefer_better_state()?;
             }
             if !has_moved {
                 wait(&mut applied, &mut stop, TICK);
@@ -163,7 +171,7 @@ impl Runner {
     }
 
     /// Reports `state` and pauses. Returns true if a stop was requested.
-    fn rest(&self, state: ViewState, pause: Duration) -> bool {
+    pub fn rest(&self, state: ViewState, pause: Duration) -> bool {
         *self.shared.kept.write() = None;
         self.shared.set_state(state);
         let mut stop = self.shared.stop.subscribe();
@@ -198,7 +206,7 @@ impl Wake for Unpark {
 }
 
 /// Waits on this thread, without a runtime, which may be gone already while a view ends.
-fn park_on<T>(mut future: std::pin::Pin<&mut impl Future<Output = T>>, until: Instant) -> Option<T> {
+pub(crate) fn park_on<T>(mut future: std::pin::Pin<&mut impl Future<Output = T>>, until: Instant) -> Option<T> {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);
     loop {

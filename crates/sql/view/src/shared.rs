@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_dataflow::OperatorStatus;
 use daybook_kv::Tables;
-use daybook_shards::ShardHandle;
+use daybook_shards::{ShardHandle, ViewReport};
 use daybook_types::{Lsn, PartitionId, TimestampMs, TopicId};
 use daybook_world::Clock;
 use parking_lot::{Mutex, RwLock};
@@ -39,6 +39,8 @@ pub(crate) struct Shared {
     pub wants_checkpoint: AtomicBool,
     /// The number of checkpoints written. Waiting ends when the view ends.
     pub checkpoints: watch::Sender<u64>,
+    /// How often the view has begun to replace its state by that of another member.
+    pub copies: AtomicU64,
     pub shard: ShardHandle,
     pub clock: Arc<dyn Clock>,
 }
@@ -79,6 +81,8 @@ pub(crate) struct StatusDetails {
     pub state_bytes: u64,
     pub checkpoint: Option<(Lsn, TimestampMs)>,
     pub operators: Vec<OperatorStatus>,
+    /// Without the fields that follow from the state.
+    pub report: ViewReport,
 }
 
 impl Shared {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use daybook_dataflow::OperatorStatus;
-use daybook_types::{Lsn, TimestampMs};
+use daybook_types::{Lsn, NodeId, TimestampMs};
 
 /// What a view is doing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +14,8 @@ pub enum ViewState {
     Backfilling { done: u64, of: u64 },
     /// Processing a large backlog in chunks. The view is unreadable until it finishes.
     CatchingUp { done: u64, of: u64 },
+    /// Fetching the state of another member, because input that it needs was removed.
+    Copying { from: NodeId },
     /// Up to date, or a few steps behind.
     Live,
     /// Stopped. The reason includes the remedy.
@@ -58,6 +60,7 @@ impl fmt::Display for ViewState {
             Self::Opening => f.write_str("opening"),
             Self::Backfilling { done, of } => write!(f, "backfilling {done} of {of}"),
             Self::CatchingUp { done, of } => write!(f, "catching up {done} of {of}"),
+            Self::Copying { from } => write!(f, "copying from node {from}"),
             Self::Live => f.write_str("live"),
             Self::Stalled { reason } => write!(f, "stalled: {reason}"),
             Self::Closed => f.write_str("closed"),

@@ -12,7 +12,7 @@ use daybook_dataflow::{Dataflow, DataflowError, Input, KeyedChange, SourceId, ZB
 use daybook_kv::{Tables, TablesError};
 use daybook_record::Record;
 use daybook_relation::{Decoded, Decoder, Relation, RelationError};
-use daybook_shards::{Cut, PartitionCut, ReadError, VisibleError};
+use daybook_shards::{Cut, MissedOffsets, PartitionCut, ReadError, VisibleError};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::change_history::Change;
@@ -44,6 +44,9 @@ pub(crate) struct Live<'a> {
     pub was_exact: bool,
     /// Whether the dataflow has run a step since its state was empty.
     pub has_stepped: bool,
+    pub missed: MissedOffsets,
+    /// Whether `missed` was compared with the other members since it last grew.
+    pub is_compared: bool,
     pub changelog: Option<Changelog>,
     pub is_dirty: bool,
     pub checkpointed: Instant,
@@ -145,8 +148,10 @@ impl Live<'_> {
         step: &mut Step,
     ) -> Result<(), RunError> {
         let runner = self.runner;
-        for records in runner.shard.visible(partition, from, to) {
+        let mut visible = runner.shard.visible(partition, from, to);
+        while let Some(records) = visible.next() {
             let records = records.map_err(|error| self.unreadable(error))?;
+            self.note_missed(visible.take_missed())?;
             let Some(last) = records.last() else { continue };
             let next = last.offset.next();
             self.decode(partition, &records, step)?;
@@ -172,7 +177,7 @@ impl Live<'_> {
                 return Err(self.stop_in_between());
             }
         }
-        Ok(())
+        self.note_missed(visible.take_missed())
     }
 
     /// Stores the progress since the last checkpoint, if possible.
@@ -232,6 +237,7 @@ impl Live<'_> {
 
     /// Completes the step and makes the view readable at its goal.
     fn publish_step(&mut self, goal: Goal<'_>, step: Step) -> Result<(), RunError> {
+        self.compare_with_others()?;
         let (before, lsn) = (self.position.lsn, goal.cut.lsn.max(self.position.lsn));
         self.position.lsn = lsn;
         self.position.time = goal.cut.time;
@@ -352,7 +358,7 @@ impl Live<'_> {
         about.ends.extend(ends.map(|(partition, end)| (partition, end.0)));
     }
 
-    /// Handles unreadable records: rebuilds the view if no client can have read it, and otherwise stalls it.
+    /// Handles unreadable records: rebuilds the view if no client can have read it, and otherwise gives up its state.
     fn unreadable(&self, error: VisibleError) -> RunError {
         match error {
             // Retry with a later cut.
@@ -360,13 +366,13 @@ impl Live<'_> {
             VisibleError::Trimmed { .. } | VisibleError::DeletionsGone { .. } if !self.was_exact => {
                 RunError::Rebuild(error.to_string())
             }
-            VisibleError::Trimmed { partition, wanted, start } => RunError::Stalled(format!(
+            VisibleError::Trimmed { partition, wanted, start } => RunError::InputLost(format!(
                 "topic \"{}\" was trimmed past the view's position: partition {} begins at offset {start} now, and \
                  the view needs offset {wanted}; drop the view and create it again from the current data",
                 self.topic_name(partition.topic),
                 partition.index,
             )),
-            VisibleError::DeletionsGone { partition, from } => RunError::Stalled(format!(
+            VisibleError::DeletionsGone { partition, from } => RunError::InputLost(format!(
                 "topic \"{}\" was compacted, and tombstones in partition {} after offset {from} were removed before \
                  the view read them; drop the view and create it again",
                 self.topic_name(partition.topic),

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use daybook_types::Lsn;
 use tokio::sync::watch;
@@ -26,6 +27,8 @@ pub struct Subscription {
     /// The progress to report after the buffered changes.
     due: Option<Lsn>,
     from: Lsn,
+    /// The changes of a copied state may not continue the rows that the subscriber has.
+    copies: u64,
     taken: VecDeque<Arc<Change>>,
     lsn: watch::Receiver<Lsn>,
 }
@@ -43,7 +46,8 @@ impl Subscription {
     /// Starts after `from`.
     pub(crate) fn new(view: Arc<Shared>, from: Lsn) -> Self {
         let lsn = view.lsn.subscribe();
-        Self { view, at: from, reported: None, due: None, from, taken: VecDeque::new(), lsn }
+        let copies = view.copies.load(Ordering::Acquire);
+        Self { view, copies, at: from, reported: None, due: None, from, taken: VecDeque::new(), lsn }
     }
 
     /// The last progress reported. A new subscription from this LSN continues without a gap.
@@ -78,6 +82,9 @@ impl Subscription {
             return Err(self.view.refusal(self.at).into());
         }
         let Some(kept) = kept.as_ref().filter(|kept| kept.is_exact) else { return Ok(false) };
+        if self.view.copies.load(Ordering::Acquire) != self.copies {
+            return Err(SubscriptionError::FellBehind { view: self.view.name.clone(), at: self.at, resume: kept.lsn });
+        }
         // The view was reopened from an older checkpoint and is catching up.
         if kept.lsn < self.at {
             return Ok(false);

@@ -10,7 +10,7 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_catalog::Catalog;
 use daybook_dataflow::OperatorStatus;
 use daybook_query::{CreateView, STACK_BYTES, SqlError};
-use daybook_shards::{Definition, DefinitionKind, Definitions, ShardHandle};
+use daybook_shards::{Definition, DefinitionKind, Definitions, ShardHandle, ViewReport};
 use daybook_types::{Lsn, TopicId, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -27,8 +27,8 @@ use crate::runner::Runner;
 use crate::shared::{Shared, StatusDetails, Stop};
 use crate::status::ViewState;
 
-/// The directory of temporary views, emptied at startup.
-const TEMPORARY: &str = "temporary";
+/// The directory of temporary views and of incomplete copies, emptied at startup.
+pub(crate) const TEMPORARY: &str = "temporary";
 
 /// The views of a shard. Clones are cheap.
 #[derive(Clone)]
@@ -159,6 +159,18 @@ impl Views {
         Ok(TemporaryView { handle: ViewHandle { shared } })
     }
 
+    /// What the other members need to know about each view, by the name of its directory.
+    pub fn reports(&self) -> Vec<(String, ViewReport)> {
+        let report = |running: &Running| {
+            let is_live = *running.shared.state.lock() == ViewState::Live;
+            let known = running.shared.about.lock().report;
+            let is_stalled = known.has_lost_input || running.shared.is_stopped();
+            (state_name(&running.dir), ViewReport { is_live: is_live && !is_stalled, is_stalled, ..known })
+        };
+        // The lock is held while new views are planned. Other members wait for a view that is not reported.
+        self.inner.running.try_lock().map(|set| set.views.values().map(report).collect()).unwrap_or_default()
+    }
+
     /// The stored state of all views, or of the one with the directory name `only`, for [`crate::import_dump`]. It is
     /// not ahead of the LSN that is applied on return.
     pub async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String> {
@@ -256,7 +268,8 @@ impl Inner {
         let running = self.running.lock();
         for entry in std::fs::read_dir(&self.dir).map_err(fail)? {
             let path = entry.map_err(fail)?.path();
-            if path.is_dir() && !running.views.values().any(|running| running.dir == path) {
+            if path.is_dir() && !path.ends_with(TEMPORARY) && !running.views.values().any(|running| running.dir == path)
+            {
                 tracing::info!(dir = %path.display(), "removing the state of a view that is no longer defined");
                 remove_dir(&path);
             }
@@ -335,6 +348,7 @@ impl Inner {
             lsn: watch::Sender::new(Lsn(0)),
             stop: watch::Sender::new(Stop::Not),
             wants_checkpoint: false.into(),
+            copies: 0.into(),
             checkpoints: watch::Sender::new(0),
             shard: self.shard.clone(),
             clock: Arc::clone(&self.options.clock),
@@ -349,6 +363,9 @@ impl Inner {
         shared: Arc<Shared>,
         dir: PathBuf,
     ) -> Running {
+        shared.about.lock().report.fingerprint = xxhash_rust::xxh3::xxh3_64(compiled.fingerprint().as_bytes());
+        // A temporary view exists only on this member.
+        let other_members = self.options.other_members.clone().filter(|_| version != Lsn(0));
         let runner = Runner {
             shared: Arc::clone(&shared),
             compiled,
@@ -356,7 +373,7 @@ impl Inner {
             version,
             shard: self.shard.clone(),
             dir: dir.clone(),
-            options: self.options.clone(),
+            options: ViewOptions { other_members, ..self.options.clone() },
         };
         let name = format!("view {}", shared.name);
         let thread = std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || runner.run());

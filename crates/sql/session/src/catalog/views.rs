@@ -50,6 +50,7 @@ fn row(shared: &Shared, name: &str) -> Row {
     let (state, progress, reason) = match &status.state {
         ViewState::Opening => ("opening", Some(0.0), None),
         ViewState::Backfilling { done, of } => ("backfilling", Some(share(*done, *of)), None),
+        ViewState::Copying { .. } => ("copying", None, None),
         ViewState::CatchingUp { done, of } => ("catching up", Some(share(*done, *of)), None),
         ViewState::Live => ("live", Some(1.0), None),
         ViewState::Stalled { reason } => ("stalled", None, Some(reason.clone())),

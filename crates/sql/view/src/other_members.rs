@@ -1,0 +1,174 @@
+//! Keeps a view equal on all members although its input is removed over time (decision 0035).
+//!
+//! A result depends only on the position and on the offsets that the view has missed. A view that misses any is not
+//! published before it has compared them with the other members, and copies the state of one that has missed fewer.
+
+use std::fmt::Debug;
+use std::fs;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use daybook_kv::{Tables, TablesError, TablesOptions};
+use daybook_shards::{MissedOffsets, ViewReport};
+use daybook_types::{NodeId, RulesVersion};
+use tokio::sync::mpsc;
+
+use crate::dump::{import_dump, state_name};
+use crate::runner::{RunError, Runner, park_on};
+use crate::status::ViewState;
+use crate::step::Live;
+use crate::views::TEMPORARY;
+
+/// How often a waiting view looks at the reports, and for a request to stop.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Reaches the views of the other members.
+pub trait OtherMembers: Debug + Send + Sync {
+    /// Starts to fetch [`crate::Views::dump`] of one view. An empty page ends it, once this member has applied all that
+    /// the dump reflects. Dropping the receiver cancels the transfer.
+    fn fetch(&self, node: NodeId, name: String) -> mpsc::Receiver<Result<Bytes, String>>;
+}
+
+impl Live<'_> {
+    pub fn note_missed(&mut self, missed: MissedOffsets) -> Result<(), RunError> {
+        if missed.count == 0 {
+            return Ok(());
+        }
+        self.missed += missed;
+        self.is_compared = false;
+        self.runner.shared.about.lock().report.missed = self.missed;
+        self.prefer_better_state()
+    }
+
+    /// Fails with `Incomplete` if another member has a state that has missed less.
+    pub fn prefer_better_state(&self) -> Result<(), RunError> {
+        match best(&self.runner.others()) {
+            Some((missed, node)) if missed < self.missed => Err(RunError::Incomplete(node)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until no other member can arrive at a better state. Members wait only for better ones, so never for each other.
+    pub fn compare_with_others(&mut self) -> Result<(), RunError> {
+        while !self.is_compared {
+            let others = self.runner.others();
+            self.prefer_better_state()?;
+            let is_better = |view: &ViewReport| view.missed < self.missed;
+            if others.iter().all(|(_, view)| view.is_some_and(|view| view.is_stalled || !is_better(&view))) {
+                let is_lost =
+                    others.iter().any(|(_, view)| view.is_some_and(|view| view.has_lost_input && is_better(&view)));
+                if is_lost && !self.was_exact && best(&others).is_none() {
+                    return Err(RunError::InputLost(
+                        "its input was removed before any member had read it; drop the view and create it again"
+                            .to_owned(),
+                    ));
+                }
+                self.is_compared = true;
+            } else if self.runner.is_stopping() {
+                return Err(RunError::Stopped);
+            } else {
+                std::thread::sleep(CHECK_INTERVAL);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Runner {
+    /// Waits until another member has the view, and copies it. The view is stalled for as long as none can have it.
+    pub fn recover_from_others(&self, reason: String) -> Result<(), RunError> {
+        self.shared.about.lock().report.has_lost_input = true;
+        if self.options.other_members.is_none() || !self.shard.is_replicated() {
+            return Err(RunError::Stalled(reason));
+        }
+        loop {
+            let others = self.others();
+            if let Some((_, node)) = best(&others) {
+                return self.copy_from(node);
+            }
+            let is_stalled = others.iter().all(|(_, view)| view.is_some_and(|view| view.is_stalled));
+            if is_stalled && !self.shared.is_stopped() {
+                tracing::error!(view = %self.shared.name, %reason, "view stalled, and no running member has its state");
+            }
+            let state = if is_stalled { ViewState::Stalled { reason: reason.clone() } } else { ViewState::Opening };
+            if self.rest(state, CHECK_INTERVAL) {
+                return Err(RunError::Stopped);
+            }
+        }
+    }
+
+    /// Replaces the stored state by that of `node`. After a failure the old state remains, and asks for a copy again.
+    pub fn copy_from(&self, node: NodeId) -> Result<(), RunError> {
+        let view = &self.shared.name;
+        tracing::info!(%view, from = node.0, "copying a view, because input that it needs was removed");
+        // The pause limits the rate of copies if input is removed again before the view has caught up.
+        let is_first = self.shared.copies.fetch_add(1, Ordering::AcqRel) == 0;
+        if self
+            .rest(ViewState::Copying { from: node }, if is_first { Duration::ZERO } else { self.options.retry_pause })
+        {
+            return Err(RunError::Stopped);
+        }
+        let staging = self.dir.with_file_name(TEMPORARY).join(state_name(&self.dir));
+        match self.install(node, &staging) {
+            Ok(()) => tracing::info!(%view, from = node.0, "copied a view"),
+            Err(error) => tracing::warn!(%view, from = node.0, %error, "cannot copy a view; retrying"),
+        }
+        // The next attempt and the next start remove it too.
+        let _ = fs::remove_dir_all(&staging);
+        if self.is_stopping() { Err(RunError::Stopped) } else { Ok(()) }
+    }
+
+    /// A crash between the two renames leaves no state, so the view is copied again.
+    fn install(&self, node: NodeId, staging: &Path) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let name = state_name(&self.dir);
+        if staging.exists() {
+            fs::remove_dir_all(staging)?;
+        }
+        let mut pages =
+            self.options.other_members.as_ref().ok_or("this node has no member port")?.fetch(node, name.clone());
+        let next = || loop {
+            match park_on(std::pin::pin!(pages.recv()), Instant::now() + CHECK_INTERVAL) {
+                _ if self.is_stopping() => return Some(Err("the view is stopping".to_owned())),
+                Some(Some(Ok(page))) if page.is_empty() => return None,
+                Some(page) => return page.or(Some(Err("the transfer was interrupted".to_owned()))),
+                None => {}
+            }
+        };
+        import_dump(std::iter::from_fn(next), staging)?;
+        if !staging.join(&name).exists() {
+            return Err("that member no longer has the view".into());
+        }
+        // A backup may be reading the old state.
+        if let Err(error @ TablesError::Locked { .. }) = Tables::open(&self.dir, TablesOptions::default()) {
+            return Err(error.into());
+        }
+        fs::rename(&self.dir, staging.join("replaced"))?;
+        Ok(fs::rename(staging.join(name), &self.dir)?)
+    }
+
+    /// This view on the other members that are in sync and have the same plan. `None` if one has not reported it yet.
+    fn others(&self) -> Vec<(NodeId, Option<ViewReport>)> {
+        let (infos, reports, leader) = (self.shard.member_infos(), self.shard.member_reports(), self.shard.leader());
+        let sends_reports = |node| infos.get(node).is_some_and(|info| info.rules_max >= RulesVersion::V3);
+        if self.options.other_members.is_none() || leader.is_some_and(|leader| !sends_reports(leader.node)) {
+            return Vec::new();
+        }
+        let (name, fingerprint) = (state_name(&self.dir), self.shared.about.lock().report.fingerprint);
+        let is_in_sync = |node| {
+            reports.get(&node).is_none_or(|report| report.in_sync) || leader.is_some_and(|leader| leader.node == node)
+        };
+        infos
+            .iter()
+            .map(|info| info.node)
+            .filter(|node| *node != self.shard.node() && sends_reports(*node) && is_in_sync(*node))
+            .map(|node| (node, reports.get(&node).and_then(|report| report.views.get(&name).copied())))
+            .filter(|(_, view)| view.is_none_or(|view| view.fingerprint == fingerprint))
+            .collect()
+    }
+}
+
+fn best(others: &[(NodeId, Option<ViewReport>)]) -> Option<(MissedOffsets, NodeId)> {
+    others.iter().filter_map(|(node, view)| Some((view.filter(|view| view.is_live)?.missed, *node))).min()
+}
