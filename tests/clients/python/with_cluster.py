@@ -1,6 +1,7 @@
 """Runs Kafka, KurrentDB, UmaDB and PostgreSQL clients against three members while leaders are killed.
 
 The scenarios start their own cluster from $DAYBOOK_BIN. Member `n` is in the rack `rack-n`.
+With $DAYBOOK_LONG_SCENARIOS, one more scenario keeps a member down for 40 seconds.
 """
 
 import atexit
@@ -13,13 +14,16 @@ import socket
 import struct
 import subprocess
 import tempfile
+import time
 import urllib.request
 
 import confluent_kafka as ck
+import grpc
 import umadb
 from confluent_kafka import admin
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState
 from kurrentdbclient.exceptions import KurrentDBClientError, NodeIsNotLeaderError
+from kurrentdbclient.protos.v1 import gossip_pb2_grpc, shared_pb2
 
 from scenario import PATIENCE_S, equal, eventually, main, scenario, that
 
@@ -50,6 +54,13 @@ class Member:
 
     def get(self, path):
         return urllib.request.urlopen(f"http://{self.addresses['http']}{path}", timeout=PATIENCE_S).read().decode()
+
+    def call(self, key, version, body):
+        """Sends one Kafka request, and returns the response after its correlation id."""
+        with socket.create_connection(self.addresses["kafka"].split(":"), PATIENCE_S) as connection:
+            connection.sendall(struct.pack(">ihhih", 10 + len(body), key, version, 1, -1) + body)
+            response = connection.makefile("rb")
+            return response.read(int.from_bytes(response.read(4), "big"))[4:]
 
     def sql(self, *statements):
         return psql(f"postgresql://{self.addresses['sql']}/daybook", *statements)
@@ -216,7 +227,10 @@ def kurrentdb(cluster):
     equal(leader.addresses["http"], client.connection_target, "the preferred member")
     that(of_follower.connection_target in [member.addresses["http"] for member in followers], "connected to a follower")
     that(not succeeds(lambda: of_follower.create_subscription_to_all("group"), NodeIsNotLeaderError), "a follower names the leader")
-    of_follower.append_to_stream("account-1", current_version=StreamState.NO_STREAM, events=NewEvent("opened", b"0"))
+    opening = {"current_version": StreamState.NO_STREAM, "events": NewEvent("opened", b"0")}
+    that(not succeeds(lambda: of_follower.append_to_stream("account-1", **opening), NodeIsNotLeaderError), "its appends require the leader")
+    client.append_to_stream("account-1", **opening)
+    eventually("a read from a follower", lambda: succeeds(lambda: of_follower.get_stream("account-1"), KurrentDBClientError))
     leader.kill()
     append = functools.partial(client.append_to_stream, "account-1", current_version=0, events=NewEvent("paid", b"1"))
     eventually("an append", lambda: succeeds(append, KurrentDBClientError))
@@ -250,9 +264,7 @@ def minority(cluster):
         that("cannot confirm" in member.sql("SELECT 1"), "a query is refused")
         equal("1", member.sql("SET daybook.stale_reads = on", "SELECT 1"), "a stale read")
         # Clients retry this error without showing it, so send ListGroups (API 16, version 0) directly.
-        with socket.create_connection(member.addresses["kafka"].split(":"), PATIENCE_S) as connection:
-            connection.sendall(struct.pack(">ihhih", 10, 16, 0, 1, -1))
-            *_, code = struct.unpack(">iih", connection.makefile("rb").read(10))
+        (code,) = struct.unpack_from(">h", member.call(16, 0, b""))
         equal(ck.KafkaError.COORDINATOR_LOAD_IN_PROGRESS, code, "the error of ListGroups")
     finally:
         for other in others:
@@ -287,6 +299,94 @@ def view_and_changelog(cluster):
     equal((0, 4), consumer.get_watermark_offsets(ck.TopicPartition("totals", 0), PATIENCE_S), "its offsets")
     consumer.close()
 
+
+@scenario
+def acknowledgement_stages(cluster):
+    """An early answer has no offset, and needs acks=1 and the consent of every record."""
+    cluster.settle()
+    cluster.create("staged")
+    by_id = {"acks": 1, "client.id": "meter daybook-ack=written", "compression.type": "gzip"}
+    for config, stages, is_early in [({"acks": 1}, ["accepted"], True), (by_id, [None], True), ({"acks": "all"}, ["accepted"], False),
+                                     ({"acks": 1}, ["accepted", None], False), ({"acks": 1}, ["written", "durable"], False)]:
+        producer, results = ck.Producer(cluster.config | {"linger.ms": 10000} | config), []
+        for stage in stages:
+            producer.produce("staged", "v" * 500, headers={"daybook-ack": stage} if stage else None,
+                             on_delivery=lambda error, message: results.append((error, message.offset() in (None, -1))))
+        producer.list_topics("staged", PATIENCE_S)
+        producer.flush(PATIENCE_S)
+        equal((None, is_early), results[0], f"{stages} with {config}")
+
+
+@scenario
+def follower_knows_the_members(cluster):
+    """A follower reports a dead member as such, and redirects the requests that need the leader."""
+    leader, follower, dead = cluster.settle()
+    cluster.create("health")
+    dead.kill()
+    gossip = gossip_pb2_grpc.GossipStub(grpc.insecure_channel(follower.addresses["http"]))
+    eventually("gossip", lambda: sorted(member.is_alive for member in gossip.Read(shared_pb2.Empty()).members) == [False, True, True])
+    in_sync = struct.pack(">iii", 2, *sorted([leader.node, follower.node]))
+    eventually("the replicas in sync", lambda: follower.call(3, 0, struct.pack(">ih6s", 1, 6, b"health")).endswith(in_sync))
+    equal((ck.KafkaError.NOT_COORDINATOR,), struct.unpack_from(">h", follower.call(65, 0, b"\0\2\2t\0"), 6), "DescribeTransactions")
+    try:
+        KurrentDBClient(f"kurrentdb://{follower.addresses['http']}?Tls=false").get_stream("any-1")
+        that(False, "a follower served a call that requires the leader")
+    except NodeIsNotLeaderError as error:
+        equal(leader.addresses["http"], f"{error.host}:{error.port}", "the leader in the error")
+
+
+@scenario
+def aborted_transactions_are_forgotten(cluster):
+    """Compaction forgets an aborted transaction, but not while a member that is down still has its records."""
+    leader, follower, _ = cluster.settle()
+    cluster.create("undone", **{"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "0"})
+    # A scavenge purges the start of the log on all members.
+    subprocess.run([BINARY, "stream", "scavenge", "--http", leader.addresses["http"]], check=True, capture_output=True)
+    follower.kill()
+    producer = ck.Producer(cluster.config | {"transactional.id": "undone"})
+    producer.init_transactions(PATIENCE_S)
+    producer.begin_transaction()
+    producer.produce("undone", "aborted", "k")
+    producer.flush(PATIENCE_S)
+    producer.abort_transaction(PATIENCE_S)
+
+    def aborted():
+        """Writes, so that compaction continues. Returns the number of aborted transactions in a Fetch (version 4)."""
+        cluster.produce("undone", [("k", "v")], **{"enable.idempotence": False})
+        request = struct.pack(">iiiibih6siiqi", -1, 0, 0, 1 << 20, 1, 1, 6, b"undone", 1, 0, 0, 1 << 20)
+        return struct.unpack_from(">i", leader.call(1, 4, request), 42)[0]
+
+    def passes():
+        return sum("compacted a partition" in line and "undone" in line for line in leader.log.read_text().splitlines())
+
+    eventually("three compactions", lambda: equal(1, aborted(), "aborted transactions") or passes() >= 3)
+    cluster.settle()
+    eventually("no aborted transaction", lambda: aborted() == 0)
+
+
+def idle_producer_after_a_long_outage(cluster):
+    """librdkafka commits offsets in a transaction after its cached group coordinator has ceased to be a broker."""
+    leader, *followers = cluster.settle()
+    cluster.create("idle")
+    producer = ck.Producer(cluster.config | {"transactional.id": "idle", "topic.metadata.refresh.interval.ms": 1000, "metadata.max.age.ms": 900000})
+    group = ck.Consumer(cluster.config | {"group.id": "idle"}).consumer_group_metadata()
+    producer.init_transactions(PATIENCE_S)
+    for offset in (1, 2):
+        producer.begin_transaction()
+        producer.produce("idle", "v")
+        producer.send_offsets_to_transaction([ck.TopicPartition("idle", 0, offset)], group, 20)
+        producer.commit_transaction(PATIENCE_S)
+        if offset == 1:
+            leader.kill()
+            time.sleep(40)
+    for member in followers:
+        equal((2,), struct.unpack_from(">i", member.call(3, 1, bytes(4))), "the brokers for other clients")
+    client = admin.AdminClient(cluster.config)
+    equal([], client.list_consumer_groups().result(PATIENCE_S).errors, "errors in the list of groups")
+
+
+if os.environ.get("DAYBOOK_LONG_SCENARIOS"):
+    scenario(idle_producer_after_a_long_outage)
 
 if __name__ == "__main__":
     shared = functools.cache(Cluster)
