@@ -266,6 +266,7 @@ def minority(cluster):
         # Clients retry this error without showing it, so send ListGroups (API 16, version 0) directly.
         (code,) = struct.unpack_from(">h", member.call(16, 0, b""))
         equal(ck.KafkaError.COORDINATOR_LOAD_IN_PROGRESS, code, "the error of ListGroups")
+        equal((3,), struct.unpack_from(">i", member.call(3, 1, bytes(4))), "the brokers without a leader (librdkafka#5301)")
     finally:
         for other in others:
             other.process.send_signal(signal.SIGCONT)

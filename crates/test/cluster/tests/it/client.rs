@@ -69,6 +69,25 @@ pub fn operate(member: &Server, command: &str) -> Result<String, String> {
     daybook(&["cluster", "--http", member.http()].into_iter().chain(command.split(' ')).collect::<Vec<_>>())
 }
 
+/// Returns the table that `daybook sql` prints.
+pub fn sql(member: &Server, statement: &str) -> Result<String, String> {
+    daybook(&["sql", "--sql", member.sql(), "-c", statement])
+}
+
+/// A command for topics or streams, whose words are separated by spaces.
+pub fn run_at(member: &Server, command: &str) -> Result<String, String> {
+    let address =
+        if command.starts_with("stream") { ["--http", member.http()] } else { ["--bootstrap", member.kafka()] };
+    daybook(&command.split(' ').chain(address).collect::<Vec<_>>())
+}
+
+/// `daybook produce` with `arguments`.
+pub fn produce(member: &Server, arguments: &str, lines: &str) -> Result<String, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), lines).unwrap();
+    run_at(member, &format!("produce {arguments} --file {}", file.path().display()))
+}
+
 #[track_caller]
 pub fn assert_refused(launch: &Launch, message: &str) {
     match launch.start() {
@@ -79,6 +98,6 @@ pub fn assert_refused(launch: &Launch, message: &str) {
     }
 }
 
-fn agent() -> ureq::Agent {
+pub fn agent() -> ureq::Agent {
     ureq::Agent::config_builder().proxy(None).timeout_global(Some(WAIT_MAX)).build().into()
 }

@@ -1,8 +1,12 @@
 //! Clusters of real processes on this machine.
 #![allow(clippy::unwrap_used)]
 
+mod acknowledgement;
 mod client;
+mod erasure;
+mod full_disk;
 mod joining;
 mod one_command;
 mod removal;
 mod snapshots;
+mod views;

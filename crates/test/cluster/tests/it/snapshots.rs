@@ -1,9 +1,9 @@
 //! Members that need entries which the leader has purged.
 
-use daybook_test_server::{Cluster, Server, eventually, wait_until};
+use daybook_test_server::{Cluster, eventually, wait_until};
 use rustix::process::Signal;
 
-use crate::client::{Ledger, WAIT_MAX, daybook, launch, operate};
+use crate::client::{Ledger, WAIT_MAX, daybook, launch, operate, sql};
 
 const INSTALLED: &str = "installed a snapshot";
 
@@ -15,10 +15,6 @@ fn fill(cluster: &Cluster) {
         daybook(&["produce", "filler", "--bootstrap", leader.kafka(), "--file", lines.path().to_str().unwrap()])
             .unwrap();
     }
-}
-
-fn sql(member: &Server, statement: &str) -> Result<String, String> {
-    daybook(&["sql", "--sql", member.sql(), "-c", statement])
 }
 
 /// The log is quiet while the member returns, which is the fault of openraft#1828.
