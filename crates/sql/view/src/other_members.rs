@@ -52,6 +52,12 @@ impl Live<'_> {
 
     /// Waits until no other member can arrive at a better state. Members wait only for better ones, so never for each other.
     pub fn compare_with_others(&mut self) -> Result<(), RunError> {
+        // A first build adopts the result that clients have already read, even if its own files were more complete.
+        if !self.was_exact
+            && let Some((_, node)) = best(&self.runner.others()).filter(|(missed, _)| *missed != self.missed)
+        {
+            return Err(RunError::Incomplete(node));
+        }
         while !self.is_compared {
             let others = self.runner.others();
             self.prefer_better_state()?;

@@ -50,7 +50,7 @@ pub(crate) enum RunError {
     /// Like `Stalled`, unless another member has read the input that was removed.
     #[error("{0}")]
     InputLost(String),
-    #[error("node {0} has read input that this view has missed")]
+    #[error("node {0} has built the view from other input")]
     Incomplete(NodeId),
     /// The stored state is unusable; rebuild from the beginning.
     #[error("{0}")]

@@ -168,7 +168,8 @@ impl Views {
             (state_name(&running.dir), ViewReport { is_live: is_live && !is_stalled, is_stalled, ..known })
         };
         // The lock is held while new views are planned. Other members wait for a view that is not reported.
-        self.inner.running.try_lock().map(|set| set.views.values().map(report).collect()).unwrap_or_default()
+        let set = self.inner.running.try_lock_for(std::time::Duration::from_millis(10));
+        set.map(|set| set.views.values().map(report).collect()).unwrap_or_default()
     }
 
     /// The stored state of all views, or of the one with the directory name `only`, for [`crate::import_dump`]. It is
