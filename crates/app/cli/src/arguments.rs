@@ -3,7 +3,7 @@
 use clap::{Parser, Subcommand};
 
 use crate::bench::BenchArguments;
-use crate::commands::backup::{BackupArguments, RestoreArguments};
+use crate::commands::backup::BackupArguments;
 use crate::commands::category::CategoryArguments;
 use crate::commands::cert::CertArguments;
 use crate::commands::cluster::ClusterArguments;
@@ -14,6 +14,7 @@ use crate::commands::group::GroupArguments;
 use crate::commands::log::LogArguments;
 use crate::commands::man_pages::ManPagesArguments;
 use crate::commands::produce::ProduceArguments;
+use crate::commands::restore::RestoreArguments;
 use crate::commands::serve::ServeArguments;
 use crate::commands::sql::SqlArguments;
 use crate::commands::stream::StreamArguments;
@@ -74,7 +75,7 @@ pub enum Command {
     Sql(SqlArguments),
     /// Back up a running server to a directory, or update that backup.
     Backup(BackupArguments),
-    /// Create a data directory from a backup.
+    /// Create a data directory from a backup or a bucket.
     Restore(RestoreArguments),
     /// Inspect and repair the data directory of a stopped node.
     Log(LogArguments),

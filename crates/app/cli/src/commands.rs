@@ -11,6 +11,7 @@ pub mod group;
 pub mod log;
 pub mod man_pages;
 pub mod produce;
+pub mod restore;
 pub mod serve;
 pub mod sql;
 pub mod stream;

@@ -58,7 +58,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Config(arguments) => commands::config::run(&session, &arguments),
         Command::Bench(arguments) => bench::run(&session, &arguments),
         Command::Backup(arguments) => commands::backup::backup(&session, &arguments),
-        Command::Restore(arguments) => commands::backup::restore(&session, &arguments),
+        Command::Restore(arguments) => commands::restore::run(&session, &arguments),
         Command::Log(arguments) => commands::log::run(&session, &arguments),
         Command::Stream(arguments) => commands::stream::run(&session, arguments),
         Command::Category(arguments) => commands::category::run(&session, &arguments),

@@ -1,7 +1,7 @@
 //! The lifecycle of the engine. This module only connects components and delegates to them.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use daybook_apply::ShardState;
 use daybook_command::{ProposeError, StatusWatch};
@@ -13,13 +13,14 @@ use daybook_shard::{ClusterOptions, DiskSpace, Shard, ShardControl, StartMode, S
 use daybook_shards::{Services, ShardHandle, Shards};
 use daybook_snapshot::Pins;
 use daybook_types::Position;
+use daybook_wal::Wal;
 use daybook_world::{Disk, RealClock, RealDisk};
 use tokio::runtime::Handle;
 
 use crate::data_dir::{DataDir, SHARD};
 use crate::error::OpenError;
 use crate::local_storage::EngineStorage;
-use crate::options::Options;
+use crate::options::{Options, TierConnection};
 use crate::upgrade::upgrade_rules;
 
 /// Maximum events that one [`Daybook::read_all`] scans, whether or not they match the filter.
@@ -34,6 +35,7 @@ const CHECKPOINT_INTERVAL: usize = 1000;
 #[derive(Debug)]
 pub struct Daybook {
     store: EventStore,
+    wal: Weak<Wal>,
     /// `None` once shutdown has begun.
     running: Option<Running>,
 }
@@ -97,7 +99,7 @@ impl Daybook {
         let data = tokio::task::spawn_blocking(move || DataDir::open(&directory, node_id)).await;
         let data = data.map_err(|error| OpenError::OpenInterrupted { cause: error.to_string() })??;
         let path = data.path.clone();
-        let daybook = Self::open_member(Arc::new(data), options, ClusterOptions::default()).await?;
+        let daybook = Self::open_member(Arc::new(data), options, ClusterOptions::default(), None).await?;
         if !is_alone(daybook.store.shard()) {
             daybook.close().await;
             return Err(OpenError::ClusterMember { path });
@@ -107,13 +109,23 @@ impl Daybook {
 
     /// Starts the engine as a member of a cluster, as the server does. The node id, the incarnation and the start mode are
     /// taken from `data`. Unless this is the only voter, the state is that of the last checkpoint until a leader is found.
-    pub async fn open_member(data: Arc<DataDir>, options: Options, cluster: ClusterOptions) -> Result<Self, OpenError> {
+    pub async fn open_member(
+        data: Arc<DataDir>,
+        options: Options,
+        cluster: ClusterOptions,
+        tier: Option<TierConnection>,
+    ) -> Result<Self, OpenError> {
         let options = Options { node_id: data.node_id, ..options };
         let mode = if data.incarnation == 0 { StartMode::Found } else { StartMode::Join };
         let cluster = ClusterOptions { incarnation: data.incarnation, mode, ..cluster };
         let storage_options = options.storage();
+        let tiered_disk = tier.as_ref().map(|tier| Arc::clone(&tier.disk));
+        let disk = tiered_disk.clone();
         let opening = tokio::task::spawn_blocking(move || {
-            let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&data.path)?);
+            let disk: Arc<dyn Disk> = match disk {
+                Some(disk) => disk,
+                None => Arc::new(RealDisk::open(&data.path)?),
+            };
             let path = data.path.join(Storage::shard_dir(SHARD));
             let space = DiskSpace::open(&disk, &Storage::shard_dir(SHARD))?;
             let mut storage = Storage::open(&disk, &data.path, &Storage::shard_dir(SHARD), storage_options)
@@ -122,10 +134,11 @@ impl Daybook {
             let state = ShardState::restore(&storage.kv).map_err(|source| OpenError::Checkpoint { path, source })?;
             Ok::<_, OpenError>((data, storage, state))
         });
-        let (data, storage, state) =
+        let (data, mut storage, state) =
             opening.await.map_err(|error| OpenError::OpenInterrupted { cause: error.to_string() })??;
+        storage.archived = tier.as_ref().map(|tier| tier.archived.clone()).unwrap_or_default();
         let wal = Arc::downgrade(&storage.wal);
-        let pins = Pins::new(&data.path.join(Storage::shard_dir(SHARD)), &storage.kv);
+        let pins = Pins::new(&data.path.join(Storage::shard_dir(SHARD)), &storage.kv).with_tier(tiered_disk);
         let handle = ShardHandle::read_only(SHARD, state.derived(), Arc::clone(&storage.files));
         let shard = Shard::start_member(storage, state, Arc::new(RealClock), options.shard(), cluster).await?;
         let handle = handle.connected(shard.sender(), shard.status());
@@ -140,14 +153,15 @@ impl Daybook {
         store.scavenge_with(EngineStorage {
             shard: store.shard().clone(),
             control: shard.control(),
-            wal,
+            wal: wal.clone(),
+            in_bucket: tier.map(|tier| tier.copies),
             pins: pins.clone(),
             data: data.path.clone(),
         });
         let mut services = Services::new(store.shard().clone());
         services.add(IndexBuilder);
         services.add(ScavengeService(store.clone()));
-        Ok(Self { store, running: Some(Running { services, shard, pins, data }) })
+        Ok(Self { store, wal, running: Some(Running { services, shard, pins, data }) })
     }
 
     /// Appends atomically to one or more streams, or events without a stream, optionally with a condition. Returns when
@@ -382,6 +396,11 @@ impl Daybook {
     /// Pins checkpoints for backups and for other members. Closing the engine releases them.
     pub fn pins(&self) -> Pins {
         self.running().pins.clone()
+    }
+
+    /// The write-ahead log, for reading committed entries. It is closed when the shard stops.
+    pub fn wal(&self) -> Weak<Wal> {
+        self.wal.clone()
     }
 
     /// The shards, for protocols and services that work beside the event store.

@@ -61,4 +61,4 @@ pub use crate::daybook::Daybook;
 pub use crate::error::OpenError;
 pub use crate::install_snapshot::incoming_snapshot_dir;
 pub use crate::local_storage::DAMAGED_PREFIX;
-pub use crate::options::Options;
+pub use crate::options::{Options, TierConnection};

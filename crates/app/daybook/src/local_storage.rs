@@ -22,6 +22,8 @@ pub(crate) struct EngineStorage {
     pub wal: Weak<Wal>,
     pub pins: Pins,
     pub data: PathBuf,
+    /// Describes the copies in the bucket, if there is one.
+    pub in_bucket: Option<String>,
 }
 
 impl LocalStorage for EngineStorage {
@@ -51,6 +53,7 @@ impl LocalStorage for EngineStorage {
         damaged
             .map(|name| format!("in {name}: the files that a repair replaced, until you delete them"))
             .chain(pinned)
+            .chain(self.in_bucket.clone())
             .collect()
     }
 }

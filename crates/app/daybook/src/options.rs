@@ -1,10 +1,12 @@
 //! Engine options.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use daybook_shard::{ShardOptions, StorageOptions};
+use daybook_shard::{ArchivedLog, ShardOptions, StorageOptions};
 use daybook_types::NodeId;
 use daybook_wal::SyncPolicy;
+use daybook_world::Disk;
 
 /// The defaults are those of the server.
 ///
@@ -31,6 +33,16 @@ pub struct Options {
     pub checkpoint_interval: Duration,
     /// Number of partitions with which a category's topic is created; Kafka consumers can divide them among themselves.
     pub default_partitions: u32,
+}
+
+/// How the server connects the engine to its object-store tier.
+#[derive(Clone, Debug)]
+pub struct TierConnection {
+    /// The data directory, including the segments that are only in the bucket.
+    pub disk: Arc<dyn Disk>,
+    pub archived: ArchivedLog,
+    /// What a scavenge reports about the data in the bucket.
+    pub copies: String,
 }
 
 const MIB: u64 = 1024 * 1024;

@@ -12,6 +12,7 @@ use daybook_peer::{Host, Incoming, Network};
 use daybook_shard::ShardControl;
 use daybook_shards::{ServiceHandle, ShardHandle};
 use daybook_snapshot::Pins;
+use daybook_tier::Tier;
 use daybook_view::Views;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -43,6 +44,7 @@ pub(crate) struct Local {
     /// Set when the views have started.
     pub views: OnceLock<Views>,
     pub reports: Mutex<ReceivedReports>,
+    pub tier: Option<Arc<Tier>>,
 }
 
 pub(crate) struct Cluster {

@@ -16,6 +16,7 @@ use daybook_peer::{Credentials, Network, PeerPort, Secret};
 use daybook_settings::{Settings, WalSync};
 use daybook_shard::{ClusterOptions, Storage};
 use daybook_shards::Services;
+use daybook_tier::Tier;
 use daybook_types::{Lsn, NodeId, RulesVersion};
 use daybook_view::{OtherMembers, Views};
 use tokio::runtime::Handle;
@@ -87,7 +88,9 @@ impl LocalMember {
             may_have_lost_writes: remembered.may_have_lost_writes,
             ..ClusterOptions::default()
         };
-        let engine = Daybook::open_member(Arc::clone(&data), options, cluster_options).await?;
+        let tier = Tier::open(&settings.tier, &data)?;
+        let connection = tier.as_deref().map(Tier::connection);
+        let engine = Daybook::open_member(Arc::clone(&data), options, cluster_options, connection).await?;
         network.deliver_to(engine.log().inbound());
         let local = Arc::new(Local {
             member,
@@ -102,8 +105,12 @@ impl LocalMember {
             store: engine.store().clone(),
             reports: Default::default(),
             views: Default::default(),
+            tier: tier.clone(),
         });
         let mut services = Services::new(local.shard.clone());
+        if let Some(tier) = tier {
+            services.add_local(|_, stop| tier.run(&engine, stop));
+        }
         let replace_after = Duration::from_millis(settings.cluster.replace_after_ms);
         let leader = services.add(MembershipService { local: Arc::clone(&local), replace_after });
         let cluster = Arc::new(Cluster { local, leader });
@@ -146,8 +153,11 @@ impl LocalMember {
         Arc::new(ViewFetcher { local: Arc::downgrade(&self.cluster.local), runtime: Handle::current() })
     }
 
-    /// Makes the running views available to backups and to other members. Only the first call has an effect.
+    /// Makes the running views available to backups, to restore points and to other members. Only the first call has an effect.
     pub fn share_views(&self, views: Views) {
+        if let Some(tier) = &self.cluster.local.tier {
+            tier.share_views(views.clone());
+        }
         let _ = self.cluster.local.views.set(views);
     }
 

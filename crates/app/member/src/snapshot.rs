@@ -11,7 +11,7 @@ use daybook_peer::wire::snapshot_part::Kind;
 use daybook_peer::wire::{Empty, Request, SnapshotPart, request};
 use daybook_peer::{PeerError, PeerStream};
 use daybook_shard::Storage;
-use daybook_snapshot::PinId;
+use daybook_snapshot::{HoldChunks, PinId};
 use daybook_types::Lsn;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
@@ -97,6 +97,7 @@ impl Local {
         let (to, own) = (incoming_snapshot_dir(&self.directory), self.directory.join(Storage::shard_dir(SHARD)));
         // The connection stays in this task, so that cancelling the task also ends the blocking thread.
         let (sender, mut requests) = mpsc::channel(1);
+        let hold = self.tier.clone().map(|tier| move || tier.hold_incoming().map_err(|error| format!("{error:#}")));
         let pulling = spawn_blocking(move || {
             let mut exchange = |request: Bytes| {
                 let (answer_sender, answer) = oneshot::channel::<Result<Bytes, String>>();
@@ -104,13 +105,15 @@ impl Local {
                 answer.blocking_recv().map_err(|_| "the node is stopping".to_owned())?
             };
             let options = daybook_kv::Options::default;
-            let pulled = daybook_snapshot::pull(PinId(pin), &mut exchange, &to, Some(&own), options())?;
+            let hold = hold.as_ref().map(|hold| hold as HoldChunks<'_>);
+            let pulled = daybook_snapshot::pull(PinId(pin), &mut exchange, &to, Some(&own), options(), hold)?;
             let lsn = Storage::checkpoint_lsn(&daybook_kv::Store::open(&to.join("index"), options())?)?;
             let lsn = lsn.context("the snapshot contains no checkpoint")?;
             tracing::info!(
                 lsn = lsn.0,
                 bytes_received = pulled.bytes_received,
                 bytes_reused = pulled.bytes_reused,
+                bytes_in_bucket = pulled.bytes_in_bucket,
                 "pulled a snapshot"
             );
             Ok(lsn)

@@ -8,10 +8,12 @@ use daybook::{DataDir, SHARD};
 use daybook_apply::{DerivedState, ShardState};
 use daybook_command::{Command, Entry};
 use daybook_kv::{Space, Store};
-use daybook_segment::PartitionStore;
+use daybook_segment::{PartitionStore, ReadError};
+use daybook_settings::TierSettings;
 use daybook_shard::{OpenStorageError, Storage, record_kind};
 use daybook_shards::Order;
 use daybook_state_machine::{EntryId, StateMachine};
+use daybook_tier::{DamagedChunks, offline_disk};
 use daybook_types::{Lsn, Position, StreamVersion, Term, TimestampMs};
 use daybook_wal::{Content, Record, scan};
 use daybook_world::{Disk, RealDisk};
@@ -59,9 +61,9 @@ pub enum Said {
 
 /// Reads the whole data directory at `path` and replays its log in memory, as a start does. Fails at the first damage
 /// that would stop a start or a read. `progress` receives byte counts.
-pub fn verify(path: &Path, mut progress: impl FnMut(u64)) -> anyhow::Result<Verified> {
+pub fn verify(path: &Path, tier: &TierSettings, mut progress: impl FnMut(u64)) -> anyhow::Result<Verified> {
     let data = DataDir::open_existing(path)?;
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&data.path)?);
+    let disk = offline_disk(tier, &data, DamagedChunks::Fail)?;
     let mut verified = Verified::default();
     let shard = Storage::shard_dir(SHARD);
     let kv = Arc::new(Storage::open_index(&disk, &data.path, &shard, daybook_kv::Options::default())?);
@@ -183,9 +185,10 @@ fn verify_derived_state(
                 );
                 continue;
             };
-            let found = partition
-                .verify(&mut *progress)
-                .map_err(|error| anyhow::anyhow!("{error}; run `daybook log repair`"))?;
+            let found = partition.verify(&mut *progress).map_err(|error| match error {
+                ReadError::Disk(error) => anyhow::anyhow!("{error}"),
+                damage => anyhow::anyhow!("{damage}; run `daybook log repair`"),
+            })?;
             // If all records were deleted, there is no file.
             let file_end = partition.next_offset().unwrap_or(start);
             ensure!(

@@ -12,5 +12,5 @@ mod serve;
 mod sql_frontend;
 
 pub use node::Node;
-pub use restore::restore;
+pub use restore::{restore, restore_from_bucket};
 pub use serve::{AfterServe, ServeOptions, serve, stop_requested};

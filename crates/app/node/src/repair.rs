@@ -15,11 +15,13 @@ use daybook_apply::ShardState;
 use daybook_command::Command;
 use daybook_kv::{Op, Space, Store};
 use daybook_segment::{FileEnds, PartitionStore};
+use daybook_settings::TierSettings;
 use daybook_shard::{OpenStorageError, Storage};
+use daybook_tier::{DamagedChunks, offline_disk};
 use daybook_types::{Offset, PartitionId, PartitionIndex};
 pub use daybook_wal::Loss;
 use daybook_wal::Salvage;
-use daybook_world::{Clock, Disk, RealClock, RealDisk};
+use daybook_world::{Clock, Disk, RealClock};
 
 use crate::inspect::{Said, Verified, apply, decode, read_index, read_log};
 
@@ -67,9 +69,14 @@ impl Report {
 
 /// Repairs the directory of a stopped node. If data would be lost, it only reports that, unless `accept_loss` is set and
 /// the node is not in a cluster. `progress` receives byte counts. Fails if the index store is damaged.
-pub fn repair(path: &Path, accept_loss: bool, mut progress: impl FnMut(u64)) -> anyhow::Result<Report> {
+pub fn repair(
+    path: &Path,
+    tier: &TierSettings,
+    accept_loss: bool,
+    mut progress: impl FnMut(u64),
+) -> anyhow::Result<Report> {
     let data = DataDir::open_existing(path)?;
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&data.path)?);
+    let disk = offline_disk(tier, &data, DamagedChunks::ReadAsZeros)?;
     let shard = Storage::shard_dir(SHARD);
     let kv =
         Arc::new(Storage::open_index(&disk, &data.path, &shard, daybook_kv::Options::default()).context(NO_INDEX)?);

@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 
+use crate::bucket::{BucketUrl, Endpoint, SigningText};
 use crate::key::{Entry, KeyInfo, Source};
 use crate::secret::{ClusterSecret, JoinToken};
 use crate::value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, WalSync};
@@ -226,6 +227,30 @@ settings! {
         wal_bytes: ByteSize = "64MiB" in 1048576 ..= 68719476736;
         /// Milliseconds after which a checkpoint is taken if anything was written.
         interval_ms: u64 = "60000" in 100 ..= 86400000;
+    }
+
+    /// Object storage for closed segments, restore points and the log.
+    tier: TierSettings {
+        /// An existing S3 bucket and an optional prefix; the same on all members. If empty, everything is stored locally.
+        url: Option<BucketUrl> = "";
+        /// URL of a server other than Amazon S3.
+        endpoint: Option<Endpoint> = "";
+        /// Region of the bucket. If empty, AWS_REGION or us-east-1 is used.
+        region: Option<SigningText> = "";
+        /// If empty, credentials come from AWS_ACCESS_KEY_ID and related variables, or from the role of the machine.
+        access_key_id: Option<SigningText> = "";
+        /// The secret that belongs to tier.access_key_id.
+        secret_access_key: Option<SigningText> = "";
+        /// Bytes of closed segments on the local disk, above which the oldest are kept only in the bucket.
+        local_bytes_max: ByteSize = "10GiB" in 0 ..= 1125899906842624;
+        /// Disk space for data that was read from the bucket.
+        cache_bytes_max: ByteSize = "1GiB" in 67108864 ..= 1099511627776;
+        /// Milliseconds between uploads; roughly the writes that a restore from the bucket can miss.
+        interval_ms: u64 = "10000" in 50 ..= 3600000;
+        /// Milliseconds between restore points, and between deletions of unneeded objects.
+        restore_point_interval_ms: u64 = "3600000" in 100 ..= 604800000;
+        /// How many milliseconds into the past a restore can go. Deleted data stays in the bucket for this time.
+        restore_window_ms: u64 = "86400000" in 0 ..= 3153600000000;
     }
 
     /// Retention and compaction of topics.

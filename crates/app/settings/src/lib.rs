@@ -7,6 +7,7 @@
 //! error that suggests the nearest known key, so no setting is silently ignored. This crate does not read the process's
 //! environment or arguments; the caller passes them in [`Layers`].
 
+mod bucket;
 mod error;
 mod file;
 mod key;
@@ -18,11 +19,12 @@ mod secret;
 mod tests;
 mod value;
 
+pub use bucket::{BucketUrl, Endpoint, SigningText};
 pub use error::SettingsError;
 pub use key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
 pub use keys::{
     CheckpointSettings, GroupSettings, HttpSettings, KafkaSettings, LogSettings, NodeSettings, Settings, ShardSettings,
-    SourceOption, SourceSettings, SqlSettings, WalSettings,
+    SourceOption, SourceSettings, SqlSettings, TierSettings, WalSettings,
 };
 pub use layers::Layers;
 pub use secret::{ClusterSecret, JoinToken};

@@ -63,6 +63,8 @@ pub(crate) fn without_secret(key: &str, value: &str) -> String {
     match (key, value.rsplit_once('@')) {
         ("cluster.secret", _) if !value.is_empty() => "***".to_owned(),
         ("cluster.join", Some((_, addresses))) => format!("***@{addresses}"),
+        ("tier.secret_access_key", _) if !value.is_empty() => "***".to_owned(),
+        ("tier.url" | "tier.endpoint", Some((_, place))) => format!("***@{place}"),
         _ => value.to_owned(),
     }
 }

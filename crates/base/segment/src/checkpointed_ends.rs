@@ -81,12 +81,7 @@ impl FileEnds {
 
     /// The path of each file below the shard's directory, with its valid length in bytes.
     pub fn files(&self, partition: PartitionId) -> impl Iterator<Item = (PathBuf, u64)> {
-        let dir = Path::new(PARTITIONS_DIR).join(partition.to_string());
-        let both = move |ends: &SegmentEnds| {
-            [(FileKind::Data, ends.data_bytes), (FileKind::Index, ends.index_bytes)]
-                .map(|(kind, bytes)| (dir.join(file_names::file(ends.name(), kind)), bytes))
-        };
-        self.segments.iter().flat_map(both).filter(|(_, bytes)| *bytes > 0)
+        self.segments.iter().flat_map(move |segment| segment.files(partition))
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -177,6 +172,14 @@ fn segment(row: &[u8]) -> Option<SegmentEnds> {
 }
 
 impl SegmentEnds {
+    /// Like [`FileEnds::files`], for one segment.
+    pub fn files(self, partition: PartitionId) -> impl Iterator<Item = (PathBuf, u64)> {
+        let dir = Path::new(PARTITIONS_DIR).join(partition.to_string());
+        let both = [(FileKind::Data, self.data_bytes), (FileKind::Index, self.index_bytes)];
+        let existing = both.into_iter().filter(|(_, bytes)| *bytes > 0);
+        existing.map(move |(kind, bytes)| (dir.join(file_names::file(self.name(), kind)), bytes))
+    }
+
     pub(crate) fn name(&self) -> SegmentName {
         SegmentName { base: self.base_offset, generation: self.generation }
     }

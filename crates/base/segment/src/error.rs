@@ -47,6 +47,8 @@ pub enum Damage {
 impl ReadError {
     pub fn kind(&self) -> FaultKind {
         match self {
+            // A damaged object in the bucket.
+            Self::Disk(error) if error.source.kind() == std::io::ErrorKind::InvalidData => FaultKind::Corrupt,
             Self::Disk(_) => FaultKind::RetryLater,
             Self::Damaged { .. } => FaultKind::Corrupt,
             Self::Removed => FaultKind::Reject,

@@ -15,7 +15,7 @@ use crate::index::{Blocks, Heads};
 use crate::open_file_cache::{Handles, Key};
 use crate::rewrite::Rewrites;
 use crate::verified_ranges::Ranges;
-use crate::{FileEnds, SegmentEnds};
+use crate::{FileEnds, SegmentEnds, TieredOffsets};
 
 /// State shared by the partitions of a shard.
 #[derive(Debug)]
@@ -41,6 +41,7 @@ pub struct PartitionFiles {
     /// Lock order: `pending`, then this, then `visible`.
     pub(crate) rewrites: Mutex<Rewrites>,
     pub(crate) removed: AtomicBool,
+    pub(crate) tiered: Mutex<TieredOffsets>,
 }
 
 /// A segment that readers see.
@@ -89,6 +90,7 @@ impl PartitionFiles {
             pending: Mutex::default(),
             rewrites: Mutex::new(Rewrites::new(ends.compacted_to)),
             removed: AtomicBool::new(false),
+            tiered: Mutex::default(),
         }
     }
 
@@ -178,7 +180,7 @@ impl PartitionFiles {
 
     pub(crate) fn remove_segment(&self, ends: &SegmentEnds) -> Result<(), DiskError> {
         let name = ends.name();
-        self.shared.handles.forget(|key| key.partition == self.id && key.segment == name);
+        self.close_files(ends);
         for kind in [FileKind::Data, FileKind::Index] {
             match self.shared.disk.remove(&self.path(name, kind)) {
                 // A small segment has no index, and a removal may be repeated after one that failed half way.

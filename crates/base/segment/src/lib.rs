@@ -26,6 +26,7 @@ mod open_file_cache;
 mod read;
 mod rewrite;
 mod store;
+mod tiered;
 mod verified_ranges;
 mod verify;
 
@@ -38,4 +39,5 @@ pub use open_file_cache::FILES_OPEN_MAX;
 pub use read::FileSlice;
 pub use rewrite::{BatchDecision, DamagedSegment, RewriteError, RewriteFilter, Rewritten};
 pub use store::PartitionStore;
+pub use tiered::{CHUNK_LIST_SUFFIX, TieredOffsets, chunk_list_path};
 pub use verify::Verified;

@@ -13,6 +13,7 @@ use crate::file_names::{self, FileKind};
 use crate::files::Shared;
 use crate::index::Blocks;
 use crate::open_file_cache::Handles;
+use crate::tiered::check_reachable;
 use crate::{FileEnds, PartitionFiles, RestoreError, SegmentEnds};
 
 /// All partitions of one shard that have, or will have, files.
@@ -54,7 +55,10 @@ impl PartitionStore {
                 }
                 let file = dir.join(name);
                 match found {
-                    None => return Err(RestoreError::Missing { file, end }),
+                    None => {
+                        check_reachable(&*self.shared.disk, &file)?;
+                        return Err(RestoreError::Missing { file, end });
+                    }
                     Some(index) => present.swap_remove(index),
                 };
                 self.cut(file, end)?;

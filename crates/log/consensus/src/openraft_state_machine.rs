@@ -13,7 +13,7 @@ use openraft::{EntryPayload, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use thiserror::Error;
 
-use crate::config::{LogId, Membership, Snapshot, SnapshotData, StoredMembership, Types, lsn_of, term_of};
+use crate::config::{LogId, Membership, Snapshot, SnapshotData, StoredMembership, Types, log_id, lsn_of, term_of};
 use crate::forward::RecentOutcomes;
 use crate::log_store::LogStore;
 use crate::membership::{decode_meta, encode_meta};
@@ -40,6 +40,11 @@ impl RaftMeta {
     /// The last entry that the checkpoint holds.
     pub fn last_entry(&self) -> io::Result<Option<(Term, Lsn)>> {
         Ok(decode_meta(self.0.clone())?.0.map(|id| (term_of(&id), lsn_of(&id))))
+    }
+
+    /// The same membership, at a later entry.
+    pub fn advanced_to(&self, at: EntryId) -> io::Result<Self> {
+        Ok(Self(encode_meta(Some(&log_id(at.term, at.lsn)), &decode_meta(self.0.clone())?.1)))
     }
 
     /// The same position, in a group that consists of `member` alone.

@@ -2,7 +2,7 @@
 //! log is kept behind it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use daybook_consensus::{Status, Stopped};
@@ -22,10 +22,28 @@ pub(crate) const WAL_GROWTH_MAX: u64 = 3;
 /// For a member that is catching up, the log may grow to this multiple of `log_keep_bytes`.
 const LOG_KEEP_FACTOR_MAX: u64 = 4;
 
+/// The last entry that an archive has copied. Later entries are kept, up to four times `log_keep_bytes`. Clones share it.
+#[derive(Clone, Debug)]
+pub struct ArchivedLog(Arc<AtomicU64>);
+
+impl ArchivedLog {
+    pub fn set(&self, lsn: Lsn) {
+        self.0.store(lsn.0, Ordering::Release);
+    }
+}
+
+/// Keeps no entries.
+impl Default for ArchivedLog {
+    fn default() -> Self {
+        Self(Arc::new(u64::MAX.into()))
+    }
+}
+
 pub(crate) struct CheckpointTrigger {
     pub wal: Arc<Wal>,
     pub files: Arc<PartitionStore>,
     pub space: DiskSpace,
+    pub archived: ArchivedLog,
     pub options: ShardOptions,
     /// The number of [`LogHold`](crate::LogHold)s.
     pub holds: Arc<AtomicUsize>,
@@ -65,6 +83,7 @@ impl CheckpointTrigger {
             let answering = consensus.members(Lsn(0)).into_iter().filter(|member| member.in_sync);
             answering.map(|member| member.matched).fold(self.last_followed_by(keep_bytes), Option::min)
         };
+        let wanted = wanted.min(Some(Lsn(self.archived.0.load(Ordering::Acquire))));
         match wanted.max(self.last_followed_by(keep_bytes.saturating_mul(LOG_KEEP_FACTOR_MAX))) {
             Some(lsn) => consensus.request_purge(lsn).await,
             None => Ok(()),

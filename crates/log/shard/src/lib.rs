@@ -18,11 +18,14 @@ mod log_time;
 mod proposer;
 mod publish;
 mod queue;
+mod replay;
 mod shard;
 mod storage;
 
+pub use checkpoint_trigger::ArchivedLog;
 pub use control::{LogHold, ShardControl};
 pub use disk_space::DiskSpace;
+pub use replay::Replay;
 pub use shard::{Shard, ShardOptions, StartShardError};
 pub use storage::{OpenStorageError, Storage, StorageOptions};
 

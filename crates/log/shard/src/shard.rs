@@ -204,7 +204,7 @@ async fn begin(
     cluster: ClusterOptions,
 ) -> Result<(Proposer, Channels), StartShardError> {
     let (sender, inbox) = ProposalSender::new(options.in_flight_bytes_max);
-    let Storage { kv, files, wal, space, raft_meta, log_time } = storage;
+    let Storage { kv, files, wal, space, archived, raft_meta, log_time } = storage;
     let parts = Parts {
         node: options.node,
         wal: Arc::clone(&wal),
@@ -224,7 +224,7 @@ async fn begin(
     let is_other_disk_full = Arc::clone(&space.is_other_full);
     let control = ShardControl { requests: request_sender, is_other_disk_full, holds: Arc::default() };
     let (holds, last) = (Arc::clone(&control.holds), (Lsn(0), Instant::now()));
-    let checkpoints = CheckpointTrigger { wal, files, space, options, holds, last, is_requested: false };
+    let checkpoints = CheckpointTrigger { wal, files, space, archived, options, holds, last, is_requested: false };
     let channels = Channels { sender, control, inbound: consensus.inbound(), status: status_watch, stop: stop_sender };
     let (stop, work) = (Stop(stop), Accepted::default());
     Ok((Proposer { consensus, inbox, requests, stop, clock, log_time, checkpoints, publisher, status, work }, channels))

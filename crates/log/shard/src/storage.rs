@@ -13,6 +13,7 @@ use daybook_wal::{Damage, Options as WalOptions, Salvage, Wal};
 use daybook_world::{Disk, DiskError};
 use thiserror::Error;
 
+use crate::checkpoint_trigger::ArchivedLog;
 use crate::disk_space::DiskSpace;
 use crate::log_time::LogTime;
 
@@ -38,6 +39,7 @@ pub struct Storage {
     pub wal: Arc<Wal>,
     /// Does not measure, unless the caller replaces it.
     pub space: DiskSpace,
+    pub archived: ArchivedLog,
     pub(crate) raft_meta: Option<Bytes>,
     pub(crate) log_time: LogTime,
 }
@@ -92,7 +94,15 @@ impl Storage {
         let files = Arc::new(Self::open_partitions(disk, dir, &kv)?);
         let raft_meta = kv.get(Space::Meta, key::RAFT)?;
         let log_time = LogTime::restore(&kv)?;
-        Ok(Self { kv, files, wal: Arc::new(wal), space: DiskSpace::default(), raft_meta, log_time })
+        Ok(Self {
+            kv,
+            files,
+            wal: Arc::new(wal),
+            space: DiskSpace::default(),
+            archived: ArchivedLog::default(),
+            raft_meta,
+            log_time,
+        })
     }
 
     /// Opens only the index store.
@@ -157,7 +167,13 @@ impl Storage {
 
     /// The same, with the term of that entry.
     pub fn checkpoint_id(kv: &Store) -> Result<Option<(Term, Lsn)>, KvError> {
-        kv.get(Space::Meta, key::RAFT)?.map_or(Ok(None), |meta| RaftMeta(meta).last_entry().map_err(malformed_meta))
+        let meta = kv.get(Space::Meta, key::RAFT)?;
+        Self::checkpoint_id_in(|_| meta)
+    }
+
+    /// The same, for a copy of an index store. `meta` looks up a key in the space of single values.
+    pub fn checkpoint_id_in(meta: impl FnOnce(&[u8]) -> Option<Bytes>) -> Result<Option<(Term, Lsn)>, KvError> {
+        meta(key::RAFT).map_or(Ok(None), |meta| RaftMeta(meta).last_entry().map_err(malformed_meta))
     }
 
     /// The latest time of an entry in the checkpoint; 0 if there is none.

@@ -35,6 +35,12 @@ impl Partitions {
         self.0.iter().flat_map(|(id, ends)| ends.files(*id)).collect()
     }
 
+    /// The files of each partition's last segment.
+    pub fn growing_files(&self) -> BTreeSet<PathBuf> {
+        let last = self.0.iter().filter_map(|(id, ends)| Some(ends.segments.last()?.files(*id)));
+        last.flatten().map(|(path, _)| path).collect()
+    }
+
     /// Makes the names of the files below `dir`, and of `dir` itself, durable.
     pub fn sync_names(&self, dir: &Path) -> Result<(), DiskError> {
         let files = self.files();

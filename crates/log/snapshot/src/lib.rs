@@ -7,6 +7,7 @@
 mod backup;
 mod error;
 mod file;
+mod import;
 mod message;
 mod pin;
 mod pull;
@@ -15,6 +16,7 @@ mod tests;
 
 pub use backup::{Backup, Origin};
 pub use error::SnapshotError;
-pub use message::{ANSWER_BYTES_MAX, PinId};
-pub use pin::Pins;
-pub use pull::{Exchange, Transferred, pull};
+pub use import::{Import, ImportedFile};
+pub use message::{ANSWER_BYTES_MAX, PinId, seal, unseal};
+pub use pin::{PINS_DIR, PinnedCheckpoint, Pins};
+pub use pull::{Exchange, HoldChunks, Transferred, pull};

@@ -35,6 +35,10 @@ pub(crate) enum Request {
         range: Range<u64>,
     },
     Release,
+    /// The chunk list of a file that is only in the bucket; empty for any other file.
+    ChunkList {
+        file: u64,
+    },
     /// The next page of the state of views. The last one is empty.
     Views,
 }
@@ -46,6 +50,7 @@ impl Request {
             Self::Hash { file, range } => (2, vec![*file, range.start, range.end]),
             Self::Read { file, range } => (3, vec![*file, range.start, range.end]),
             Self::Release => (4, Vec::new()),
+            Self::ChunkList { file } => (5, vec![*file]),
             Self::Views => (9, Vec::new()),
         };
         seal(|out| {
@@ -63,6 +68,7 @@ impl Request {
             2 => Self::Hash { file: from.u64()?, range: from.u64()?..from.u64()? },
             3 => Self::Read { file: from.u64()?, range: from.u64()?..from.u64()? },
             4 => Self::Release,
+            5 => Self::ChunkList { file: from.u64()? },
             9 => Self::Views,
             tag => return Err(DecodeError::UnknownTag { tag }),
         };
@@ -97,14 +103,15 @@ pub(crate) fn to_ops(entries: Vec<IndexEntry>) -> Vec<Op> {
 }
 
 /// The format version, the fields that `write` adds, and a checksum of both.
-pub(crate) fn seal(write: impl FnOnce(&mut Writer)) -> Bytes {
+pub fn seal(write: impl FnOnce(&mut Writer)) -> Bytes {
     let mut bytes = Vec::from(daybook_codec::encode(FORMAT_VERSION, write));
     let checksum = xxh3_128(&bytes);
     bytes.extend_from_slice(&checksum.to_be_bytes());
     bytes.into()
 }
 
-pub(crate) fn unseal(bytes: Bytes) -> Result<Reader, DecodeError> {
+/// Checks what [`seal`] has encoded, and returns a reader of its fields.
+pub fn unseal(bytes: Bytes) -> Result<Reader, DecodeError> {
     let (body, checksum) = bytes.split_last_chunk().ok_or(DecodeError::Short)?;
     if xxh3_128(body) != u128::from_be_bytes(*checksum) {
         return Err(DecodeError::Malformed);

@@ -16,15 +16,18 @@ use std::{fmt, fs, thread};
 use bytes::Bytes;
 use daybook_codec::DecodeError;
 use daybook_kv::{KvError, Space, Store};
-use daybook_world::Verb;
+use daybook_segment::chunk_list_path;
+use daybook_world::{Disk, Verb};
 use parking_lot::Mutex;
 use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::error::{SnapshotError, cannot};
 use crate::file::{OpenFile, Partitions, create_parent, ignoring, remove};
 use crate::message::{CHUNK_BYTES, HASH_BYTES_MAX, IndexEntry, PinId, Request, encode_page, seal};
 
-const PINS_DIR: &str = "pins";
+/// The directory of all pins, below that of their shard.
+pub const PINS_DIR: &str = "pins";
 const PINS_MAX: usize = 8;
 const ATTEMPTS_MAX: usize = 20;
 /// A pin keeps deleted files on the disk, so it must not outlive its receiver for long.
@@ -35,6 +38,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Pins {
     shard_dir: PathBuf,
     kv: Weak<Store>,
+    /// Reads the files that are only in the bucket.
+    tier: Option<Arc<dyn Disk>>,
     pinned: Arc<Mutex<HashMap<PinId, Pin>>>,
 }
 
@@ -42,10 +47,16 @@ type Scan = Box<dyn Iterator<Item = Result<IndexEntry, KvError>> + Send>;
 
 type ViewPages = Box<dyn Iterator<Item = Result<Bytes, String>> + Send>;
 
-struct Pin {
+/// A checkpoint that stays readable until this value is dropped.
+pub struct PinnedCheckpoint {
     links: Links,
     files: Vec<(PathBuf, u64)>,
+    meta: Vec<IndexEntry>,
     scan: Scan,
+}
+
+struct Pin {
+    checkpoint: PinnedCheckpoint,
     next_page: u64,
     views: Option<ViewPages>,
     /// Restarts the idle timeout.
@@ -60,26 +71,38 @@ impl Pins {
     /// Removes the links that an earlier process left in `shard_dir`. Only a pin keeps `kv` open.
     pub fn new(shard_dir: &Path, kv: &Arc<Store>) -> Self {
         drop(Links(shard_dir.join(PINS_DIR)));
-        Self { shard_dir: shard_dir.to_owned(), kv: Arc::downgrade(kv), pinned: Arc::default() }
+        Self { shard_dir: shard_dir.to_owned(), kv: Arc::downgrade(kv), tier: None, pinned: Arc::default() }
+    }
+
+    /// Includes the files that are only in a bucket. `tier` must open them by their absolute paths.
+    #[must_use]
+    pub fn with_tier(self, tier: Option<Arc<dyn Disk>>) -> Self {
+        Self { tier, ..self }
+    }
+
+    /// Pins the last committed checkpoint for a reader in this process.
+    pub fn pin_locally(&self) -> Result<PinnedCheckpoint, SnapshotError> {
+        let kv = self.kv.upgrade().ok_or(SnapshotError::NotPinned)?;
+        let links = Links(self.shard_dir.join(PINS_DIR).join(Uuid::new_v4().simple().to_string()));
+        let mut attempts = 1;
+        let (scan, meta, partitions) = loop {
+            match self.capture(&kv, &links) {
+                Err(SnapshotError::Busy) if attempts < ATTEMPTS_MAX => attempts += 1,
+                captured => break captured?,
+            }
+        };
+        Ok(PinnedCheckpoint { links, files: partitions.files(), meta, scan })
     }
 
     /// Pins the last committed checkpoint until the receiver releases it or is idle for two minutes. `hold` is dropped
     /// then. Fails with `Busy` if there are too many pins.
     pub fn pin(&self, hold: impl Send + 'static) -> Result<PinId, SnapshotError> {
         let mut pinned = self.pinned.lock();
-        let kv = self.kv.upgrade().ok_or(SnapshotError::NotPinned)?;
         if pinned.len() >= PINS_MAX {
             return Err(SnapshotError::Busy);
         }
         let id = PinId(Uuid::new_v4().as_u64_pair().1);
-        let links = Links(self.shard_dir.join(PINS_DIR).join(id.0.to_string()));
-        let mut attempts = 1;
-        let (scan, partitions) = loop {
-            match self.capture(&kv, &links) {
-                Err(SnapshotError::Busy) if attempts < ATTEMPTS_MAX => attempts += 1,
-                captured => break captured?,
-            }
-        };
+        let checkpoint = self.pin_locally()?;
         let (used, uses) = mpsc::sync_channel(1);
         let all = Arc::downgrade(&self.pinned);
         let expire = move || {
@@ -88,11 +111,11 @@ impl Pins {
                 tracing::warn!("released a pinned checkpoint because its receiver stopped reading");
             }
         };
-        thread::Builder::new().name("pin".to_owned()).spawn(expire).map_err(cannot(Verb::Create, &links.0))?;
-        pinned.insert(
-            id,
-            Pin { links, files: partitions.files(), scan, next_page: 0, views: None, used, _hold: Box::new(hold) },
-        );
+        thread::Builder::new()
+            .name("pin".to_owned())
+            .spawn(expire)
+            .map_err(cannot(Verb::Create, &checkpoint.links.0))?;
+        pinned.insert(id, Pin { checkpoint, next_page: 0, views: None, used, _hold: Box::new(hold) });
         Ok(id)
     }
 
@@ -111,19 +134,23 @@ impl Pins {
         let answer = match request {
             Request::Page { number } => return pin.page(number),
             Request::Hash { file, range } => {
-                let file = pin.open(file, &range, HASH_BYTES_MAX)?;
+                let path = pin.path(file, &range, HASH_BYTES_MAX)?;
                 drop(pinned);
-                file.hash(range, None)?.to_be_bytes().to_vec()
+                xxh3_128(&self.read(&path, range)?).to_be_bytes().to_vec()
             }
             Request::Read { file, range } => {
-                let file = pin.open(file, &range, CHUNK_BYTES)?;
+                let path = pin.path(file, &range, CHUNK_BYTES)?;
                 drop(pinned);
-                file.read(range)?
+                self.read(&path, range)?
             }
             Request::Views => {
                 let page = pin.views.as_mut().and_then(Iterator::next).transpose();
                 page.map_err(|cause| SnapshotError::Exchange { cause })?.unwrap_or_default().into()
             }
+            Request::ChunkList { file } => match pin.path(file, &(0..1), 1)? {
+                path if path.exists() => Vec::new(),
+                path => fs::read(chunk_list_path(&path)).map_err(cannot(Verb::Read, &path))?,
+            },
             Request::Release => {
                 pinned.remove(&id);
                 Vec::new()
@@ -142,8 +169,26 @@ impl Pins {
         self.pinned.lock().clear();
     }
 
+    fn read(&self, path: &Path, range: Range<u64>) -> Result<Vec<u8>, SnapshotError> {
+        let Some(tier) = self.tier.as_ref().filter(|_| !path.exists()) else {
+            return Ok(OpenFile::read_only(path)?.read(range)?);
+        };
+        let file = tier.open(&std::path::absolute(path).map_err(cannot(Verb::Open, path))?)?;
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        let count = file.read_at(&mut bytes, range.start)?;
+        bytes.truncate(count);
+        Ok(bytes)
+    }
+
+    /// Links the file, its chunk list, or both. In this order, because the list exists before the file is removed.
+    fn link(&self, file: &Path, link: &Path) -> std::io::Result<()> {
+        let link_one = |from: &Path, to: &Path| ignoring(ErrorKind::AlreadyExists, fs::hard_link(from, to));
+        let linked = link_one(file, link);
+        if self.tier.is_some() { link_one(&chunk_list_path(file), &chunk_list_path(link)).or(linked) } else { linked }
+    }
+
     /// Fails with `Busy` if a checkpoint interfered. The links are kept, so the next attempt is shorter.
-    fn capture(&self, kv: &Store, links: &Links) -> Result<(Scan, Partitions), SnapshotError> {
+    fn capture(&self, kv: &Store, links: &Links) -> Result<(Scan, Vec<IndexEntry>, Partitions), SnapshotError> {
         let scan = |space| kv.scan(space, &[]).map(move |entry| entry.map(|(key, value)| (space, key, value)));
         // Every checkpoint changes the LSN in this space.
         let meta = || scan(Space::Meta).collect::<Result<Vec<_>, _>>();
@@ -159,14 +204,39 @@ impl Pins {
         for (path, _) in partitions.files() {
             let (file, link) = (self.shard_dir.join(&path), links.0.join(&path));
             create_parent(&link)?;
-            match ignoring(ErrorKind::AlreadyExists, fs::hard_link(&file, &link)) {
+            match self.link(&file, &link) {
                 Err(error) if error.kind() == ErrorKind::NotFound && meta()? != before => {
                     return Err(SnapshotError::Busy);
                 }
                 linked => linked.map_err(cannot(Verb::Create, &link))?,
             }
         }
-        Ok((Box::new(all.into_iter().flatten()), partitions))
+        Ok((Box::new(all.into_iter().flatten()), before, partitions))
+    }
+}
+
+impl PinnedCheckpoint {
+    /// The pinned path and the valid length of each file. A file that is in the bucket may have only a chunk list.
+    pub fn files(&self) -> Vec<(PathBuf, u64)> {
+        self.files.iter().map(|(path, bytes)| (self.links.0.join(path), *bytes)).collect()
+    }
+
+    /// Looks up a key in the space of single values.
+    pub fn meta(&self, key: &[u8]) -> Option<Bytes> {
+        self.meta.iter().find(|entry| entry.1 == key).map(|entry| entry.2.clone())
+    }
+
+    /// About 1 MiB of the index store; `None` at the end.
+    pub fn next_page(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        while bytes < CHUNK_BYTES as usize
+            && let Some(entry) = self.scan.next().transpose()?
+        {
+            // The tag and two lengths take nine bytes.
+            bytes += 9 + entry.1.len() + entry.2.len();
+            entries.push(entry);
+        }
+        Ok((!entries.is_empty()).then(|| encode_page(&entries)))
     }
 }
 
@@ -176,23 +246,15 @@ impl Pin {
             return Err(DecodeError::Malformed.into());
         }
         self.next_page += 1;
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        while bytes < CHUNK_BYTES as usize
-            && let Some(entry) = self.scan.next().transpose()?
-        {
-            // The tag and two lengths take nine bytes.
-            bytes += 9 + entry.1.len() + entry.2.len();
-            entries.push(entry);
-        }
-        Ok(encode_page(&entries))
+        Ok(self.checkpoint.next_page()?.unwrap_or_else(|| encode_page(&[])))
     }
 
-    fn open(&self, file: u64, range: &Range<u64>, bytes_max: u64) -> Result<OpenFile, SnapshotError> {
-        let (path, bytes) = self.files.get(file as usize).ok_or(DecodeError::Malformed)?;
+    fn path(&self, file: u64, range: &Range<u64>, bytes_max: u64) -> Result<PathBuf, SnapshotError> {
+        let (path, bytes) = self.checkpoint.files.get(file as usize).ok_or(DecodeError::Malformed)?;
         if range.is_empty() || range.end > *bytes || range.end - range.start > bytes_max {
             return Err(DecodeError::Malformed.into());
         }
-        Ok(OpenFile::read_only(&self.links.0.join(path))?)
+        Ok(self.checkpoint.links.0.join(path))
     }
 }
 

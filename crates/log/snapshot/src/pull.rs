@@ -26,6 +26,9 @@ const SYNC_BYTES: u64 = 32 * CHUNK_BYTES;
 /// Carries a request to [`crate::Pins::answer`], without retries. An error ends the transfer.
 pub type Exchange<'a> = &'a mut dyn FnMut(Bytes) -> Result<Bytes, String>;
 
+/// Keeps the bucket from deleting the chunks of all chunk lists in the new directory.
+pub type HoldChunks<'a> = &'a dyn Fn() -> Result<(), String>;
+
 /// The size of a completed transfer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Transferred {
@@ -34,19 +37,25 @@ pub struct Transferred {
     /// Includes the index store.
     pub bytes_received: u64,
     pub bytes_reused: u64,
+    /// The files of which only the chunk list was copied.
+    pub bytes_in_bucket: u64,
 }
 
 /// Builds `index/` and `partitions/` in `to` from a pinned checkpoint, and releases the pin. Everything is durable on
 /// return. Matching bytes are reused from an earlier attempt in `to`, and from the shard directory `local`, which may be
 /// in use. After an error `to` is incomplete; call again with a new pin.
+///
+/// With `hold`, files that the sender has only in the bucket stay there, and only their chunk lists are copied.
 pub fn pull(
     pin: PinId,
     exchange: Exchange<'_>,
     to: &Path,
     local: Option<&Path>,
     kv: daybook_kv::Options,
+    hold: Option<HoldChunks<'_>>,
 ) -> Result<Transferred, SnapshotError> {
     let mut receiver = Receiver::new(pin, exchange);
+    receiver.shares_bucket = hold.is_some();
     let index = to.join(INDEX_DIR);
     remove(&index)?;
     create_parent(&index)?;
@@ -54,6 +63,11 @@ pub fn pull(
     let partitions = receiver.index(|_, entries| Ok(store.commit(to_ops(entries))?))?;
     drop(store);
     receiver.files(&partitions, to, local, Reuse::Copy)?;
+    if let Some(hold) = hold.filter(|_| receiver.transferred.bytes_in_bucket > 0) {
+        hold().map_err(|cause| SnapshotError::Exchange { cause })?;
+        // This fails if the pin has expired, in which case nothing may have kept the chunks meanwhile.
+        receiver.ask(&Request::ChunkList { file: 0 })?;
+    }
     Ok(receiver.transferred)
 }
 
@@ -69,12 +83,13 @@ pub(crate) enum Reuse {
 pub(crate) struct Receiver<'a> {
     pin: PinId,
     exchange: Exchange<'a>,
+    shares_bucket: bool,
     pub transferred: Transferred,
 }
 
 impl<'a> Receiver<'a> {
     pub fn new(pin: PinId, exchange: Exchange<'a>) -> Self {
-        Self { pin, exchange, transferred: Transferred::default() }
+        Self { pin, exchange, shares_bucket: false, transferred: Transferred::default() }
     }
 
     /// Passes each page of the index store to `store`, both encoded and decoded.
@@ -113,7 +128,7 @@ impl<'a> Receiver<'a> {
         }
     }
 
-    /// Makes `to` contain exactly the files of `partitions`. Returns their hashes.
+    /// Makes `to` contain exactly the files of `partitions`. Returns the hashes of those that it copied.
     pub fn files(
         &mut self,
         partitions: &Partitions,
@@ -134,13 +149,32 @@ impl<'a> Receiver<'a> {
             }
         }
         let mut hashes = Vec::with_capacity(files.len());
+        let growing = partitions.growing_files();
         for (number, (path, bytes)) in (0..).zip(&files) {
+            if self.shares_bucket && !growing.contains(path) && self.chunk_list(number, &to.join(path))? {
+                self.transferred.bytes_in_bucket += bytes;
+                continue;
+            }
             let local = local.and_then(|dir| OpenFile::read_only(&dir.join(path)).ok());
             hashes.push(self.file(number, *bytes, &to.join(path), local, reuse)?);
             self.transferred.files += 1;
         }
         partitions.sync_names(to)?;
         Ok(hashes)
+    }
+
+    /// Returns whether the sender has the file only in the bucket.
+    fn chunk_list(&mut self, number: u64, path: &Path) -> Result<bool, SnapshotError> {
+        // An older sender refuses this request. Any other failure is reported by the next one.
+        let Ok(answer) = self.ask(&Request::ChunkList { file: number }) else { return Ok(false) };
+        let list = unseal(answer)?.rest();
+        if !list.is_empty() {
+            remove(path)?;
+            let file = OpenFile::writable(&daybook_segment::chunk_list_path(path), 0)?;
+            file.write(&list, 0)?;
+            file.sync()?;
+        }
+        Ok(!list.is_empty())
     }
 
     fn file(

@@ -53,7 +53,7 @@ impl Sender {
             allowed.next().ok_or("disconnected")?;
             self.pins.answer(request).map_err(|error| error.to_string())
         };
-        pull(pin, &mut exchange, to, local, Options::default())
+        pull(pin, &mut exchange, to, local, Options::default(), None)
     }
 }
 

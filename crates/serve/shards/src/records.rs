@@ -138,7 +138,13 @@ impl ShardHandle {
                 if slice.bytes <= bytes_max || at_least_one {
                     fetched.bytes = slice.bytes;
                     fetched.next_offset = slice.next_offset;
-                    fetched.pieces.push(Piece::File(slice));
+                    // A file in the bucket is read now, while a failure can still be reported to the client.
+                    let is_local = slice.file.descriptor().is_some();
+                    fetched.pieces.push(if is_local {
+                        Piece::File(slice)
+                    } else {
+                        Piece::Memory(slice.to_bytes().map_err(daybook_segment::ReadError::Disk)?)
+                    });
                 }
                 return Ok(fetched);
             }
@@ -219,7 +225,7 @@ impl ShardHandle {
         let Some(files) = self.files.get(id) else { return Ok(None) };
         match files.read_below(from, until, bytes_max) {
             // Serve the batches before the damage, so that the reader fails exactly there.
-            Err(daybook_segment::ReadError::Damaged { .. }) if bytes_max > 0 => {
+            Err(error) if error.kind() == FaultKind::Corrupt && bytes_max > 0 => {
                 self.read_files(id, from, until, bytes_max / 4)
             }
             read => Ok(read?),

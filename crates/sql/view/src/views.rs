@@ -178,6 +178,9 @@ impl Views {
         let is_wanted = |running: &&Running| only.is_none_or(|name| name == state_name(&running.dir));
         let begin = |running: &Running| dump(ViewHandle { shared: Arc::clone(&running.shared) }, running.dir.clone());
         let dumps: Vec<_> = self.inner.running.lock().views.values().filter(is_wanted).map(begin).collect();
+        if self.inner.running.lock().is_closed {
+            return Err("the server is stopping".to_owned());
+        }
         Ok(Box::new(futures::future::try_join_all(dumps).await?.into_iter().flatten()))
     }
 

@@ -171,9 +171,9 @@ definitions! {
         "Bytes of records between two entries of a segment's index.";
     "leader.replication.throttled.replicas" = "", List, Accepts::Replicas, "leader.replication.throttled.replicas", false,
         "Replicas for which replication is throttled on the leader.";
-    "local.retention.bytes" = "-2", Long, Accepts::Whole(-2, i64::MAX), "log.local.retention.bytes", false,
+    "local.retention.bytes" = "-2", Long, Accepts::Whole(-2, i64::MAX), "log.local.retention.bytes", true,
         "Bytes kept on the node when segments are also in remote storage.";
-    "local.retention.ms" = "-2", Long, Accepts::Whole(-2, i64::MAX), "log.local.retention.ms", false,
+    "local.retention.ms" = "-2", Long, Accepts::Whole(-2, i64::MAX), "log.local.retention.ms", true,
         "Time kept on the node when segments are also in remote storage.";
     "max.compaction.lag.ms" = "9223372036854775807", Long, Accepts::Whole(1, i64::MAX), "log.cleaner.max.compaction.lag.ms", true,
         "Maximum time a record may remain uncompacted.";
@@ -203,8 +203,8 @@ definitions! {
         "Whether copying to remote storage is paused.";
     "remote.log.delete.on.disable" = "false", Boolean, Accepts::Boolean, "remote.log.delete.on.disable", false,
         "Whether remote data is deleted when remote storage is disabled.";
-    "remote.storage.enable" = "false", Boolean, Accepts::OneOf(&["false"]), "remote.log.storage.system.enable", false,
-        "Whether cold segments move to remote storage; not available yet.";
+    "remote.storage.enable" = "false", Boolean, Accepts::Boolean, "remote.log.storage.system.enable", false,
+        "Has no effect: the setting tier.url enables remote storage for all topics.";
     "retention.bytes" = "-1", Long, Accepts::Whole(i64::MIN, i64::MAX), "log.retention.bytes", true,
         "Bytes a partition keeps before its oldest segments are deleted; -1 for no limit. Applies to an event topic \
          only if set on that topic.";

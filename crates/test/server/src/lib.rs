@@ -12,6 +12,7 @@ mod launch;
 mod output;
 mod process;
 mod ready;
+mod s3;
 mod wait;
 
 pub use binary::binary;
@@ -20,4 +21,5 @@ pub use http::{HttpAnswer, http_get};
 pub use launch::Launch;
 pub use process::{Exit, Process, Server, StartError};
 pub use ready::Ready;
+pub use s3::S3Server;
 pub use wait::{eventually, wait_until};

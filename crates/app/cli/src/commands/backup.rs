@@ -1,4 +1,4 @@
-//! `daybook backup` and `daybook restore`.
+//! `daybook backup`.
 
 use std::path::PathBuf;
 
@@ -26,18 +26,6 @@ pub struct BackupArguments {
     allow_stale: bool,
     #[command(flatten)]
     server: HttpArguments,
-}
-
-#[derive(Debug, Args)]
-pub struct RestoreArguments {
-    /// The directory that `daybook backup` wrote. It is only read.
-    backup: PathBuf,
-    /// The new data directory; it must be missing or empty.
-    #[arg(long, value_name = "DIR", default_value = "./data")]
-    data: PathBuf,
-    /// The node.id with which the server will be started.
-    #[arg(long, value_name = "ID", default_value_t = 1, value_parser = clap::value_parser!(u32).range(..=i64::from(i32::MAX)))]
-    node_id: u32,
 }
 
 #[derive(Deserialize)]
@@ -85,26 +73,19 @@ pub fn backup(session: &Session, arguments: &BackupArguments) -> anyhow::Result<
     )
 }
 
-pub fn restore(session: &Session, arguments: &RestoreArguments) -> anyhow::Result<()> {
-    let backup = Backup::open(&arguments.backup)?;
-    with_progress(|progress| daybook_node::restore(&backup, &arguments.data, arguments.node_id, progress))?;
-    let data = arguments.data.display();
-    let node = if arguments.node_id == 1 { String::new() } else { format!(" --set node.id={}", arguments.node_id) };
-    let result = format!(
-        "verified and restored to {data}\n\
-         start it with `daybook serve --data {data}{node}`; add --without-sources if the original is still running"
-    );
-    print(session, backup.origin(), json!({ "node_id": arguments.node_id }), &result)
-}
-
-fn with_progress<T>(work: impl FnOnce(&mut dyn FnMut(u64)) -> T) -> T {
+pub(super) fn with_progress<T>(work: impl FnOnce(&mut dyn FnMut(u64)) -> T) -> T {
     let mut progress = ProgressDisplay::new(Unit::Bytes, None);
     let result = work(&mut |bytes| progress.advance(bytes));
     progress.finish();
     result
 }
 
-fn print(session: &Session, origin: &Origin, mut document: serde_json::Value, result: &str) -> anyhow::Result<()> {
+pub(super) fn print(
+    session: &Session,
+    origin: &Origin,
+    mut document: serde_json::Value,
+    result: &str,
+) -> anyhow::Result<()> {
     if session.is_json {
         document["backup"] = json!({ "cluster_id": origin.cluster_id, "lsn": origin.lsn.0, "time_ms": origin.time.0 });
         return print_json(&document);

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
-use daybook_settings::{Layers, Settings, SettingsError};
+use daybook_settings::{Layers, Settings, SettingsError, TierSettings};
 use daybook_source::shown_option;
 use serde::Serialize;
 
@@ -59,6 +59,26 @@ pub struct SettingFlags {
     /// Sets any key; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     sets: Vec<Pair>,
+}
+
+/// The flags of a command that reads a bucket without a server.
+#[derive(Debug, Args)]
+pub struct TierFlags {
+    /// The server's TOML file, for its section [tier].
+    #[arg(long, value_name = "FILE", env = CONFIG_VARIABLE)]
+    config: Option<PathBuf>,
+
+    /// Sets a key of the section [tier]; may be repeated.
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    sets: Vec<Pair>,
+}
+
+impl TierFlags {
+    pub fn resolve(&self) -> Result<TierSettings, SettingsError> {
+        let flags = SettingFlags { config: self.config.clone(), sets: self.sets.clone(), ..SettingFlags::default() };
+        let environment = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DAYBOOK_TIER_"));
+        Ok(flags.resolve_settings_with(environment)?.tier)
+    }
 }
 
 impl SettingFlags {

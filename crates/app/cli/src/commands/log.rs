@@ -10,6 +10,7 @@ use daybook_node::inspect::{self, Dumped, Said};
 use daybook_types::Lsn;
 use serde_json::{Value, json};
 
+use super::config::TierFlags;
 use crate::output::{counted, print_json, print_line};
 use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
@@ -23,7 +24,7 @@ pub struct LogArguments {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Check that a server can start and read all records, and report the first damage with file, byte and LSN.
-    Verify(DataArgument),
+    Verify(VerifyArguments),
     /// Remove damage from the write-ahead log and the segments, and report what is lost.
     Repair(repair::RepairArguments),
     /// Print the log's entries: LSN, term, commands.
@@ -35,6 +36,14 @@ struct DataArgument {
     /// The data directory; it must not be in use by a server.
     #[arg(long, value_name = "DIR", default_value = "./data")]
     data: PathBuf,
+}
+
+#[derive(Debug, Args)]
+struct VerifyArguments {
+    #[command(flatten)]
+    data: DataArgument,
+    #[command(flatten)]
+    tier: TierFlags,
 }
 
 #[derive(Debug, Args)]
@@ -51,15 +60,15 @@ struct DumpArguments {
 
 pub fn run(session: &Session, arguments: &LogArguments) -> anyhow::Result<()> {
     match &arguments.action {
-        Action::Verify(data) => verify(session, data),
+        Action::Verify(arguments) => verify(session, arguments),
         Action::Repair(arguments) => repair::run(session, arguments),
         Action::Dump(arguments) => dump(session, arguments),
     }
 }
 
-fn verify(session: &Session, arguments: &DataArgument) -> anyhow::Result<()> {
+fn verify(session: &Session, arguments: &VerifyArguments) -> anyhow::Result<()> {
     let mut progress = ProgressDisplay::new(Unit::Bytes, None);
-    let verified = inspect::verify(&arguments.data, |bytes| progress.advance(bytes));
+    let verified = inspect::verify(&arguments.data.data, &arguments.tier.resolve()?, |bytes| progress.advance(bytes));
     progress.finish();
     let verified = verified?;
     let lsn = |lsn: Option<Lsn>| lsn.map(|lsn| lsn.0);

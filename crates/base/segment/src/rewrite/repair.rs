@@ -12,6 +12,7 @@ use daybook_world::DiskError;
 
 use super::writer::Writer;
 use crate::file_names::FileKind;
+use crate::tiered::check_reachable;
 use crate::{FileEnds, PartitionFiles, PartitionStore, ReadError, SegmentEnds};
 
 /// Kafka's default. The topic's own value affects only the speed of lookups.
@@ -34,6 +35,7 @@ impl PartitionStore {
     /// batches are written durably as its next generation, which the caller must commit. The old files are unchanged.
     /// A damaged segment is read into memory, which takes up to 2 GiB.
     pub fn repair(&self, id: PartitionId, ends: SegmentEnds, write: bool) -> Result<Option<DamagedSegment>, DiskError> {
+        self.paths(id, &ends).iter().try_for_each(|file| check_reachable(&*self.shared.disk, file))?;
         let files =
             PartitionFiles::new(id, self.shared.clone(), &FileEnds { segments: vec![ends], ..FileEnds::default() });
         let cause = match files.verify(|_| {}) {

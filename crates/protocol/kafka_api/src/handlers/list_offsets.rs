@@ -31,7 +31,8 @@ enum Asked {
     Earliest,
     AtOrAfter(TimestampMs),
     MaxTimestamp,
-    /// The last offset that an object store has. Nothing is tiered yet.
+    EarliestLocal,
+    /// The last offset of the closed segments in the bucket.
     LatestTiered,
 }
 
@@ -118,9 +119,12 @@ async fn answer(
         Isolation::Committed => ends.stable_offset,
     };
     let at_end = |offset: Offset| Found { offset: offset.0, timestamp: -1, leader_epoch: leader_epoch.0 };
+    let tiered = shard.files().get(partition).map(|files| files.tiered_offsets()).unwrap_or_default();
     match what {
         Asked::Latest => Ok(at_end(end)),
         Asked::Earliest => Ok(at_end(ends.start_offset)),
+        Asked::EarliestLocal => Ok(at_end(ends.start_offset.max(tiered.local_from))),
+        Asked::LatestTiered if tiered.uploaded_to > ends.start_offset => Ok(at_end(Offset(tiered.uploaded_to.0 - 1))),
         Asked::LatestTiered => Ok(NOTHING),
         // Lookups by time may need disk access.
         Asked::AtOrAfter(timestamp) => {
@@ -164,8 +168,7 @@ fn what(timestamp: i64, version: i16) -> Result<Asked, ErrorCode> {
         EARLIEST => Ok(Asked::Earliest),
         _ if timestamp >= 0 => Ok(Asked::AtOrAfter(TimestampMs(timestamp))),
         _ if since(MAX_TIMESTAMP) => Ok(Asked::MaxTimestamp),
-        // All records are stored locally.
-        _ if since(EARLIEST_LOCAL) => Ok(Asked::Earliest),
+        _ if since(EARLIEST_LOCAL) => Ok(Asked::EarliestLocal),
         _ if since(LATEST_TIERED) => Ok(Asked::LatestTiered),
         _ => Err(ErrorCode::UnsupportedVersion),
     }

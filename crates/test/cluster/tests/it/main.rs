@@ -6,6 +6,7 @@ mod client;
 mod erasure;
 mod full_disk;
 mod joining;
+mod object_storage;
 mod one_command;
 mod removal;
 mod snapshots;

@@ -9,7 +9,7 @@ use daybook_node::repair::{LogDamage, Loss, Report, SegmentDamage, repair};
 use daybook_types::Offset;
 use serde_json::{Value, json};
 
-use super::DataArgument;
+use super::{DataArgument, TierFlags};
 use crate::output::{counted, print_json, print_line, time_text};
 use crate::progress::{ProgressDisplay, Unit};
 use crate::session::Session;
@@ -23,12 +23,14 @@ pub struct RepairArguments {
     /// Repair even if data is lost. Without this flag, the loss is only reported.
     #[arg(long)]
     accept_loss: bool,
+    #[command(flatten)]
+    tier: TierFlags,
 }
 
 pub fn run(session: &Session, arguments: &RepairArguments) -> anyhow::Result<()> {
-    let data = &arguments.data.data;
+    let (data, tier) = (&arguments.data.data, arguments.tier.resolve()?);
     let mut progress = ProgressDisplay::new(Unit::Bytes, None);
-    let report = repair(data, arguments.accept_loss, |bytes| progress.advance(bytes));
+    let report = repair(data, &tier, arguments.accept_loss, |bytes| progress.advance(bytes));
     progress.finish();
     let report = report?;
     if session.is_json {
@@ -49,7 +51,8 @@ pub fn run(session: &Session, arguments: &RepairArguments) -> anyhow::Result<()>
             bail!("nothing was changed, because data would be lost; restore a backup, or repeat with --accept-loss")
         }
     };
-    inspect::verify(data, |_| {}).context("the directory has damage that cannot be repaired; restore a backup")?;
+    inspect::verify(data, &tier, |_| {})
+        .context("the directory has damage that cannot be repaired; restore a backup")?;
     if session.is_json { Ok(()) } else { print_line(&result) }
 }
 

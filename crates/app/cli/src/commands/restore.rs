@@ -1,0 +1,112 @@
+//! `daybook restore`, from a backup directory or from a bucket.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use daybook_settings::{BucketUrl, SettingValue};
+use daybook_snapshot::{Backup, Origin};
+use daybook_tier::{BucketRestore, RestoreTarget};
+use daybook_types::{Lsn, TimestampMs};
+use serde_json::json;
+
+use super::backup::{print, with_progress};
+use super::config::TierFlags;
+use crate::output::{Column, Table, print_json, time_text};
+use crate::session::Session;
+use crate::values;
+
+#[derive(Debug, Args)]
+pub struct RestoreArguments {
+    /// The directory that `daybook backup` wrote, or the tier.url of a server (s3://BUCKET/PREFIX). It is only read.
+    backup: PathBuf,
+    /// The new data directory; it must be missing or empty.
+    #[arg(long, value_name = "DIR", default_value = "./data")]
+    data: PathBuf,
+    /// The node.id with which the server will be started.
+    #[arg(long, value_name = "ID", default_value_t = 1, value_parser = clap::value_parser!(u32).range(..=i64::from(i32::MAX)))]
+    node_id: u32,
+    #[command(flatten)]
+    bucket: BucketArguments,
+    #[command(flatten)]
+    tier: TierFlags,
+}
+
+#[derive(Debug, Default, PartialEq, Args)]
+#[command(next_help_heading = "From a bucket")]
+struct BucketArguments {
+    /// Only show the clusters, their restore points, and the LSNs that can be restored.
+    #[arg(long)]
+    list: bool,
+    /// The cluster to restore, if the bucket has several.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    cluster_id: Option<String>,
+    /// Stop after the entry with this LSN. By default, everything is restored.
+    #[arg(long, value_name = "LSN")]
+    to_lsn: Option<u64>,
+    /// Stop before the first entry after this time: RFC 3339, or milliseconds since 1970.
+    #[arg(long, value_name = "TIME", value_parser = values::timestamp, conflicts_with = "to_lsn")]
+    to_time: Option<TimestampMs>,
+    /// Copy closed segments to the new cluster's part of the bucket instead of the disk.
+    #[arg(long)]
+    keep_in_bucket: bool,
+}
+
+pub fn run(session: &Session, arguments: &RestoreArguments) -> anyhow::Result<()> {
+    if let Some(url) = arguments.backup.to_str().filter(|text| text.contains("://")) {
+        let url =
+            BucketUrl::read(url).with_context(|| format!("the URL is not valid; use {}", BucketUrl::accepted()))?;
+        return from_bucket(session, arguments, &url);
+    }
+    let dir = arguments.backup.display();
+    ensure!(arguments.bucket == BucketArguments::default(), "{dir} is a directory; these flags need an s3:// URL");
+    let backup = Backup::open(&arguments.backup)?;
+    with_progress(|progress| daybook_node::restore(&backup, &arguments.data, arguments.node_id, progress))?;
+    report(session, arguments, backup.origin(), "")
+}
+
+fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl) -> anyhow::Result<()> {
+    let (flags, settings) = (&arguments.bucket, arguments.tier.resolve()?);
+    let mut clusters = BucketRestore::find(url, &settings)?;
+    clusters.retain(|cluster| flags.cluster_id.as_ref().is_none_or(|id| *id == cluster.cluster_id));
+    let cluster = match clusters.as_slice() {
+        [] => {
+            bail!("no restore point was found in {url}; compare it with the server's tier.url, and check --cluster-id")
+        }
+        _ if flags.list => return list(session, &clusters),
+        [only] => only,
+        _ => bail!("{url} has {} clusters; show them with --list, and choose one with --cluster-id", clusters.len()),
+    };
+    let target = flags.to_lsn.map(Lsn).map(RestoreTarget::Lsn).or(flags.to_time.map(RestoreTarget::Time));
+    let target = target.unwrap_or(RestoreTarget::Latest);
+    let (data, node_id) = (&arguments.data, arguments.node_id);
+    let origin = with_progress(|progress| {
+        daybook_node::restore_from_bucket(cluster, target, flags.keep_in_bucket, data, node_id, progress)
+    })?;
+    let tier = format!(" and tier.url = {}", settings.url.as_ref().unwrap_or(url));
+    report(session, arguments, &origin, if flags.keep_in_bucket { &tier } else { "" })
+}
+
+fn list(session: &Session, clusters: &[BucketRestore]) -> anyhow::Result<()> {
+    let columns =
+        [Column::Text("CLUSTER"), Column::Text("RESTORE POINT"), Column::Number("FROM LSN"), Column::Number("TO LSN")];
+    let (mut table, mut points) = (Table::new(&columns), Vec::new());
+    for cluster in clusters {
+        for range in cluster.restorable() {
+            let (id, time, first, last) = (&cluster.cluster_id, range.time.0, range.first.0, range.last.0);
+            table.row([id.clone(), time_text(time), first.to_string(), last.to_string()]);
+            points.push(json!({ "cluster_id": id, "time_ms": time, "first_lsn": first, "last_lsn": last }));
+        }
+    }
+    if session.is_json { print_json(&points) } else { table.print() }
+}
+
+fn report(session: &Session, arguments: &RestoreArguments, origin: &Origin, tier: &str) -> anyhow::Result<()> {
+    let data = arguments.data.display();
+    let node = if arguments.node_id == 1 { String::new() } else { format!(" --set node.id={}", arguments.node_id) };
+    let result = format!(
+        "verified and restored to {data}\n\
+         start it with `daybook serve --data {data}{node}`{tier}; add --without-sources if the original is still running"
+    );
+    print(session, origin, json!({ "node_id": arguments.node_id }), &result)
+}

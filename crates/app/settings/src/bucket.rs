@@ -1,0 +1,87 @@
+//! The values of the section `[tier]`. They become parts of HTTP requests, so their characters are restricted.
+
+use std::fmt;
+
+use crate::value::{Address, SettingValue};
+
+/// `s3://BUCKET[/PREFIX]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BucketUrl {
+    pub bucket: String,
+    /// Without a slash at either end; may be empty.
+    pub prefix: String,
+}
+
+/// `http://HOST[:PORT][/PATH]` or the same with `https`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint(pub String);
+
+/// An input of a request's signature. `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SigningText(pub String);
+
+impl SettingValue for BucketUrl {
+    fn read(text: &str) -> Option<Self> {
+        let path = text.strip_prefix("s3://")?.trim_end_matches('/');
+        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+        path.split('/').all(is_name).then(|| Self { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
+    }
+
+    fn print(&self) -> String {
+        self.to_string()
+    }
+
+    fn accepted() -> String {
+        "s3://BUCKET or s3://BUCKET/PREFIX, with letters, digits, dots, hyphens and underscores".to_owned()
+    }
+}
+
+impl SettingValue for Endpoint {
+    fn read(text: &str) -> Option<Self> {
+        let text = text.trim_end_matches('/');
+        let mut parts = text.strip_prefix("https://").or(text.strip_prefix("http://"))?.split('/');
+        let server = parts.next()?;
+        let host = Address::read(server).map_or(server.to_owned(), |address| address.host);
+        let is_host = is_name(&host) || (server.starts_with('[') && host.parse::<std::net::Ipv6Addr>().is_ok());
+        (is_host && parts.all(is_name)).then(|| Self(text.to_owned()))
+    }
+
+    fn print(&self) -> String {
+        self.0.clone()
+    }
+
+    fn accepted() -> String {
+        "https://HOST[:PORT] or http://HOST[:PORT]".to_owned()
+    }
+}
+
+impl SettingValue for SigningText {
+    fn read(text: &str) -> Option<Self> {
+        String::read(text).filter(|text| text.bytes().all(|byte| byte.is_ascii_graphic())).map(Self)
+    }
+
+    fn print(&self) -> String {
+        self.0.clone()
+    }
+
+    fn accepted() -> String {
+        "up to 255 ASCII characters without spaces".to_owned()
+    }
+}
+
+fn is_name(text: &str) -> bool {
+    !matches!(text, "" | "." | "..") && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+}
+
+impl fmt::Display for BucketUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = if self.prefix.is_empty() { "" } else { "/" };
+        write!(f, "s3://{}{separator}{}", self.bucket, self.prefix)
+    }
+}
+
+impl fmt::Debug for SigningText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SigningText(..)")
+    }
+}

@@ -1,0 +1,231 @@
+//! Blocking requests to one directory of a bucket.
+//!
+//! The requests run on a runtime of their own, so that signing and TLS do not delay clients.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use std::{fmt, thread};
+
+use anyhow::Context;
+use bytes::Bytes;
+use daybook_codec::{DecodeError, Reader};
+use daybook_settings::{BucketUrl, TierSettings};
+use futures::{StreamExt, TryStreamExt, stream};
+use object_store::aws::AmazonS3Builder;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::runtime::{Builder, Handle, Runtime};
+
+/// Concurrent requests of one upload, verification or restore.
+pub(crate) const TRANSFERS_MAX: usize = 4;
+const THREADS: usize = 2;
+/// Callers repeat their whole work, so a request is retried only briefly.
+const RETRIES_MAX: usize = 3;
+const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Clones share the connections.
+#[derive(Clone)]
+pub(crate) struct Bucket {
+    store: Arc<dyn ObjectStore>,
+    url: BucketUrl,
+    pub runtime: Handle,
+    owner: Arc<RuntimeOwner>,
+}
+
+struct RuntimeOwner(Mutex<Option<Runtime>>);
+
+#[derive(Clone, Debug, Error)]
+pub(crate) enum BucketError {
+    #[error("a request for {url} failed: {cause}; check the bucket and the settings in [tier]")]
+    Unavailable { url: String, cause: String },
+    #[error("the object {url} is missing; see \"Damaged objects\" in docs/object-storage.md")]
+    Missing { url: String },
+    #[error("the object {url} is damaged: {cause}; see \"Damaged objects\" in docs/object-storage.md")]
+    Damaged { url: String, cause: String },
+}
+
+impl Bucket {
+    /// Sends no request. Settings that are empty are taken from the `AWS_…` environment variables.
+    pub fn connect(url: &BucketUrl, settings: &TierSettings) -> anyhow::Result<Self> {
+        let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() };
+        let mut builder = AmazonS3Builder::from_env().with_bucket_name(&url.bucket).with_retry(retry);
+        if let Some(endpoint) = &settings.endpoint {
+            builder = builder.with_endpoint(&endpoint.0).with_allow_http(endpoint.0.starts_with("http://"));
+        }
+        if let Some(region) = &settings.region {
+            builder = builder.with_region(&region.0);
+        }
+        if let Some(id) = &settings.access_key_id {
+            builder = builder.with_access_key_id(&id.0);
+        }
+        if let Some(key) = &settings.secret_access_key {
+            builder = builder.with_secret_access_key(&key.0);
+        }
+        let store = builder.build().with_context(|| format!("can't use {url}; check the settings in [tier]"))?;
+        Self::over(Arc::new(store), url.clone())
+    }
+
+    pub fn over(store: Arc<dyn ObjectStore>, url: BucketUrl) -> anyhow::Result<Self> {
+        let runtime = Builder::new_multi_thread().worker_threads(THREADS).thread_name("bucket").enable_all().build()?;
+        let handle = runtime.handle().clone();
+        Ok(Self { store, url, runtime: handle, owner: Arc::new(RuntimeOwner(Mutex::new(Some(runtime)))) })
+    }
+
+    pub fn below(&self, directory: &str) -> Self {
+        let prefix = self.path(directory).to_string();
+        Self { url: BucketUrl { prefix, ..self.url.clone() }, ..self.clone() }
+    }
+
+    /// Makes the running and all later requests fail.
+    pub fn close(&self) {
+        self.owner.close();
+    }
+
+    pub fn put(&self, name: &str, bytes: Bytes) -> Result<(), BucketError> {
+        let count = bytes.len() as u64;
+        self.request("put", name, |store, path| async move { store.put(&path, bytes.into()).await })?;
+        metrics::counter!("daybook_tier_uploaded_bytes_total").increment(count);
+        Ok(())
+    }
+
+    pub fn get(&self, name: &str) -> Result<Bytes, BucketError> {
+        let bytes = self.request("get", name, |store, path| async move { store.get(&path).await?.bytes().await })?;
+        metrics::counter!("daybook_tier_downloaded_bytes_total").increment(bytes.len() as u64);
+        Ok(bytes)
+    }
+
+    /// Reads an object that was encoded with [`daybook_snapshot::seal`].
+    pub fn get_sealed<T>(
+        &self,
+        name: &str,
+        read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
+    ) -> Result<T, BucketError> {
+        let decoded = daybook_snapshot::unseal(self.get(name)?).and_then(|mut from| read(&mut from));
+        decoded.map_err(|error| self.damaged(name, &error.to_string()))
+    }
+
+    /// The sorted names of the objects in `directory`, without the directory.
+    pub fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
+        let mut names: Vec<String> = self.request("list", directory, |store, path| {
+            store.list(Some(&path)).map_ok(|object| last_part(&object.location)).try_collect()
+        })?;
+        names.sort();
+        Ok(names)
+    }
+
+    pub fn directories(&self) -> Result<Vec<String>, BucketError> {
+        let found =
+            self.request("list", "", |store, path| async move { store.list_with_delimiter(Some(&path)).await })?;
+        Ok(found.common_prefixes.iter().map(last_part).collect())
+    }
+
+    /// Objects that do not exist are ignored.
+    pub fn delete(&self, names: impl IntoIterator<Item = String>) -> Result<(), BucketError> {
+        let paths: Vec<_> = names.into_iter().map(|name| self.path(&name)).collect();
+        let count = paths.len() as u64;
+        if count > 0 {
+            self.request("delete", "", |store, _| {
+                store.delete_stream(stream::iter(paths).map(Ok).boxed()).map_ok(drop).try_collect::<()>()
+            })?;
+        }
+        metrics::counter!("daybook_tier_deleted_objects_total").increment(count);
+        Ok(())
+    }
+
+    pub fn damaged(&self, name: &str, cause: &str) -> BucketError {
+        metrics::counter!("daybook_tier_damaged_reads_total").increment(1);
+        BucketError::Damaged { url: self.below(name).to_string(), cause: cause.to_owned() }
+    }
+
+    fn path(&self, name: &str) -> Path {
+        Path::from(format!("{}/{name}", self.url.prefix))
+    }
+
+    fn request<T: Send + 'static, F: Future<Output = object_store::Result<T>> + Send + 'static>(
+        &self,
+        operation: &'static str,
+        name: &str,
+        send: impl FnOnce(Arc<dyn ObjectStore>, Path) -> F,
+    ) -> Result<T, BucketError> {
+        let (request, (sender, answer)) = (send(Arc::clone(&self.store), self.path(name)), mpsc::sync_channel(1));
+        self.runtime.spawn(async move { sender.send(request.await).is_ok() });
+        metrics::counter!("daybook_tier_requests_total", "operation" => operation).increment(1);
+        let url = || self.below(name).to_string();
+        let cause = match answer.recv() {
+            Ok(Ok(value)) => return Ok(value),
+            Ok(Err(object_store::Error::NotFound { .. })) if operation == "get" => {
+                return Err(BucketError::Missing { url: url() });
+            }
+            Ok(Err(error)) => describe(error.into()),
+            Err(_) => "it was cancelled".to_owned(),
+        };
+        metrics::counter!("daybook_tier_request_errors_total", "operation" => operation).increment(1);
+        Err(BucketError::Unavailable { url: url(), cause })
+    }
+}
+
+/// Calls `transfer` for each item on several threads, and returns the results in order. An error skips the remaining items.
+pub(crate) fn in_parallel<T: Sync, R: Send>(
+    items: &[T],
+    transfer: impl Fn(&T) -> anyhow::Result<R> + Sync,
+) -> anyhow::Result<Vec<R>> {
+    let (next, results) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let work = || {
+        loop {
+            let number = next.fetch_add(1, Ordering::Relaxed);
+            let Some(item) = items.get(number) else { return };
+            let result = transfer(item).inspect_err(|_| next.store(items.len(), Ordering::Relaxed));
+            results.lock().push((number, result));
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 1..items.len().min(TRANSFERS_MAX) {
+            // Without further threads, this one does all the work.
+            let _ = thread::Builder::new().spawn_scoped(scope, work);
+        }
+        work();
+    });
+    let mut results = results.into_inner();
+    results.sort_by_key(|(number, _)| *number);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
+/// After its message, an S3 error can repeat the signed request with the session token, so that part is omitted.
+pub(crate) fn describe(error: anyhow::Error) -> String {
+    let text = error.root_cause().to_string();
+    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.to_owned());
+    element("Code").map(|code| format!("{code}: {}", element("Message").unwrap_or_default())).unwrap_or(text)
+}
+
+fn last_part(path: &Path) -> String {
+    path.filename().unwrap_or_default().to_owned()
+}
+
+impl RuntimeOwner {
+    fn close(&self) {
+        let runtime = self.0.lock().take();
+        runtime.into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+impl Drop for RuntimeOwner {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl fmt::Display for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.url)
+    }
+}
+
+/// Omits the client, which holds the credentials.
+impl fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Bucket({self})")
+    }
+}

@@ -1,0 +1,72 @@
+//! Deletes expired restore points, the log before them, and the chunks that nothing refers to.
+//!
+//! Whatever is found to be unneeded stays unneeded. It is therefore safe if a deposed leader runs this, if several members
+//! do, and if a deletion arrives arbitrarily late.
+
+use std::collections::HashSet;
+
+use anyhow::{bail, ensure};
+use daybook_types::TimestampMs;
+
+use crate::bucket::{Bucket, BucketError};
+use crate::chunk::{CHUNKS_DIR, Chunk};
+use crate::history::LogPart;
+use crate::references::{ListId, Listing, PointId};
+
+/// Attempts to read all reference lists while members replace them.
+const ATTEMPTS_MAX: usize = 10;
+
+/// Deletes what is not needed to restore `since` or any later time, and the lists of removed members.
+pub(crate) fn expire(bucket: &Bucket, since: TimestampMs, is_removed: &dyn Fn(u32) -> bool) -> Result<(), BucketError> {
+    let Listing { lists, points, .. } = Listing::read(bucket)?;
+    bucket.delete(lists.iter().filter(|list| is_removed(list.node)).map(ListId::name))?;
+    let (expired, kept) = points.split_at(points.iter().rposition(|point| point.time <= since).unwrap_or(0));
+    bucket.delete(expired.iter().map(PointId::name))?;
+    let Some(first) = kept.first() else { return Ok(()) };
+    bucket.delete(LogPart::list(bucket)?.iter().filter(|part| part.last <= first.entry).map(LogPart::name))
+}
+
+/// All chunks in the bucket.
+pub(crate) fn stored_chunks(bucket: &Bucket) -> Result<HashSet<Chunk>, BucketError> {
+    Ok(bucket.list(CHUNKS_DIR)?.iter().filter_map(|name| Chunk::parse(name)).collect())
+}
+
+/// Those of the stored `chunks` that can be deleted. They are listed first, so that each is older than the references with
+/// which it is compared. Fails unless the references of all `members` can be read.
+pub(crate) fn garbage(bucket: &Bucket, mut chunks: HashSet<Chunk>, members: &[u32]) -> anyhow::Result<HashSet<Chunk>> {
+    for _ in 0..ATTEMPTS_MAX {
+        // A listing is not atomic, and a reference can move between lists. Two equal listings show one moment.
+        let listing = Listing::read(bucket)?;
+        if listing != Listing::read(bucket)? {
+            continue;
+        }
+        let unknown = &listing.unknown;
+        ensure!(unknown.is_empty(), "{bucket} has references that this version of daybook cannot read: {unknown:?}");
+        if let Some(node) = members.iter().find(|node| !listing.current().contains_key(node)) {
+            bail!("node {node} has no reference list in {bucket}; give all members the same tier.url");
+        }
+        match remove_referenced(bucket, &listing, &mut chunks) {
+            Ok(()) => return Ok(chunks),
+            Err(BucketError::Missing { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    bail!("the references changed during each of {ATTEMPTS_MAX} attempts to read them")
+}
+
+fn remove_referenced(bucket: &Bucket, listing: &Listing, chunks: &mut HashSet<Chunk>) -> Result<(), BucketError> {
+    for id in listing.current().values() {
+        let list = id.read(bucket)?;
+        chunks.retain(|chunk| chunk.node != id.node || chunk.sequence < id.sequence);
+        for chunk in list.held.iter().chain(&list.wanted) {
+            chunks.remove(chunk);
+        }
+    }
+    for id in &listing.points {
+        let point = id.read(bucket)?;
+        for chunk in point.files.iter().flatten().chain(&point.pages).chain(&point.views) {
+            chunks.remove(chunk);
+        }
+    }
+    Ok(())
+}

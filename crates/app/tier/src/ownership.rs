@@ -1,0 +1,86 @@
+//! Keeps a copy of a data directory from changing the objects of the original.
+//!
+//! A copy made with file tools has another inode number. A copy of the whole disk is detected when the bucket has a
+//! reference list that this directory has not written.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use daybook_codec::{DecodeError, Reader};
+use daybook_snapshot::{seal, unseal};
+
+use crate::local_files::{OWNERSHIP_FILE, TAKE_OVER_FILE, TIER_DIR, if_exists, replace};
+use crate::references::ListId;
+
+const PROCESSES_MAX: usize = 1024;
+
+#[derive(Debug)]
+pub(crate) struct Ownership {
+    /// No list of this member has a higher number.
+    pub sequence: u64,
+    /// The processes on this directory that may have written the valid list.
+    processes: Vec<u64>,
+    process: u64,
+    is_copy: bool,
+    inode: u64,
+    shard_dir: PathBuf,
+}
+
+impl Ownership {
+    pub fn read(shard_dir: &Path) -> anyhow::Result<Self> {
+        let inode = fs::metadata(shard_dir.join(TIER_DIR))?.ino();
+        let decode =
+            |mut from: Reader| Ok::<_, DecodeError>((from.u64()?, from.u64()?, from.list_to_end(Reader::u64)?));
+        // A damaged file is treated like a missing one: the directory owns no list.
+        let (stored_inode, sequence, processes) = if_exists(fs::read(shard_dir.join(OWNERSHIP_FILE)))?
+            .and_then(|bytes| unseal(bytes.into()).and_then(decode).ok())
+            .unwrap_or((inode, 0, Vec::new()));
+        let (is_copy, shard_dir) = (stored_inode != inode, shard_dir.to_owned());
+        Ok(Self { sequence, processes, process: rand::random(), is_copy, inode, shard_dir })
+    }
+
+    /// Fails unless this directory may replace `current`, the valid list of its node. `is_other_bucket`: the directory
+    /// refers to chunks, but the bucket has no list of any member.
+    pub fn check(&mut self, current: Option<ListId>, is_other_bucket: bool) -> anyhow::Result<()> {
+        let take_over = self.shard_dir.join(TAKE_OVER_FILE);
+        let is_foreign = |list: ListId| list.sequence > self.sequence || !self.processes.contains(&list.process);
+        if take_over.exists() {
+            self.is_copy = false;
+            self.sequence = self.sequence.max(current.map_or(0, |list| list.sequence));
+        } else if self.is_copy || current.is_some_and(is_foreign) {
+            bail!(
+                "this data directory was copied, so it does not write to the bucket; use `daybook restore` for an \
+                 independent copy, or create the file {} if no other copy will run again",
+                take_over.display()
+            );
+        } else if is_other_bucket {
+            bail!(
+                "the bucket does not have the segments of this data directory; correct tier.url, or create the file {} \
+                 to continue without them",
+                take_over.display()
+            );
+        }
+        self.processes.retain(|process| current.is_none_or(|list| list.process != *process));
+        self.processes.extend(current.map(|list| list.process));
+        Ok(())
+    }
+
+    /// Reserves the name of the next list. This is durable first, because a request that fails can still take effect.
+    pub fn next_list(&mut self, node: u32) -> anyhow::Result<ListId> {
+        self.sequence = self.sequence.saturating_add(1);
+        if !self.processes.contains(&self.process) {
+            self.processes.push(self.process);
+            self.processes.drain(..self.processes.len().saturating_sub(PROCESSES_MAX));
+        }
+        let bytes = seal(|out| [self.inode, self.sequence].iter().chain(&self.processes).for_each(|n| out.u64(*n)));
+        replace(&self.shard_dir, OWNERSHIP_FILE, &bytes).with_context(|| format!("can't write {OWNERSHIP_FILE}"))?;
+        Ok(ListId { node, sequence: self.sequence, process: self.process })
+    }
+
+    /// Call when the valid list is this process's own. The permission to take over is valid only once.
+    pub fn confirm(&self) -> std::io::Result<()> {
+        if_exists(fs::remove_file(self.shard_dir.join(TAKE_OVER_FILE))).map(drop)
+    }
+}

@@ -1,0 +1,80 @@
+//! Applies archived entries to the checkpoint of a shard that is not running, for a point-in-time restore.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use daybook_command::{Command, Entry};
+use daybook_consensus::{ApplyTarget, RaftMeta, record_kind};
+use daybook_kv::{Space, Store};
+use daybook_state_machine::{EntryId, StateMachine};
+use daybook_types::TimestampMs;
+use daybook_wal::Record;
+use daybook_world::Disk;
+
+use crate::apply::Applier;
+use crate::log_time::LogTime;
+use crate::storage::{OpenStorageError, Storage, key};
+
+/// Bytes of entries between checkpoints, which limits the memory of a replay.
+const CHECKPOINT_BYTES: usize = 64 * 1024 * 1024;
+
+/// Changes of the Raft membership are ignored, so the caller must replace it afterwards.
+pub struct Replay {
+    applier: Applier,
+    /// The last entry and the bytes that were applied since the last checkpoint.
+    unsaved: Option<(EntryId, usize)>,
+}
+
+impl Replay {
+    /// `machine` must have the state of the checkpoint in `kv`.
+    pub fn open(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        kv: Arc<Store>,
+        machine: Box<dyn StateMachine>,
+    ) -> Result<Self, OpenStorageError> {
+        let (files, log_time) = (Arc::new(Storage::open_partitions(disk, dir, &kv)?), LogTime::restore(&kv)?);
+        Ok(Self { applier: Applier { machine, kv, files, log_time }, unsaved: None })
+    }
+
+    /// Applies the next entry. Returns false instead if its time is after `until`.
+    pub fn apply(&mut self, record: &Record, until: TimestampMs) -> io::Result<bool> {
+        let at = EntryId { term: record.term, lsn: record.lsn };
+        match record.kind {
+            record_kind::COMMANDS => {
+                let mut entry = Entry::decode(record.payload.clone()).map_err(io::Error::other)?;
+                if entry.time > until {
+                    return Ok(false);
+                }
+                entry.commands.iter_mut().for_each(|command| self.limit_to_own_files(command));
+                self.applier.apply(at, &entry)?;
+            }
+            record_kind::BLANK | record_kind::MEMBERSHIP => self.applier.apply_empty(at),
+            kind => return Err(io::Error::other(format!("its kind {kind} needs a newer version of daybook"))),
+        }
+        let bytes = self.unsaved.map_or(0, |(_, bytes)| bytes) + record.payload.len();
+        self.unsaved = Some((at, bytes));
+        if bytes >= CHECKPOINT_BYTES {
+            self.checkpoint()?;
+        }
+        Ok(true)
+    }
+
+    /// Makes the applied entries durable.
+    pub fn checkpoint(&mut self) -> io::Result<()> {
+        let Some((at, _)) = self.unsaved.take() else { return Ok(()) };
+        let meta = self.applier.kv.get(Space::Meta, key::RAFT).map_err(io::Error::other)?;
+        let meta = RaftMeta(meta.unwrap_or_default()).advanced_to(at)?;
+        self.applier.begin_checkpoint()(meta).map_err(io::Error::other)
+    }
+
+    /// Apply forgets the aborted transactions whose records the original has compacted away. The restored files are older
+    /// and still have those records, which would then be read as committed.
+    fn limit_to_own_files(&self, command: &mut Command) {
+        if let Command::CompactedTo(compacted) = command {
+            let own = self.applier.files.get(compacted.partition).map(|files| files.compacted_to());
+            compacted.done_to = compacted.done_to.min(own.unwrap_or_default());
+        }
+    }
+}

@@ -1,0 +1,337 @@
+//! The object-store tier with a real S3 server. `DAYBOOK_TIER_KILLS` sets the number of kills.
+
+use std::path::Path;
+use std::process::Command;
+
+use daybook_test_server::{Cluster, Launch, S3Server, Server, eventually, http_get};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::client::{Ledger, WAIT_MAX, assert_refused, daybook, launch, operate};
+
+/// A segment of 1 MiB has ten lines.
+const LINE_BYTES: u64 = 100_000;
+
+struct Site {
+    s3: S3Server,
+    root: TempDir,
+}
+
+impl Site {
+    fn start() -> Option<Self> {
+        let root = tempfile::tempdir().unwrap();
+        Some(Self { s3: S3Server::start(&root.path().join("s3"))?, root })
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.root.path().join(name).to_str().unwrap().to_owned()
+    }
+
+    fn without_bucket(&self, name: &str) -> Launch {
+        launch(Path::new(&self.path(name)))
+    }
+
+    /// Keeps no closed segment on the disk, and deletes objects as early as possible.
+    fn launch(&self, name: &str) -> Launch {
+        self.s3
+            .configure(self.without_bucket(name))
+            .set("checkpoint.interval_ms", "200")
+            .set("cleaner.retention_interval_ms", "200")
+            .set("cleaner.compaction_interval_ms", "200")
+            .set("tier.local_bytes_max", "0")
+            .set("tier.interval_ms", "200")
+            .set("tier.restore_point_interval_ms", "500")
+            .set("tier.restore_window_ms", "0")
+    }
+
+    /// Runs a command on the directory `name`, with access to the bucket.
+    fn offline(&self, command: &str, name: &str) -> Result<String, String> {
+        let settings = self.s3.settings().map(|(key, value)| format!("--set {key}={value}")).join(" ");
+        run(&format!("{command} --data {} {settings}", self.path(name)))
+    }
+
+    fn restore(&self, flags: &str, name: &str) -> Result<String, String> {
+        self.offline(&format!("restore {} {flags}", S3Server::URL), name)
+    }
+
+    /// Passes numbered lines to `command`, which must accept `--file`.
+    fn write(&self, command: &str, numbers: std::ops::Range<u64>) {
+        let line = |n: u64| format!("{{\"k\":{}, \"n\":{n},\"pad\":\"{}\"}}\n", n % 2, "x".repeat(LINE_BYTES as usize));
+        std::fs::write(self.path("lines"), numbers.map(line).collect::<String>()).unwrap();
+        run(&format!("{command} --file {}", self.path("lines"))).unwrap();
+    }
+
+    fn produce(&self, server: &Server, topic: &str, numbers: std::ops::Range<u64>) {
+        create(server, topic, "");
+        self.write(&format!("produce {topic} --batch-bytes 1KiB --bootstrap {}", server.kafka()), numbers);
+    }
+
+    /// The chunks that are whole segments.
+    fn large_chunks(&self) -> Vec<String> {
+        let chunks = self.s3.objects("/chunks/").into_iter();
+        chunks.filter(|(_, bytes)| *bytes > 10 * LINE_BYTES).map(|(key, _)| key).collect()
+    }
+
+    fn has(&self, text: &str) -> bool {
+        let has = |key: &str| self.s3.get(key).is_some_and(|bytes| String::from_utf8_lossy(&bytes).contains(text));
+        self.s3.objects("").iter().any(|(key, _)| has(key))
+    }
+}
+
+fn run(command: &str) -> Result<String, String> {
+    daybook(&command.split_whitespace().collect::<Vec<_>>())
+}
+
+fn create(server: &Server, topic: &str, flags: &str) {
+    let kafka = server.kafka();
+    run(&format!("topic create {topic} --if-not-exists --config segment.bytes=1048576 {flags} --bootstrap {kafka}"))
+        .unwrap();
+}
+
+/// The numbers of the lines that a Kafka consumer receives.
+fn consume(server: &Server, arguments: &str) -> Result<Vec<u64>, String> {
+    let number = |line: &str| line.split_once("\"n\":").unwrap().1.split_once(',').unwrap().0.parse().unwrap();
+    Ok(run(&format!("consume {arguments} --bootstrap {}", server.kafka()))?.lines().map(number).collect())
+}
+
+fn sql(server: &Server, statement: &str) -> Result<String, String> {
+    daybook(&["sql", "--sql", server.sql(), "-c", statement])
+}
+
+fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    eventually(what, WAIT_MAX, || if holds() { Ok(()) } else { Err("false".to_owned()) });
+}
+
+/// Waits until the table or view has exactly the lines below `count`.
+fn expect_rows(server: &Server, relation: &str, count: u64) {
+    eventually(relation, WAIT_MAX, || {
+        let rows = sql(server, &format!("SELECT concat('<', count(*), ' ', sum(n), '>') AS found FROM {relation}"))?;
+        if rows.contains(&format!("<{count} {}>", (0..count).sum::<u64>())) { Ok(()) } else { Err(rows) }
+    });
+}
+
+fn metric(server: &Server, name: &str) -> u64 {
+    let metrics = http_get(server.http(), "/metrics").map(|answer| answer.body).unwrap_or_default();
+    let prefix = format!("daybook_{name} ");
+    metrics.lines().find_map(|line| line.strip_prefix(&prefix)).map_or(0, |value| value.parse().unwrap())
+}
+
+fn wait_evicted(server: &Server, lines: u64) {
+    until("segments only in the bucket", || {
+        metric(server, "tier_bucket_only_bytes") >= lines * LINE_BYTES && metric(server, "tier_local_bytes") == 0
+    });
+}
+
+/// Appends an event, and returns its LSN when the metric has reached it.
+fn wait_lsn(server: &Server, name: &str) -> u64 {
+    let append = format!("stream append mark-1 --type marked --data 1 --json --http {}", server.http());
+    let answer = eventually("an append", WAIT_MAX, || run(&append));
+    let lsn = answer.split_once("\"0:").unwrap().1.split_once('"').unwrap().0.parse().unwrap();
+    until(name, || metric(server, name) >= lsn);
+    lsn
+}
+
+fn kills() -> u64 {
+    std::env::var("DAYBOOK_TIER_KILLS").map_or(2, |count| count.parse().unwrap())
+}
+
+#[track_caller]
+fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, message: &str) {
+    assert!(result.as_ref().is_err_and(|error| error.contains(message)), "{result:?}");
+}
+
+#[test]
+fn readers_find_records_that_are_only_in_the_bucket_across_kills_and_an_outage() {
+    let Some(mut site) = Site::start() else { return };
+    let (launch, mut count) = (site.launch("node"), 0);
+    let mut server = launch.start().unwrap();
+    for round in 0..kills() {
+        site.produce(&server, "lines", count..count + 11);
+        count += 11;
+        until("an upload", || {
+            round % 3 == 1 || metric(&server, "tier_uploaded_bytes_total") > round % 7 * 4 * LINE_BYTES
+        });
+        server.kill();
+        server = launch.start().unwrap();
+    }
+    wait_evicted(&server, count - 10);
+    sql(&server, "CREATE TABLE lines (n BIGINT) FROM TOPIC lines FORMAT JSON").unwrap();
+
+    site.s3.kill();
+    server.kill();
+    let server = launch.start().unwrap();
+    site.produce(&server, "lines", count..count + 11);
+    assert_eq!(consume(&server, &format!("lines --offset {count}")), Ok((count..count + 11).collect()));
+    count += 11;
+    assert_fails(sql(&server, "SELECT sum(n) FROM lines"), S3Server::URL);
+    until("a report", || metric(&server, "tier_failing{task=\"segments\"}") == 1);
+    site.s3.restart();
+    wait_evicted(&server, count - 10);
+
+    expect_rows(&server, "lines", count);
+    sql(&server, "CREATE MATERIALIZED VIEW numbers AS SELECT n FROM lines").unwrap();
+    expect_rows(&server, "numbers", count);
+    assert_eq!(consume(&server, "lines --timestamp 1"), Ok((0..count).collect()));
+    run(&format!("backup {} --http {}", site.path("backup"), server.http())).unwrap();
+    let [.., (_, secret)] = site.s3.settings();
+    assert!(!(server.terminate().stderr + &site.offline("config", "node").unwrap()).contains(&secret));
+
+    assert_refused(&site.without_bucket("node"), "set tier.url");
+    assert_fails(run(&format!("log repair --accept-loss --data {}", site.path("node"))), "set tier.url");
+    site.offline("log verify", "node").unwrap();
+    site.s3.kill();
+    run(&format!("restore {} --data {}", site.path("backup"), site.path("restored"))).unwrap();
+    assert_eq!(consume(&site.without_bucket("restored").start().unwrap(), "lines"), Ok((0..count).collect()));
+}
+
+#[test]
+fn retention_compaction_deletion_and_scavenge_reach_the_bucket() {
+    let Some(site) = Site::start() else { return };
+    let server = site.launch("node").start().unwrap();
+    let topic = |command: &str| run(&format!("topic {command} --bootstrap {}", server.kafka())).unwrap();
+    let stream = |command: &str| run(&format!("stream {command} --http {}", server.http())).unwrap();
+    create(&server, "person", "--config daybook.streams=true");
+    stream("append person-1 --type named --data \"forget-me\"");
+    stream("append person-2 --type named --data \"keep-me\"");
+    for numbers in [200..206, 206..212] {
+        site.write(&format!("stream append person-3 --type filled --http {}", server.http()), numbers);
+    }
+    site.produce(&server, "lines", 0..31);
+    create(&server, "keyed", "");
+    site.write(&format!("produce keyed --key-separator , --batch-bytes 1KiB --bootstrap {}", server.kafka()), 100..111);
+    wait_evicted(&server, 46);
+    sql(&server, "CREATE TABLE lines (n BIGINT) FROM TOPIC lines FORMAT JSON").unwrap();
+    sql(&server, "CREATE MATERIALIZED VIEW numbers AS SELECT n FROM lines").unwrap();
+    expect_rows(&server, "numbers", 31);
+    assert!(stream("read person-1").contains("forget-me") && site.has("forget-me"));
+
+    // kafka#22737: bytes that were counted locally and in the bucket made retention delete too much.
+    topic("alter lines --config retention.bytes=2000000");
+    topic("alter keyed --config cleanup.policy=compact");
+    stream("delete person-1 --tombstone");
+    assert!(stream("scavenge").contains(S3Server::URL));
+    for text in ["forget-me", "\"n\":9,", "\"n\":107,"] {
+        until(text, || !site.has(text));
+    }
+    assert_eq!(consume(&server, "lines"), Ok((10..31).collect()));
+    assert_eq!(consume(&server, "keyed"), Ok(vec![108, 109, 110]));
+    topic("delete keyed");
+    until("the deletion", || !site.has("\"n\":108,"));
+    server.kill();
+    site.restore("", "restored").unwrap();
+    expect_rows(&site.without_bucket("restored").start().unwrap(), "numbers", 31);
+    let server = site.launch("node").start().unwrap();
+    assert!(run(&format!("stream read person-2 --http {}", server.http())).unwrap().contains("keep-me"));
+}
+
+#[test]
+fn a_restore_stops_at_an_lsn_or_a_time_and_no_copy_changes_the_original() {
+    let Some(site) = Site::start() else { return };
+    let launch =
+        site.launch("node").set("tier.restore_point_interval_ms", "3600000").set("tier.restore_window_ms", "3600000");
+    let server = launch.start().unwrap();
+    site.produce(&server, "lines", 0..11);
+    wait_evicted(&server, 10);
+    server.terminate();
+    // The restore point of this start has a closed segment. The rest is only in the log.
+    let server = launch.start().unwrap();
+    until("a restore point", || server.log().contains("stored a restore point"));
+    site.produce(&server, "lines", 11..13);
+    let lsn = wait_lsn(&server, "tier_archived_lsn");
+    site.produce(&server, "lines", 13..25);
+    let time = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    wait_evicted(&server, 20);
+    site.produce(&server, "lines", 25..26);
+    server.terminate();
+    let points: Value = serde_json::from_str(&site.restore("--list --json", "unused").unwrap()).unwrap();
+    let cluster_id = points[0]["cluster_id"].as_str().unwrap();
+    let before = site.s3.objects(cluster_id);
+
+    assert_fails(site.restore("--to-lsn 100000", "lsn"), "cannot restore that LSN");
+    for (name, target, count) in [("lsn", u128::from(lsn), 13), ("time", time, 25)] {
+        site.restore(&format!("--to-{name} {target}"), name).unwrap();
+        assert_eq!(consume(&site.without_bucket(name).start().unwrap(), "lines"), Ok((0..count).collect()));
+    }
+    site.restore("--keep-in-bucket", "restored").unwrap();
+    assert_refused(&site.without_bucket("restored"), "only in a bucket");
+    assert!(Command::new("cp").args(["-a", &site.path("node"), &site.path("copy")]).status().unwrap().success());
+    let [restored, copy] = ["restored", "copy"].map(|name| site.launch(name).start().unwrap());
+    for server in [&restored, &copy] {
+        assert_eq!(consume(server, "lines"), Ok((0..26).collect()));
+        run(&format!("topic delete lines --bootstrap {}", server.kafka())).unwrap();
+    }
+    until("the refusal", || copy.log().contains("this data directory was copied"));
+    until("the deletion", || site.large_chunks().iter().all(|key| key.contains(cluster_id)));
+    copy.terminate();
+    assert_eq!(site.s3.objects(cluster_id), before);
+    assert_fails(site.restore("", "unused"), "--cluster-id");
+}
+
+#[test]
+fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
+    let Some(site) = Site::start() else { return };
+    let server = site.launch("node").set("tier.local_bytes_max", "1GiB").start().unwrap();
+    site.produce(&server, "lines", 0..21);
+    wait_lsn(&server, "tier_restore_point_lsn");
+    until("two segments", || site.large_chunks().len() == 2 && metric(&server, "tier_pending_bytes") == 0);
+    let chunks = site.large_chunks();
+    site.s3.overwrite(&chunks[0]);
+    site.s3.delete(&chunks[1]);
+    until("a report", || server.log().contains("the bucket has lost objects"));
+    run(&format!("topic alter lines --config local.retention.bytes=0 --bootstrap {}", server.kafka())).unwrap();
+    wait_evicted(&server, 20);
+    assert_eq!(consume(&server, "lines"), Ok((0..21).collect()));
+    until("a new restore point", || site.s3.get(&chunks[0]).is_none());
+    server.kill();
+    site.restore("", "restored").unwrap();
+
+    let is_first = |key: &String| String::from_utf8_lossy(&site.s3.get(key).unwrap()).contains("\"n\":0,");
+    let first = site.large_chunks().into_iter().find(is_first).unwrap();
+    site.s3.overwrite(&first);
+    assert_fails(site.restore("", "refused"), &first);
+    assert_fails(site.offline("log verify", "node"), &first);
+    let server = site.launch("node").start().unwrap();
+    assert!(consume(&server, "lines").is_err());
+    assert_eq!(consume(&server, "lines --offset 10"), Ok((10..21).collect()));
+    assert!(server.terminate().stderr.contains(&first));
+    assert_fails(site.offline("log repair", "node"), "--accept-loss");
+    site.offline("log repair --accept-loss", "node").unwrap();
+    assert_eq!(consume(&site.launch("node").start().unwrap(), "lines"), Ok((10..21).collect()));
+}
+
+#[test]
+fn members_share_the_bucket_across_failovers_and_a_new_one_starts_from_it() {
+    let Some(site) = Site::start() else { return };
+    let template = site.launch("cluster").set("cluster.election_timeout_ms", "1000");
+    let (mut cluster, mut ledger, mut count) = (Cluster::start(template, 3), Ledger::default(), 31);
+    site.produce(cluster.member(1), "lines", 0..count);
+    sql(cluster.member(1), "CREATE TABLE lines (n BIGINT) FROM TOPIC lines FORMAT JSON").unwrap();
+    cluster.members().for_each(|member| wait_evicted(member, 30));
+    until("one copy of each segment", || site.large_chunks().len() == 3);
+    for round in 0..kills() {
+        let victim = cluster.victim(round);
+        site.produce(cluster.member(victim), "lines", count..count + 11);
+        count += 11;
+        cluster.take(victim).kill();
+        cluster.restart(&[victim]);
+        ledger.check(&cluster);
+    }
+    cluster.members().for_each(|member| wait_evicted(member, count - 10));
+    let new = cluster.add();
+    let log = cluster.member(new).log();
+    assert!(log.contains("bytes_in_bucket=") && !log.contains("bytes_in_bucket=0"), "{log}");
+
+    // The first member has uploaded the oldest chunks.
+    cluster.take(1).kill();
+    eventually("the removal", WAIT_MAX, || operate(cluster.member(new), "remove 1"));
+    until("the deletion of its references", || site.s3.objects("/member-1-").is_empty());
+    ledger.check(&cluster);
+    wait_lsn(cluster.member(cluster.leader()), "tier_restore_point_lsn");
+    cluster.members().for_each(|member| expect_rows(member, "lines", count));
+    drop(cluster);
+    site.restore("", "restored").unwrap();
+    let restored = site.without_bucket("restored").start().unwrap();
+    assert_eq!(consume(&restored, "lines"), Ok((0..count).collect()));
+    ledger.append(restored.http());
+    ledger.check_at(restored.http());
+}
