@@ -1,5 +1,6 @@
 //! One node: starts the engine and its listeners, and stops them in order. Wiring only.
 
+mod access;
 mod backup_routes;
 mod declare_sources;
 mod event_routes;

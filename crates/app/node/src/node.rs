@@ -68,6 +68,8 @@ impl Node {
         let (stop, stopped) = watch::channel(false);
         let shards = engine.shards();
         let mut services = Services::new(shards.of_metadata().clone());
+        let access = crate::access::start(settings, shards.of_metadata()).await?;
+        services.add_local(|_, stop| access.clone().run(stop.cancel(std::future::pending())));
         let coordinators = Coordinators {
             groups: services.add(GroupService(coordinator_settings(settings))),
             share: services.add(ShareService(share_settings(settings))),

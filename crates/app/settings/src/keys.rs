@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use crate::bucket::{BucketUrl, Endpoint, SigningText};
 use crate::key::{Entry, KeyInfo, Source};
-use crate::secret::{ClusterSecret, JoinToken};
+use crate::secret::{ClusterSecret, JoinToken, Password};
 use crate::value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, WalSync};
 
 macro_rules! settings {
@@ -313,6 +313,37 @@ settings! {
         timeout_max_ms: u32 = "900000" in 1 ..= 2147483647;
         /// Milliseconds after which an unused transactional id expires.
         id_expiration_ms: u64 = "604800000" in 1 ..= 9223372036854775807;
+    }
+
+    /// Signing in and auditing; see docs/security.md.
+    security: SecuritySettings {
+        /// Whether clients that do not sign in are served on every address. Without users they may do everything; with users
+        /// they may do what the rules allow the user ANONYMOUS.
+        allow_anonymous: bool = "false";
+        /// Name of the administrator who is created at the start if a password is set and no administrator exists.
+        admin_user: String = "admin";
+        /// Password of that first administrator. Has no effect once an administrator exists.
+        admin_password: Option<Password> = "";
+        /// File that contains that password, instead of security.admin_password.
+        admin_password_file: Option<PathBuf> = "";
+        /// Names, separated by semicolons, that are administrators on this node, however they sign in; Kafka's super.users.
+        administrators: Option<String> = "";
+        /// Whether denied requests and administrative changes are recorded in the topic _audit, once there are users.
+        audit: bool = "true";
+        /// Wrong passwords per minute for one user from one address. For all users together, an address gets ten times as many.
+        sign_in_failures_max: u32 = "30" in 1 ..= 1000000;
+        /// Milliseconds after which a Kafka client must sign in again; 0 for no limit. Kafka's connections.max.reauth.ms.
+        session_max_ms: u64 = "0" in 0 ..= 31536000000;
+        /// File or URL with the public keys (JWKS) that verify JSON Web Tokens. If empty, such tokens are not accepted.
+        jwks: Option<String> = "";
+        /// Required value of the claim iss.
+        jwt_issuer: Option<String> = "";
+        /// Value that the claim aud must contain.
+        jwt_audience: Option<String> = "";
+        /// Value that the claim scope or scp must contain, if any.
+        jwt_scope: Option<String> = "";
+        /// Claim that contains the user name.
+        jwt_user_claim: String = "sub";
     }
 
     /// Diagnostic logging to standard error.

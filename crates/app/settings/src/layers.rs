@@ -176,6 +176,17 @@ fn check_together(settings: &Settings) -> Result<(), SettingsError> {
     if min > max {
         return conflict("group.session_timeout_min_ms", format!("is above group.session_timeout_max_ms = {max}"));
     }
+    let security = &settings.security;
+    if security.jwks.is_some() && (security.jwt_issuer.is_none() || security.jwt_audience.is_none()) {
+        let problem = "would accept tokens for other services; set security.jwt_issuer and security.jwt_audience";
+        return conflict("security.jwks", problem.to_owned());
+    }
+    if security.admin_password.is_some() && security.admin_password_file.is_some() {
+        return conflict(
+            "security.admin_password_file",
+            "is set together with security.admin_password; remove one".to_owned(),
+        );
+    }
     let group = &settings.group;
     let (min, max) = (group.share_record_lock_duration_min_ms, group.share_record_lock_duration_max_ms);
     if !(min..=max).contains(&group.share_record_lock_duration_ms) {

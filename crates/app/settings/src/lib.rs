@@ -27,5 +27,5 @@ pub use keys::{
     SourceOption, SourceSettings, SqlSettings, TierSettings, WalSettings,
 };
 pub use layers::Layers;
-pub use secret::{ClusterSecret, JoinToken};
+pub use secret::{ClusterSecret, JoinToken, Password};
 pub use value::{Address, ByteSize, GroupMigration, LogFilter, SettingValue, WalSync};

@@ -1,4 +1,4 @@
-//! Values that contain the secret of a cluster. Neither `Debug`, `daybook config` nor an error shows it.
+//! Values that contain a secret. Neither `Debug`, `daybook config` nor an error shows it.
 
 use std::fmt;
 
@@ -16,6 +16,30 @@ pub struct JoinToken {
     pub secret: Option<ClusterSecret>,
     /// Member ports; at least one.
     pub addresses: Vec<Address>,
+}
+
+/// The password of a user.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Password(pub String);
+
+impl SettingValue for Password {
+    fn read(text: &str) -> Option<Self> {
+        String::read(text).map(Self)
+    }
+
+    fn print(&self) -> String {
+        self.0.clone()
+    }
+
+    fn accepted() -> String {
+        String::accepted()
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Password(..)")
+    }
 }
 
 impl SettingValue for ClusterSecret {
@@ -61,7 +85,7 @@ impl fmt::Debug for ClusterSecret {
 /// The value of `key` as it may be shown.
 pub(crate) fn without_secret(key: &str, value: &str) -> String {
     match (key, value.rsplit_once('@')) {
-        ("cluster.secret", _) if !value.is_empty() => "***".to_owned(),
+        ("cluster.secret" | "security.admin_password", _) if !value.is_empty() => "***".to_owned(),
         ("cluster.join", Some((_, addresses))) => format!("***@{addresses}"),
         ("tier.secret_access_key", _) if !value.is_empty() => "***".to_owned(),
         ("tier.url" | "tier.endpoint", Some((_, place))) => format!("***@{place}"),
