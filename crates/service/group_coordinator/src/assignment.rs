@@ -11,7 +11,7 @@ mod subscription;
 mod topics;
 
 pub use assignor::{AssignedMember, Assignor};
-pub use subscription::{InvalidRegex, Subscription, TopicRegex};
+pub use subscription::{InvalidRegex, Subscription, TopicFilter, TopicRegex};
 pub use topics::{FixedTopics, KnownTopic, Topics};
 
 /// Partitions of any topics, in order.

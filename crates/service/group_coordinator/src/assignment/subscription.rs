@@ -73,6 +73,11 @@ impl TopicRegex {
     }
 }
 
+/// Decides which topics a member may find with a regular expression.
+pub trait TopicFilter: fmt::Debug + Send + Sync {
+    fn is_visible(&self, topic: &str) -> bool;
+}
+
 impl fmt::Debug for TopicRegex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "TopicRegex({})", self.compiled.as_str())

@@ -8,7 +8,7 @@ use tracing::{debug, info};
 
 use super::member::{Held, Member};
 use super::{ConsumerGroup, ConsumerGroupState, Timer};
-use crate::assignment::{Assignor, Partitions, Subscription, TopicRegex, Topics};
+use crate::assignment::{Assignor, Partitions, Subscription, TopicFilter, TopicRegex, Topics};
 use crate::classic::IdSource;
 use crate::error::GroupError;
 use crate::ident::{Generation, InstanceId, MemberId, MonotonicMs};
@@ -30,6 +30,8 @@ pub struct ConsumerHeartbeat {
     pub names: Option<BTreeSet<Arc<str>>>,
     /// An empty string removes the expression.
     pub regex: Option<Arc<str>>,
+    /// Limits what the member's expression matches. `None` if the member may see all topics.
+    pub regex_filter: Option<Arc<dyn TopicFilter>>,
     pub assignor: Option<Arc<str>>,
     /// The partitions that the member owns.
     pub owned: Option<Partitions>,
@@ -149,6 +151,7 @@ impl ConsumerGroup {
         };
         let assigned_before = self.members.get(&id).map(|member| member.assigned.clone());
         let subscription_changed = self.update_member(&id, request);
+        self.filter_regex(&id, request.regex_filter.as_deref());
         self.proceed(&id, request.owned.as_ref(), subscription_changed, topics, now);
         let session_timeout_ms = request.session_timeout_ms.unwrap_or(self.settings.consumer.session_timeout_ms);
         self.timers.set(Timer::Session(id.clone()), now.plus(session_timeout_ms));
@@ -165,6 +168,15 @@ impl ConsumerGroup {
             interval_ms,
             assignment: is_notified.then(|| member.assigned.keys().copied().collect()),
         })
+    }
+
+    fn filter_regex(&mut self, id: &MemberId, filter: Option<&dyn TopicFilter>) {
+        let regex_of = |id: &MemberId| self.members.get(id).and_then(|member| member.subscription.regex.as_ref());
+        if let Some(text) = regex_of(id)
+            && self.regexes.filter(text, id, filter, |other| regex_of(other) == Some(text))
+        {
+            self.topics_version = None;
+        }
     }
 
     /// Updates the group epoch and the target, and moves this member towards the target.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::assignment::{InvalidRegex, TopicRegex, Topics};
-use crate::ident::MonotonicMs;
+use crate::assignment::{InvalidRegex, TopicFilter, TopicRegex, Topics};
+use crate::ident::{MemberId, MonotonicMs};
 
 /// The minimum time between two scans of all topics, so that topics created in quick succession are handled together.
 const REFRESH_INTERVAL_MS: u64 = 1_000;
@@ -20,11 +20,33 @@ pub(super) struct Regexes {
 struct Resolved {
     regex: TopicRegex,
     names: BTreeSet<Arc<str>>,
+    /// The member whose filter applies, and the names that passed it at its last heartbeat.
+    filtered: Option<(MemberId, BTreeSet<Arc<str>>)>,
 }
 
 impl Regexes {
     pub fn names(&self, text: &str) -> Option<&BTreeSet<Arc<str>>> {
-        self.by_text.get(text).map(|resolved| &resolved.names)
+        self.by_text.get(text).map(|resolved| resolved.filtered.as_ref().map_or(&resolved.names, |(_, names)| names))
+    }
+
+    /// Applies the filter of `member`, and returns whether the names may have changed.
+    ///
+    /// As in Kafka, all members share the result. The first member with a filter decides it for as long as it uses the
+    /// expression, so that members with different rights do not cause a rebalance with every heartbeat.
+    pub fn filter(
+        &mut self,
+        text: &str,
+        member: &MemberId,
+        filter: Option<&dyn TopicFilter>,
+        uses_it: impl Fn(&MemberId) -> bool,
+    ) -> bool {
+        let Some(Resolved { names, filtered, .. }) = self.by_text.get_mut(text) else { return false };
+        if filtered.as_ref().is_some_and(|(decider, _)| decider != member && uses_it(decider)) {
+            return false;
+        }
+        let visible = filter.map(|filter| names.iter().filter(|name| filter.is_visible(name)).cloned().collect());
+        let before = std::mem::replace(filtered, visible.map(|names| (member.clone(), names)));
+        before != *filtered
     }
 
     /// Registers the expression.
@@ -32,7 +54,7 @@ impl Regexes {
         if !self.by_text.contains_key(text) {
             let regex = TopicRegex::new(text)?;
             let names = regex.resolve(topics);
-            self.by_text.insert(text.clone(), Resolved { regex, names });
+            self.by_text.insert(text.clone(), Resolved { regex, names, filtered: None });
         }
         Ok(())
     }

@@ -160,6 +160,7 @@ impl World {
             regex: Some(state.regex.unwrap_or_default().into()),
             assignor: None,
             owned: Some(state.owned.clone()),
+            regex_filter: None,
             makes_its_id: true,
             session_timeout_ms: None,
             heartbeat_interval_ms: None,

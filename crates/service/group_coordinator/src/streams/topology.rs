@@ -78,6 +78,14 @@ pub(super) struct Resolved {
 type Counts = BTreeMap<Arc<str>, i32>;
 
 impl Topology {
+    /// The names of all source and internal topics. A name can appear more than once.
+    pub fn topic_names(&self) -> impl Iterator<Item = &str> {
+        self.0.values().flat_map(|part| {
+            let internal = part.repartition_sources.keys().chain(part.changelogs.keys());
+            part.sources.iter().chain(&part.repartition_sinks).chain(internal).map(|name| &**name)
+        })
+    }
+
     /// Runs the checks that do not depend on topics.
     pub(super) fn check(&self) -> Result<(), GroupError> {
         let invalid = |reason| Err(GroupError::InvalidTopology { reason });

@@ -173,6 +173,7 @@ impl Stage {
             regex: None,
             assignor: None,
             owned: None,
+            regex_filter: None,
             makes_its_id: true,
             session_timeout_ms: None,
             heartbeat_interval_ms: None,

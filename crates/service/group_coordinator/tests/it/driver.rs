@@ -353,6 +353,7 @@ pub fn heartbeat(name: &str, member: &str, epoch: i32) -> ConsumerHeartbeat {
         regex: None,
         assignor: None,
         owned: Some([].into()),
+        regex_filter: None,
         makes_its_id: true,
         session_timeout_ms: None,
         heartbeat_interval_ms: None,
