@@ -84,7 +84,12 @@ fn for_wire(error: &WireError) -> Option<&'static str> {
             "is a server running there? start one with `daybook serve`, or set the address with --bootstrap HOST:PORT",
         ),
         WireError::FrameLength { .. } | WireError::Malformed { .. } => {
-            Some("check that --bootstrap is the address of a Kafka listener without TLS")
+            Some("check that --bootstrap is the address of a Kafka listener; if it uses TLS, add --ca FILE or --tls")
+        }
+        WireError::Tls { .. } => Some("check that the server uses TLS, and that --ca names the CA of its certificate"),
+        WireError::SignIn { .. } => Some("check --user, --password and --sasl-mechanism, or --api-token"),
+        WireError::Closed { .. } | WireError::Read { .. } => {
+            Some("if the server requires TLS, add --ca FILE or --tls; if it has users, add --user and --password")
         }
         WireError::AnswerTimeout { .. } => Some("the server may be overloaded or stalled; check its log"),
         WireError::Unsupported { .. } => Some("the server is older or newer than this command; Kafka 4.x is expected"),
@@ -94,6 +99,7 @@ fn for_wire(error: &WireError) -> Option<&'static str> {
 
 fn for_code(code: KafkaCode) -> Option<&'static str> {
     match code {
+        _ if code.is_denial() => Some("ask an administrator to grant access with `daybook acl allow`"),
         KafkaCode::UNKNOWN_TOPIC_OR_PARTITION => {
             Some("`daybook topic list` shows the existing topics, `daybook topic create` creates one")
         }

@@ -17,6 +17,7 @@ mod payload;
 mod process;
 mod produce;
 mod report;
+mod sign_in;
 mod single;
 #[cfg(test)]
 mod tests;
@@ -26,11 +27,13 @@ use anyhow::Context;
 pub use self::arguments::BenchArguments;
 use self::arguments::BenchCommand;
 use self::report::print_reports;
-use crate::session::Session;
+use crate::session::{Session, block_on};
 
 pub fn run(session: &Session, arguments: &BenchArguments) -> anyhow::Result<()> {
-    if let BenchCommand::Disk(arguments) = &arguments.command {
-        return disk::run(session, arguments);
+    match &arguments.command {
+        BenchCommand::Disk(arguments) => return disk::run(session, arguments),
+        BenchCommand::SignIn(arguments) => return block_on(sign_in::run(session, arguments)),
+        _ => {}
     }
     let threads = arguments.command.threads();
     let mut builder = match threads {
@@ -46,7 +49,7 @@ pub fn run(session: &Session, arguments: &BenchArguments) -> anyhow::Result<()> 
             BenchCommand::Sync(arguments) => Ok(vec![single::run(session, arguments).await?]),
             BenchCommand::Events(arguments) => Ok(vec![events::run(session, arguments).await?]),
             BenchCommand::All(arguments) => all::run(session, arguments).await,
-            BenchCommand::Disk(_) => unreachable!("answered above"),
+            BenchCommand::Disk(_) | BenchCommand::SignIn(_) => unreachable!("answered above"),
         }
     });
     print_reports(session, &reports?)

@@ -9,13 +9,15 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::Args;
 use clap::builder::BoolishValueParser;
+use daybook_kafka_client::{SaslCredentials, SaslMechanism};
 use daybook_listen::ClientTls;
 use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig};
 
 const HEADING: &str = "Connecting to a secured server";
 
 /// The environment variables of [`Credentials`].
-pub const CREDENTIAL_VARIABLES: [&str; 7] = [TLS, CA, CLIENT_CERT, CLIENT_KEY, USER, PASSWORD, API_TOKEN];
+pub const CREDENTIAL_VARIABLES: [&str; 8] =
+    [TLS, CA, CLIENT_CERT, CLIENT_KEY, USER, PASSWORD, API_TOKEN, SASL_MECHANISM];
 const TLS: &str = "DAYBOOK_TLS";
 const CA: &str = "DAYBOOK_CA";
 const CLIENT_CERT: &str = "DAYBOOK_CLIENT_CERT";
@@ -23,6 +25,7 @@ const CLIENT_KEY: &str = "DAYBOOK_CLIENT_KEY";
 const USER: &str = "DAYBOOK_USER";
 const PASSWORD: &str = "DAYBOOK_PASSWORD";
 const API_TOKEN: &str = "DAYBOOK_API_TOKEN";
+const SASL_MECHANISM: &str = "DAYBOOK_SASL_MECHANISM";
 
 #[derive(Clone, Default, Args)]
 pub struct Credentials {
@@ -53,6 +56,10 @@ pub struct Credentials {
     /// Sign in with this API token or JWT instead of a password.
     #[arg(long, global = true, help_heading = HEADING, value_name = "TOKEN", env = API_TOKEN, hide_env_values = true)]
     pub api_token: Option<String>,
+
+    /// How Kafka commands send the password: SCRAM-SHA-256 (the default), SCRAM-SHA-512 or PLAIN.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", env = SASL_MECHANISM, value_parser = mechanism)]
+    sasl_mechanism: Option<SaslMechanism>,
 }
 
 impl Credentials {
@@ -97,6 +104,17 @@ impl Credentials {
         })
     }
 
+    /// How Kafka connections sign in. `None` without a password or token.
+    pub fn sasl(&self) -> anyhow::Result<Option<SaslCredentials>> {
+        let mechanism = self.sasl_mechanism.unwrap_or(SaslMechanism::ScramSha256);
+        Ok(match (&self.api_token, &self.user, &self.password) {
+            (Some(token), _, _) => Some(SaslCredentials::new(SaslMechanism::OAuthBearer, "", token.trim())),
+            (None, Some(user), Some(password)) => Some(SaslCredentials::new(mechanism, user, password)),
+            (None, None, Some(_)) => bail!("a password was given without a user; add --user"),
+            (None, _, None) => None,
+        })
+    }
+
     fn certificate_and_key(&self) -> Option<(&Path, &Path)> {
         let certificate = self.client_cert.as_deref()?;
         Some((certificate, self.client_key.as_deref().unwrap_or(certificate)))
@@ -107,6 +125,14 @@ impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
     }
+}
+
+fn mechanism(name: &str) -> Result<SaslMechanism, &'static str> {
+    let known = [SaslMechanism::ScramSha256, SaslMechanism::ScramSha512, SaslMechanism::Plain];
+    known
+        .into_iter()
+        .find(|known| known.name().eq_ignore_ascii_case(name))
+        .ok_or("use SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN")
 }
 
 fn certificates(path: &Path) -> anyhow::Result<Vec<Certificate<'static>>> {

@@ -3,7 +3,7 @@
 use std::future::Future;
 
 use anyhow::Context;
-use daybook_kafka_client::{Cluster, ClusterOptions};
+use daybook_kafka_client::{Cluster, ClusterOptions, WireOptions};
 
 use crate::credentials::Credentials;
 
@@ -17,12 +17,18 @@ pub struct Session {
 
 impl Session {
     pub async fn connect(&self) -> anyhow::Result<Cluster> {
-        Ok(Cluster::connect(&self.bootstrap, ClusterOptions::default()).await?)
+        let options = ClusterOptions { wire: self.wire_options()?, ..ClusterOptions::default() };
+        Ok(Cluster::connect(&self.bootstrap, options).await?)
+    }
+
+    pub fn wire_options(&self) -> anyhow::Result<WireOptions> {
+        Ok(WireOptions { tls: self.credentials.tls()?, sasl: self.credentials.sasl()?, ..WireOptions::default() })
     }
 
     /// Connects for long-running work: retries across a server restart, like Kafka's producer (`delivery.timeout.ms`).
     pub async fn connect_with_retries(&self) -> anyhow::Result<Cluster> {
-        let options = ClusterOptions { retry_timeout_ms: 30_000, ..ClusterOptions::default() };
+        let options =
+            ClusterOptions { wire: self.wire_options()?, retry_timeout_ms: 30_000, ..ClusterOptions::default() };
         Ok(Cluster::connect(&self.bootstrap, options).await?)
     }
 }

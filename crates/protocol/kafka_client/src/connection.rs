@@ -6,9 +6,10 @@
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use daybook_listen::{ClientTls, Stream};
 /// Kafka's messages as structs. No other module names the library they come from, and callers don't see them.
 pub(crate) use kafka_protocol::{ResponseError, messages, protocol};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,6 +19,7 @@ use tokio::time::timeout;
 use self::messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseHeader};
 use self::protocol::{Decodable, HeaderVersion, Request, StrBytes};
 use crate::error::{KafkaCode, WireError};
+use crate::sasl::SaslCredentials;
 use crate::versions::VersionTable;
 
 /// How a connection behaves.
@@ -30,6 +32,8 @@ pub struct WireOptions {
     pub answer_timeout_ms: u64,
     /// The maximum size of a response.
     pub answer_bytes_max: usize,
+    pub tls: Option<ClientTls>,
+    pub sasl: Option<SaslCredentials>,
 }
 
 impl Default for WireOptions {
@@ -39,6 +43,8 @@ impl Default for WireOptions {
             connect_timeout_ms: 5_000,
             answer_timeout_ms: 30_000,
             answer_bytes_max: 256 * 1024 * 1024,
+            tls: None,
+            sasl: None,
         }
     }
 }
@@ -64,12 +70,16 @@ struct Pending {
 /// A connection, with its versions negotiated.
 #[derive(Debug)]
 pub struct Wire {
-    stream: TcpStream,
+    stream: Stream,
     address: Arc<str>,
     options: WireOptions,
     versions: VersionTable,
     next_correlation: i32,
     pending: VecDeque<Pending>,
+    /// Responses that arrived while the session was renewed, and that the owner has not taken yet.
+    early: VecDeque<Answer>,
+    /// When the next request must be preceded by a sign-in (KIP-368).
+    renew_at: Option<Instant>,
     incoming: BytesMut,
     /// The length of the last frame. Reserving as much for the next one usually avoids a reallocation.
     frame_bytes: usize,
@@ -84,29 +94,28 @@ const API_VERSIONS_VERSION: i16 = 3;
 const READ_BYTES_MIN: usize = 64 * 1024;
 
 impl Wire {
-    /// Connects and negotiates versions.
+    /// Connects, negotiates versions and signs in.
     pub async fn connect(address: &str, options: WireOptions) -> Result<Self, WireError> {
         let address: Arc<str> = address.into();
         let timeout_ms = options.connect_timeout_ms;
-        let stream = match timeout(Duration::from_millis(timeout_ms), TcpStream::connect(&*address)).await {
-            Err(_) => return Err(WireError::ConnectTimeout { address, timeout_ms }),
-            Ok(Err(source)) => return Err(WireError::Connect { address, source }),
-            Ok(Ok(stream)) => stream,
+        let Ok(stream) = timeout(Duration::from_millis(timeout_ms), open(&address, options.tls.as_ref())).await else {
+            return Err(WireError::ConnectTimeout { address, timeout_ms });
         };
-        // Requests are written whole, so waiting to gather more only delays them.
-        stream.set_nodelay(true).map_err(|source| WireError::Connect { address: address.clone(), source })?;
         let mut wire = Self {
-            stream,
+            stream: stream?,
             address,
             options,
             versions: VersionTable::default(),
             next_correlation: 0,
             pending: VecDeque::new(),
+            early: VecDeque::new(),
+            renew_at: None,
             incoming: BytesMut::new(),
             frame_bytes: 0,
             outgoing: BytesMut::new(),
         };
         wire.negotiate().await?;
+        wire.sign_in().await?;
         Ok(wire)
     }
 
@@ -120,7 +129,7 @@ impl Wire {
 
     /// Requests sent whose answers haven't been received.
     pub fn in_flight(&self) -> usize {
-        self.pending.len()
+        self.pending.len() + self.early.len()
     }
 
     /// The version in which `R` is sent on this connection.
@@ -148,7 +157,7 @@ impl Wire {
         request: &R,
         version: i16,
     ) -> Result<R::Response, WireError> {
-        assert!(self.pending.is_empty(), "a call on a connection with requests in flight would take their answer");
+        assert!(self.in_flight() == 0, "a call on a connection with requests in flight would take their answer");
         self.send_version(request, version).await?;
         let answer = self.receive_in_time().await?;
         self.decode::<R::Response>(answer)
@@ -156,6 +165,40 @@ impl Wire {
 
     /// Sends a request; its answer is what [`Self::receive`] gives after those of the requests before it.
     pub(crate) async fn send_version<R: Request>(&mut self, request: &R, version: i16) -> Result<(), WireError> {
+        self.renew_session().await?;
+        self.write_request(request, version).await
+    }
+
+    /// Signs in again if that is due. Must precede every request.
+    pub(crate) async fn renew_session(&mut self) -> Result<(), WireError> {
+        if self.renew_at.is_none_or(|at| Instant::now() < at) {
+            return Ok(());
+        }
+        let mut early = VecDeque::new();
+        while self.in_flight() > 0 {
+            early.push_back(self.receive_in_time().await?);
+        }
+        Box::pin(self.sign_in()).await?;
+        self.early = early;
+        Ok(())
+    }
+
+    async fn sign_in(&mut self) -> Result<(), WireError> {
+        let Some(credentials) = self.options.sasl.clone() else { return Ok(()) };
+        let start = Instant::now();
+        // The other half is left for requests that the server reads late.
+        self.renew_at = credentials.sign_in(self).await?.and_then(|lifetime| start.checked_add(lifetime / 2));
+        Ok(())
+    }
+
+    /// Like [`Self::call`], for the requests of a sign-in.
+    pub(crate) async fn exchange<R: Request>(&mut self, request: &R) -> Result<R::Response, WireError> {
+        self.write_request(request, self.version_of::<R>()?).await?;
+        let answer = self.receive_in_time().await?;
+        self.decode(answer)
+    }
+
+    async fn write_request<R: Request>(&mut self, request: &R, version: i16) -> Result<(), WireError> {
         let mut frame = self.begin_frame::<R>(version);
         request.encode(&mut frame, version).map_err(|error| WireError::Encode {
             api: api_name::<R>(),
@@ -225,6 +268,9 @@ impl Wire {
 
     /// Waits for the next response. Cancel-safe.
     pub async fn receive(&mut self) -> Result<Answer, WireError> {
+        if let Some(answer) = self.early.pop_front() {
+            return Ok(answer);
+        }
         loop {
             if let Some(frame) = self.take_frame()? {
                 return self.open_frame(frame);
@@ -322,7 +368,16 @@ pub(crate) fn api_name<R>() -> &'static str {
     name.strip_suffix("Request").unwrap_or(name)
 }
 
-async fn write_all_vectored(stream: &mut TcpStream, mut slices: &mut [IoSlice<'_>]) -> std::io::Result<()> {
+async fn open(address: &Arc<str>, tls: Option<&ClientTls>) -> Result<Stream, WireError> {
+    let failed = |source| WireError::Connect { address: address.clone(), source };
+    let tcp = TcpStream::connect(&**address).await.map_err(failed)?;
+    // Requests are written whole, so waiting to gather more only delays them.
+    tcp.set_nodelay(true).map_err(failed)?;
+    let Some(tls) = tls else { return Ok(Stream::Plain(tcp)) };
+    tls.connect(address, tcp).await.map_err(|source| WireError::Tls { address: address.clone(), source })
+}
+
+async fn write_all_vectored(stream: &mut Stream, mut slices: &mut [IoSlice<'_>]) -> std::io::Result<()> {
     // Empty pieces at the front would make a write of nothing look like a closed connection.
     IoSlice::advance_slices(&mut slices, 0);
     while !slices.is_empty() {
@@ -331,5 +386,5 @@ async fn write_all_vectored(stream: &mut TcpStream, mut slices: &mut [IoSlice<'_
             written => IoSlice::advance_slices(&mut slices, written),
         }
     }
-    Ok(())
+    stream.flush().await
 }

@@ -28,6 +28,11 @@ impl KafkaCode {
         if code == 0 { Ok(()) } else { Err(Self(code)) }
     }
 
+    /// Whether an access rule refused the request: for a topic, a group, the cluster or a transactional id.
+    pub fn is_denial(self) -> bool {
+        matches!(self.0, 29..=31 | 53)
+    }
+
     /// Whether Kafka says the same request may succeed later.
     pub fn is_retriable(self) -> bool {
         ResponseError::try_from_code(self.0).is_some_and(|error| error.is_retriable())
@@ -71,6 +76,10 @@ pub enum WireError {
     Connect { address: Arc<str>, source: std::io::Error },
     #[error("no connection to {address} within {timeout_ms} ms")]
     ConnectTimeout { address: Arc<str>, timeout_ms: u64 },
+    #[error("the TLS handshake with {address} failed: {source}")]
+    Tls { address: Arc<str>, source: std::io::Error },
+    #[error("cannot sign in at {address}: {reason}")]
+    SignIn { address: Arc<str>, reason: String },
     #[error("writing to {address}: {source}")]
     Write { address: Arc<str>, source: std::io::Error },
     #[error("reading from {address}: {source}")]
@@ -96,7 +105,11 @@ pub enum WireError {
 impl WireError {
     pub fn kind(&self) -> FaultKind {
         match self {
+            // rustls reports a refused certificate or protocol in this way.
+            Self::Tls { source, .. } if source.kind() == std::io::ErrorKind::InvalidData => FaultKind::Reject,
+            Self::SignIn { .. } => FaultKind::Reject,
             Self::Connect { .. }
+            | Self::Tls { .. }
             | Self::ConnectTimeout { .. }
             | Self::Write { .. }
             | Self::Read { .. }
@@ -157,6 +170,7 @@ impl ClientError {
     pub fn kind(&self) -> FaultKind {
         match self {
             Self::Wire(error) => error.kind(),
+            Self::NoBroker { last: WireError::SignIn { .. }, .. } => FaultKind::Reject,
             Self::NoBroker { .. } | Self::NoLeader { .. } => FaultKind::RetryLater,
             Self::Address { .. } | Self::NoPartition { .. } => FaultKind::Reject,
             Self::Incomplete { .. } => FaultKind::Corrupt,

@@ -1,13 +1,13 @@
 //! A small Kafka client for the command line and the benchmarks. It works with any Kafka broker.
 //!
-//! [`Wire`] is one connection: it negotiates versions, numbers and pipelines requests, and returns responses in order.
+//! [`Wire`] is one connection: it negotiates versions, signs in, pipelines requests, and returns responses in order.
 //! It has one owner and uses no queue or task. Producing sends prebuilt batches in one vectored write; fetching returns
 //! slices of the response. [`Cluster`] is the higher-level interface: it tracks brokers and leaders and retries where
 //! that is safe.
 //!
 //! The message structs come from a library and are not exposed: callers see topics, offsets and codes.
 //!
-//! Not here: group membership, transactions, TLS, SASL.
+//! Not here: group membership, transactions.
 
 mod cluster;
 mod configs;
@@ -19,6 +19,7 @@ mod metadata;
 mod offsets;
 mod produce;
 mod retry;
+mod sasl;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -34,5 +35,6 @@ pub use groups::{GroupDescription, GroupListing, GroupMember};
 pub use metadata::{Broker, ClusterView, PartitionView, TopicView};
 pub use offsets::{CommittedOffset, FoundOffset, OffsetQuery, TopicPartition};
 pub use produce::{Acks, PartitionBatch, ProducedPartition, ProducerIdentity};
+pub use sasl::{SaslCredentials, SaslMechanism};
 pub use topics::NewTopic;
 pub use versions::VersionTable;

@@ -74,6 +74,7 @@ impl Wire {
         let has_ids = batches.iter().all(|batch| !batch.topic_id.is_none());
         let newest = if has_ids { TOPIC_ID_VERSION } else { TOPIC_ID_VERSION - 1 };
         let version = self.version_up_to::<ProduceRequest>(newest)?;
+        self.renew_session().await?;
         let mut frame = self.begin_frame::<ProduceRequest>(version);
         let mut inserts = Vec::with_capacity(batches.len());
         put_body(&mut frame, version, acks, timeout_ms, batches, &mut inserts);

@@ -27,6 +27,8 @@ pub enum BenchCommand {
     Sync(SyncBench),
     /// Bare append and fdatasync on a preallocated file, for comparison with `sync`.
     Disk(DiskBench),
+    /// New connections at a fixed rate, each with the given TLS settings and credentials.
+    SignIn(SignInBench),
     /// The event store: conditional appends, loading many streams, reading streams.
     Events(EventsBench),
     /// Run all common combinations.
@@ -42,7 +44,7 @@ impl BenchCommand {
             Self::Sync(bench) => bench.load.threads,
             Self::All(bench) => bench.threads,
             Self::Events(bench) => bench.threads,
-            Self::Disk(_) => 1,
+            Self::Disk(_) | Self::SignIn(_) => 1,
         }
     }
 }
@@ -235,6 +237,16 @@ pub struct DiskBench {
     pub record_bytes: u32,
     /// Seconds that each of the two files is measured.
     #[arg(long, default_value_t = 5.0, value_parser = positive)]
+    pub seconds: f64,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct SignInBench {
+    /// Sign-ins per second.
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub rate: u32,
+    /// Seconds that are measured.
+    #[arg(long, default_value_t = 10.0, value_parser = positive)]
     pub seconds: f64,
 }
 
