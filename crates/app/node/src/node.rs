@@ -79,7 +79,7 @@ impl Node {
                 transport: member.transport(),
                 ..kafka_options(settings, engine.directory())
             };
-            daybook_kafka_api::Server::bind(address, options, shards.clone(), coordinators.clone())
+            daybook_kafka_api::Server::bind(address, options, shards.clone(), coordinators.clone(), access.clone())
         };
         let kafka = member.bind(Port::Kafka, bind_kafka).await?;
         let http = bind_http(settings, &member).await?;

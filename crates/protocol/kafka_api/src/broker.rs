@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use daybook_auth::{Access, Identity};
 use daybook_group_coordinator::{Coordinator, GroupError};
 use daybook_shards::{ServiceHandle, Shards};
 use daybook_share_coordinator::config::GroupSettings;
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;
 use crate::options::Options;
-use crate::quota::Quotas;
+use crate::quota::{QuotaClient, Quotas};
 use crate::telemetry::{Client, Telemetry};
 use crate::wire::messages::{ApiKey, BrokerId};
 use crate::wire::{StrBytes, text};
@@ -23,6 +24,7 @@ use crate::wire::{StrBytes, text};
 pub(crate) struct Broker {
     pub options: Options,
     pub shards: Shards,
+    pub access: Access,
     pub coordinators: Coordinators,
     pub fetch_sessions: FetchSessions,
     pub meter: Meter,
@@ -60,6 +62,7 @@ impl Endpoint {
 /// The client that sent a request, and the request's version.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
+    pub identity: Identity,
     pub peer: SocketAddr,
     pub client_id: StrBytes,
     pub version: i16,
@@ -70,6 +73,10 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    pub fn quota_client(&self) -> QuotaClient<'_> {
+        QuotaClient { user: self.identity.name(), client_id: &self.client_id }
+    }
+
     pub fn as_client(&self) -> Client<'_> {
         let software = self.software.get().map_or(("", ""), |(name, version)| (name.as_str(), version.as_str()));
         Client { id: &self.client_id, software, peer: self.peer }
@@ -97,6 +104,16 @@ impl Broker {
         }
     }
 
+    /// Kafka's name for the protocol of this listener.
+    pub fn security_protocol(&self) -> &'static str {
+        match (self.access.is_open(), self.options.transport.tls.is_some()) {
+            (true, false) => "PLAINTEXT",
+            (true, true) => "SSL",
+            (false, false) => "SASL_PLAINTEXT",
+            (false, true) => "SASL_SSL",
+        }
+    }
+
     pub fn is_share_group(&self, group: &GroupId) -> bool {
         self.share().is_ok_and(|share| share.has_members(group))
             || self.shards.of_group(group).share_group(group).is_some()
@@ -109,7 +126,7 @@ impl Broker {
 
     /// Records the processing time of a request and returns the client's throttle time in milliseconds.
     pub fn throttle_request(&self, caller: &Caller, busy: Duration) -> u32 {
-        self.quotas.record_request(&self.shards.catalog(), &caller.client_id, busy, self.monotonic_ms())
+        self.quotas.record_request(&self.shards.catalog(), caller.quota_client(), busy, self.monotonic_ms())
     }
 
     /// Milliseconds since the server started: a clock that doesn't go back.

@@ -3,6 +3,7 @@
 //! Kafka defines how clients react: they retry after a retriable code, possibly after refreshing metadata, and report
 //! any other code to the application.
 
+use daybook_auth::{AccessRefusal, ChangeError, ResourceType};
 use daybook_command::{AppendRefusal, ProposeError, ShareRefusal, TopicRefusal, TransactionRefusal, TrimRefusal};
 use daybook_group_coordinator::GroupError;
 use daybook_record::BatchError;
@@ -11,6 +12,7 @@ use daybook_share_coordinator::ShareError;
 use daybook_share_coordinator::core::{AckError, HeartbeatError, SessionError};
 use daybook_types::{FaultKind, LeaderEpoch};
 
+use crate::sasl::SaslError;
 pub(crate) use crate::wire::ResponseError as ErrorCode;
 
 /// A write to a partition or to the catalog.
@@ -40,6 +42,39 @@ pub(crate) fn of_propose_to_coordinator(error: &ProposeError) -> ErrorCode {
         }
         // Clients find the coordinator again and repeat the request. Some treat REQUEST_TIMED_OUT as fatal here.
         ProposeError::NotLeader | ProposeError::Unknown => ErrorCode::NotCoordinator,
+    }
+}
+
+pub(crate) fn of_sasl(error: &SaslError) -> ErrorCode {
+    match error {
+        SaslError::UnsupportedMechanism => ErrorCode::UnsupportedSaslMechanism,
+        SaslError::IllegalState => ErrorCode::IllegalSaslState,
+        SaslError::Changed | SaslError::SessionExpired | SaslError::SignIn(_) => ErrorCode::SaslAuthenticationFailed,
+    }
+}
+
+pub(crate) fn of_denial(resource_type: ResourceType) -> ErrorCode {
+    match resource_type {
+        ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
+        ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
+        ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        _ => ErrorCode::ClusterAuthorizationFailed,
+    }
+}
+
+/// A change to users or access rules.
+pub(crate) fn of_access_change(error: &ChangeError) -> ErrorCode {
+    match error {
+        ChangeError::Denied(_) => ErrorCode::ClusterAuthorizationFailed,
+        ChangeError::Refused(AccessRefusal::UnknownUser { .. } | AccessRefusal::UnknownVerifier { .. }) => {
+            ErrorCode::ResourceNotFound
+        }
+        ChangeError::Refused(AccessRefusal::Invalid { .. }) => ErrorCode::InvalidRequest,
+        ChangeError::Refused(_) => ErrorCode::PolicyViolation,
+        ChangeError::FirstUser => ErrorCode::SecurityDisabled,
+        // Kafka's code for a feature that the cluster's metadata version does not have.
+        ChangeError::NeedsUpgrade => ErrorCode::UnsupportedVersion,
+        ChangeError::Propose(error) => of_propose_to_controller(error),
     }
 }
 

@@ -37,6 +37,7 @@ pub(crate) struct PartitionFetch {
 /// The parts of a fetch request that concern sessions.
 #[derive(Clone, Debug)]
 pub(crate) struct Ask {
+    pub user: String,
     pub session_id: i32,
     pub epoch: i32,
     pub by_id: bool,
@@ -47,6 +48,7 @@ pub(crate) struct Ask {
 /// The partitions to answer for, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fetching {
+    user: String,
     kind: Kind,
     pub partitions: Vec<(PartitionRef, PartitionFetch)>,
 }
@@ -93,6 +95,8 @@ struct Sessions {
 
 #[derive(Debug)]
 struct Session {
+    /// Other users cannot use or end the session, which would show them the names of its topics.
+    user: String,
     /// The epoch that the next request must have.
     epoch: i32,
     by_id: bool,
@@ -144,11 +148,13 @@ impl FetchSessions {
 
 impl Sessions {
     fn begin(&mut self, ask: Ask, now_ms: u64) -> Result<Fetching, ErrorCode> {
-        let Ask { session_id, epoch, by_id, wanted, forgotten } = ask;
+        let Ask { user, session_id, epoch, by_id, wanted, forgotten } = ask;
+        let is_own = self.by_id.get(&session_id).is_some_and(|session| session.user == user);
+        let session_id = if is_own { session_id } else { NO_SESSION };
         if epoch == EPOCH_INITIAL || epoch == EPOCH_FINAL {
             self.remove(session_id);
             let kind = if epoch == EPOCH_FINAL { Kind::Without } else { Kind::Full { by_id } };
-            return Ok(Fetching { kind, partitions: wanted });
+            return Ok(Fetching { user, kind, partitions: wanted });
         }
         let session = self.by_id.get_mut(&session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != epoch {
@@ -163,7 +169,7 @@ impl Sessions {
         self.partitions = self.partitions - before + after;
         if after == 0 {
             self.remove(session_id);
-            return Ok(Fetching { kind: Kind::Without, partitions: Vec::new() });
+            return Ok(Fetching { user, kind: Kind::Without, partitions: Vec::new() });
         }
         if after > SESSION_PARTITIONS_MAX || self.partitions > PARTITIONS_MAX {
             // The consumer starts again with a full request, which then gets no session.
@@ -173,7 +179,7 @@ impl Sessions {
         session.used_ms = now_ms;
         session.epoch = next_epoch(epoch);
         let kind = Kind::Incremental { session_id, epoch: session.epoch };
-        Ok(Fetching { kind, partitions: session.in_turn() })
+        Ok(Fetching { user, kind, partitions: session.in_turn() })
     }
 
     fn finish(
@@ -187,7 +193,7 @@ impl Sessions {
         match fetching.kind {
             Kind::Without => Ok(Reply { session_id: NO_SESSION, reported: all }),
             Kind::Full { by_id } => {
-                let session_id = self.create(by_id, &fetching.partitions, found, now_ms, new_id);
+                let session_id = self.create(by_id, fetching, found, now_ms, new_id);
                 Ok(Reply { session_id, reported: all })
             }
             Kind::Incremental { session_id, epoch } => {
@@ -207,7 +213,7 @@ impl Sessions {
     fn create(
         &mut self,
         by_id: bool,
-        partitions: &[(PartitionRef, PartitionFetch)],
+        Fetching { user, partitions, .. }: &Fetching,
         found: &[Found],
         now_ms: u64,
         mut new_id: impl FnMut() -> i32,
@@ -232,7 +238,15 @@ impl Sessions {
             .collect::<IndexMap<_, _>>();
         self.partitions += remembered.len();
         let epoch = next_epoch(EPOCH_INITIAL);
-        let session = Session { epoch, by_id, partitions: remembered, first: 0, created_ms: now_ms, used_ms: now_ms };
+        let session = Session {
+            user: user.clone(),
+            epoch,
+            by_id,
+            partitions: remembered,
+            first: 0,
+            created_ms: now_ms,
+            used_ms: now_ms,
+        };
         self.by_id.insert(id, session);
         id
     }

@@ -38,6 +38,8 @@ pub(crate) enum ReadFrameError {
 #[derive(Debug)]
 pub(crate) struct FrameReader {
     bytes_max: usize,
+    /// Whether frames are SASL messages, which may be shorter than a request header.
+    is_bare: bool,
     ready: VecDeque<Bytes>,
     /// Set at the first framing error. Earlier requests are still returned.
     broken: Option<FrameError>,
@@ -62,7 +64,12 @@ impl Partial {
 
 impl FrameReader {
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, ready: VecDeque::new(), broken: None, partial: Partial::default() }
+        Self { bytes_max, is_bare: false, ready: VecDeque::new(), broken: None, partial: Partial::default() }
+    }
+
+    /// Sets the limit and the kind of the frames whose length has not been read yet.
+    pub fn expect(&mut self, bytes_max: usize, is_bare: bool) {
+        (self.bytes_max, self.is_bare) = (bytes_max, is_bare);
     }
 
     /// The next request; `None` when the peer has closed its side. Nothing is lost if the future is dropped.
@@ -139,7 +146,11 @@ impl FrameReader {
         partial.prefix_bytes += count;
         bytes.advance(count);
         if partial.prefix_bytes == LENGTH_BYTES {
-            match request_bytes(partial.prefix, self.bytes_max) {
+            let size = match u32::from_be_bytes(partial.prefix) as usize {
+                size if self.is_bare && (1..=self.bytes_max).contains(&size) => Ok(size),
+                _ => request_bytes(partial.prefix, self.bytes_max),
+            };
+            match size {
                 Ok(size) => {
                     partial.bytes = Some(size);
                     partial.request = BytesMut::with_capacity(size);

@@ -11,8 +11,8 @@ mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod alter_share_group_offsets;
+mod alter_user_scram_credentials;
 mod api_versions;
-mod authorized_operations;
 mod config_change;
 mod config_resource;
 mod consumer_group_describe;
@@ -36,6 +36,7 @@ mod describe_quorum;
 mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
+mod describe_user_scram_credentials;
 mod dispatch;
 mod elect_leaders;
 mod end_txn;
@@ -63,6 +64,8 @@ mod offset_for_leader_epoch;
 pub(crate) mod produce;
 mod push_telemetry;
 mod refusal;
+pub(crate) mod sasl_authenticate;
+pub(crate) mod sasl_handshake;
 mod share_acknowledge;
 mod share_fetch;
 mod share_group_describe;
@@ -80,11 +83,11 @@ mod write_txn_markers;
 
 pub(crate) use self::dispatch::{RequestError, answer, decode, layout_of, rows, unsupported_api_versions};
 pub use self::dispatch::{Row, TABLE, decode_request, find_api};
-pub(crate) use self::refusal::Refusal;
+pub(crate) use self::refusal::{Refusal, code_and_text};
 
 /// Passes the table of supported APIs, ordered by API key, to the macro `$expand`.
 ///
-/// A row is `ApiKey(RequestType) versions => module, style;`. The name of the module is also the name of the API in metrics
+/// A row is `ApiKey(RequestType) versions => module, style, rule;`. The name of the module is also the name of the API in metrics
 /// and logs. Every module declares the `LAYOUT` of its request. The style says what else it provides:
 ///
 /// - `standard`: `async fn handle(&Broker, &Caller, XRequest) -> XResponse`. Errors are codes in the response. The dispatcher
@@ -92,71 +95,94 @@ pub(crate) use self::refusal::Refusal;
 /// - `unthrottled`: the same function, for a response that has no `throttle_time_ms`.
 /// - `custom`: its own `decode` and `answer`, for responses that contain file ranges and for versions that the message
 ///   library does not support.
-/// - `pipelined`: functions that the session calls directly, so that it can read more requests before it responds.
+/// - `session`: functions that the session calls directly, to pipeline requests or to change the connection's identity.
+///
+/// The rule is a variant of `authorization::Rule`. If the dispatcher denies a request, it sets the response's `error_code`,
+/// and the field for a message if the rule names one. Handlers check any further resources, such as the topics of a group.
 #[macro_export]
 macro_rules! kafka_apis {
     ($expand:ident) => {
         $expand! {
-            Produce(ProduceRequest) 3..=13 => produce, pipelined;
-            Fetch(FetchRequest) 4..=18 => fetch, custom;
-            ListOffsets(ListOffsetsRequest) 1..=10 => list_offsets, standard;
-            Metadata(MetadataRequest) 0..=13 => metadata, standard;
-            OffsetCommit(OffsetCommitRequest) 2..=9 => offset_commit, standard;
-            OffsetFetch(OffsetFetchRequest) 1..=9 => offset_fetch, standard;
-            FindCoordinator(FindCoordinatorRequest) 0..=6 => find_coordinator, standard;
-            JoinGroup(JoinGroupRequest) 0..=9 => join_group, standard;
-            Heartbeat(HeartbeatRequest) 0..=4 => heartbeat, standard;
-            LeaveGroup(LeaveGroupRequest) 0..=5 => leave_group, standard;
-            SyncGroup(SyncGroupRequest) 0..=5 => sync_group, standard;
-            DescribeGroups(DescribeGroupsRequest) 0..=6 => describe_groups, standard;
-            ListGroups(ListGroupsRequest) 0..=5 => list_groups, standard;
-            ApiVersions(ApiVersionsRequest) 0..=4 => api_versions, standard;
-            CreateTopics(CreateTopicsRequest) 2..=7 => create_topics, standard;
-            DeleteTopics(DeleteTopicsRequest) 1..=6 => delete_topics, standard;
-            DeleteRecords(DeleteRecordsRequest) 0..=2 => delete_records, standard;
-            InitProducerId(InitProducerIdRequest) 0..=5 => init_producer_id, standard;
-            OffsetForLeaderEpoch(OffsetForLeaderEpochRequest) 2..=4 => offset_for_leader_epoch, standard;
-            AddPartitionsToTxn(AddPartitionsToTxnRequest) 0..=5 => add_partitions_to_txn, standard;
-            AddOffsetsToTxn(AddOffsetsToTxnRequest) 0..=4 => add_offsets_to_txn, standard;
-            EndTxn(EndTxnRequest) 0..=5 => end_txn, standard;
-            WriteTxnMarkers(WriteTxnMarkersRequest) 1..=1 => write_txn_markers, unthrottled;
-            TxnOffsetCommit(TxnOffsetCommitRequest) 0..=5 => txn_offset_commit, standard;
-            DescribeAcls(DescribeAclsRequest) 1..=3 => describe_acls, standard;
-            CreateAcls(CreateAclsRequest) 1..=3 => create_acls, standard;
-            DeleteAcls(DeleteAclsRequest) 1..=3 => delete_acls, standard;
-            DescribeConfigs(DescribeConfigsRequest) 1..=4 => describe_configs, standard;
-            AlterConfigs(AlterConfigsRequest) 0..=2 => alter_configs, standard;
-            AlterReplicaLogDirs(AlterReplicaLogDirsRequest) 1..=2 => alter_replica_log_dirs, standard;
-            DescribeLogDirs(DescribeLogDirsRequest) 1..=4 => describe_log_dirs, standard;
-            CreatePartitions(CreatePartitionsRequest) 0..=3 => create_partitions, standard;
-            DeleteGroups(DeleteGroupsRequest) 0..=2 => delete_groups, standard;
-            ElectLeaders(ElectLeadersRequest) 0..=2 => elect_leaders, standard;
-            IncrementalAlterConfigs(IncrementalAlterConfigsRequest) 0..=1 => incremental_alter_configs, standard;
-            AlterPartitionReassignments(AlterPartitionReassignmentsRequest) 0..=1 => alter_partition_reassignments, standard;
-            ListPartitionReassignments(ListPartitionReassignmentsRequest) 0..=0 => list_partition_reassignments, standard;
-            OffsetDelete(OffsetDeleteRequest) 0..=0 => offset_delete, standard;
-            DescribeClientQuotas(DescribeClientQuotasRequest) 0..=1 => describe_client_quotas, standard;
-            AlterClientQuotas(AlterClientQuotasRequest) 0..=1 => alter_client_quotas, standard;
-            DescribeQuorum(DescribeQuorumRequest) 0..=2 => describe_quorum, unthrottled;
-            UpdateFeatures(UpdateFeaturesRequest) 0..=2 => update_features, standard;
-            DescribeCluster(DescribeClusterRequest) 0..=2 => describe_cluster, standard;
-            DescribeProducers(DescribeProducersRequest) 0..=0 => describe_producers, standard;
-            UnregisterBroker(UnregisterBrokerRequest) 0..=0 => unregister_broker, standard;
-            DescribeTransactions(DescribeTransactionsRequest) 0..=0 => describe_transactions, standard;
-            ListTransactions(ListTransactionsRequest) 0..=2 => list_transactions, standard;
-            ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest) 0..=1 => consumer_group_heartbeat, standard;
-            ConsumerGroupDescribe(ConsumerGroupDescribeRequest) 0..=1 => consumer_group_describe, standard;
-            GetTelemetrySubscriptions(GetTelemetrySubscriptionsRequest) 0..=0 => get_telemetry_subscriptions, standard;
-            PushTelemetry(PushTelemetryRequest) 0..=0 => push_telemetry, standard;
-            ListConfigResources(ListConfigResourcesRequest) 0..=1 => list_config_resources, standard;
-            DescribeTopicPartitions(DescribeTopicPartitionsRequest) 0..=0 => describe_topic_partitions, standard;
-            ShareGroupHeartbeat(ShareGroupHeartbeatRequest) 1..=1 => share_group_heartbeat, standard;
-            ShareGroupDescribe(ShareGroupDescribeRequest) 1..=1 => share_group_describe, standard;
-            ShareFetch(ShareFetchRequest) 1..=2 => share_fetch, custom;
-            ShareAcknowledge(ShareAcknowledgeRequest) 1..=2 => share_acknowledge, custom;
-            DescribeShareGroupOffsets(DescribeShareGroupOffsetsRequest) 0..=1 => describe_share_group_offsets, custom;
-            AlterShareGroupOffsets(AlterShareGroupOffsetsRequest) 0..=0 => alter_share_group_offsets, standard;
-            DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest) 0..=0 => delete_share_group_offsets, standard;
+            Produce(ProduceRequest) 3..=13 => produce, session, InHandler;
+            Fetch(FetchRequest) 4..=18 => fetch, custom, InHandler;
+            ListOffsets(ListOffsetsRequest) 1..=10 => list_offsets, standard, InHandler;
+            Metadata(MetadataRequest) 0..=13 => metadata, standard, InHandler;
+            OffsetCommit(OffsetCommitRequest) 2..=9 => offset_commit, standard, InHandler;
+            OffsetFetch(OffsetFetchRequest) 1..=9 => offset_fetch, standard, InHandler;
+            FindCoordinator(FindCoordinatorRequest) 0..=6 => find_coordinator, standard, InHandler;
+            JoinGroup(JoinGroupRequest) 0..=9 => join_group, standard, Group(Read);
+            Heartbeat(HeartbeatRequest) 0..=4 => heartbeat, standard, Group(Read);
+            LeaveGroup(LeaveGroupRequest) 0..=5 => leave_group, standard, Group(Read);
+            SyncGroup(SyncGroupRequest) 0..=5 => sync_group, standard, Group(Read);
+            DescribeGroups(DescribeGroupsRequest) 0..=6 => describe_groups, standard, InHandler;
+            ListGroups(ListGroupsRequest) 0..=5 => list_groups, standard, InHandler;
+            SaslHandshake(SaslHandshakeRequest) 0..=1 => sasl_handshake, session, Public;
+            ApiVersions(ApiVersionsRequest) 0..=4 => api_versions, standard, Public;
+            CreateTopics(CreateTopicsRequest) 2..=7 => create_topics, standard, InHandler;
+            DeleteTopics(DeleteTopicsRequest) 1..=6 => delete_topics, standard, InHandler;
+            DeleteRecords(DeleteRecordsRequest) 0..=2 => delete_records, standard, InHandler;
+            InitProducerId(InitProducerIdRequest) 0..=5 => init_producer_id, standard, InHandler;
+            OffsetForLeaderEpoch(OffsetForLeaderEpochRequest) 2..=4 => offset_for_leader_epoch, standard, InHandler;
+            AddPartitionsToTxn(AddPartitionsToTxnRequest) 0..=5 => add_partitions_to_txn, standard, InHandler;
+            AddOffsetsToTxn(AddOffsetsToTxnRequest) 0..=4 => add_offsets_to_txn, standard, TransactionalId(Write);
+            EndTxn(EndTxnRequest) 0..=5 => end_txn, standard, TransactionalId(Write);
+            WriteTxnMarkers(WriteTxnMarkersRequest) 1..=1 => write_txn_markers, unthrottled, InHandler;
+            TxnOffsetCommit(TxnOffsetCommitRequest) 0..=5 => txn_offset_commit, standard, InHandler;
+            DescribeAcls(DescribeAclsRequest) 1..=3 => describe_acls, standard, Cluster(Describe, error_message);
+            CreateAcls(CreateAclsRequest) 1..=3 => create_acls, standard, InHandler;
+            DeleteAcls(DeleteAclsRequest) 1..=3 => delete_acls, standard, InHandler;
+            DescribeConfigs(DescribeConfigsRequest) 1..=4 => describe_configs, standard, InHandler;
+            AlterConfigs(AlterConfigsRequest) 0..=2 => alter_configs, standard, InHandler;
+            AlterReplicaLogDirs(AlterReplicaLogDirsRequest) 1..=2 => alter_replica_log_dirs, standard, InHandler;
+            DescribeLogDirs(DescribeLogDirsRequest) 1..=4 => describe_log_dirs, standard, Cluster(Describe);
+            SaslAuthenticate(SaslAuthenticateRequest) 0..=2 => sasl_authenticate, session, Public;
+            CreatePartitions(CreatePartitionsRequest) 0..=3 => create_partitions, standard, InHandler;
+            DeleteGroups(DeleteGroupsRequest) 0..=2 => delete_groups, standard, InHandler;
+            ElectLeaders(ElectLeadersRequest) 0..=2 => elect_leaders, standard, InHandler;
+            IncrementalAlterConfigs(IncrementalAlterConfigsRequest) 0..=1
+                => incremental_alter_configs, standard, InHandler;
+            AlterPartitionReassignments(AlterPartitionReassignmentsRequest) 0..=1
+                => alter_partition_reassignments, standard, Cluster(Alter, error_message);
+            ListPartitionReassignments(ListPartitionReassignmentsRequest) 0..=0
+                => list_partition_reassignments, standard, Cluster(Describe, error_message);
+            OffsetDelete(OffsetDeleteRequest) 0..=0 => offset_delete, standard, Group(Delete);
+            DescribeClientQuotas(DescribeClientQuotasRequest) 0..=1
+                => describe_client_quotas, standard, Cluster(DescribeConfigs, error_message);
+            AlterClientQuotas(AlterClientQuotasRequest) 0..=1 => alter_client_quotas, standard, InHandler;
+            DescribeUserScramCredentials(DescribeUserScramCredentialsRequest) 0..=0
+                => describe_user_scram_credentials, standard, Cluster(Describe, error_message);
+            AlterUserScramCredentials(AlterUserScramCredentialsRequest) 0..=0
+                => alter_user_scram_credentials, standard, InHandler;
+            DescribeQuorum(DescribeQuorumRequest) 0..=2
+                => describe_quorum, unthrottled, Cluster(Describe, error_message);
+            UpdateFeatures(UpdateFeaturesRequest) 0..=2 => update_features, standard, Cluster(Alter, error_message);
+            DescribeCluster(DescribeClusterRequest) 0..=2 => describe_cluster, standard, SignedIn;
+            DescribeProducers(DescribeProducersRequest) 0..=0 => describe_producers, standard, InHandler;
+            UnregisterBroker(UnregisterBrokerRequest) 0..=0
+                => unregister_broker, standard, Cluster(Alter, error_message);
+            DescribeTransactions(DescribeTransactionsRequest) 0..=0 => describe_transactions, standard, InHandler;
+            ListTransactions(ListTransactionsRequest) 0..=2 => list_transactions, standard, InHandler;
+            ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest) 0..=1
+                => consumer_group_heartbeat, standard, Group(Read, error_message);
+            ConsumerGroupDescribe(ConsumerGroupDescribeRequest) 0..=1 => consumer_group_describe, standard, InHandler;
+            GetTelemetrySubscriptions(GetTelemetrySubscriptionsRequest) 0..=0
+                => get_telemetry_subscriptions, standard, SignedIn;
+            PushTelemetry(PushTelemetryRequest) 0..=0 => push_telemetry, standard, SignedIn;
+            ListConfigResources(ListConfigResourcesRequest) 0..=1
+                => list_config_resources, standard, Cluster(DescribeConfigs);
+            DescribeTopicPartitions(DescribeTopicPartitionsRequest) 0..=0
+                => describe_topic_partitions, standard, InHandler;
+            ShareGroupHeartbeat(ShareGroupHeartbeatRequest) 1..=1
+                => share_group_heartbeat, standard, Group(Read, error_message);
+            ShareGroupDescribe(ShareGroupDescribeRequest) 1..=1 => share_group_describe, standard, InHandler;
+            ShareFetch(ShareFetchRequest) 1..=2 => share_fetch, custom, InHandler;
+            ShareAcknowledge(ShareAcknowledgeRequest) 1..=2 => share_acknowledge, custom, InHandler;
+            DescribeShareGroupOffsets(DescribeShareGroupOffsetsRequest) 0..=1
+                => describe_share_group_offsets, custom, InHandler;
+            AlterShareGroupOffsets(AlterShareGroupOffsetsRequest) 0..=0
+                => alter_share_group_offsets, standard, Group(Read, error_message);
+            DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest) 0..=0
+                => delete_share_group_offsets, standard, Group(Delete, error_message);
         }
     };
 }

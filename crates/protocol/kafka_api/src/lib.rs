@@ -4,12 +4,13 @@
 //! The path of a request: [`listener`] accepts a connection and [`session`] answers its frames in order. [`frame`]
 //! parses a frame, [`TABLE`] lists the supported APIs, [`layout`] validates lengths, [`handlers`] builds the response,
 //! and [`write_response`] sends it. [`error_code`] maps errors to wire codes. Only [`wire`] imports the library of
-//! message structs.
+//! message structs. [`sasl`] establishes who the client is, and [`authorization`] checks what it may do.
 //!
 //! This crate assigns no offsets, decodes records only if the settings of a topic require it, and reads and writes only
 //! through the shard handle. Group membership belongs to the coordinator.
 
 mod answer;
+mod authorization;
 mod broker;
 mod cluster;
 mod config_tables;
@@ -25,6 +26,7 @@ mod listener;
 mod meter;
 mod options;
 mod quota;
+pub mod sasl;
 mod session;
 mod telemetry;
 mod topic_ref;

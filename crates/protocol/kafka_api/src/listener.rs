@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use daybook_auth::Access;
 use daybook_listen::{Connection, Limits, Listener, LogLimit, Protocol, Task};
 use daybook_shards::Shards;
 use tokio::sync::watch;
@@ -38,6 +39,7 @@ impl Server {
         options: Options,
         shards: Shards,
         coordinators: Coordinators,
+        access: Access,
     ) -> io::Result<Self> {
         let limits = Limits { connections_max: options.connections_max, shutdown_grace: options.shutdown_grace };
         let listener = Listener::bind(addr, limits).await?.with_transport(options.transport.clone());
@@ -51,6 +53,7 @@ impl Server {
             telemetry: Telemetry::default(),
             started: Instant::now(),
             options,
+            access,
             shards,
             coordinators,
             stopping,

@@ -1,4 +1,4 @@
-//! Options and limits of the SQL listener.
+//! Options and limits of the Kafka listener.
 
 use std::time::Duration;
 
@@ -35,6 +35,8 @@ pub struct Options {
     /// `connections.max.idle.ms`: a connection is closed if the peer sends nothing, leaves a request incomplete or
     /// reads no response for this long.
     pub idle_timeout: Duration,
+    /// A connection is closed if it must sign in and has not done so within this time.
+    pub sign_in_timeout: Duration,
     /// How long requests in flight may continue after shutdown begins.
     pub shutdown_grace: Duration,
     /// TLS, and the limits before sign-in.
@@ -73,6 +75,7 @@ impl Default for Options {
             connection_in_flight_bytes_max: 16 * 1024 * 1024,
             connection_in_flight_requests_max: 256,
             idle_timeout: Duration::from_secs(600),
+            sign_in_timeout: Duration::from_secs(10),
             shutdown_grace: Duration::from_secs(2),
             transport: Transport::default(),
             fetch_sessions_max: 1_000,

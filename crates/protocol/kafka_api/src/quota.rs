@@ -24,11 +24,15 @@ pub(crate) const REQUEST_PERCENTAGE: &str = "request_percentage";
 pub(crate) const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
 pub(crate) const CONNECTION_CREATION_RATE: &str = "connection_creation_rate";
 
-/// The user name of every client, because clients do not authenticate yet.
-pub(crate) const ANONYMOUS: &str = "ANONYMOUS";
-
 /// Clients choose their ids, so there may be any number of them.
 const SENSORS_MAX: usize = 10_000;
+
+/// The user and client id that a request is counted for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QuotaClient<'a> {
+    pub user: &'a str,
+    pub client_id: &'a str,
+}
 
 /// The quantity that a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -66,8 +70,8 @@ impl Measure {
 
 impl Quotas {
     /// Records `value` for the client and returns its throttle time in milliseconds.
-    pub fn record(&self, catalog: &Catalog, measure: Measure, client_id: &str, value: f64, now_ms: u64) -> u32 {
-        let Some((sensor, bound)) = client_quota(catalog.dynamic_configs(), measure, client_id) else { return 0 };
+    pub fn record(&self, catalog: &Catalog, measure: Measure, client: QuotaClient<'_>, value: f64, now_ms: u64) -> u32 {
+        let Some((sensor, bound)) = client_quota(catalog.dynamic_configs(), measure, client) else { return 0 };
         let throttle_ms = self.with(sensor, now_ms, |rate| {
             rate.record(value, now_ms);
             rate.throttle_ms(bound, now_ms)
@@ -78,21 +82,21 @@ impl Quotas {
     }
 
     /// Records the processing time of a request.
-    pub fn record_request(&self, catalog: &Catalog, client_id: &str, busy: Duration, now_ms: u64) -> u32 {
-        self.record(catalog, Measure::Requests, client_id, busy.as_secs_f64() * 100.0, now_ms)
+    pub fn record_request(&self, catalog: &Catalog, client: QuotaClient<'_>, busy: Duration, now_ms: u64) -> u32 {
+        self.record(catalog, Measure::Requests, client, busy.as_secs_f64() * 100.0, now_ms)
     }
 
     /// Reverts a recorded value, because the response was not sent.
-    pub fn unrecord(&self, catalog: &Catalog, measure: Measure, client_id: &str, value: f64, now_ms: u64) {
-        if let Some((sensor, _)) = client_quota(catalog.dynamic_configs(), measure, client_id) {
+    pub fn unrecord(&self, catalog: &Catalog, measure: Measure, client: QuotaClient<'_>, value: f64, now_ms: u64) {
+        if let Some((sensor, _)) = client_quota(catalog.dynamic_configs(), measure, client) {
             self.with(sensor, now_ms, |rate| rate.record(-value, now_ms));
         }
     }
 
     /// The maximum that a client may receive in one measurement window. A larger response would throttle it for a long
     /// time.
-    pub fn window_max(&self, catalog: &Catalog, measure: Measure, client_id: &str) -> Option<usize> {
-        let (_, bound) = client_quota(catalog.dynamic_configs(), measure, client_id)?;
+    pub fn window_max(&self, catalog: &Catalog, measure: Measure, client: QuotaClient<'_>) -> Option<usize> {
+        let (_, bound) = client_quota(catalog.dynamic_configs(), measure, client)?;
         Some((bound * rate::WHOLE_WINDOWS as f64) as usize)
     }
 
@@ -125,9 +129,9 @@ impl Quotas {
 }
 
 /// The quota of a client and the sensor that measures it. As in Kafka, the most specific entity with a quota applies.
-fn client_quota(configs: &DynamicConfigs, measure: Measure, client_id: &str) -> Option<(Sensor, f64)> {
+fn client_quota(configs: &DynamicConfigs, measure: Measure, client: QuotaClient<'_>) -> Option<(Sensor, f64)> {
     configs.of_kind(ResourceKind::ClientQuota).next()?;
-    let user = ANONYMOUS;
+    let QuotaClient { user, client_id } = client;
     let candidates = [
         (Some(Name::of(user)), Some(Name::of(client_id))),
         (Some(Name::of(user)), Some(Name::Default)),

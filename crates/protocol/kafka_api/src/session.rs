@@ -6,6 +6,7 @@
 //! client is throttled.
 
 mod end;
+mod sign_in;
 
 use std::collections::VecDeque;
 use std::future::{Future, pending};
@@ -15,6 +16,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use daybook_auth::Origin;
 use daybook_listen::{Remote, Stream};
 use daybook_share_coordinator::core::ConnectionId;
 use futures::FutureExt;
@@ -23,12 +25,14 @@ use tokio::time::{Sleep, sleep_until};
 use tracing::trace;
 
 use crate::answer::{Answer, AnswerPiece};
+use crate::authorization::Rule;
 use crate::broker::{Caller, SharedBroker};
 use crate::frame::{Head, Opened, open};
 use crate::frame_reader::FrameReader;
 use crate::handlers::produce::{self, Produced, Waiting};
 use crate::handlers::{self, RequestError};
-use crate::quota::Measure;
+use crate::quota::{Measure, QuotaClient};
+use crate::sasl::Sasl;
 use crate::wire::ApiKey;
 use crate::write_response::transmit;
 
@@ -47,6 +51,9 @@ pub(crate) struct Session {
     number: u64,
     broker: SharedBroker,
     frames: FrameReader,
+    sasl: Sasl,
+    /// Set while the connection is not signed in.
+    sign_in_limits: Option<sign_in::SignInLimits>,
     /// Produce requests whose answers are pending, oldest first.
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
@@ -70,7 +77,11 @@ impl Session {
         let frames = FrameReader::new(broker.options.request_bytes_max);
         let in_flight = VecDeque::new();
         let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
+        let (access, origin) = (&broker.access, Origin { protocol: "kafka", address: remote.address.ip() });
+        let certified = remote.certificate_user.as_ref().and_then(|user| access.sign_in_certificate(origin, user).ok());
         Self {
+            sasl: Sasl::new(certified.unwrap_or_else(|| access.anonymous(origin))),
+            sign_in_limits: None,
             stream,
             peer: remote.address,
             remote,
@@ -101,7 +112,9 @@ impl Session {
     async fn serve(&mut self) -> Result<End, End> {
         let mut stopping = self.broker.stopping.clone();
         let mut idle = std::pin::pin!(sleep_until(self.idle_deadline()));
+        self.update_limits()?;
         loop {
+            let sign_in_deadline = self.sign_in_limits.map(|limits| limits.deadline);
             tokio::select! {
                 biased;
                 produced = first_answer(&mut self.in_flight), if !self.in_flight.is_empty() => self.answer_produced(produced).await?,
@@ -109,7 +122,8 @@ impl Session {
                     self.drain().await?;
                     return Ok(End::Stopping);
                 }
-                () = unmuted(self.muted_until), if self.muted_until.is_some() => {
+                () = reached(sign_in_deadline), if sign_in_deadline.is_some() => return Err(End::SlowSignIn),
+                () = reached(self.muted_until), if self.muted_until.is_some() => {
                     self.muted_until = None;
                     self.active = Instant::now();
                 }
@@ -144,21 +158,31 @@ impl Session {
 
     /// Handles one whole request.
     async fn take(&mut self, request: Bytes) -> Result<(), End> {
-        self.remote.signed_in();
         let bytes = request.len();
         let read_at = Instant::now();
         self.broker.meter.bytes_in.increment((bytes + crate::wire::LENGTH_BYTES) as u64);
+        if self.sasl.expects_bare_message() {
+            return self.handle_bare_message(&request).await;
+        }
         match open(request)? {
             Opened::Request { head, body } => {
                 self.broker.meter.request(head.row);
                 trace!(peer = %self.peer, api = head.row.name, version = head.version, correlation_id = head.correlation_id, bytes, "decode");
+                let is_public = head.row.rule == Rule::Public;
+                if !is_public && let Err(error) = self.sasl.admit() {
+                    self.drain().await?;
+                    return Err(End::SignIn(error));
+                }
                 if head.row.api == ApiKey::Produce {
                     self.hold(bytes);
                     self.produce(head, body, bytes, read_at).await
                 } else {
                     self.drain().await?;
                     self.hold(bytes);
-                    self.handle(&head, body).await?;
+                    match is_public {
+                        true => self.handle_public(&head, body).await?,
+                        false => self.handle(&head, body).await?,
+                    }
                     self.release(bytes);
                     self.broker.meter.answered(head.row, read_at.elapsed());
                     Ok(())
@@ -167,7 +191,8 @@ impl Session {
             Opened::UnsupportedApiVersions { correlation_id } => {
                 self.drain().await?;
                 let answer = handlers::unsupported_api_versions(correlation_id)?;
-                self.send(&answer.pieces).await
+                self.send(&answer.pieces).await?;
+                self.update_limits()
             }
         }
     }
@@ -256,8 +281,9 @@ impl Session {
     fn throttle_produce(&self, head: &Head, bytes: usize, busy: Duration) -> u32 {
         let (catalog, now_ms) = (self.broker.shards.catalog(), self.broker.monotonic_ms());
         let (quotas, client_id) = (&self.broker.quotas, head.client_id.as_deref().unwrap_or_default());
-        let of_bytes = quotas.record(&catalog, Measure::Produce, client_id, bytes as f64, now_ms);
-        of_bytes.max(quotas.record_request(&catalog, client_id, busy, now_ms))
+        let client = QuotaClient { user: self.sasl.identity().name(), client_id };
+        let of_bytes = quotas.record(&catalog, Measure::Produce, client, bytes as f64, now_ms);
+        of_bytes.max(quotas.record_request(&catalog, client, busy, now_ms))
     }
 
     /// Stops reading for `throttle_ms`, unless an earlier throttle lasts longer.
@@ -282,7 +308,14 @@ impl Session {
     fn caller(&self, head: &Head) -> Caller {
         let client_id = head.client_id.clone().unwrap_or_default();
         let software = Arc::clone(&self.software);
-        Caller { peer: self.peer, client_id, version: head.version, connection: self.number, software }
+        Caller {
+            identity: self.sasl.identity().clone(),
+            peer: self.peer,
+            client_id,
+            version: head.version,
+            connection: self.number,
+            software,
+        }
     }
 }
 
@@ -301,8 +334,8 @@ async fn first_answer(in_flight: &mut VecDeque<InFlight>) -> Produced {
     }
 }
 
-/// Resolves when the peer has waited long enough.
-async fn unmuted(until: Option<tokio::time::Instant>) {
+/// Resolves at this time, or at once without one.
+async fn reached(until: Option<tokio::time::Instant>) {
     if let Some(until) = until {
         sleep_until(until).await;
     }

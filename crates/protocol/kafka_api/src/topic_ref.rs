@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use daybook_auth::{Operation, Resource};
 use daybook_catalog::{Catalog, Topic};
 use daybook_types::TopicId;
 use uuid::Uuid;
 
+use crate::broker::Caller;
 use crate::error_code::ErrorCode;
 use crate::wire::StrBytes;
 
@@ -23,6 +25,22 @@ pub(crate) struct PartitionRef {
 }
 
 impl TopicRef {
+    /// The topic, if the caller may use it for `operation`. A denied name gives the same error whether it exists or not.
+    pub fn authorized<'a>(
+        &self,
+        catalog: &'a Catalog,
+        caller: &Caller,
+        operation: Operation,
+    ) -> Result<&'a Arc<Topic>, ErrorCode> {
+        let found = self.find(catalog);
+        let name = match self {
+            Self::Name(name) => name.as_str(),
+            Self::Id(_) => found?.name.as_str(),
+        };
+        caller.check(operation, Resource::topic(name)).and(found)
+    }
+
+    /// The topic, without a check of the access rules.
     pub fn find<'a>(&self, catalog: &'a Catalog) -> Result<&'a Arc<Topic>, ErrorCode> {
         match self {
             Self::Name(name) => catalog.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition),

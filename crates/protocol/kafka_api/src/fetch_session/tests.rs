@@ -22,7 +22,7 @@ fn wanted(fetch_offset: i64) -> PartitionFetch {
 
 fn ask(session_id: i32, epoch: i32, partitions: &[i32]) -> Ask {
     let wanted = partitions.iter().map(|partition| (at(*partition), wanted(0))).collect();
-    Ask { session_id, epoch, by_id: false, wanted, forgotten: Vec::new() }
+    Ask { user: "alice".to_owned(), session_id, epoch, by_id: false, wanted, forgotten: Vec::new() }
 }
 
 const EMPTY: Found = Found { is_error: false, bytes: 0, high_watermark: 0, log_start_offset: 0 };

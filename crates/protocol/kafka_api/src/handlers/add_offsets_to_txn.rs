@@ -1,5 +1,6 @@
 //! AddOffsetsToTxn: a group whose offsets a producer is about to commit in its transaction.
 
+use daybook_auth::{Operation, Resource};
 use daybook_command::AddToTransaction;
 use daybook_types::GroupId;
 
@@ -18,6 +19,8 @@ pub(super) async fn handle(
     let producer = transactional::producer(&request.transactional_id, request.producer_id, request.producer_epoch);
     let result = if request.transactional_id.0.is_empty() {
         Err(ErrorCode::InvalidRequest)
+    } else if let Err(denied) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
+        Err(denied)
     } else {
         let groups = vec![GroupId::new(&request.group_id.0)];
         let command = AddToTransaction { producer, partitions: Vec::new(), groups };

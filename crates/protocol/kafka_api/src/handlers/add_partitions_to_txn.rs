@@ -1,5 +1,6 @@
 //! AddPartitionsToTxn: partitions that a producer is about to write to in its transaction. All of a request are added, or none.
 
+use daybook_auth::{Operation, Resource};
 use daybook_command::{AddToTransaction, TransactionalProducer};
 use daybook_shards::ShardHandle;
 use daybook_types::PartitionId;
@@ -30,6 +31,9 @@ pub(super) async fn handle(
         let results = add(broker, caller, producer, false, request.v3_and_below_topics).await;
         return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
     }
+    if let Err(denied) = caller.check(Operation::ClusterAction, Resource::CLUSTER) {
+        return AddPartitionsToTxnResponse::default().with_error_code(denied.code());
+    }
     let mut results = Vec::with_capacity(request.transactions.len());
     for asked in request.transactions {
         let AddPartitionsToTxnTransaction {
@@ -50,7 +54,14 @@ async fn add(
     verify_only: bool,
     topics: Vec<AddPartitionsToTxnTopic>,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let found = find(broker, &topics);
+    let id = Resource::transactional_id(producer.transactional_id.as_str());
+    if caller.version < BATCHED_FROM
+        && let Err(denied) = caller.check(Operation::Write, id)
+    {
+        let outcomes = topics.iter().map(|topic| vec![Some(denied); topic.partitions.len()]).collect();
+        return results(topics, outcomes);
+    }
+    let found = find(broker, caller, &topics);
     if found.iter().flatten().any(Result::is_err) {
         // No partition is added; the valid ones are reported as not attempted.
         let outcomes = found.into_iter().map(|of_topic| {
@@ -81,10 +92,18 @@ async fn add(
     results(topics, by_topic)
 }
 
-fn find(broker: &Broker, topics: &[AddPartitionsToTxnTopic]) -> Vec<Vec<Result<PartitionId, ErrorCode>>> {
+fn find(
+    broker: &Broker,
+    caller: &Caller,
+    topics: &[AddPartitionsToTxnTopic],
+) -> Vec<Vec<Result<PartitionId, ErrorCode>>> {
     let catalog = broker.shards.catalog();
     let of_topic = |asked: &AddPartitionsToTxnTopic| {
-        let topic = TopicRef::Name(asked.name.0.clone()).find(&catalog);
+        let named = TopicRef::Name(asked.name.0.clone());
+        let topic = match caller.version {
+            BATCHED_FROM.. => named.find(&catalog),
+            _ => named.authorized(&catalog, caller, Operation::Write),
+        };
         let of =
             |index: &i32| topic.and_then(|topic| topic.partition(*index).ok_or(ErrorCode::UnknownTopicOrPartition));
         asked.partitions.iter().map(of).collect()

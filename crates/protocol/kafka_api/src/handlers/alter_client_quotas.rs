@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
+use daybook_auth::{Operation, Resource};
 use daybook_command::{AlterConfigs, Command, ConfigResource, ResourceKind};
 
 use crate::broker::{Broker, Caller};
@@ -23,13 +24,13 @@ const NAME_BYTES_MAX: usize = 4096;
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let mut times: HashMap<String, usize> = HashMap::new();
     let plans: Vec<(Vec<AskedPart>, Result<AlterConfigs, Refusal>)> = (request.entries.into_iter())
         .map(|asked| {
-            let plan = plan(&asked);
+            let plan = caller.authorize(Operation::AlterConfigs, Resource::CLUSTER).and_then(|()| plan(&asked));
             if let Ok(plan) = &plan {
                 *times.entry(plan.resource.name.clone()).or_default() += 1;
             }
@@ -45,7 +46,7 @@ pub(super) async fn handle(
     let plans: Vec<_> = plans.into_iter().map(|(entity, plan)| (entity, once(plan))).collect();
     let commands = plans.iter().filter_map(|(_, plan)| plan.as_ref().ok().cloned()).map(Command::AlterConfigs);
     let commands = if request.validate_only { Vec::new() } else { commands.collect() };
-    let mut results = topic_change::apply(broker, commands).await.into_iter();
+    let mut results = topic_change::apply(broker, caller, commands).await.into_iter();
     let entries = plans.into_iter().map(|(entity, plan)| {
         let outcome = plan.and_then(|_| results.next().unwrap_or(Ok(())));
         let (code, message) = code_and_text(&outcome);

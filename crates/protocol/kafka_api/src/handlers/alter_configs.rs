@@ -6,7 +6,7 @@ use crate::handlers::config_change::{Asked, Mode, RequestedChange, alter, report
 use crate::wire::messages::alter_configs_response::AlterConfigsResourceResponse;
 use crate::wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
-pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: AlterConfigsRequest) -> AlterConfigsResponse {
+pub(super) async fn handle(broker: &Broker, caller: &Caller, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let asked = request.resources.into_iter().map(|resource| Asked {
         resource_type: resource.resource_type,
         name: resource.resource_name,
@@ -16,7 +16,7 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: AlterConf
             .map(|config| RequestedChange::set(config.name, config.value))
             .collect(),
     });
-    let outcomes = alter(broker, asked.collect(), Mode::Replace, request.validate_only).await;
+    let outcomes = alter(broker, caller, asked.collect(), Mode::Replace, request.validate_only).await;
     AlterConfigsResponse::default().with_responses(reported!(AlterConfigsResourceResponse, outcomes))
 }
 

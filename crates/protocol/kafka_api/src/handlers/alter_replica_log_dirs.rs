@@ -1,5 +1,7 @@
 //! AlterReplicaLogDirs: there is one directory, so it is the only valid target.
 
+use daybook_auth::{Operation, Resource};
+
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::alter_replica_log_dirs_response::{
@@ -9,10 +11,11 @@ use crate::wire::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsRespo
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
     let catalog = broker.shards.catalog();
+    let denied = caller.check(Operation::Alter, Resource::CLUSTER).err();
     let mut results = Vec::new();
     for directory in request.dirs {
         let is_here = *directory.path == *broker.options.log_dir;
@@ -27,7 +30,7 @@ pub(super) async fn handle(
                 };
                 AlterReplicaLogDirPartitionResult::default()
                     .with_partition_index(*index)
-                    .with_error_code(error_code::code(error))
+                    .with_error_code(error_code::code(denied.or(error)))
             };
             let partitions = asked.partitions.iter().map(partition).collect();
             results

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use daybook_auth::Operation;
 use daybook_catalog::{Catalog, ConfigKind, topic_config};
 use daybook_command::{
     AlterConfigs, AlterGroupConfigs, AlterTopicConfigs, Command, ConfigResource, Outcome, ResourceKind,
 };
 use daybook_types::GroupId;
 
-use crate::broker::Broker;
+use crate::broker::{Broker, Caller};
 use crate::config_tables::{broker as broker_configs, client_metrics, find};
 use crate::error_code::ErrorCode;
 use crate::handlers::config_resource::{self, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
@@ -84,7 +85,13 @@ macro_rules! reported {
 pub(super) use reported;
 
 /// Alters what `asked` names, all in one entry; with `validate_only` it only checks.
-pub(super) async fn alter(broker: &Broker, asked: Vec<Asked>, mode: Mode, validate_only: bool) -> Outcomes {
+pub(super) async fn alter(
+    broker: &Broker,
+    caller: &Caller,
+    asked: Vec<Asked>,
+    mode: Mode,
+    validate_only: bool,
+) -> Outcomes {
     let mut times: HashMap<(i8, StrBytes), usize> = HashMap::new();
     for asked in &asked {
         *times.entry((asked.resource_type, asked.name.clone())).or_default() += 1;
@@ -92,7 +99,7 @@ pub(super) async fn alter(broker: &Broker, asked: Vec<Asked>, mode: Mode, valida
     let catalog = broker.shards.catalog();
     let plan = |asked: Asked| {
         let plan = match times.get(&(asked.resource_type, asked.name.clone())) {
-            Some(1) => plan(broker, &catalog, &asked, mode),
+            Some(1) => plan(broker, caller, &catalog, &asked, mode),
             _ => Err(Refusal::new(ErrorCode::InvalidRequest, "Each resource must appear at most once.")),
         };
         (asked.resource_type, asked.name, plan)
@@ -100,7 +107,7 @@ pub(super) async fn alter(broker: &Broker, asked: Vec<Asked>, mode: Mode, valida
     let plans: Vec<(i8, StrBytes, Result<Command, Refusal>)> = asked.into_iter().map(plan).collect();
     let commands = plans.iter().filter_map(|(_, _, plan)| plan.as_ref().ok().cloned());
     let commands = if validate_only { Vec::new() } else { commands.collect() };
-    let mut results = topic_change::apply(broker, commands).await.into_iter();
+    let mut results = topic_change::apply(broker, caller, commands).await.into_iter();
     let outcome = |(resource_type, name, plan): (i8, StrBytes, Result<Command, Refusal>)| {
         let outcome = plan.and_then(|_| results.next().unwrap_or(Ok(())));
         (resource_type, name, outcome)
@@ -118,7 +125,8 @@ pub(super) fn outcome(outcome: Outcome) -> Result<(), Refusal> {
     }
 }
 
-fn plan(broker: &Broker, catalog: &Catalog, asked: &Asked, mode: Mode) -> Result<Command, Refusal> {
+fn plan(broker: &Broker, caller: &Caller, catalog: &Catalog, asked: &Asked, mode: Mode) -> Result<Command, Refusal> {
+    caller.authorize(Operation::AlterConfigs, config_resource::for_access(asked.resource_type, &asked.name))?;
     check_form(asked, mode)?;
     let name = &*asked.name;
     let kept = |kind| catalog.dynamic_configs().of(kind, name).cloned().unwrap_or_default();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use daybook_auth::Resource;
 use daybook_catalog::{Catalog, Topic};
 use daybook_types::TopicName;
 
@@ -25,6 +26,15 @@ pub(super) const SOURCE_NODE_FILE: i8 = 4;
 pub(super) const SOURCE_DEFAULT: i8 = 5;
 pub(super) const SOURCE_CLIENT_METRICS: i8 = 7;
 pub(super) const SOURCE_GROUP: i8 = 8;
+
+/// The resource whose access rules apply to these configs.
+pub(super) fn for_access(resource_type: i8, name: &str) -> Resource<'_> {
+    match resource_type {
+        TOPIC => Resource::topic(name),
+        GROUP => Resource::group(name),
+        _ => Resource::CLUSTER,
+    }
+}
 
 pub(super) fn topic<'a>(catalog: &'a Catalog, name: &StrBytes) -> Result<&'a Arc<Topic>, Refusal> {
     if let Err(illegal) = TopicName::new(name) {

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
 use daybook_group_coordinator::{ConsumerDescription, ConsumerMemberDescription};
 use daybook_types::{PartitionId, TopicId};
 
-use super::authorized_operations;
+use super::Refusal;
 use super::member_ref::{group_id, instance_text, member_text};
+use super::refusal::code_and_text;
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
@@ -19,25 +21,39 @@ const CONSUMER_MEMBER: i8 = 1;
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let catalog = broker.shards.catalog();
     // Each group is reported once, so that repeating a name cannot inflate the response.
     let mut seen = HashSet::new();
     let groups = request.group_ids.iter().filter(|asked| seen.insert(*asked)).map(|asked| {
-        let group = match broker.coordinator().and_then(|coordinator| coordinator.describe_consumer(&group_id(asked))) {
-            Ok(Some(group)) if request.include_authorized_operations => {
-                described(&catalog, &group).with_authorized_operations(authorized_operations::GROUP)
-            }
-            Ok(Some(group)) => described(&catalog, &group),
-            Ok(None) => failed(ErrorCode::GroupIdNotFound)
-                .with_error_message(Some(text(format!("Group {} is not a consumer group.", asked.as_str())))),
-            Err(error) => failed(error_code::of_group(error)),
-        };
-        group.with_group_id(asked.clone())
+        let found = find(broker, caller, &catalog, asked);
+        let (code, message) = code_and_text(&found);
+        let operations =
+            caller.authorized_operations(request.include_authorized_operations && code == 0, Resource::group(asked));
+        let group = found.unwrap_or_default().with_error_code(code).with_error_message(message);
+        group.with_group_id(asked.clone()).with_authorized_operations(operations)
     });
     ConsumerGroupDescribeResponse::default().with_groups(groups.collect())
+}
+
+fn find(
+    broker: &Broker,
+    caller: &Caller,
+    catalog: &Catalog,
+    id: &crate::wire::messages::GroupId,
+) -> Result<DescribedGroup, Refusal> {
+    caller.authorize(Operation::Describe, Resource::group(id))?;
+    let found = broker.coordinator().and_then(|coordinator| coordinator.describe_consumer(&group_id(id)));
+    let missing = || Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {} is not a consumer group.", id.0));
+    let group = described(catalog, &found.map_err(error_code::of_group)?.ok_or_else(missing)?);
+    for member in &group.members {
+        let assigned = member.assignment.topic_partitions.iter().chain(&member.target_assignment.topic_partitions);
+        let names = assigned.map(|topic| &topic.topic_name).chain(&member.subscribed_topic_names);
+        caller.authorize_group_topics(names.map(|name| name.as_str()))?;
+    }
+    Ok(group)
 }
 
 fn described(catalog: &Catalog, group: &ConsumerDescription) -> DescribedGroup {
@@ -81,10 +97,6 @@ fn assignment<'a>(catalog: &Catalog, partitions: impl Iterator<Item = &'a Partit
         )
     };
     Assignment::default().with_topic_partitions(by_topic.into_iter().filter_map(topic).collect())
-}
-
-fn failed(error: ErrorCode) -> DescribedGroup {
-    DescribedGroup::default().with_error_code(error_code::code(Some(error)))
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

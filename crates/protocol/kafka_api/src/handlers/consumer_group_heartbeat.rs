@@ -6,7 +6,9 @@ use std::sync::Arc;
 use daybook_group_coordinator::{ConsumerHeartbeat, Generation, GroupError, HeartbeatAnswer};
 use daybook_types::{GroupId, PartitionId, PartitionIndex, TopicId};
 
+use super::Refusal;
 use super::member_ref::{group_id, instance_id, member_id, member_text, word};
+use crate::authorization::DescribableTopics;
 use crate::broker::{Broker, Caller};
 use crate::error_code;
 use crate::wire::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
@@ -21,6 +23,13 @@ pub(super) async fn handle(
     caller: &Caller,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
+    let allowed =
+        caller.authorize_group_topics(request.subscribed_topic_names.iter().flatten().map(|name| name.as_str()));
+    if let Err(Refusal { error, message }) = allowed {
+        return ConsumerGroupHeartbeatResponse::default()
+            .with_error_code(error.code())
+            .with_error_message(message.map(text));
+    }
     let asked = asked(broker, caller, &request);
     if broker.is_share_group(&asked.group) {
         return refused(GroupError::NotConsumerGroup);
@@ -47,6 +56,10 @@ fn asked(broker: &Broker, caller: &Caller, request: &ConsumerGroupHeartbeatReque
             .as_ref()
             .map(|names| names.iter().map(|name| Arc::from(name.as_str())).collect()),
         regex: request.subscribed_topic_regex.as_ref().map(word),
+        regex_filter: match caller.identity.is_administrator() {
+            true => None,
+            false => Some(Arc::new(DescribableTopics(caller.identity.clone()))),
+        },
         assignor: request.server_assignor.as_ref().map(word),
         owned: request.topic_partitions.as_ref().map(|owned| {
             let partitions = |topic: &crate::wire::messages::consumer_group_heartbeat_request::TopicPartitions| {

@@ -1,14 +1,40 @@
-//! CreateAcls: each of the creations is refused with SECURITY_DISABLED.
+//! CreateAcls: adds access rules. The valid rules of a request take effect together.
 
+use daybook_auth::{Acl, Operation, Resource};
+
+use super::acl;
+use super::refusal::{Refusal, code_and_text};
 use crate::broker::{Broker, Caller};
-use crate::handlers::acl;
+use crate::error_code::ErrorCode;
+use crate::wire::messages::create_acls_request::AclCreation;
 use crate::wire::messages::create_acls_response::AclCreationResult;
 use crate::wire::messages::{CreateAclsRequest, CreateAclsResponse};
 
-pub(super) async fn handle(_broker: &Broker, _caller: &Caller, request: CreateAclsRequest) -> CreateAclsResponse {
-    let (code, message) = acl::security_disabled();
-    let result = AclCreationResult::default().with_error_code(code).with_error_message(message);
-    CreateAclsResponse::default().with_results(vec![result; request.creations.len()])
+pub(super) async fn handle(broker: &Broker, caller: &Caller, request: CreateAclsRequest) -> CreateAclsResponse {
+    let allowed = caller.authorize(Operation::Alter, Resource::CLUSTER).and(acl::check_enabled(broker));
+    let plans: Vec<_> = request.creations.iter().map(|asked| allowed.clone().and_then(|()| plan(asked))).collect();
+    let valid: Vec<Acl> = plans.iter().flatten().cloned().collect();
+    let created =
+        if valid.is_empty() { Ok(()) } else { caller.identity.create_acls(valid).await.map_err(Refusal::from) };
+    let results = plans.into_iter().map(|plan| {
+        let (code, message) = code_and_text(&plan.and(created.clone()));
+        AclCreationResult::default().with_error_code(code).with_error_message(message)
+    });
+    CreateAclsResponse::default().with_results(results.collect())
+}
+
+fn plan(asked: &AclCreation) -> Result<Acl, Refusal> {
+    let acl = Acl {
+        resource_type: acl::resource_type(asked.resource_type)?,
+        pattern: acl::pattern(asked.resource_pattern_type)?,
+        name: asked.resource_name.to_string(),
+        principal: asked.principal.to_string(),
+        host: asked.host.to_string(),
+        operation: acl::operation(asked.operation)?,
+        permission: acl::permission(asked.permission_type)?,
+    };
+    acl.validate().map_err(|refusal| Refusal::new(ErrorCode::InvalidRequest, refusal.to_string()))?;
+    Ok(acl)
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

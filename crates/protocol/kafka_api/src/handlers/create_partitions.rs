@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
 use daybook_command::{Command, CreatePartitions};
 use daybook_types::TopicId;
@@ -18,15 +19,15 @@ use crate::wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse, T
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let mut outcomes = plans(broker, request.topics);
+    let mut outcomes = plans(broker, caller, request.topics);
     if !request.validate_only {
         let planned = outcomes.iter().filter_map(|(_, outcome)| outcome.as_ref().ok());
         let commands =
             planned.map(|(id, total)| Command::CreatePartitions(CreatePartitions { id: *id, total: *total }));
-        let mut results = topic_change::apply(broker, commands.collect()).await.into_iter();
+        let mut results = topic_change::apply(broker, caller, commands.collect()).await.into_iter();
         for (_, outcome) in outcomes.iter_mut().filter(|(_, outcome)| outcome.is_ok()) {
             if let Some(Err(refusal)) = results.next() {
                 *outcome = Err(refusal);
@@ -42,7 +43,7 @@ pub(super) async fn handle(
 
 type Outcome = (TopicName, Result<(TopicId, i32), Refusal>);
 
-fn plans(broker: &Broker, asked: Vec<CreatePartitionsTopic>) -> Vec<Outcome> {
+fn plans(broker: &Broker, caller: &Caller, asked: Vec<CreatePartitionsTopic>) -> Vec<Outcome> {
     let catalog = broker.shards.catalog();
     let mut count: BTreeMap<TopicName, usize> = BTreeMap::new();
     for topic in &asked {
@@ -51,7 +52,7 @@ fn plans(broker: &Broker, asked: Vec<CreatePartitionsTopic>) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     for topic in asked {
         match count.get(&topic.name) {
-            Some(1) => outcomes.push((topic.name.clone(), plan(broker, &catalog, &topic))),
+            Some(1) => outcomes.push((topic.name.clone(), plan(broker, caller, &catalog, &topic))),
             Some(_) => {
                 count.remove(&topic.name);
                 outcomes.push((topic.name, Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))));
@@ -62,7 +63,13 @@ fn plans(broker: &Broker, asked: Vec<CreatePartitionsTopic>) -> Vec<Outcome> {
     outcomes
 }
 
-fn plan(broker: &Broker, catalog: &Catalog, asked: &CreatePartitionsTopic) -> Result<(TopicId, i32), Refusal> {
+fn plan(
+    broker: &Broker,
+    caller: &Caller,
+    catalog: &Catalog,
+    asked: &CreatePartitionsTopic,
+) -> Result<(TopicId, i32), Refusal> {
+    caller.authorize(Operation::Alter, Resource::topic(&asked.name))?;
     let topic = TopicRef::Name(asked.name.0.clone()).find(catalog)?;
     let (options, cluster) = (&broker.options, Cluster::of(broker));
     let current = topic.partitions;

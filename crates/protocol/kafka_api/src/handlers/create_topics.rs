@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use daybook_auth::{Operation, Resource};
 use daybook_catalog::{Catalog, topic_config};
 use daybook_command::{Command, CreateTopic};
 use daybook_types::{TopicId, TopicName as LegalName};
@@ -36,24 +37,24 @@ struct Plan {
 }
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    let mut outcomes = plans(broker, request.topics);
+    let mut outcomes = plans(broker, caller, request.topics);
     if !request.validate_only {
         let planned = outcomes.iter_mut().filter(|(_, outcome)| outcome.is_ok());
         let planned: Vec<&mut (TopicName, Result<Plan, Refusal>)> = planned.collect();
         let commands = planned.iter().filter_map(|(_, outcome)| outcome.as_ref().ok()).map(command).collect();
-        let results = topic_change::apply(broker, commands).await;
+        let results = topic_change::apply(broker, caller, commands).await;
         for ((_, outcome), result) in planned.into_iter().zip(results) {
             if let Err(refusal) = result {
                 *outcome = Err(refusal);
             }
         }
     }
-    let response = |(name, outcome)| response(caller.version, request.validate_only, name, outcome);
+    let response = |(name, outcome)| response(caller, request.validate_only, name, outcome);
     CreateTopicsResponse::default().with_topics(outcomes.into_iter().map(response).collect())
 }
 
 /// One result per name, in request order.
-fn plans(broker: &Broker, asked: Vec<CreatableTopic>) -> Vec<(TopicName, Result<Plan, Refusal>)> {
+fn plans(broker: &Broker, caller: &Caller, asked: Vec<CreatableTopic>) -> Vec<(TopicName, Result<Plan, Refusal>)> {
     let catalog = broker.shards.catalog();
     let mut collisions = Collisions::among(&catalog);
     let mut count: BTreeMap<TopicName, usize> = BTreeMap::new();
@@ -65,7 +66,7 @@ fn plans(broker: &Broker, asked: Vec<CreatableTopic>) -> Vec<(TopicName, Result<
     for topic in asked {
         match count.get(&topic.name) {
             Some(1) => {
-                let planned = plan(broker, &catalog, &collisions, &topic).and_then(|plan| {
+                let planned = plan(broker, caller, &catalog, &collisions, &topic).and_then(|plan| {
                     partitions_left -= i64::from(plan.partitions);
                     if partitions_left < 0 {
                         let message = "Excessively large number of partitions per request.";
@@ -86,7 +87,14 @@ fn plans(broker: &Broker, asked: Vec<CreatableTopic>) -> Vec<(TopicName, Result<
     outcomes
 }
 
-fn plan(broker: &Broker, catalog: &Catalog, collisions: &Collisions, asked: &CreatableTopic) -> Result<Plan, Refusal> {
+fn plan(
+    broker: &Broker,
+    caller: &Caller,
+    catalog: &Catalog,
+    collisions: &Collisions,
+    asked: &CreatableTopic,
+) -> Result<Plan, Refusal> {
+    caller.authorize_creation(&asked.name)?;
     let invalid_name = |message: String| Refusal::new(ErrorCode::InvalidTopicException, message);
     let name = LegalName::new(&asked.name.0).map_err(|error| invalid_name(error.to_string()))?;
     if catalog.topic(name.as_str()).is_some() {
@@ -97,6 +105,7 @@ fn plan(broker: &Broker, catalog: &Catalog, collisions: &Collisions, asked: &Cre
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
     if let Some(other) = collisions.with(name.as_str()) {
+        let other = if caller.may_describe(Resource::topic(other)) { other } else { "(not shown)" };
         return Err(invalid_name(format!("Topic '{name}' collides with existing topic: {other}")));
     }
     let configs = configs(&asked.configs)?;
@@ -185,7 +194,7 @@ fn command(plan: &Plan) -> Command {
 }
 
 fn response(
-    version: i16,
+    caller: &Caller,
     validate_only: bool,
     name: TopicName,
     outcome: Result<Plan, Refusal>,
@@ -193,10 +202,13 @@ fn response(
     let (code, message) = code_and_text(&outcome);
     let result = CreatableTopicResult::default().with_name(name).with_error_code(code).with_error_message(message);
     match outcome {
-        Ok(plan) if version >= DETAILS_FROM => {
+        Ok(plan) if caller.version >= DETAILS_FROM => {
             let id = if validate_only { TopicId::default() } else { plan.id };
+            let result = result.with_topic_id(wire::uuid(id));
+            if !caller.identity.allows(Operation::DescribeConfigs, Resource::topic(plan.name.as_str())) {
+                return result.with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.code());
+            }
             result
-                .with_topic_id(wire::uuid(id))
                 .with_num_partitions(plan.partitions)
                 .with_replication_factor(plan.replicas)
                 .with_configs(Some(effective(&plan)))

@@ -1,5 +1,6 @@
 //! DeleteGroups: deletes empty groups and their offsets.
 
+use daybook_auth::{Operation, Resource};
 use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
@@ -7,10 +8,15 @@ use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::delete_groups_response::DeletableGroupResult;
 use crate::wire::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
-pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     for name in request.groups_names {
-        let error = delete(broker, GroupId::new(&name.0)).await.err();
+        let mut result = caller.check(Operation::Delete, Resource::group(&name));
+        if result.is_ok() {
+            result = delete(broker, GroupId::new(&name.0)).await;
+            caller.audit("delete_group", Resource::group(&name), &result);
+        }
+        let error = result.err();
         results.push(DeletableGroupResult::default().with_group_id(name).with_error_code(error_code::code(error)));
     }
     DeleteGroupsResponse::default().with_results(results)

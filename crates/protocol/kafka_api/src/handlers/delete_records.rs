@@ -1,6 +1,7 @@
 //! DeleteRecords: advances the start offsets of partitions. Earlier records become unreadable, and their files are
 //! removed.
 
+use daybook_auth::{Operation, Resource};
 use daybook_command::{TrimPartition, TrimRefusal};
 use daybook_types::{Offset, PartitionId};
 
@@ -16,11 +17,11 @@ const HIGH_WATERMARK: i64 = -1;
 /// The start offset that is returned with an error.
 const INVALID_LOW_WATERMARK: i64 = -1;
 
-pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let mut planned = Vec::new();
     for topic in &request.topics {
         for asked in &topic.partitions {
-            planned.push(plan(broker, &topic.name, asked));
+            planned.push(plan(broker, caller, &topic.name, asked));
         }
     }
     // One proposal, so that the whole request takes effect at one LSN.
@@ -42,6 +43,9 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DeleteRec
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let partitions = topic.partitions.iter().zip(results.by_ref()).map(|(asked, result)| {
+            if result != Err(ErrorCode::TopicAuthorizationFailed) {
+                caller.audit("delete_records", Resource::topic(&topic.name), &result);
+            }
             DeleteRecordsPartitionResult::default()
                 .with_partition_index(asked.partition_index)
                 .with_low_watermark(result.as_ref().map_or(INVALID_LOW_WATERMARK, |start| start.0))
@@ -53,9 +57,14 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DeleteRec
     DeleteRecordsResponse::default().with_topics(topics)
 }
 
-fn plan(broker: &Broker, topic: &TopicName, asked: &DeleteRecordsPartition) -> Result<TrimPartition, ErrorCode> {
+fn plan(
+    broker: &Broker,
+    caller: &Caller,
+    topic: &TopicName,
+    asked: &DeleteRecordsPartition,
+) -> Result<TrimPartition, ErrorCode> {
     let catalog = broker.shards.catalog();
-    let topic = TopicRef::Name(topic.0.clone()).find(&catalog)?;
+    let topic = TopicRef::Name(topic.0.clone()).authorized(&catalog, caller, Operation::Delete)?;
     let partition: PartitionId = topic.partition(asked.partition_index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     // Checked before the offset, as in Kafka. Apply makes the final decision.
     if !topic.settings.cleanup_delete {

@@ -1,17 +1,19 @@
 //! DeleteShareGroupOffsets: deletes the progress of an empty share group in the given topics.
 
+use daybook_auth::{Operation, Resource};
 use daybook_share_coordinator::ShareError;
 
 use super::member_ref::group_id;
 use crate::broker::{Broker, Caller};
-use crate::error_code::{self, ErrorCode};
+use crate::error_code;
+use crate::topic_ref::TopicRef;
 use crate::wire::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
 use crate::wire::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 use crate::wire::{text, uuid};
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
     let group = group_id(&request.group_id);
@@ -19,17 +21,22 @@ pub(super) async fn handle(
         return refused(&ShareError::UnknownGroup { group });
     }
     let catalog = broker.shards.catalog();
-    let topics: Vec<_> = request.topics.iter().map(|asked| catalog.topic(&asked.topic_name.0)).collect();
+    let topics: Vec<_> = request
+        .topics
+        .iter()
+        .map(|asked| TopicRef::Name(asked.topic_name.0.clone()).authorized(&catalog, caller, Operation::Read))
+        .collect();
     let partitions = topics.iter().flatten().flat_map(|topic| topic.partition_ids()).collect();
-    if let Err(error) = async { broker.share()?.delete(&group, Some(partitions)).await }.await {
+    let deleted = async { broker.share()?.delete(&group, Some(partitions)).await }.await;
+    caller.audit("delete_offsets", Resource::group(group.as_str()), &deleted);
+    if let Err(error) = deleted {
         return refused(&error);
     }
     let reported = request.topics.iter().zip(&topics).map(|(asked, topic)| {
-        let error = topic.is_none().then_some(ErrorCode::UnknownTopicOrPartition);
         DeleteShareGroupOffsetsResponseTopic::default()
             .with_topic_name(asked.topic_name.clone())
             .with_topic_id(topic.map(|topic| uuid(topic.id)).unwrap_or_default())
-            .with_error_code(error_code::code(error))
+            .with_error_code(error_code::code(topic.err()))
     });
     DeleteShareGroupOffsetsResponse::default().with_responses(reported.collect())
 }

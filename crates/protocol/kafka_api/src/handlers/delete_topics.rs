@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
 use daybook_command::{Command, DeleteTopic};
 use daybook_types::TopicId;
@@ -32,10 +33,10 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DeleteTopi
     } else {
         request.topic_names.into_iter().map(|name| (Some(name), Uuid::nil())).collect()
     };
-    let mut asked = find(&broker.shards.catalog(), named);
+    let mut asked = find(caller, &broker.shards.catalog(), named);
     let found = asked.iter().filter_map(|asked| asked.outcome.as_ref().ok().copied());
     let commands = found.map(|id| Command::DeleteTopic(DeleteTopic { id })).collect();
-    let mut results = topic_change::apply(broker, commands).await.into_iter();
+    let mut results = topic_change::apply(broker, caller, commands).await.into_iter();
     for asked in asked.iter_mut().filter(|asked| asked.outcome.is_ok()) {
         if let Some(Err(refusal)) = results.next() {
             asked.outcome = Err(refusal);
@@ -44,7 +45,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DeleteTopi
     DeleteTopicsResponse::default().with_responses(asked.into_iter().map(response).collect())
 }
 
-fn find(catalog: &Catalog, named: Vec<(Option<TopicName>, Uuid)>) -> Vec<Asked> {
+fn find(caller: &Caller, catalog: &Catalog, named: Vec<(Option<TopicName>, Uuid)>) -> Vec<Asked> {
     let mut seen = HashSet::new();
     let mut asked = Vec::with_capacity(named.len());
     for (name, id) in named {
@@ -53,11 +54,22 @@ fn find(catalog: &Catalog, named: Vec<(Option<TopicName>, Uuid)>) -> Vec<Asked> 
             (Some(_), false) => (invalid("specify a topic by name or by id, not by both"), name),
             (None, true) => (invalid("neither name nor id of the topic is given"), name),
             (Some(asked_name), true) => {
-                let topic = TopicRef::Name(asked_name.0.clone()).find(catalog);
-                (topic.map(|topic| topic.id).map_err(Refusal::from), name)
+                let topic = TopicRef::Name(asked_name.0.clone()).find(catalog).map(|topic| topic.id);
+                // A user who may describe the name may also learn that it does not exist.
+                let is_known_missing = topic.is_err() && caller.may_describe(Resource::topic(asked_name));
+                let allowed = if is_known_missing {
+                    Ok(())
+                } else {
+                    caller.authorize(Operation::Delete, Resource::topic(asked_name))
+                };
+                (allowed.and(topic.map_err(Refusal::from)), name)
             }
             (None, false) => match TopicRef::Id(id).find(catalog) {
-                Ok(topic) => (Ok(topic.id), Some(TopicName(text(topic.name.as_str())))),
+                Ok(topic) => {
+                    let resource = Resource::topic(topic.name.as_str());
+                    let outcome = caller.check(Operation::Delete, resource).map(|()| topic.id).map_err(Refusal::from);
+                    (outcome, caller.may_describe(resource).then(|| TopicName(text(resource.name))))
+                }
                 Err(error) => (Err(error.into()), None),
             },
         };

@@ -1,9 +1,11 @@
 //! DescribeCluster: the brokers and the controller.
 
+use daybook_auth::Resource;
+
+use crate::authorization::OPERATIONS_NOT_ASKED;
 use crate::broker::{Broker, Caller};
 use crate::cluster::Cluster;
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::authorized_operations;
 use crate::wire::messages::describe_cluster_response::DescribeClusterBroker;
 use crate::wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use crate::wire::text;
@@ -13,7 +15,7 @@ const ENDPOINTS_OF_CONTROLLERS: i8 = 2;
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     match request.endpoint_type {
@@ -31,20 +33,20 @@ pub(super) async fn handle(
             .with_port(node.port)
             .with_rack(node.rack)
     });
-    let operations = request.include_cluster_authorized_operations.then_some(authorized_operations::CLUSTER);
+    let operations = caller.authorized_operations(request.include_cluster_authorized_operations, Resource::CLUSTER);
     DescribeClusterResponse::default()
         .with_endpoint_type(ENDPOINTS_OF_BROKERS)
         .with_cluster_id(text(broker.options.cluster_id.clone()))
         .with_controller_id(cluster.leader.node)
         .with_brokers(brokers.collect())
-        .with_cluster_authorized_operations(operations.unwrap_or(authorized_operations::NOT_ASKED))
+        .with_cluster_authorized_operations(operations)
 }
 
 fn refuse(error: ErrorCode, message: &str) -> DescribeClusterResponse {
     DescribeClusterResponse::default()
         .with_error_code(error_code::code(Some(error)))
         .with_error_message(Some(text(message)))
-        .with_cluster_authorized_operations(authorized_operations::NOT_ASKED)
+        .with_cluster_authorized_operations(OPERATIONS_NOT_ASKED)
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

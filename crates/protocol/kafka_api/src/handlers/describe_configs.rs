@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use daybook_auth::Operation;
 use daybook_catalog::{Catalog, ConfigKind, Definition, Topic, topic_config};
 use daybook_command::ResourceKind;
 
@@ -58,15 +59,17 @@ pub(super) async fn handle(
     let mut seen = HashSet::new();
     let mut resources = request.resources;
     resources.retain(|resource| seen.insert((resource.resource_type, resource.resource_name.clone())));
-    let results = resources.into_iter().map(|resource| describe(broker, with, resource)).collect();
+    let results = resources.into_iter().map(|resource| describe(broker, caller, with, resource)).collect();
     DescribeConfigsResponse::default().with_results(results)
 }
 
-fn describe(broker: &Broker, with: With, resource: DescribeConfigsResource) -> DescribeConfigsResult {
+fn describe(broker: &Broker, caller: &Caller, with: With, resource: DescribeConfigsResource) -> DescribeConfigsResult {
     let catalog = broker.shards.catalog();
     let name = &*resource.resource_name;
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
-    let outcome = match resource.resource_type {
+    let allowed =
+        caller.authorize(Operation::DescribeConfigs, config_resource::for_access(resource.resource_type, name));
+    let outcome = allowed.and_then(|()| match resource.resource_type {
         TOPIC => {
             config_resource::topic(&catalog, &resource.resource_name).map(|topic| of_topic(broker, &catalog, topic))
         }
@@ -80,7 +83,7 @@ fn describe(broker: &Broker, with: With, resource: DescribeConfigsResource) -> D
         }
         GROUP => of_group(broker, name),
         other => Err(config_resource::unknown_type(other)),
-    };
+    });
     let (code, message) = code_and_text(&outcome);
     // As in Kafka an empty list of keys asks for all.
     let keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
@@ -186,7 +189,7 @@ fn of_broker(broker: &Broker, catalog: &Catalog, name: &str) -> Result<Vec<Entry
     }
     config_resource::this_broker(broker, name)?;
     let options = &broker.options;
-    let listener = format!("PLAINTEXT://{}:{}", options.advertised_host, broker.advertised.port);
+    let listener = format!("{}://{}:{}", broker.security_protocol(), options.advertised_host, broker.advertised.port);
     let own = |name: &str, kind, value: String, documentation: &str| Entry {
         synonyms: vec![(name.to_owned(), value.clone(), SOURCE_NODE_FILE)],
         name: name.to_owned(),
@@ -223,6 +226,12 @@ fn of_broker(broker: &Broker, catalog: &Catalog, name: &str) -> Result<Vec<Entry
             ConfigKind::Long,
             options.idle_timeout.as_millis().to_string(),
             "How long a connection may be idle before it is closed.",
+        ),
+        own(
+            "connections.max.reauth.ms",
+            ConfigKind::Long,
+            broker.access.session_max().unwrap_or_default().as_millis().to_string(),
+            "The time after which a client must sign in again; 0 for no limit.",
         ),
         own(
             "socket.request.max.bytes",

@@ -5,9 +5,9 @@
 
 use std::collections::HashSet;
 
+use daybook_auth::{Operation, Resource};
 use daybook_group_coordinator::{GroupDescription, GroupError, GroupKind, GroupState, MemberDescription};
 
-use super::authorized_operations;
 use super::member_ref::{group_id, instance_text, member_text};
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
@@ -21,6 +21,9 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeGr
     // Each group is reported once, so that repeating a name cannot inflate the response.
     let mut seen = HashSet::new();
     let groups = request.groups.iter().filter(|asked| seen.insert(*asked)).map(|asked| {
+        if let Err(denied) = caller.check(Operation::Describe, Resource::group(asked)) {
+            return failed(denied).with_group_id(asked.clone());
+        }
         let id = group_id(asked);
         if let Ok(Some(listed)) = broker.coordinator().and_then(|coordinator| coordinator.listed(&id))
             && listed.kind != GroupKind::Classic
@@ -31,7 +34,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeGr
         let offsets_type = || broker.shards.of_group(&id).group_offsets(&id).map(|offsets| offsets.protocol_type);
         let group = describe(caller.version, known, offsets_type).with_group_id(asked.clone());
         let shows_operations = request.include_authorized_operations && group.error_code == 0;
-        if shows_operations { group.with_authorized_operations(authorized_operations::GROUP) } else { group }
+        group.with_authorized_operations(caller.authorized_operations(shows_operations, Resource::group(asked)))
     });
     DescribeGroupsResponse::default().with_groups(groups.collect())
 }

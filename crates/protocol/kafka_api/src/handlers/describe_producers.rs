@@ -1,5 +1,6 @@
 //! DescribeProducers: the producers of a partition and their open transactions (KIP-664).
 
+use daybook_auth::Operation;
 use daybook_types::Offset;
 
 use crate::broker::{Broker, Caller};
@@ -13,16 +14,18 @@ const NO_SEQUENCE: i32 = -1;
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let topics = request.topics.into_iter().map(|topic| {
         let partition = |index: &i32| {
-            match producers(broker, &topic.name, *index) {
+            match producers(broker, caller, &topic.name, *index) {
                 Ok(producers) => PartitionResponse::default().with_active_producers(producers),
-                Err(error) => PartitionResponse::default()
-                    .with_error_code(error_code::code(Some(error)))
-                    .with_error_message(Some(text("the partition does not exist"))),
+                Err(error) => {
+                    PartitionResponse::default().with_error_code(error_code::code(Some(error))).with_error_message(
+                        (error == ErrorCode::UnknownTopicOrPartition).then(|| text("the partition does not exist")),
+                    )
+                }
             }
             .with_partition_index(*index)
         };
@@ -32,9 +35,9 @@ pub(super) async fn handle(
     DescribeProducersResponse::default().with_topics(topics.collect())
 }
 
-fn producers(broker: &Broker, topic: &TopicName, index: i32) -> Result<Vec<ProducerState>, ErrorCode> {
+fn producers(broker: &Broker, caller: &Caller, topic: &TopicName, index: i32) -> Result<Vec<ProducerState>, ErrorCode> {
     let catalog = broker.shards.catalog();
-    let topic = TopicRef::Name(topic.0.clone()).find(&catalog)?;
+    let topic = TopicRef::Name(topic.0.clone()).authorized(&catalog, caller, Operation::Read)?;
     let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let found =
         broker.shards.of_topic(partition.topic).producers(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;

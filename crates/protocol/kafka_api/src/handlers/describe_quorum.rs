@@ -59,7 +59,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeQu
     }
     let nodes = cluster.brokers.into_iter().map(|node| {
         let listener = Listener::default()
-            .with_name(text("PLAINTEXT"))
+            .with_name(text(broker.security_protocol()))
             .with_host(node.host)
             .with_port(u16::try_from(node.port).unwrap_or(0));
         Node::default().with_node_id(node.node).with_listeners(vec![listener])

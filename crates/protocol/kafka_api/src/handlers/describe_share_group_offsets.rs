@@ -2,14 +2,18 @@
 //! adds the lag.
 
 use bytes::{BufMut, BytesMut};
+use daybook_auth::{Operation, Resource};
 use daybook_share_coordinator::{ShareError, StoredShareOffset};
 use daybook_types::PartitionId;
 use uuid::Uuid;
 
+use super::Refusal;
 use super::member_ref::group_id;
+use super::refusal::code_and_text;
 use crate::answer::Answer;
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
+use crate::topic_ref::TopicRef;
 use crate::wire::messages::DescribeShareGroupOffsetsRequest;
 use crate::wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use crate::wire::{Writer, uuid};
@@ -46,18 +50,14 @@ pub(super) async fn answer(
     out.length(request.groups.len());
     for asked in &request.groups {
         out.text(&asked.group_id.0);
-        let (topics, error) = match topics(broker, asked) {
-            Ok(topics) => (topics, None),
-            Err(error) => (Vec::new(), Some(error)),
-        };
+        let found = topics(broker, caller, asked);
+        let (code, message) = code_and_text(&found);
+        let topics = found.unwrap_or_default();
         out.length(topics.len());
         let leader_epoch = broker.shards.of_whole_request().leader_epoch().0;
         topics.iter().for_each(|topic| write(&mut out, caller.version, leader_epoch, topic));
-        out.i16(error_code::code(error.as_ref().map(error_code::of_share)));
-        match error {
-            Some(error) => out.text(&error.to_string()),
-            None => out.null_list(),
-        }
+        out.i16(code);
+        out.optional_text(message.as_deref());
         out.no_tags();
     }
     out.no_tags();
@@ -68,12 +68,20 @@ pub(super) async fn answer(
     Ok(whole.freeze().into())
 }
 
-fn topics(broker: &Broker, asked: &DescribeShareGroupOffsetsRequestGroup) -> Result<Vec<Topic>, ShareError> {
-    let kept = broker.share().and_then(|share| share.offsets(&group_id(&asked.group_id)))?;
+fn topics(
+    broker: &Broker,
+    caller: &Caller,
+    asked: &DescribeShareGroupOffsetsRequestGroup,
+) -> Result<Vec<Topic>, Refusal> {
+    caller.authorize(Operation::Describe, Resource::group(&asked.group_id))?;
+    let kept = broker.share().and_then(|share| share.offsets(&group_id(&asked.group_id)));
+    let kept = kept.map_err(|error: ShareError| Refusal::new(error_code::of_share(&error), error.to_string()))?;
     let catalog = broker.shards.catalog();
     let Some(names) = &asked.topics else {
         let of_topic = |of_topic: &[StoredShareOffset]| {
-            let topic = catalog.topic_by_id(of_topic.first()?.partition.topic)?;
+            let topic = catalog
+                .topic_by_id(of_topic.first()?.partition.topic)
+                .filter(|topic| caller.may_describe(Resource::topic(topic.name.as_str())))?;
             let partitions = of_topic.iter().map(|kept| reported(kept.partition, Some(kept))).collect();
             Some(Topic { name: topic.name.to_string(), id: uuid(topic.id), partitions })
         };
@@ -84,14 +92,14 @@ fn topics(broker: &Broker, asked: &DescribeShareGroupOffsetsRequestGroup) -> Res
     };
     let one =
         |name: &crate::wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic| {
-            let topic = catalog.topic(&name.topic_name.0);
-            let partition = |index: &i32| match topic.and_then(|topic| topic.partition(*index)) {
+            let topic = TopicRef::Name(name.topic_name.0.clone()).authorized(&catalog, caller, Operation::Describe);
+            let partition = |index: &i32| match topic.ok().and_then(|topic| topic.partition(*index)) {
                 Some(id) => reported(id, kept.iter().find(|kept| kept.partition == id)),
                 None => Partition {
                     index: *index,
                     start: NOT_STARTED,
                     lag: -1,
-                    error: Some(ErrorCode::UnknownTopicOrPartition),
+                    error: topic.err().or(Some(ErrorCode::UnknownTopicOrPartition)),
                 },
             };
             let partitions = name.partitions.iter().map(partition).collect();

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use daybook_catalog::{Catalog, Topic};
+use daybook_auth::{Operation, Resource};
+use daybook_catalog::Topic;
 use daybook_types::TopicName as LegalName;
 
+use crate::authorization::OPERATIONS_NOT_ASKED;
 use crate::broker::{Broker, Caller};
 use crate::cluster::Cluster;
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::authorized_operations;
+use crate::topic_ref::TopicRef;
 use crate::wire::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
@@ -20,7 +22,7 @@ const PARTITIONS_MAX: usize = 2_000;
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let catalog = broker.shards.catalog();
@@ -30,7 +32,11 @@ pub(super) async fn handle(
     };
     let Ok(from_partition) = usize::try_from(from_partition) else { return refuse(&request) };
     let asked: BTreeSet<StrBytes> = match request.topics.is_empty() {
-        true => catalog.topics().map(|topic| text(topic.name.as_str())).collect(),
+        true => catalog
+            .topics()
+            .map(|topic| text(topic.name.as_str()))
+            .filter(|name| caller.may_describe(Resource::topic(name)))
+            .collect(),
         false => request.topics.into_iter().map(|topic| topic.name.0).collect(),
     };
     let mut room = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PARTITIONS_MAX);
@@ -41,15 +47,18 @@ pub(super) async fn handle(
             next_cursor = Some(cursor(name, 0));
             break;
         }
-        let Some(topic) = find(&catalog, &name) else {
-            topics.push(unknown(name));
-            continue;
+        let topic = match TopicRef::Name(name.clone()).authorized(&catalog, caller, Operation::Describe) {
+            Ok(topic) => topic,
+            Err(error) => {
+                topics.push(failed(name, error));
+                continue;
+            }
         };
         let count = usize::try_from(topic.partitions).unwrap_or(0);
         let first = if name == from_topic { from_partition.min(count) } else { 0 };
         let after = count.min(first + room);
         room -= after - first;
-        topics.push(described(broker, topic, first..after));
+        topics.push(described(broker, caller, topic, first..after));
         if after < count {
             next_cursor = Some(cursor(name, after));
             break;
@@ -58,16 +67,13 @@ pub(super) async fn handle(
     DescribeTopicPartitionsResponse::default().with_topics(topics).with_next_cursor(next_cursor)
 }
 
-fn find<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Topic> {
-    catalog.topic(name).map(|topic| &**topic)
-}
-
 fn cursor(topic: StrBytes, partition: usize) -> Cursor {
     Cursor::default().with_topic_name(TopicName(topic)).with_partition_index(i32::try_from(partition).unwrap_or(0))
 }
 
 fn described(
     broker: &Broker,
+    caller: &Caller,
     topic: &Topic,
     partitions: std::ops::Range<usize>,
 ) -> DescribeTopicPartitionsResponseTopic {
@@ -88,18 +94,18 @@ fn described(
         .with_topic_id(wire::uuid(topic.id))
         .with_is_internal(topic.settings.internal)
         .with_partitions(partitions.map(partition).collect())
-        .with_topic_authorized_operations(authorized_operations::TOPIC)
+        .with_topic_authorized_operations(caller.authorized_operations(true, Resource::topic(topic.name.as_str())))
 }
 
-fn unknown(name: StrBytes) -> DescribeTopicPartitionsResponseTopic {
+fn failed(name: StrBytes, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     let error = match LegalName::new(&name) {
-        Ok(_) => ErrorCode::UnknownTopicOrPartition,
+        Ok(_) => error,
         Err(_) => ErrorCode::InvalidTopicException,
     };
     DescribeTopicPartitionsResponseTopic::default()
         .with_error_code(error_code::code(Some(error)))
         .with_name(Some(TopicName(name)))
-        .with_topic_authorized_operations(authorized_operations::NOT_ASKED)
+        .with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
 }
 
 /// A cursor before the first partition.
@@ -108,7 +114,7 @@ fn refuse(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsRe
         DescribeTopicPartitionsResponseTopic::default()
             .with_error_code(error_code::code(Some(ErrorCode::InvalidRequest)))
             .with_name(Some(topic.name.clone()))
-            .with_topic_authorized_operations(authorized_operations::NOT_ASKED)
+            .with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
     };
     DescribeTopicPartitionsResponse::default().with_topics(request.topics.iter().map(refused).collect())
 }

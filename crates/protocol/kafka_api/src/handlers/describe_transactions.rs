@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
 use daybook_shards::Transactional;
 use daybook_types::TransactionalId;
@@ -14,7 +15,7 @@ use crate::wire::text;
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let catalog = broker.shards.catalog();
@@ -23,6 +24,9 @@ pub(super) async fn handle(
     asked.sort();
     asked.dedup();
     let states = asked.into_iter().map(|id| {
+        if let Err(denied) = caller.check(Operation::Describe, Resource::transactional_id(&id)) {
+            return TransactionState::default().with_error_code(denied.code()).with_transactional_id(id);
+        }
         let key = TransactionalId::new(&id.0);
         let shard = broker.shards.of_transaction(&key);
         if shard.follows() {
@@ -31,7 +35,9 @@ pub(super) async fn handle(
                 .with_transactional_id(id);
         }
         let found = shard.inspect_transactions(|all| all.get(&key).cloned());
-        state(&catalog, &id, found).with_transactional_id(id)
+        let mut state = state(&catalog, &id, found);
+        state.topics.retain(|topic| caller.may_describe(Resource::topic(&topic.topic)));
+        state.with_transactional_id(id)
     });
     DescribeTransactionsResponse::default().with_transaction_states(states.collect())
 }

@@ -1,10 +1,12 @@
 //! Expands the API table into the list of versions and into the code that decodes a request and calls its handler.
 
 use bytes::Bytes;
+use daybook_auth::{Operation, Resource};
 use thiserror::Error;
 
 use super::{api_versions, streams_group_describe, streams_group_heartbeat};
 use crate::answer::Answer;
+use crate::authorization::Rule;
 use crate::broker::{Caller, SharedBroker};
 use crate::error_code::ErrorCode;
 use crate::frame::{FrameError, Head, Opened, open};
@@ -15,8 +17,8 @@ use crate::wire::{self, ApiKey, BodyError, EncodeError, Request, messages};
 
 /// The APIs that the message library lacks. Their modules decode with a [`Reader`] and respond with a [`wire::Writer`].
 const WITH_OWN_CODEC: &[Row] = &[
-    Row::new(Api::StreamsGroupHeartbeat, "streams_group_heartbeat", 0, 0),
-    Row::new(Api::StreamsGroupDescribe, "streams_group_describe", 0, 0),
+    Row::new(Api::StreamsGroupHeartbeat, "streams_group_heartbeat", 0, 0, Rule::InHandler),
+    Row::new(Api::StreamsGroupDescribe, "streams_group_describe", 0, 0, Rule::InHandler),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +38,7 @@ impl PartialEq<ApiKey> for Api {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     pub(crate) api: Api,
+    pub(crate) rule: Rule,
     pub name: &'static str,
     pub first_version: i16,
     pub last_version: i16,
@@ -44,10 +47,10 @@ pub struct Row {
 }
 
 impl Row {
-    const fn new(api: Api, name: &'static str, first_version: i16, last_version: i16) -> Self {
+    const fn new(api: Api, name: &'static str, first_version: i16, last_version: i16, rule: Rule) -> Self {
         // librdkafka assumes that a broker without Produce version 0 does not support record batches (KAFKA-18659).
         let advertised_first_version = if matches!(api, Api::Library(ApiKey::Produce)) { 0 } else { first_version };
-        Self { api, name, first_version, last_version, advertised_first_version }
+        Self { api, rule, name, first_version, last_version, advertised_first_version }
     }
 
     pub fn key(&self) -> i16 {
@@ -127,23 +130,59 @@ macro_rules! decode_body {
     };
 }
 
-/// Calls a handler as the style of its row requires.
+/// Calls a module's `handle` if the rule of its row allows the request, and otherwise builds the denial.
+macro_rules! handle_if_allowed {
+    ([$rule:ident], $module:ident, $broker:ident, $caller:ident, $request:ident) => {
+        super::$module::handle($broker, $caller, $request).await
+    };
+    ([$rule:ident $operation:ident $($message:ident)?], $module:ident, $broker:ident, $caller:ident, $request:ident) => {{
+        let allowed = $caller.authorize(Operation::$operation, resource!($rule, $request));
+        if allowed.is_ok() {
+            super::$module::handle($broker, $caller, $request).await
+        } else {
+            let (mut response, denial) = (empty_response(&$request), super::refusal::code_and_text(&allowed));
+            response.error_code = denial.0;
+            $(response.$message = denial.1;)?
+            response
+        }
+    }};
+}
+
+macro_rules! resource {
+    (Cluster, $request:ident) => {
+        Resource::CLUSTER
+    };
+    (Group, $request:ident) => {
+        Resource::group(&$request.group_id)
+    };
+    (TransactionalId, $request:ident) => {
+        Resource::transactional_id(&$request.transactional_id)
+    };
+}
+
+fn empty_response<R: Request<Response: Default>>(_request: &R) -> R::Response {
+    R::Response::default()
+}
+
+/// Calls a handler as the style of its row requires. A rule that its style cannot enforce does not compile.
 macro_rules! call_handler {
-    (standard, $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {{
+    (standard, $rule:tt, $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {{
         $broker.refresh($head.row.key()).await;
-        let handled = busy(super::$module::handle($broker, $caller, $request)).await;
+        let request = $request;
+        let handled = busy(async { handle_if_allowed!($rule, $module, $broker, $caller, request) }).await;
         let (mut response, throttle_ms) = (handled.output, $broker.throttle_request($caller, handled.busy));
         response.throttle_time_ms = throttle_ms as i32;
         Ok(Answer::from(wire::encode($head.correlation_id, $head.version, &response)?).throttled(throttle_ms))
     }};
-    (unthrottled, $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {{
-        let response = super::$module::handle($broker, $caller, $request).await;
+    (unthrottled, $rule:tt, $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {{
+        let request = $request;
+        let response = handle_if_allowed!($rule, $module, $broker, $caller, request);
         Ok(Answer::from(wire::encode($head.correlation_id, $head.version, &response)?))
     }};
-    (custom, $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {
+    (custom, [InHandler], $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {
         super::$module::answer($broker, $caller, $head.correlation_id, $request).await
     };
-    (pipelined, $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {
+    (session, [$(InHandler)? $(Public)?], $module:ident, $broker:ident, $caller:ident, $head:ident, $request:expr) => {
         Err(FrameError::UnknownApi { key: $head.row.key() }.into())
     };
 }
@@ -159,9 +198,12 @@ macro_rules! call_with_own_codec {
 }
 
 macro_rules! expand_table {
-    ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident;)*) => {
+    ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident,
+        $rule:ident $(($operation:ident $(, $message:ident)?))?;)*) => {
         /// The supported APIs that the message library knows, ordered by API key.
-        pub const TABLE: &[Row] = &[$(Row::new(Api::Library(ApiKey::$api), stringify!($module), $first, $last)),*];
+        pub const TABLE: &[Row] = &[$(
+            Row::new(Api::Library(ApiKey::$api), stringify!($module), $first, $last, Rule::$rule $((Operation::$operation))?)
+        ),*];
 
         /// The layout of a request, or `None` for an unsupported API, whose requests are never decoded.
         pub(crate) fn layout_of(api: ApiKey) -> Option<Layout> {
@@ -171,7 +213,7 @@ macro_rules! expand_table {
             }
         }
 
-        /// Decodes and handles any request that is not pipelined.
+        /// Decodes and handles any request that the session does not handle itself.
         pub(crate) async fn answer(
             broker: &SharedBroker,
             caller: &Caller,
@@ -182,7 +224,8 @@ macro_rules! expand_table {
                 Api::StreamsGroupHeartbeat => call_with_own_codec!(streams_group_heartbeat, broker, caller, head, body),
                 Api::StreamsGroupDescribe => call_with_own_codec!(streams_group_describe, broker, caller, head, body),
                 $(Api::Library(ApiKey::$api) => call_handler!(
-                    $style, $module, broker, caller, head, decode_body!($style, $module, $request, head, body)?
+                    $style, [$rule $($operation $($message)?)?], $module, broker, caller, head,
+                    decode_body!($style, $module, $request, head, body)?
                 ),)*
                 _ => Err(FrameError::UnknownApi { key: head.row.key() }.into()),
             }

@@ -1,5 +1,7 @@
 //! ElectLeaders: each partition is led by the only broker there is, so there is never an election to hold.
 
+use daybook_auth::{Operation, Resource};
+
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
 use crate::handlers::refusal::{Refusal, code_and_text};
@@ -9,10 +11,11 @@ use crate::wire::messages::{ElectLeadersRequest, ElectLeadersResponse};
 /// Kafka's `ElectionType`: preferred or unclean.
 const ELECTION_TYPES: [i8; 2] = [0, 1];
 
-pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: ElectLeadersRequest) -> ElectLeadersResponse {
+pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ElectLeadersRequest) -> ElectLeadersResponse {
     if !ELECTION_TYPES.contains(&request.election_type) {
         return ElectLeadersResponse::default().with_error_code(error_code::code(Some(ErrorCode::InvalidRequest)));
     }
+    let allowed = caller.authorize(Operation::Alter, Resource::CLUSTER);
     let catalog = broker.shards.catalog();
     // If all partitions are requested, those that need no election are omitted.
     let asked = request.topic_partitions.unwrap_or_default();
@@ -27,13 +30,15 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: ElectLead
                     Refusal::new(ErrorCode::ElectionNotNeeded, message)
                 }
             });
-            let (code, message) = code_and_text(&outcome);
+            let (code, message) = code_and_text(&allowed.clone().and(outcome));
             PartitionResult::default().with_partition_id(index).with_error_code(code).with_error_message(message)
         };
         let partitions = asked.partitions.iter().map(|index| partition(*index)).collect();
         ReplicaElectionResult::default().with_partition_result(partitions).with_topic(asked.topic)
     });
-    ElectLeadersResponse::default().with_replica_election_results(results.collect())
+    // Version 0 has errors only for partitions.
+    let code = if caller.version > 0 { code_and_text(&allowed).0 } else { 0 };
+    ElectLeadersResponse::default().with_error_code(code).with_replica_election_results(results.collect())
 }
 
 fn unknown(message: String) -> Refusal {

@@ -35,7 +35,7 @@ pub(super) async fn answer(
     request: FetchRequest,
 ) -> Result<Answer, super::RequestError> {
     let version = caller.version;
-    let window_max = broker.quotas.window_max(&broker.shards.catalog(), Measure::Fetch, &caller.client_id);
+    let window_max = broker.quotas.window_max(&broker.shards.catalog(), Measure::Fetch, caller.quota_client());
     let limits = Limits {
         bytes_max: usize::try_from(request.max_bytes)
             .unwrap_or(0)
@@ -48,11 +48,11 @@ pub(super) async fn answer(
     let wait_max =
         Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(broker.options.fetch_wait_max);
     let rack = request.rack_id.clone();
-    let fetching = match broker.fetch_sessions.begin(ask(version, request), broker.monotonic_ms()) {
+    let fetching = match broker.fetch_sessions.begin(ask(caller, request), broker.monotonic_ms()) {
         Ok(fetching) => fetching,
         Err(error) => return Ok(encode_error(version, correlation_id, error)),
     };
-    let mut targets = targets(&broker.shards.catalog(), &limits, &fetching.partitions);
+    let mut targets = targets(caller, &broker.shards.catalog(), &limits, &fetching.partitions);
     let near = route(broker, &rack, &mut targets).await;
     let Handled { output: gathered, busy } = match near {
         Some(replica) => {
@@ -111,17 +111,17 @@ async fn route(broker: &Broker, rack: &str, targets: &mut [Target]) -> Option<Br
 /// their bytes are not counted.
 fn throttle(broker: &Broker, caller: &Caller, bytes: usize, busy: Duration) -> u32 {
     let (catalog, now_ms) = (broker.shards.catalog(), broker.monotonic_ms());
-    let (quotas, client_id, bytes) = (&broker.quotas, &*caller.client_id, bytes as f64);
-    let of_bytes = quotas.record(&catalog, Measure::Fetch, client_id, bytes, now_ms);
-    let throttle_ms = of_bytes.max(quotas.record_request(&catalog, client_id, busy, now_ms));
+    let (quotas, client, bytes) = (&broker.quotas, caller.quota_client(), bytes as f64);
+    let of_bytes = quotas.record(&catalog, Measure::Fetch, client, bytes, now_ms);
+    let throttle_ms = of_bytes.max(quotas.record_request(&catalog, client, busy, now_ms));
     if throttle_ms > 0 {
-        quotas.unrecord(&catalog, Measure::Fetch, client_id, bytes, now_ms);
+        quotas.unrecord(&catalog, Measure::Fetch, client, bytes, now_ms);
     }
     throttle_ms
 }
 
-fn ask(version: i16, request: FetchRequest) -> Ask {
-    let by_id = version >= BY_ID_FROM;
+fn ask(caller: &Caller, request: FetchRequest) -> Ask {
+    let by_id = caller.version >= BY_ID_FROM;
     let topic = |name: StrBytes, id| if by_id { TopicRef::Id(id) } else { TopicRef::Name(own_name(&name)) };
     let mut wanted = Vec::new();
     for asked in request.topics {
@@ -142,7 +142,14 @@ fn ask(version: i16, request: FetchRequest) -> Ask {
         forgotten
             .extend(asked.partitions.into_iter().map(|partition| PartitionRef { topic: topic.clone(), partition }));
     }
-    Ask { session_id: request.session_id, epoch: request.session_epoch, by_id, wanted, forgotten }
+    Ask {
+        user: caller.identity.name().to_owned(),
+        session_id: request.session_id,
+        epoch: request.session_epoch,
+        by_id,
+        wanted,
+        forgotten,
+    }
 }
 
 /// Copies a name, so that a session does not keep the request buffer alive. A truncated name is still too long to match

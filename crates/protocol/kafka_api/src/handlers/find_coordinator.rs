@@ -1,5 +1,7 @@
 //! FindCoordinator: the leader is the coordinator for every key.
 
+use daybook_auth::{Operation, Resource};
+
 use crate::broker::{Broker, Caller, Endpoint};
 use crate::cluster::Cluster;
 use crate::error_code::ErrorCode;
@@ -21,10 +23,10 @@ pub(super) async fn handle(
 ) -> FindCoordinatorResponse {
     let FindCoordinatorRequest { key, key_type, coordinator_keys, .. } = request;
     if caller.version >= BATCHED_FROM {
-        let coordinators = coordinator_keys.into_iter().map(|key| coordinator(broker, key_type, key)).collect();
+        let coordinators = coordinator_keys.into_iter().map(|key| coordinator(broker, caller, key_type, key)).collect();
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
     }
-    let found = coordinator(broker, key_type, key);
+    let found = coordinator(broker, caller, key_type, key);
     FindCoordinatorResponse::default()
         .with_error_code(found.error_code)
         .with_error_message(found.error_message)
@@ -33,9 +35,14 @@ pub(super) async fn handle(
         .with_port(found.port)
 }
 
-fn coordinator(broker: &Broker, key_type: i8, key: StrBytes) -> Coordinator {
+fn coordinator(broker: &Broker, caller: &Caller, key_type: i8, key: StrBytes) -> Coordinator {
     let cluster = Cluster::of(broker);
-    let checked = check(key_type, &key).and_then(|()| match cluster.has_leader() {
+    let allowed = match key_type {
+        OF_GROUP => caller.authorize(Operation::Describe, Resource::group(&key)),
+        OF_TRANSACTION => caller.authorize(Operation::Describe, Resource::transactional_id(&key)),
+        _ => caller.authorize(Operation::ClusterAction, Resource::CLUSTER),
+    };
+    let checked = allowed.and(check(key_type, &key)).and_then(|()| match cluster.has_leader() {
         true => Ok(()),
         false => Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, "the cluster has no leader; try again")),
     });

@@ -7,7 +7,7 @@ use crate::wire::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConf
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let asked = request.resources.into_iter().map(|resource| Asked {
@@ -21,7 +21,7 @@ pub(super) async fn handle(
             })
             .collect(),
     });
-    let outcomes = alter(broker, asked.collect(), Mode::Change, request.validate_only).await;
+    let outcomes = alter(broker, caller, asked.collect(), Mode::Change, request.validate_only).await;
     IncrementalAlterConfigsResponse::default().with_responses(reported!(AlterConfigsResourceResponse, outcomes))
 }
 

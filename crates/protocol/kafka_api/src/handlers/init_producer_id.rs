@@ -1,6 +1,7 @@
 //! InitProducerId: allocates the id that makes a producer idempotent (KIP-98). For a transactional id, it also fences
 //! all earlier producers.
 
+use daybook_auth::{Operation, Resource};
 use daybook_command::{AllocateProducerId, InitProducer, ProducerIdAllocated};
 use daybook_types::{ProducerEpoch, ProducerId, TransactionalId};
 
@@ -13,7 +14,7 @@ use crate::wire::messages::{self, InitProducerIdRequest, InitProducerIdResponse}
 const FENCED_FROM: i16 = 4;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: InitProducerIdRequest) -> InitProducerIdResponse {
-    match init(broker, request).await {
+    match init(broker, caller, request).await {
         Ok(reported) => InitProducerIdResponse::default()
             .with_producer_id(messages::ProducerId(reported.id.0))
             .with_producer_epoch(reported.epoch.0),
@@ -27,7 +28,17 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: InitProduc
     }
 }
 
-async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<ProducerIdAllocated, ErrorCode> {
+async fn init(
+    broker: &Broker,
+    caller: &Caller,
+    request: InitProducerIdRequest,
+) -> Result<ProducerIdAllocated, ErrorCode> {
+    match &request.transactional_id {
+        Some(id) => caller.check(Operation::Write, Resource::transactional_id(id))?,
+        // KIP-679
+        None if caller.identity.allows_any(Operation::Write, daybook_auth::ResourceType::Topic) => {}
+        None => caller.check(Operation::IdempotentWrite, Resource::CLUSTER)?,
+    }
     if (request.producer_id.0 == -1) != (request.producer_epoch == -1) {
         return Err(ErrorCode::InvalidRequest);
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use daybook_auth::{Operation, Resource};
 use daybook_group_coordinator::{GroupError, GroupKind, GroupState, ListedGroup};
 use daybook_share_coordinator::GroupInfo;
 use daybook_types::GroupId;
@@ -16,7 +17,7 @@ use crate::wire::{StrBytes, text};
 /// Groups of KIP-932: the type, and the protocol type too.
 const SHARE_TYPE: &str = "share";
 
-pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
+pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
     // Clients ask every broker and merge the lists.
     if broker.shards.of_whole_request().follows() {
         return ListGroupsResponse::default().with_error_code(empty_list_code(broker));
@@ -33,6 +34,9 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: ListGroup
             }
             Err(error) => response.error_code = error_code::code(Some(error_code::of_share(&error))),
         }
+    }
+    if !caller.allows_on_cluster(Operation::Describe) {
+        response.groups.retain(|group| caller.may_describe(Resource::group(&group.group_id)));
     }
     response
 }

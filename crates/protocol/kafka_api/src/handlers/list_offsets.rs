@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use daybook_auth::{Operation, Resource};
 use daybook_shards::{Isolation, ReadError, ShardHandle};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 use tracing::error;
@@ -58,9 +59,12 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ListOffset
     let isolation = isolation::of(request.isolation_level);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
+        let allowed = caller.check(Operation::Describe, Resource::topic(&topic.name));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in topic.partitions {
-            let found = if duplicates.contains(&(topic.name.clone(), asked.partition_index)) {
+            let found = if let Err(denied) = allowed {
+                Err(denied)
+            } else if duplicates.contains(&(topic.name.clone(), asked.partition_index)) {
                 Err(ErrorCode::InvalidRequest)
             } else {
                 answer(broker, caller.version, isolation, &topic.name, &asked).await

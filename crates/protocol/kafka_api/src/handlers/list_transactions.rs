@@ -1,5 +1,6 @@
 //! ListTransactions: transactional ids by state, producer, duration and pattern (KIP-664, KIP-994, KIP-1152).
 
+use daybook_auth::Resource;
 use daybook_shards::Transactional;
 use daybook_types::{TimestampMs, TransactionalId};
 use regex::{Regex, RegexBuilder};
@@ -29,7 +30,7 @@ const CHUNK: usize = 1000;
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     // Clients ask every broker and merge the lists.
@@ -69,6 +70,7 @@ pub(super) async fn handle(
         }
         after = last;
     }
+    states.retain(|state| caller.may_describe(Resource::transactional_id(&state.transactional_id)));
     ListTransactionsResponse::default().with_unknown_state_filters(unknown).with_transaction_states(states)
 }
 

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use daybook_auth::{Operation, Resource};
 use daybook_catalog::{OFFSETS_TOPIC, Topic};
-use daybook_types::{TopicId, TopicName as LegalName};
+use daybook_types::TopicName as LegalName;
 
+use crate::authorization::OPERATIONS_NOT_ASKED;
 use crate::broker::{Broker, Caller};
 use crate::cluster::Cluster;
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::{authorized_operations, topic_change};
+use crate::handlers::topic_change;
+use crate::topic_ref::TopicRef;
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
 use crate::wire::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -27,12 +30,12 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: MetadataRe
     let version = caller.version;
     let with_operations = request.include_topic_authorized_operations;
     let topics = match request.topics {
-        None => all(broker, with_operations),
-        Some(asked) if asked.is_empty() && version == EMPTY_IS_ALL_IN => all(broker, with_operations),
+        None => all(broker, caller, with_operations),
+        Some(asked) if asked.is_empty() && version == EMPTY_IS_ALL_IN => all(broker, caller, with_operations),
         Some(asked) => {
             let may_create = broker.options.auto_create_topics
                 && (version < CREATION_FLAG_FROM || request.allow_auto_topic_creation);
-            some(broker, version, asked, may_create, with_operations).await
+            some(broker, caller, asked, may_create, with_operations).await
         }
     };
     let mut cluster = Cluster::of(broker);
@@ -44,45 +47,57 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: MetadataRe
             .with_port(node.port)
             .with_rack(node.rack)
     });
-    let operations = request.include_cluster_authorized_operations.then_some(authorized_operations::CLUSTER);
+    let operations = caller.authorized_operations(request.include_cluster_authorized_operations, Resource::CLUSTER);
     MetadataResponse::default()
         .with_brokers(brokers.collect())
         .with_cluster_id(Some(text(broker.options.cluster_id.clone())))
         .with_controller_id(cluster.leader.node)
         .with_topics(topics)
-        .with_cluster_authorized_operations(operations.unwrap_or(authorized_operations::NOT_ASKED))
+        .with_cluster_authorized_operations(operations)
 }
 
-fn all(broker: &Broker, with_operations: bool) -> Vec<MetadataResponseTopic> {
-    broker.shards.catalog().topics().map(|topic| describe(broker, topic, with_operations)).collect()
+fn all(broker: &Broker, caller: &Caller, with_operations: bool) -> Vec<MetadataResponseTopic> {
+    let catalog = broker.shards.catalog();
+    let visible = catalog.topics().filter(|topic| caller.may_describe(Resource::topic(topic.name.as_str())));
+    visible.map(|topic| describe(broker, caller, topic, with_operations)).collect()
 }
 
 async fn some(
     broker: &Broker,
-    version: i16,
+    caller: &Caller,
     asked: Vec<MetadataRequestTopic>,
     may_create: bool,
     with_operations: bool,
 ) -> Vec<MetadataResponseTopic> {
-    if asked.iter().any(|topic| version >= BY_ID_FROM && !topic.topic_id.is_nil()) {
+    if asked.iter().any(|topic| caller.version >= BY_ID_FROM && !topic.topic_id.is_nil()) {
         // Kafka looks at names only where no id is named.
-        return by_id(broker, asked, with_operations);
+        return by_id(broker, caller, asked, with_operations);
     }
-    let names: BTreeSet<StrBytes> = asked.into_iter().filter_map(|topic| topic.name).map(|name| name.0).collect();
+    let mut names: BTreeSet<StrBytes> = asked.into_iter().filter_map(|topic| topic.name).map(|name| name.0).collect();
+    let mut denied = Vec::new();
     let missing: Vec<LegalName> = {
         let catalog = broker.shards.catalog();
+        names.retain(|name| {
+            let needs_creation = may_create && name.as_str() != OFFSETS_TOPIC && catalog.topic(name).is_none();
+            let is_allowed = caller.check(Operation::Describe, Resource::topic(name)).is_ok()
+                && (!needs_creation || caller.authorize_creation(name).is_ok());
+            if !is_allowed {
+                denied.push(unknown(ErrorCode::TopicAuthorizationFailed, Some(TopicName(name.clone()))));
+            }
+            is_allowed
+        });
         // Monitoring tools expect that the offsets topic exists, and usually forbid automatic creation.
         let is_created = |name: &str| name == OFFSETS_TOPIC || (may_create && !catalog.is_reserved(name));
         let missing = names.iter().filter(|name| catalog.topic(name).is_none() && is_created(name));
         missing.filter_map(|name| LegalName::new(name).ok()).collect()
     };
     let created = match missing.is_empty() {
-        false => topic_change::create_with_defaults(broker, &missing).await,
+        false => topic_change::create_with_defaults(broker, caller, &missing).await,
         true => Ok(()),
     };
     let catalog = broker.shards.catalog();
     let topic = |name: StrBytes| match catalog.topic(&name) {
-        Some(topic) => describe(broker, topic, with_operations),
+        Some(topic) => describe(broker, caller, topic, with_operations),
         None => {
             let error = match (LegalName::new(&name), &created) {
                 (Err(_), _) => ErrorCode::InvalidTopicException,
@@ -93,15 +108,20 @@ async fn some(
             unknown(error, Some(TopicName(name)))
         }
     };
-    names.into_iter().map(topic).collect()
+    names.into_iter().map(topic).chain(denied).collect()
 }
 
-fn by_id(broker: &Broker, asked: Vec<MetadataRequestTopic>, with_operations: bool) -> Vec<MetadataResponseTopic> {
+fn by_id(
+    broker: &Broker,
+    caller: &Caller,
+    asked: Vec<MetadataRequestTopic>,
+    with_operations: bool,
+) -> Vec<MetadataResponseTopic> {
     let catalog = broker.shards.catalog();
     let ids: BTreeSet<_> = asked.iter().map(|topic| topic.topic_id).filter(|id| !id.is_nil()).collect();
-    let topic = |id| match catalog.topic_by_id(TopicId(id)) {
-        Some(topic) => describe(broker, topic, with_operations),
-        None => unknown(ErrorCode::UnknownTopicId, None).with_topic_id(id),
+    let topic = |id| match TopicRef::Id(id).authorized(&catalog, caller, Operation::Describe) {
+        Ok(topic) => describe(broker, caller, topic, with_operations),
+        Err(error) => unknown(error, None).with_topic_id(id),
     };
     ids.into_iter().map(topic).collect()
 }
@@ -110,10 +130,10 @@ fn unknown(error: ErrorCode, name: Option<TopicName>) -> MetadataResponseTopic {
     MetadataResponseTopic::default()
         .with_error_code(error_code::code(Some(error)))
         .with_name(name)
-        .with_topic_authorized_operations(authorized_operations::NOT_ASKED)
+        .with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
 }
 
-fn describe(broker: &Broker, topic: &Topic, with_operations: bool) -> MetadataResponseTopic {
+fn describe(broker: &Broker, caller: &Caller, topic: &Topic, with_operations: bool) -> MetadataResponseTopic {
     let cluster = Cluster::of(broker);
     let partition = |index| {
         MetadataResponsePartition::default()
@@ -124,13 +144,13 @@ fn describe(broker: &Broker, topic: &Topic, with_operations: bool) -> MetadataRe
             .with_replica_nodes(cluster.replicas.clone())
             .with_isr_nodes(cluster.in_sync.clone())
     };
-    let operations = with_operations.then_some(authorized_operations::TOPIC);
+    let operations = caller.authorized_operations(with_operations, Resource::topic(topic.name.as_str()));
     MetadataResponseTopic::default()
         .with_name(Some(TopicName(text(topic.name.as_str()))))
         .with_topic_id(wire::uuid(topic.id))
         .with_is_internal(topic.settings.internal)
         .with_partitions((0..topic.partitions).map(partition).collect())
-        .with_topic_authorized_operations(operations.unwrap_or(authorized_operations::NOT_ASKED))
+        .with_topic_authorized_operations(operations)
 }
 
 pub(super) const LAYOUT: crate::layout::Layout = {

@@ -6,7 +6,7 @@ use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code;
-use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, check_kind, sort};
+use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, sort};
 use crate::wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::wire::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use crate::wire::messages::{OffsetCommitRequest, OffsetCommitResponse};
@@ -21,7 +21,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetComm
         instance: request.group_instance_id.as_deref().map(InstanceId::new),
         generation: Generation(request.generation_id_or_member_epoch),
     };
-    let kind = check_kind(broker, &group);
+
     let topics = request.topics.into_iter().map(|OffsetCommitRequestTopic { name, partitions, .. }| {
         let asked = |partition: OffsetCommitRequestPartition| AskedOffset {
             index: partition.partition_index,
@@ -31,7 +31,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetComm
         };
         (name, partitions.into_iter().map(asked))
     });
-    let (outcomes, offsets) = sort(broker, topics, kind);
+    let (outcomes, offsets) = sort(broker, caller, &group, None, topics);
     let committed = if offsets.is_empty() {
         Ok(())
     } else {

@@ -1,9 +1,10 @@
 //! Shared by OffsetCommit and TxnOffsetCommit: validates offsets and collects the results by topic.
 
+use daybook_auth::{Operation, Resource};
 use daybook_command::OffsetToCommit;
 use daybook_types::{GroupId, Offset, PartitionId};
 
-use crate::broker::Broker;
+use crate::broker::{Broker, Caller};
 use crate::error_code::ErrorCode;
 use crate::topic_ref::TopicRef;
 use crate::wire::StrBytes;
@@ -22,17 +23,23 @@ pub(super) struct Outcomes(Vec<TopicOutcomes>);
 
 pub(super) type TopicOutcomes = (TopicName, Vec<(i32, Option<ErrorCode>)>);
 
-/// Separates the offsets that can be committed from the errors. `kind` is the result of [`check_kind`].
+/// Separates the offsets that can be committed from the errors. Checks all access rules of both requests.
 pub(super) fn sort<T: IntoIterator<Item = AskedOffset>>(
     broker: &Broker,
+    caller: &Caller,
+    group: &GroupId,
+    transactional_id: Option<&str>,
     topics: impl IntoIterator<Item = (TopicName, T)>,
-    kind: Result<(), ErrorCode>,
 ) -> (Outcomes, Vec<OffsetToCommit>) {
+    let allowed = transactional_id
+        .map_or(Ok(()), |id| caller.check(Operation::Write, Resource::transactional_id(id)))
+        .and_then(|()| caller.check(Operation::Read, Resource::group(group.as_str())));
+    let kind = check_kind(broker, group);
     let catalog = broker.shards.catalog();
     let mut offsets = Vec::new();
     let mut outcomes = Vec::new();
     for (name, asked) in topics {
-        let topic = TopicRef::Name(name.0.clone()).find(&catalog);
+        let topic = allowed.and_then(|()| TopicRef::Name(name.0.clone()).authorized(&catalog, caller, Operation::Read));
         let mut partitions = Vec::new();
         for asked in asked {
             let index = asked.index;
@@ -72,6 +79,6 @@ impl Outcomes {
 }
 
 /// Share groups do not commit offsets; their progress is stored separately.
-pub(super) fn check_kind(broker: &Broker, group: &GroupId) -> Result<(), ErrorCode> {
+fn check_kind(broker: &Broker, group: &GroupId) -> Result<(), ErrorCode> {
     if broker.is_share_group(group) { Err(ErrorCode::GroupIdNotFound) } else { Ok(()) }
 }

@@ -1,5 +1,6 @@
 //! OffsetDelete: deletes committed offsets of a group, unless a member subscribes to the topic.
 
+use daybook_auth::{Operation, Resource};
 use daybook_command::DeleteOffsets;
 use daybook_types::{GroupId, PartitionId};
 
@@ -13,22 +14,27 @@ use crate::wire::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicName
 /// The result for each partition of the request, by topic.
 type Outcomes = Vec<(TopicName, Vec<(i32, Result<PartitionId, ErrorCode>)>)>;
 
-pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let group = group_id(&request.group_id);
-    let outcomes = match sort(broker, &group, request) {
+    let outcomes = match sort(broker, caller, &group, request) {
         Ok(outcomes) => outcomes,
         Err(error) => return OffsetDeleteResponse::default().with_error_code(error_code::code(Some(error))),
     };
     let partitions =
         outcomes.iter().flat_map(|(_, partitions)| partitions.iter().filter_map(|(_, id)| id.ok())).collect();
-    match delete(broker, group, partitions).await {
+    match delete(broker, caller, group, partitions).await {
         Err(error) => OffsetDeleteResponse::default().with_error_code(error_code::code(Some(error))),
         Ok(()) => OffsetDeleteResponse::default().with_topics(outcomes.into_iter().map(topic).collect()),
     }
 }
 
 /// Separates the offsets that can be deleted from the errors.
-fn sort(broker: &Broker, group: &GroupId, request: OffsetDeleteRequest) -> Result<Outcomes, ErrorCode> {
+fn sort(
+    broker: &Broker,
+    caller: &Caller,
+    group: &GroupId,
+    request: OffsetDeleteRequest,
+) -> Result<Outcomes, ErrorCode> {
     let names: Vec<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
     let coordinator = broker.coordinator().map_err(error_code::of_group)?;
     let subscribed = coordinator.subscribed(group, &names).map_err(error_code::of_group)?;
@@ -38,7 +44,7 @@ fn sort(broker: &Broker, group: &GroupId, request: OffsetDeleteRequest) -> Resul
     }
     let catalog = broker.shards.catalog();
     let topics = request.topics.into_iter().zip(subscribed).map(|(asked, is_subscribed)| {
-        let found = TopicRef::Name(asked.name.0.clone()).find(&catalog);
+        let found = TopicRef::Name(asked.name.0.clone()).authorized(&catalog, caller, Operation::Read);
         let outcome = |index: i32| {
             let id = found.and_then(|topic| topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition));
             let outcome = if is_subscribed { id.and(Err(ErrorCode::GroupSubscribedToTopic)) } else { id };
@@ -50,12 +56,19 @@ fn sort(broker: &Broker, group: &GroupId, request: OffsetDeleteRequest) -> Resul
     Ok(topics.collect())
 }
 
-async fn delete(broker: &Broker, group: GroupId, partitions: Vec<PartitionId>) -> Result<(), ErrorCode> {
+async fn delete(
+    broker: &Broker,
+    caller: &Caller,
+    group: GroupId,
+    partitions: Vec<PartitionId>,
+) -> Result<(), ErrorCode> {
     if partitions.is_empty() {
         return Ok(());
     }
     let coordinator = broker.coordinator().map_err(error_code::of_group)?;
-    coordinator.delete_offsets(DeleteOffsets { group, partitions }).await.map_err(error_code::of_group)
+    let deleted = coordinator.delete_offsets(DeleteOffsets { group: group.clone(), partitions }).await;
+    caller.audit("delete_offsets", Resource::group(group.as_str()), &deleted);
+    deleted.map_err(error_code::of_group)
 }
 
 /// A requested partition index, with its id or an error.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
 use daybook_command::CommittedOffset;
 use daybook_group_coordinator::Generation;
@@ -29,12 +30,13 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetFetc
     let require_stable = request.require_stable;
     // Old offsets would make a consumer process records twice, so even a leader confirms that it still leads.
     let stale = broker.shards.of_whole_request().catch_up().await.err().map(|_| ErrorCode::NotCoordinator);
+    let refusal = |group: &str| caller.check(Operation::Describe, Resource::group(group)).err().or(stale);
     if caller.version >= BATCHED_FROM {
         let group = |asked: OffsetFetchRequestGroup| {
-            match stale.or_else(|| error_of(broker, &asked)) {
+            match refusal(&asked.group_id).or_else(|| error_of(broker, &asked)) {
                 Some(error) => OffsetFetchResponseGroup::default().with_error_code(error_code::code(Some(error))),
                 None => {
-                    let found = topics(broker, &asked.group_id.0, require_stable, asked.topics);
+                    let found = topics(broker, caller, &asked.group_id.0, require_stable, asked.topics);
                     OffsetFetchResponseGroup::default().with_topics(found)
                 }
             }
@@ -46,20 +48,19 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetFetc
         groups.retain(|asked| asked.topics.is_some() || reported_in_full.insert(asked.group_id.clone()));
         return OffsetFetchResponse::default().with_groups(groups.into_iter().map(group).collect());
     }
-    let asked = request.topics.map(|topics| {
+    let asked: Option<Vec<_>> = request.topics.map(|topics| {
         let topic = |topic: OffsetFetchRequestTopic| {
             OffsetFetchRequestTopics::default().with_name(topic.name).with_partition_indexes(topic.partition_indexes)
         };
         topics.into_iter().map(topic).collect()
     });
-    let mut found = topics(broker, &request.group_id.0, require_stable, asked);
-    let code = error_code::code(stale);
-    if stale.is_some() {
+    let error = refusal(&request.group_id);
+    let code = error_code::code(error);
+    let found = match error {
+        None => topics(broker, caller, &request.group_id.0, require_stable, asked),
         // Version 1 has errors only for partitions.
-        for partition in found.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            (partition.error_code, partition.committed_offset) = (code, -1);
-        }
-    }
+        Some(error) => asked.into_iter().flatten().map(|topic| failed(topic, error)).collect(),
+    };
     OffsetFetchResponse::default().with_error_code(code).with_topics(found.into_iter().map(as_of_one_group).collect())
 }
 
@@ -82,6 +83,7 @@ fn error_of(broker: &Broker, asked: &OffsetFetchRequestGroup) -> Option<ErrorCod
 
 fn topics(
     broker: &Broker,
+    caller: &Caller,
     group: &StrBytes,
     require_stable: bool,
     asked: Option<Vec<OffsetFetchRequestTopics>>,
@@ -94,8 +96,17 @@ fn topics(
     let committed = ReportedOffsets { offsets, unstable };
     let catalog = broker.shards.catalog();
     match asked {
-        Some(asked) => asked.into_iter().map(|topic| some(&catalog, &committed, topic)).collect(),
-        None => all(&catalog, &committed),
+        Some(asked) => asked
+            .into_iter()
+            .map(|topic| match caller.check(Operation::Describe, Resource::topic(&topic.name)) {
+                Ok(()) => some(&catalog, &committed, topic),
+                Err(denied) => failed(topic, denied),
+            })
+            .collect(),
+        None => all(&catalog, &committed)
+            .into_iter()
+            .filter(|topic| caller.may_describe(Resource::topic(&topic.name)))
+            .collect(),
     }
 }
 
@@ -125,6 +136,11 @@ fn some(catalog: &Catalog, committed: &ReportedOffsets, asked: OffsetFetchReques
     };
     let partitions = asked.partition_indexes.iter().map(of).collect();
     OffsetFetchResponseTopics::default().with_name(asked.name).with_partitions(partitions)
+}
+
+fn failed(asked: OffsetFetchRequestTopics, error: ErrorCode) -> OffsetFetchResponseTopics {
+    let partitions = asked.partition_indexes.iter().map(|index| partition(*index, None).with_error_code(error.code()));
+    OffsetFetchResponseTopics::default().with_name(asked.name).with_partitions(partitions.collect())
 }
 
 fn all(catalog: &Catalog, committed: &ReportedOffsets) -> Vec<OffsetFetchResponseTopics> {

@@ -4,6 +4,7 @@
 //! returned for every epoch up to the current one. Only the leader answers, because the end of a follower can be behind
 //! what the client has read.
 
+use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
 
 use crate::broker::{Broker, Caller};
@@ -19,13 +20,13 @@ const UNDEFINED: i32 = -1;
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let catalog = broker.shards.catalog();
     let topics = request.topics.into_iter().map(|topic| {
         let partition = |asked: &OffsetForLeaderPartition| {
-            let found = end(broker, &catalog, &topic.topic.0, asked);
+            let found = end(broker, caller, &catalog, &topic.topic.0, asked);
             let (leader_epoch, end_offset) = found.unwrap_or((UNDEFINED, UNDEFINED.into()));
             EpochEndOffset::default()
                 .with_error_code(error_code::code(found.err()))
@@ -41,10 +42,14 @@ pub(super) async fn handle(
 
 fn end(
     broker: &Broker,
+    caller: &Caller,
     catalog: &Catalog,
     topic: &StrBytes,
     asked: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
+    if !caller.allows_on_cluster(Operation::ClusterAction) {
+        caller.check(Operation::Describe, Resource::topic(topic))?;
+    }
     check_leads(broker.shards.of_whole_request())?;
     let partition = catalog.topic(topic).and_then(|topic| topic.partition(asked.partition));
     let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;

@@ -8,6 +8,7 @@ mod stage;
 
 use std::borrow::Cow;
 
+use daybook_auth::{Operation, Resource};
 use daybook_command::{
     Acknowledged, AppendBatch, AppendRefusal, AppendToTransaction, Appended, Command, Outcome, Pending, ProposeError,
     Stage, TransactionRefusal,
@@ -86,15 +87,20 @@ pub(crate) struct Produced {
 pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -> (Vec<Command>, Waiting) {
     let catalog = broker.shards.catalog();
     let shard = broker.shards.of_whole_request();
+    // Some clients send an empty id with records that are not transactional.
+    let transactional_id = request.transactional_id.filter(|id| !id.is_empty()).map(|id| TransactionalId::new(&id.0));
+    let denied = transactional_id
+        .as_ref()
+        .and_then(|id| caller.check(Operation::Write, Resource::transactional_id(id.as_str())).err());
     let request_refusal = match request.acks {
-        -1..=1 => check_leads(shard).err(),
+        -1..=1 => denied.or(check_leads(shard).err()),
         _ => Some(ErrorCode::InvalidRequiredAcks),
     };
     let mut replicas = None;
     // Only acks=1 allows an early answer. A mirror copies the headers of records, and must keep its own guarantee.
     let mut stage = if request.acks == 1 { Stage::Accepted } else { Stage::Applied };
     let now = now();
-    let transactional_id = request.transactional_id.as_ref().map(|id| TransactionalId::new(&id.0));
+
     let joins = caller.version >= JOINS_FROM;
     let mut commands = Vec::new();
     let mut topics = Vec::with_capacity(request.topic_data.len());
@@ -104,7 +110,7 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
         } else {
             TopicRef::Name(asked.name.0.clone())
         };
-        let topic = named.find(&catalog).and_then(|topic| {
+        let topic = named.authorized(&catalog, caller, Operation::Write).and_then(|topic| {
             if request.acks == -1 {
                 replicas = replicas.max(replicas_above_majority(broker, topic.settings.min_insync_replicas)?);
             }

@@ -1,5 +1,8 @@
 //! An error code with the text that explains it, as answers about topics, configs and coordinators carry them.
 
+use daybook_auth::ChangeError;
+use daybook_group_coordinator::GroupError;
+
 use crate::error_code::{self, ErrorCode};
 use crate::wire::{StrBytes, text};
 
@@ -21,11 +24,23 @@ impl From<ErrorCode> for Refusal {
     }
 }
 
+impl From<GroupError> for Refusal {
+    fn from(error: GroupError) -> Self {
+        Self::new(error_code::of_group(error), error.to_string())
+    }
+}
+
+impl From<ChangeError> for Refusal {
+    fn from(error: ChangeError) -> Self {
+        Self::new(error_code::of_access_change(&error), error.to_string())
+    }
+}
+
 /// Texts may quote what a client sent, and old versions have no room for more than 32 KiB.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
 /// Code and text as they go into an answer.
-pub(super) fn code_and_text<T>(outcome: &Result<T, Refusal>) -> (i16, Option<StrBytes>) {
+pub(crate) fn code_and_text<T>(outcome: &Result<T, Refusal>) -> (i16, Option<StrBytes>) {
     match outcome {
         Ok(_) => (0, None),
         Err(Refusal { error, message }) => (error_code::code(Some(*error)), message.as_deref().map(shortened)),

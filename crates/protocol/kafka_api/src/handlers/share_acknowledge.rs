@@ -30,7 +30,7 @@ pub(super) async fn answer(
     (renews, request): (bool, ShareAcknowledgeRequest),
 ) -> Result<Answer, RequestError> {
     let group = request.group_id.clone().unwrap_or_default();
-    let handled = busy(handle(broker, request, renews)).await;
+    let handled = busy(handle(broker, caller, request, renews)).await;
     let (mut response, throttle_ms) = (handled.output, broker.throttle_request(caller, handled.busy));
     response.throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
     let mut answer = wire::encode(correlation_id, LIBRARY_VERSION, &response)?;
@@ -42,8 +42,13 @@ pub(super) async fn answer(
     Ok(Answer::from(answer).throttled(throttle_ms))
 }
 
-async fn handle(broker: &Broker, request: ShareAcknowledgeRequest, renews: bool) -> ShareAcknowledgeResponse {
-    let (group, member) = match group_and_member(request.group_id.as_ref(), request.member_id.as_ref()) {
+async fn handle(
+    broker: &Broker,
+    caller: &Caller,
+    request: ShareAcknowledgeRequest,
+    renews: bool,
+) -> ShareAcknowledgeResponse {
+    let (group, member) = match group_and_member(caller, request.group_id.as_ref(), request.member_id.as_ref()) {
         Ok(group_and_member) => group_and_member,
         Err(error) => return ShareAcknowledgeResponse::default().with_error_code(error_code::code(Some(error))),
     };
@@ -58,8 +63,13 @@ async fn handle(broker: &Broker, request: ShareAcknowledgeRequest, renews: bool)
     let mut outcomes: HashMap<PartitionId, Option<ErrorCode>> = HashMap::new();
     let mut asks: Vec<AcknowledgeAsk> = Vec::new();
     for topic in &request.topics {
+        let allowed = caller.check_read_by_id(&broker.shards.catalog(), daybook_types::TopicId(topic.topic_id));
         for asked in &topic.partitions {
             let at = partition(topic.topic_id, asked.partition_index);
+            if let Err(error) = allowed {
+                outcomes.insert(at, Some(error));
+                continue;
+            }
             let batches = asked.acknowledgement_batches.iter();
             let batches = batches.map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]));
             // A repeated partition is a client error; the second occurrence counts as malformed.

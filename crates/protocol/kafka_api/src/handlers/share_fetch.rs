@@ -45,8 +45,8 @@ pub(super) async fn answer(
 /// throttled, because they are locked for this member.
 fn throttle(broker: &Broker, caller: &Caller, bytes: usize, busy: Duration) -> u32 {
     let (catalog, now_ms) = (broker.shards.catalog(), broker.monotonic_ms());
-    let of_bytes = broker.quotas.record(&catalog, Measure::Fetch, &caller.client_id, bytes as f64, now_ms);
-    of_bytes.max(broker.quotas.record_request(&catalog, &caller.client_id, busy, now_ms))
+    let of_bytes = broker.quotas.record(&catalog, Measure::Fetch, caller.quota_client(), bytes as f64, now_ms);
+    of_bytes.max(broker.quotas.record_request(&catalog, caller.quota_client(), busy, now_ms))
 }
 
 type Refused = (ErrorCode, Option<String>);
@@ -57,8 +57,8 @@ async fn handle(
     request: &ShareFetchRequest,
     extras: FetchExtras,
 ) -> Result<(u64, IndexMap<PartitionId, SharePartitionResponse>), Refused> {
-    let (group, member) =
-        group_and_member(request.group_id.as_ref(), request.member_id.as_ref()).map_err(|error| (error, None))?;
+    let (group, member) = group_and_member(caller, request.group_id.as_ref(), request.member_id.as_ref())
+        .map_err(|error| (error, None))?;
     let fetches_nothing = request.max_bytes <= 0 || request.max_records <= 0;
     if extras.renews && !fetches_nothing {
         let message = "a request that renews locks can't fetch";
@@ -67,20 +67,28 @@ async fn handle(
     let refused = |error: &ShareError| (error_code::of_share(error), Some(error.to_string()));
     let key = SessionKey { group: group.clone(), member: member.clone() };
     let share = broker.share().map_err(|error| refused(&error))?;
-    let partitions = share.begin_fetch(&key, session_ask(caller, request)).map_err(|error| refused(&error))?;
+    let mut partitions = share.begin_fetch(&key, session_ask(caller, request)).map_err(|error| refused(&error))?;
     let settings = broker.share_settings(&group);
-    let mut reported = acknowledge(broker, &share, &group, &member, request, extras.renews && settings.renew).await;
+    let mut reported =
+        acknowledge(broker, caller, &share, &group, &member, request, extras.renews && settings.renew).await;
     if request.share_session_epoch == EPOCH_FINAL {
         share.end_session(&group, &member);
     } else if !fetches_nothing {
-        let window_max = broker.quotas.window_max(&broker.shards.catalog(), Measure::Fetch, &caller.client_id);
+        // Do not delay the results of acknowledgements by waiting for records.
+        let wait_max = wait_max(broker, request, reported.is_empty());
+        let catalog = broker.shards.catalog();
+        partitions.retain(|at| {
+            let Err(error) = caller.check_read_by_id(&catalog, at.topic) else { return true };
+            reported.entry(*at).or_default().error = Some(error);
+            false
+        });
+        let window_max = broker.quotas.window_max(&catalog, Measure::Fetch, caller.quota_client());
         let bytes_max = broker.options.fetch_bytes_max.min(window_max.unwrap_or(usize::MAX));
         let fetch = FetchAsk {
             group,
             member,
             partitions,
-            // Do not delay the results of acknowledgements by waiting for records.
-            wait_max: wait_max(broker, request, reported.is_empty()),
+            wait_max,
             bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
             bytes_max: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
             records_max: u64::try_from(request.max_records).unwrap_or(0),
@@ -126,6 +134,7 @@ fn session_ask(caller: &Caller, request: &ShareFetchRequest) -> SessionAsk {
 
 async fn acknowledge(
     broker: &SharedBroker,
+    caller: &Caller,
     share: &ShareCoordinator,
     group: &GroupId,
     member: &MemberId,
@@ -137,6 +146,10 @@ async fn acknowledge(
     for topic in &request.topics {
         for asked in topic.partitions.iter().filter(|asked| !asked.acknowledgement_batches.is_empty()) {
             let at = partition(topic.topic_id, asked.partition_index);
+            if let Err(error) = caller.check_read_by_id(&broker.shards.catalog(), at.topic) {
+                reported.entry(at).or_default().acknowledge_error = Some(error);
+                continue;
+            }
             let batches = asked.acknowledgement_batches.iter();
             let batches = batches.map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]));
             let asked =

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use daybook_auth::{Operation, Resource};
 use daybook_catalog::Catalog;
 use daybook_share_coordinator::{Described, MemberInfo};
 use daybook_types::TopicId;
 
-use super::authorized_operations;
+use super::Refusal;
 use super::member_ref::group_id;
+use super::refusal::code_and_text;
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
 use crate::wire::messages::share_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions};
@@ -18,30 +20,37 @@ const ASSIGNOR: &str = "simple";
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
     let catalog = broker.shards.catalog();
     // Each group is reported once, so that repeating a name cannot inflate the response.
     let mut seen = HashSet::new();
     let groups = request.group_ids.iter().filter(|asked| seen.insert(*asked)).map(|asked| {
-        let group = match broker.share().map(|share| share.describe(&group_id(asked))) {
-            Ok(Some(group)) => described(&catalog, &group),
-            Err(error) => {
-                DescribedGroup::default().with_error_code(error_code::code(Some(error_code::of_share(&error))))
-            }
-            Ok(None) => DescribedGroup::default()
-                .with_error_code(error_code::code(Some(ErrorCode::GroupIdNotFound)))
-                .with_error_message(Some(text(format!("Group {} not found.", asked.0)))),
-        };
-        let operations = if request.include_authorized_operations {
-            authorized_operations::GROUP
-        } else {
-            authorized_operations::NOT_ASKED
-        };
+        let found = find(broker, caller, &catalog, asked);
+        let (code, message) = code_and_text(&found);
+        let group = found.unwrap_or_default().with_error_code(code).with_error_message(message);
+        let operations = caller.authorized_operations(request.include_authorized_operations, Resource::group(asked));
         group.with_group_id(asked.clone()).with_authorized_operations(operations)
     });
     ShareGroupDescribeResponse::default().with_groups(groups.collect())
+}
+
+fn find(
+    broker: &Broker,
+    caller: &Caller,
+    catalog: &Catalog,
+    id: &crate::wire::messages::GroupId,
+) -> Result<DescribedGroup, Refusal> {
+    caller.authorize(Operation::Describe, Resource::group(id))?;
+    let found = broker.share().map_err(|error| error_code::of_share(&error))?.describe(&group_id(id));
+    let group = found.ok_or_else(|| Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {} not found.", id.0)))?;
+    for member in &group.members {
+        let assigned = member.assignment.iter().filter_map(|partition| catalog.topic_by_id(partition.topic));
+        let subscribed = member.subscribed.iter().map(|name| &**name);
+        caller.authorize_group_topics(assigned.map(|topic| topic.name.as_str()).chain(subscribed))?;
+    }
+    Ok(described(catalog, &group))
 }
 
 fn described(catalog: &Catalog, group: &Described) -> DescribedGroup {

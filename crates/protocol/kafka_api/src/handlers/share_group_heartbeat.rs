@@ -46,6 +46,7 @@ fn beat(
     group: &GroupId,
     request: ShareGroupHeartbeatRequest,
 ) -> Result<HeartbeatOutcome, Refusal> {
+    caller.authorize_group_topics(request.subscribed_topic_names.iter().flatten().map(|name| name.as_str()))?;
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     if group.as_str().trim().is_empty() {
         return invalid("a share group needs a name");

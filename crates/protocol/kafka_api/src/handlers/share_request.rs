@@ -1,24 +1,27 @@
 //! Shared by ShareFetch and ShareAcknowledge: the member's identity and its acknowledgements.
 
+use daybook_auth::{Operation, Resource};
 use daybook_share_coordinator::core::{AckError, AcknowledgeType, Acknowledgement};
 use daybook_share_coordinator::{AcknowledgeAsk, MemberId, ShareError};
 use daybook_types::{GroupId, PartitionId, PartitionIndex, TopicId};
 use uuid::Uuid;
 
-use crate::broker::Broker;
+use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
 use crate::wire::StrBytes;
 use crate::wire::messages;
 
 const RENEW: i8 = 4;
 
-/// The group and member of a request, in which both may be null.
+/// The group and member of a request, in which both may be null. Checks READ on the group.
 pub(super) fn group_and_member(
+    caller: &Caller,
     group: Option<&messages::GroupId>,
     member: Option<&StrBytes>,
 ) -> Result<(GroupId, MemberId), ErrorCode> {
     match (group, member) {
         (Some(group), Some(member)) if !group.is_empty() && !member.is_empty() => {
+            caller.check(Operation::Read, Resource::group(group))?;
             Ok((GroupId::new(&group.0), MemberId::new(member)))
         }
         (Some(group), _) if group.is_empty() => Err(ErrorCode::InvalidGroupId),

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use daybook_auth::{Operation, Resource};
 use daybook_group_coordinator::InstanceId;
 use daybook_group_coordinator::streams::{Member, Topology};
 use daybook_types::GroupId;
 
-use super::authorized_operations::{GROUP, NOT_ASKED};
 use crate::broker::{Broker, Caller};
 use crate::wire::Writer;
 use crate::wire::reader::{Read, Reader};
@@ -25,13 +25,17 @@ pub(super) fn decode(from: &mut Reader<'_>) -> Read<Request> {
     Ok(Request { groups: from.list(Reader::text)?, include_authorized_operations: from.bool()? })
 }
 
-pub(super) async fn handle(broker: &Broker, _caller: &Caller, mut request: Request, out: &mut Writer) {
+pub(super) async fn handle(broker: &Broker, caller: &Caller, mut request: Request, out: &mut Writer) {
     // Each group is reported once, so that repeating a name cannot inflate the response.
     let mut seen = HashSet::new();
     request.groups.retain(|id| seen.insert(id.clone()));
     out.structs(&request.groups, |out, id| {
-        let found = broker.coordinator().and_then(|coordinator| coordinator.describe_streams(&GroupId::new(id)));
-        write_error(out, found.as_ref().err().copied());
+        let found = caller.authorize(Operation::Describe, Resource::group(id)).and_then(|()| {
+            let group = broker.coordinator()?.describe_streams(&GroupId::new(id))?;
+            caller.authorize_group_topics(group.topology.topic_names())?;
+            Ok(group)
+        });
+        write_error(out, &found);
         let group = found.as_ref().ok();
         out.text(id);
         out.text(group.map_or("", |group| group.state));
@@ -39,7 +43,9 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, mut request: Reque
         out.i32(group.map_or(0, |group| group.target_epoch.0));
         write_optional(out, group.map(|group| &group.topology), write_topology);
         out.structs(group.map_or(&[][..], |group| &group.members[..]), write_member);
-        out.i32(if group.is_some() && request.include_authorized_operations { GROUP } else { NOT_ASKED });
+        out.i32(
+            caller.authorized_operations(group.is_some() && request.include_authorized_operations, Resource::group(id)),
+        );
     });
 }
 

@@ -1,9 +1,11 @@
 //! StreamsGroupHeartbeat (KIP-1071): clients of Kafka Streams join, receive tasks and leave. Creates their internal topics.
 
+use daybook_auth::{Operation, Resource};
 use daybook_group_coordinator::GroupError;
 use daybook_group_coordinator::streams::{InternalTopics, NotReady, StreamsAnswer, StreamsConfigs, StreamsHeartbeat};
 use daybook_types::GroupId;
 
+use super::Refusal;
 use super::create_topics;
 use super::member_ref::word;
 use crate::broker::{Broker, Caller};
@@ -33,12 +35,19 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: Request, o
         configs: configs(broker, &group),
         ..heartbeat
     };
-    let answer = match refusal {
-        Some(error) => Err(error),
-        None if broker.is_share_group(&group) => Err(GroupError::NotStreamsGroup),
-        None => async { broker.coordinator()?.streams_heartbeat(&group, &heartbeat).await }.await,
-    };
-    write_error(out, answer.as_ref().err().copied());
+    let answer: Result<_, Refusal> = async {
+        caller.authorize(Operation::Read, Resource::group(group.as_str()))?;
+        if let Some(topology) = &heartbeat.topology {
+            caller.authorize_group_topics(topology.topic_names())?;
+        }
+        match refusal {
+            Some(error) => Err(error.into()),
+            None if broker.is_share_group(&group) => Err(GroupError::NotStreamsGroup.into()),
+            None => Ok(broker.coordinator()?.streams_heartbeat(&group, &heartbeat).await?),
+        }
+    }
+    .await;
+    write_error(out, &answer);
     let answer = answer.unwrap_or_default();
     let mut statuses = Vec::new();
     if let Some(cause) = &answer.not_ready {

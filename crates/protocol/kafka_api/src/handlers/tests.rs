@@ -24,7 +24,7 @@ fn the_message_library_supports_every_row() {
         assert!(library.min <= first && last <= last_max, "{api:?}: the library supports {library:?}");
     }
     macro_rules! check_rows {
-        ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident;)*) => {
+        ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident, $rule:expr;)*) => {
             $(check::<messages::$request>(ApiKey::$api, $first, $last, stringify!($style));)*
         };
     }

@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 
+use daybook_auth::Resource;
 use daybook_catalog::{Catalog, OFFSETS_TOPIC};
-use daybook_command::{Command, CreateTopic, Outcome, TopicRefusal};
+use daybook_command::{Command, CreateTopic, Outcome, ResourceKind, TopicRefusal};
 use daybook_types::{TopicId, TopicName};
 use uuid::Uuid;
 
-use crate::broker::Broker;
+use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
 use crate::handlers::config_change;
 use crate::handlers::refusal::Refusal;
@@ -15,18 +16,41 @@ use crate::handlers::refusal::Refusal;
 /// Maximum topics that one request may create automatically.
 const TOPICS_PER_REQUEST_MAX: usize = 1_000;
 
-/// Applies `commands` in one entry, so that they become visible together. Returns the result of each.
-pub(super) async fn apply(broker: &Broker, commands: Vec<Command>) -> Vec<Result<(), Refusal>> {
+/// Applies `commands` in one entry, so that they become visible together. Audits and returns the result of each.
+pub(super) async fn apply(broker: &Broker, caller: &Caller, commands: Vec<Command>) -> Vec<Result<(), Refusal>> {
     let count = commands.len();
     if count == 0 {
         return Vec::new();
     }
-    match broker.shards.of_metadata().propose_all(commands).await {
+    // Taken first, because it has the names of the topics that are deleted.
+    let catalog = broker.shards.catalog();
+    let results: Vec<_> = match broker.shards.of_metadata().propose_all(commands.clone()).await {
         Ok(outcomes) => outcomes.into_iter().map(outcome).collect(),
         Err(error) => {
             let refusal = Refusal::new(error_code::of_propose_to_controller(&error), error.to_string());
             vec![Err(refusal); count]
         }
+    };
+    for (command, result) in commands.iter().zip(&results) {
+        let (action, resource) = audited_as(&catalog, command);
+        // Only the code, because a message may quote the value of a config.
+        caller.audit(action, resource, &result.as_ref().map_err(|refusal| refusal.error));
+    }
+    results
+}
+
+fn audited_as<'a>(catalog: &'a Catalog, command: &'a Command) -> (&'static str, Resource<'a>) {
+    let topic = |id| Resource::topic(catalog.topic_by_id(id).map_or("", |topic| topic.name.as_str()));
+    match command {
+        Command::CreateTopic(change) => ("create_topic", Resource::topic(change.name.as_str())),
+        Command::DeleteTopic(change) => ("delete_topic", topic(change.id)),
+        Command::CreatePartitions(change) => ("create_partitions", topic(change.id)),
+        Command::AlterTopicConfigs(change) => ("alter_configs", topic(change.id)),
+        Command::AlterGroupConfigs(change) => ("alter_configs", Resource::group(change.group.as_str())),
+        Command::AlterConfigs(change) if change.resource.kind == ResourceKind::ClientQuota => {
+            ("alter_quotas", Resource::CLUSTER)
+        }
+        _ => ("alter_configs", Resource::CLUSTER),
     }
 }
 
@@ -46,7 +70,11 @@ fn of_topic(refusal: &TopicRefusal) -> Refusal {
 
 /// Creates topics automatically, with default settings. A topic that another request created meanwhile counts as
 /// success.
-pub(super) async fn create_with_defaults(broker: &Broker, names: &[TopicName]) -> Result<(), ErrorCode> {
+pub(super) async fn create_with_defaults(
+    broker: &Broker,
+    caller: &Caller,
+    names: &[TopicName],
+) -> Result<(), ErrorCode> {
     let mut collisions = Collisions::among(&broker.shards.catalog());
     let mut commands = Vec::new();
     for name in names.iter().take(TOPICS_PER_REQUEST_MAX) {
@@ -57,7 +85,7 @@ pub(super) async fn create_with_defaults(broker: &Broker, names: &[TopicName]) -
             commands.push(Command::CreateTopic(CreateTopic { id: new_id(), name: name.clone(), partitions, configs }));
         }
     }
-    for result in apply(broker, commands).await {
+    for result in apply(broker, caller, commands).await {
         match result {
             Ok(()) | Err(Refusal { error: ErrorCode::TopicAlreadyExists, .. }) => {}
             // The client asks again, as for a topic whose leader isn't known yet.

@@ -6,7 +6,7 @@ use daybook_types::GroupId;
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, check_kind, sort};
+use crate::handlers::offset_commit_checks::{AskedOffset, TopicOutcomes, sort};
 use crate::handlers::transactional;
 use crate::wire::messages::txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
 use crate::wire::messages::txn_offset_commit_response::{
@@ -30,7 +30,7 @@ pub(super) async fn handle(
         instance: request.group_instance_id.as_deref().map(InstanceId::new),
         generation: Generation(request.generation_id),
     };
-    let kind = check_kind(broker, &group);
+
     let topics = request.topics.into_iter().map(|TxnOffsetCommitRequestTopic { name, partitions, .. }| {
         let asked = |partition: TxnOffsetCommitRequestPartition| AskedOffset {
             index: partition.partition_index,
@@ -40,7 +40,7 @@ pub(super) async fn handle(
         };
         (name, partitions.into_iter().map(asked))
     });
-    let (outcomes, offsets) = sort(broker, topics, kind);
+    let (outcomes, offsets) = sort(broker, caller, &group, Some(request.transactional_id.as_str()), topics);
     let committed = if offsets.is_empty() {
         Ok(())
     } else {

@@ -3,6 +3,7 @@
 //! Kafka's brokers also use it to commit. Here the log ends transactions itself, always in all their partitions at
 //! once.
 
+use daybook_auth::{Operation, Resource};
 use daybook_command::SweepTransaction;
 use daybook_types::{ProducerEpoch, ProducerId};
 
@@ -18,7 +19,7 @@ use crate::wire::messages::{TopicName, WriteTxnMarkersRequest, WriteTxnMarkersRe
 
 pub(super) async fn handle(
     broker: &Broker,
-    _caller: &Caller,
+    caller: &Caller,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let mut results = Vec::with_capacity(request.markers.len());
@@ -27,7 +28,7 @@ pub(super) async fn handle(
         for topic in &marker.topics {
             let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
             for index in &topic.partition_indexes {
-                let error = abort(broker, &marker, &topic.name, *index).await.err();
+                let error = abort(broker, caller, &marker, &topic.name, *index).await.err();
                 let result = WritableTxnMarkerPartitionResult::default().with_partition_index(*index);
                 partitions.push(result.with_error_code(error_code::code(error)));
             }
@@ -39,7 +40,16 @@ pub(super) async fn handle(
     WriteTxnMarkersResponse::default().with_markers(results)
 }
 
-async fn abort(broker: &Broker, marker: &WritableTxnMarker, topic: &TopicName, index: i32) -> Result<(), ErrorCode> {
+async fn abort(
+    broker: &Broker,
+    caller: &Caller,
+    marker: &WritableTxnMarker,
+    topic: &TopicName,
+    index: i32,
+) -> Result<(), ErrorCode> {
+    if !caller.allows_on_cluster(Operation::ClusterAction) {
+        caller.check(Operation::Alter, Resource::CLUSTER)?;
+    }
     if marker.transaction_result {
         return Err(ErrorCode::InvalidTxnState);
     }
@@ -50,8 +60,9 @@ async fn abort(broker: &Broker, marker: &WritableTxnMarker, topic: &TopicName, i
     };
     let (producer, epoch) = (ProducerId(marker.producer_id.0), ProducerEpoch(marker.producer_epoch));
     let command = SweepTransaction::Hanging { partition, producer, epoch };
-    let aborted = transactional::apply(broker.shards.of_topic(partition.topic), command);
-    aborted.await.map_err(|error| match error {
+    let aborted = transactional::apply(broker.shards.of_topic(partition.topic), command).await;
+    caller.audit("abort_transaction", Resource::topic(topic), &aborted);
+    aborted.map_err(|error| match error {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         error => error,
     })

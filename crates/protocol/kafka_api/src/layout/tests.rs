@@ -55,7 +55,7 @@ fn the_message_library_reads_exactly_what_each_layout_describes() {
         }
     }
     macro_rules! compare_rows {
-        ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident;)*) => {
+        ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident, $rule:expr;)*) => {
             $(compare::<messages::$request>(ApiKey::$api, $first, $last);)*
         };
     }

@@ -4,7 +4,8 @@ use proptest::prelude::*;
 
 use super::entity::{Entity, Name};
 use super::{
-    CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, Measure, PRODUCER_BYTE_RATE, Quotas, REQUEST_PERCENTAGE, SENSORS_MAX,
+    CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, Measure, PRODUCER_BYTE_RATE, QuotaClient, Quotas, REQUEST_PERCENTAGE,
+    SENSORS_MAX,
 };
 
 fn entity(user: Option<Name>, client_id: Option<Name>) -> Entity {
@@ -21,11 +22,15 @@ fn all_clients() -> Entity {
     entity(None, Some(Name::Default))
 }
 
+fn of_alice(client_id: &str) -> QuotaClient<'_> {
+    QuotaClient { user: "alice", client_id }
+}
+
 #[test]
 fn a_client_without_a_quota_is_not_throttled() {
     let (catalog, quotas) = (Catalog::default(), Quotas::default());
-    assert_eq!(quotas.record(&catalog, Measure::Produce, "a", 1e12, 0), 0);
-    assert_eq!(quotas.window_max(&catalog, Measure::Fetch, "a"), None);
+    assert_eq!(quotas.record(&catalog, Measure::Produce, of_alice("a"), 1e12, 0), 0);
+    assert_eq!(quotas.window_max(&catalog, Measure::Fetch, of_alice("a")), None);
 }
 
 /// Eleven seconds are measured, of which ten are whole: 1,000 B/s grant 10,000 bytes at once, and each further one a millisecond.
@@ -33,7 +38,7 @@ fn a_client_without_a_quota_is_not_throttled() {
 fn beyond_the_quota_one_waits_until_the_rate_has_come_down() {
     let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
     set(&mut catalog, &all_clients(), PRODUCER_BYTE_RATE, "1000");
-    let record = |bytes: f64, at| quotas.record(&catalog, Measure::Produce, "a", bytes, at);
+    let record = |bytes: f64, at| quotas.record(&catalog, Measure::Produce, of_alice("a"), bytes, at);
     assert_eq!(record(10_000.0, 0), 0);
     assert_eq!(record(500.0, 0), 500);
     // Half a second later the window is half a second longer.
@@ -48,17 +53,18 @@ fn beyond_the_quota_one_waits_until_the_rate_has_come_down() {
 fn a_reverted_value_does_not_count() {
     let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
     set(&mut catalog, &all_clients(), CONSUMER_BYTE_RATE, "100");
-    assert_eq!(quotas.window_max(&catalog, Measure::Fetch, "a"), Some(1_000));
-    assert_eq!(quotas.record(&catalog, Measure::Fetch, "a", 3_000.0, 0), 20_000);
-    quotas.unrecord(&catalog, Measure::Fetch, "a", 3_000.0, 0);
-    assert_eq!(quotas.record(&catalog, Measure::Fetch, "a", 1_000.0, 0), 0);
+    assert_eq!(quotas.window_max(&catalog, Measure::Fetch, of_alice("a")), Some(1_000));
+    assert_eq!(quotas.record(&catalog, Measure::Fetch, of_alice("a"), 3_000.0, 0), 20_000);
+    quotas.unrecord(&catalog, Measure::Fetch, of_alice("a"), 3_000.0, 0);
+    assert_eq!(quotas.record(&catalog, Measure::Fetch, of_alice("a"), 1_000.0, 0), 0);
 }
 
 #[test]
 fn the_most_specific_quota_holds() {
-    let quota = |catalog: &Catalog| Quotas::default().window_max(catalog, Measure::Produce, "a").unwrap() / 10;
+    let quota =
+        |catalog: &Catalog| Quotas::default().window_max(catalog, Measure::Produce, of_alice("a")).unwrap() / 10;
     let mut catalog = Catalog::default();
-    let (user, client) = (|| Some(Name::of("ANONYMOUS")), || Some(Name::of("a")));
+    let (user, client) = (|| Some(Name::of("alice")), || Some(Name::of("a")));
     // From the least specific to the most.
     let entities = [
         entity(None, Some(Name::Default)),
@@ -75,7 +81,7 @@ fn the_most_specific_quota_holds() {
         assert_eq!(quota(&catalog), number + 1, "{entity:?}");
     }
     // The quota of another user does not apply.
-    set(&mut catalog, &entity(Some(Name::of("alice")), client()), PRODUCER_BYTE_RATE, "99");
+    set(&mut catalog, &entity(Some(Name::of("bob")), client()), PRODUCER_BYTE_RATE, "99");
     assert_eq!(quota(&catalog), 8);
 }
 
@@ -83,12 +89,12 @@ fn the_most_specific_quota_holds() {
 fn clients_of_a_user_share_its_quota_and_client_ids_have_each_their_own() {
     let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
     set(&mut catalog, &entity(Some(Name::Default), None), PRODUCER_BYTE_RATE, "10");
-    assert_eq!(quotas.record(&catalog, Measure::Produce, "a", 100.0, 0), 0);
-    assert_eq!(quotas.record(&catalog, Measure::Produce, "b", 1.0, 0), 100);
+    assert_eq!(quotas.record(&catalog, Measure::Produce, of_alice("a"), 100.0, 0), 0);
+    assert_eq!(quotas.record(&catalog, Measure::Produce, of_alice("b"), 1.0, 0), 100);
     let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
     set(&mut catalog, &all_clients(), PRODUCER_BYTE_RATE, "10");
-    assert_eq!(quotas.record(&catalog, Measure::Produce, "a", 100.0, 0), 0);
-    assert_eq!(quotas.record(&catalog, Measure::Produce, "b", 100.0, 0), 0);
+    assert_eq!(quotas.record(&catalog, Measure::Produce, of_alice("a"), 100.0, 0), 0);
+    assert_eq!(quotas.record(&catalog, Measure::Produce, of_alice("b"), 100.0, 0), 0);
 }
 
 #[test]
@@ -96,7 +102,7 @@ fn requests_hold_back_for_a_window_at_most() {
     let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
     set(&mut catalog, &all_clients(), REQUEST_PERCENTAGE, "1");
     let busy = std::time::Duration::from_secs(60);
-    assert_eq!(quotas.record_request(&catalog, "a", busy, 0), 1_000);
+    assert_eq!(quotas.record_request(&catalog, of_alice("a"), busy, 0), 1_000);
 }
 
 #[test]
@@ -117,7 +123,7 @@ fn any_number_of_client_ids_takes_bounded_room() {
     let (mut catalog, quotas) = (Catalog::default(), Quotas::default());
     set(&mut catalog, &all_clients(), PRODUCER_BYTE_RATE, "10");
     for number in 0..=SENSORS_MAX as u64 {
-        quotas.record(&catalog, Measure::Produce, &number.to_string(), 1.0, number / 10);
+        quotas.record(&catalog, Measure::Produce, of_alice(&number.to_string()), 1.0, number / 10);
     }
     assert_eq!(quotas.sensors.lock().len(), SENSORS_MAX);
 }

@@ -8,6 +8,7 @@ use crate::error_code::ErrorCode;
 use crate::frame::FrameError;
 use crate::frame_reader::ReadFrameError;
 use crate::handlers::RequestError;
+use crate::sasl::SaslError;
 use crate::wire::EncodeError;
 
 #[derive(Debug, Error)]
@@ -22,6 +23,10 @@ pub(crate) enum End {
     Idle,
     #[error("timed out waiting for the rest of a request")]
     SlowRequest,
+    #[error("the client took too long or too many requests to sign in")]
+    SlowSignIn,
+    #[error(transparent)]
+    SignIn(SaslError),
     #[error("can't read from the peer: {0}")]
     Read(io::Error),
     #[error("can't write to the peer: {0}")]
@@ -50,6 +55,7 @@ impl End {
         match self {
             Self::PeerClosed | Self::Stopping | Self::TooManyConnections | Self::Idle | Self::Read(_) => false,
             Self::Write(error) => error.kind() == io::ErrorKind::TimedOut,
+            Self::SlowSignIn | Self::SignIn(_) => true,
             Self::SlowRequest | Self::Frame(_) | Self::Encode(_) | Self::Unacknowledged(_) => true,
         }
     }

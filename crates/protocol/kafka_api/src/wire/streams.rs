@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use daybook_group_coordinator::GroupError;
+
 use daybook_group_coordinator::streams::{Endpoint, Role, Tasks};
 
 use super::{Writer, count};
-use crate::error_code;
+use crate::handlers::{Refusal, code_and_text};
 
 /// A whole response: length, header, throttle time, and then `fields`.
 pub(crate) fn response(correlation_id: i32, throttle_ms: u32, fields: &[u8]) -> Bytes {
@@ -17,9 +17,10 @@ pub(crate) fn response(correlation_id: i32, throttle_ms: u32, fields: &[u8]) -> 
 }
 
 /// The error code and the error message.
-pub(crate) fn write_error(out: &mut Writer, error: Option<GroupError>) {
-    out.i16(error_code::code(error.map(error_code::of_group)));
-    out.optional_text(error.map(|error| error.to_string()).as_deref());
+pub(crate) fn write_error<T>(out: &mut Writer, outcome: &Result<T, Refusal>) {
+    let (code, message) = code_and_text(outcome);
+    out.i16(code);
+    out.optional_text(message.as_deref());
 }
 
 /// The lists of active, standby and warm-up tasks. The last is always empty.

@@ -14,7 +14,8 @@ async fn every_api_answers_in_every_version() {
     let mut client = node.connect().await;
     client.create_topic(requests::TOPIC, 4, &[]).await;
     let mut number = 1000;
-    for row in TABLE {
+    // SASL requests change the state of the connection; see `signing_in.rs`.
+    for row in TABLE.iter().filter(|row| !row.name.starts_with("sasl_")) {
         for version in row.first_version..=row.last_version {
             number += 1;
             let api = ApiKey::try_from(row.key()).expect("the library knows its keys");
@@ -27,7 +28,7 @@ async fn every_api_answers_in_every_version() {
 
 async fn check_answer(client: &mut Client, api: ApiKey, version: i16, number: i32) {
     macro_rules! check {
-        ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident;)*) => {
+        ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident, $rule:expr;)*) => {
             match api {
                 $(ApiKey::$api => receive::<$request>(client, api, version, number).await,)*
                 other => panic!("{other:?} is not in the table"),

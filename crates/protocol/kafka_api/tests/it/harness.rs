@@ -5,20 +5,23 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use daybook_auth::{Access, AccessOptions, Acl, PutUser, verifiers_of_password};
+use daybook_command::UpgradeRules;
 use daybook_group_coordinator::GroupService;
 use daybook_kafka_api::{Coordinators, Options, Server};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_shards::Services;
 use daybook_share_coordinator::ShareService;
 use daybook_test_shard::TestShard;
-use daybook_types::TimestampMs;
+use daybook_types::{RulesVersion, TimestampMs};
 use daybook_upkeep::TransactionTimeout;
 use daybook_world::RealClock;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{
-    ApiKey, CreateTopicsRequest, MetadataRequest, ProduceRequest, ResponseHeader, TopicName,
+    ApiKey, CreateTopicsRequest, MetadataRequest, ProduceRequest, ResponseHeader, SaslAuthenticateRequest,
+    SaslAuthenticateResponse, SaslHandshakeRequest, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request, StrBytes};
 use tempfile::TempDir;
@@ -36,7 +39,8 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub port: u16,
-    log: TestShard,
+    pub access: Access,
+    pub log: TestShard,
     services: Services,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<()>,
@@ -49,10 +53,10 @@ pub fn options() -> Options {
 
 impl Node {
     pub async fn start(options: Options) -> Self {
-        Self::start_in(tempfile::tempdir().expect("a temporary directory"), options).await
+        Self::start_in(tempfile::tempdir().expect("a temporary directory"), options, AccessOptions::default()).await
     }
 
-    async fn start_in(dir: TempDir, options: Options) -> Self {
+    pub async fn start_in(dir: TempDir, options: Options, access: AccessOptions) -> Self {
         let log = TestShard::start_in(dir).await;
         let mut services = Services::new(log.handle());
         services.add(TransactionTimeout {
@@ -64,18 +68,47 @@ impl Node {
             share: services.add(ShareService(options.share.clone())),
         };
         let addr = ([127, 0, 0, 1], 0).into();
-        let server = Server::bind(addr, options, log.shards(), coordinators).await.expect("a port is free");
+        let access = Access::new(log.handle(), access);
+        let server =
+            Server::bind(addr, options, log.shards(), coordinators, access.clone()).await.expect("a port is free");
         let port = server.local_addr().port();
         let (stop, stopped) = oneshot::channel();
         let serving = tokio::spawn(server.run(async move {
             let _ = stopped.await;
         }));
-        Self { port, log, services, stop, serving }
+        Self { port, access, log, services, stop, serving }
     }
 
     pub async fn connect(&self) -> Client {
         let stream = TcpStream::connect(("127.0.0.1", self.port)).await.expect("it accepts");
         Client { stream, next_correlation_id: AtomicI32::new(1) }
+    }
+
+    /// Creates the administrator `admin`, and `alice`, who has no rights. Their passwords are `NAME-password`.
+    pub async fn create_users(&self) {
+        self.log
+            .handle()
+            .propose(UpgradeRules { version: RulesVersion::LATEST })
+            .await
+            .expect("it leads")
+            .expect("known rules");
+        for name in ["admin", "alice"] {
+            let verifiers = verifiers_of_password(&format!("{name}-password"));
+            let user = PutUser { administrator: Some(name == "admin"), verifiers, ..PutUser::new(name) };
+            self.access.internal().put_user(user).await.expect("a valid user");
+        }
+    }
+
+    /// Replaces all access rules.
+    pub async fn set_acls(&self, acls: Vec<Acl>) {
+        let old = self.access.state().acls().cloned().collect();
+        self.access.internal().alter_acls(old, acls).await.expect("valid rules");
+    }
+
+    pub async fn sign_in(&self, user: &str) -> Client {
+        let mut client = self.connect().await;
+        assert_eq!(client.authenticate("PLAIN", format!("\0{user}\0{user}-password")).await.error_code, 0);
+        client
     }
 
     /// Stops cleanly; the shard takes a final checkpoint.
@@ -88,7 +121,7 @@ impl Node {
 
     /// Stops and starts again: all that was in memory is in files then.
     pub async fn restart(self, options: Options) -> Self {
-        Self::start_in(self.stop().await, options).await
+        Self::start_in(self.stop().await, options, AccessOptions::default()).await
     }
 }
 
@@ -135,6 +168,12 @@ impl Client {
     pub async fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         let correlation_id = self.send(version, request).await;
         self.receive::<R>(version, correlation_id).await
+    }
+
+    /// Chooses a mechanism and sends its first message.
+    pub async fn authenticate(&mut self, mechanism: &'static str, message: String) -> SaslAuthenticateResponse {
+        assert_eq!(self.call(1, &SaslHandshakeRequest::default().with_mechanism(text(mechanism))).await.error_code, 0);
+        self.call(2, &SaslAuthenticateRequest::default().with_auth_bytes(message.into())).await
     }
 
     /// Whether the server closes the connection without another answer.

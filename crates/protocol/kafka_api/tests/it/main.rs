@@ -1,5 +1,7 @@
 //! Tests the Kafka API over TCP, on a real shard.
 
+mod access_rules;
+mod access_table;
 mod administration;
 mod deleting_records;
 mod every_version;
@@ -10,6 +12,7 @@ mod misbehaving_clients;
 mod producing;
 mod requests;
 mod sharing;
+mod signing_in;
 mod topics;
 mod transactions;
 

@@ -142,6 +142,9 @@ pub fn body(api: ApiKey, version: i16) -> Bytes {
             encode(version, &CreateAclsRequest::default().with_creations(vec![Default::default(); 2]))
         }
         ApiKey::DeleteAcls => encode(version, &DeleteAclsRequest::default().with_filters(vec![Default::default(); 2])),
+        ApiKey::AlterUserScramCredentials => {
+            encode(version, &AlterUserScramCredentialsRequest::default().with_upsertions(vec![Default::default()]))
+        }
         ApiKey::PushTelemetry => encode(version, &administration::push_telemetry(version)),
         ApiKey::ListConfigResources => encode(version, &administration::list_config_resources(version)),
         ApiKey::DescribeTopicPartitions => encode(version, &administration::describe_topic_partitions(version)),
@@ -180,7 +183,7 @@ pub fn body(api: ApiKey, version: i16) -> Bytes {
 /// A request with default values, for an API that has no sample above.
 fn default_body(api: ApiKey, version: i16) -> Bytes {
     macro_rules! encode_default {
-        ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident;)*) => {
+        ($($api:ident($request:ident) $first:literal..=$last:literal => $module:ident, $style:ident, $rule:expr;)*) => {
             match api {
                 $(ApiKey::$api => encode(version, &$request::default()),)*
                 other => panic!("{other:?} is not in the table"),

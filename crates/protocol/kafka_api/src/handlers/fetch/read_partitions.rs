@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use daybook_catalog::Catalog;
+use daybook_auth::Operation;
+use daybook_catalog::{Catalog, Topic};
 use daybook_shards::{AbortedTransaction, Isolation, Piece, ReadError, ShardHandle};
 use daybook_types::{LeaderEpoch, Offset, PartitionId};
 use tracing::error;
 
 use crate::answer::{AnswerPiece, FileRange};
+use crate::broker::Caller;
 use crate::error_code::{self, ErrorCode};
 use crate::fetch_session::{Found, PartitionFetch};
 use crate::topic_ref::PartitionRef;
@@ -92,27 +94,31 @@ impl PartitionReadResult {
     }
 }
 
-/// Finds the partitions that a request names.
+/// Finds the partitions that a request or its session names, and checks READ on each.
 pub(super) fn targets(
+    caller: &Caller,
     catalog: &Catalog,
     limits: &Limits,
     partitions: &[(PartitionRef, PartitionFetch)],
 ) -> Vec<Target> {
-    let target = |(at, wanted): &(PartitionRef, PartitionFetch)| Target {
-        partition: find(catalog, limits.leader_epoch, at, wanted),
-        from: Offset(wanted.fetch_offset),
-        bytes_max: usize::try_from(wanted.bytes_max).unwrap_or(0),
-    };
-    partitions.iter().map(target).collect()
+    let mut targets = Vec::with_capacity(partitions.len());
+    for of_topic in partitions.chunk_by(|(one, _), (next, _)| one.topic == next.topic) {
+        let topic = of_topic[0].0.topic.authorized(catalog, caller, Operation::Read);
+        targets.extend(of_topic.iter().map(|(at, wanted)| Target {
+            partition: topic.and_then(|topic| find(topic, limits.leader_epoch, at, wanted)),
+            from: Offset(wanted.fetch_offset),
+            bytes_max: usize::try_from(wanted.bytes_max).unwrap_or(0),
+        }));
+    }
+    targets
 }
 
 fn find(
-    catalog: &Catalog,
+    topic: &Topic,
     leader_epoch: LeaderEpoch,
     at: &PartitionRef,
     wanted: &PartitionFetch,
 ) -> Result<PartitionId, ErrorCode> {
-    let topic = at.topic.find(catalog)?;
     let partition = topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     error_code::check_leader_epoch(wanted.current_leader_epoch, leader_epoch)?;
     Ok(partition)

@@ -1,7 +1,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
+use daybook_auth::Access;
 use daybook_group_coordinator::{Generation, GroupError, InstanceId, MemberId};
+use daybook_test_shard::TestShard;
 
 use super::*;
 use crate::wire::messages::join_group_request::JoinGroupRequestProtocol;
@@ -9,8 +11,9 @@ use crate::wire::{encode, messages};
 
 const VERSIONS: std::ops::RangeInclusive<i16> = 0..=9;
 
-fn caller(version: i16) -> Caller {
+fn caller(shard: &TestShard, version: i16) -> Caller {
     Caller {
+        identity: Access::open(shard.handle()).internal(),
         peer: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
         client_id: text("client"),
         version,
@@ -32,26 +35,30 @@ fn request() -> JoinGroupRequest {
         ])
 }
 
-#[test]
-fn versions_say_what_the_client_knows() {
+#[tokio::test]
+async fn versions_say_what_the_client_knows() {
+    let shard = TestShard::start().await;
     for version in VERSIONS {
-        let asked = asked(&caller(version), &request());
+        let asked = asked(&caller(&shard, version), &request());
         assert_eq!(asked.member_id_first, version >= 4);
         assert_eq!(asked.knows_skip_assignment, version >= 9);
         assert_eq!(asked.rebalance_timeout_ms, if version == 0 { 10_000 } else { 60_000 });
         assert_eq!(asked.session_timeout_ms, 10_000);
     }
+    shard.stop().await;
 }
 
-#[test]
-fn a_request_arrives_whole() {
-    let asked = asked(&caller(9), &request());
+#[tokio::test]
+async fn a_request_arrives_whole() {
+    let shard = TestShard::start().await;
+    let asked = asked(&caller(&shard, 9), &request());
     assert_eq!(asked.group.as_str(), "g");
     assert_eq!(asked.member, MemberId::new("m"));
     assert_eq!(asked.instance, Some(InstanceId::new("i")));
     assert_eq!((&*asked.client_id, &*asked.client_host), ("client", "/127.0.0.1"));
     assert_eq!(&*asked.protocol_type, "consumer");
     assert_eq!(asked.protocols, [Protocol { name: "range".into(), metadata: Bytes::from_static(b"topics") }]);
+    shard.stop().await;
 }
 
 #[test]

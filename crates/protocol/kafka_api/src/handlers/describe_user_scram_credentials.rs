@@ -1,0 +1,51 @@
+//! DescribeUserScramCredentials (KIP-554): the mechanisms and iteration counts of users. Never their verifiers.
+
+use indexmap::IndexMap;
+
+use super::refusal::{Refusal, code_and_text};
+use crate::broker::{Broker, Caller};
+use crate::error_code::ErrorCode;
+use crate::wire::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResult,
+};
+use crate::wire::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+use crate::wire::text;
+
+pub(super) async fn handle(
+    broker: &Broker,
+    _caller: &Caller,
+    request: DescribeUserScramCredentialsRequest,
+) -> DescribeUserScramCredentialsResponse {
+    let state = broker.access.state();
+    let mut times: IndexMap<&str, usize> = IndexMap::new();
+    for user in request.users.iter().flatten() {
+        *times.entry(user.name.as_str()).or_default() += 1;
+    }
+    if times.is_empty() {
+        times.extend(state.users().filter(|(_, user)| !user.verifiers.is_empty()).map(|(name, _)| (name.as_str(), 1)));
+    }
+    let results = times.into_iter().map(|(name, times)| {
+        let verifiers = match state.user(name) {
+            _ if times > 1 => Err(Refusal::new(ErrorCode::DuplicateResource, format!("user {name} is named twice"))),
+            Some(user) if !user.verifiers.is_empty() => Ok(&user.verifiers),
+            _ => Err(Refusal::new(ErrorCode::ResourceNotFound, format!("user {name} has no SCRAM credentials"))),
+        };
+        let (code, message) = code_and_text(&verifiers);
+        let credentials = verifiers.into_iter().flatten().map(|(mechanism, verifier)| {
+            CredentialInfo::default()
+                .with_mechanism(mechanism.code().cast_signed())
+                .with_iterations(verifier.iterations.cast_signed())
+        });
+        DescribeUserScramCredentialsResult::default()
+            .with_user(text(name))
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_credential_infos(credentials.collect())
+    });
+    DescribeUserScramCredentialsResponse::default().with_error_message(None).with_results(results.collect())
+}
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("users", List(&Struct(&[always("name", Text)])))]
+};

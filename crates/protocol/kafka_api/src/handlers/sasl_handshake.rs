@@ -1,0 +1,25 @@
+//! SaslHandshake (KIP-43): the client chooses a mechanism.
+
+use crate::error_code;
+use crate::sasl::{MECHANISMS, Sasl, SaslError};
+use crate::wire::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
+use crate::wire::text;
+
+/// Returns the response, and the error with which to close the connection after it.
+pub(crate) fn handle(
+    sasl: &mut Sasl,
+    version: i16,
+    request: &SaslHandshakeRequest,
+) -> (SaslHandshakeResponse, Option<SaslError>) {
+    // After version 0, SASL messages are sent without the SaslAuthenticate request around them (KIP-152).
+    let error = sasl.begin(&request.mechanism, version == 0).err();
+    let response = SaslHandshakeResponse::default()
+        .with_error_code(error_code::code(error.as_ref().map(error_code::of_sasl)))
+        .with_mechanisms(MECHANISMS.iter().map(|(name, _)| text(*name)).collect());
+    (response, error)
+}
+
+pub(super) const LAYOUT: crate::layout::Layout = {
+    use crate::layout::*;
+    &[always("mechanism", Text)]
+};

@@ -1,0 +1,72 @@
+//! The requests that a connection may send before it has signed in, and the limits that apply until then.
+
+use bytes::Bytes;
+use daybook_auth::SignInError;
+use tokio::time::Instant;
+
+use super::{End, Session};
+use crate::answer::AnswerPiece;
+use crate::frame::Head;
+use crate::handlers::{decode, sasl_authenticate, sasl_handshake};
+use crate::sasl::SaslError;
+use crate::wire::{self, ApiKey};
+
+/// The maximum size of a frame before sign-in. It leaves room for a JWT with many claims.
+const FRAME_BYTES_MAX: usize = 64 * 1024;
+/// A sign-in takes at most five requests. The responses to this many fit into the socket's buffer, so a client cannot
+/// extend its time by not reading them.
+const REQUESTS_MAX: u32 = 8;
+
+/// What a connection may still use before it must be signed in.
+#[derive(Clone, Copy)]
+pub(super) struct SignInLimits {
+    pub deadline: Instant,
+    requests_left: u32,
+}
+
+impl Session {
+    /// Applies or removes the limits. Called at the start, and after each request that needs no sign-in.
+    pub(super) fn update_limits(&mut self) -> Result<(), End> {
+        let options = &self.broker.options;
+        if self.sasl.is_signed_in() {
+            self.remote.signed_in();
+            self.sign_in_limits = None;
+            self.frames.expect(options.request_bytes_max, false);
+            return Ok(());
+        }
+        let deadline = Instant::now() + options.sign_in_timeout;
+        let limits = self.sign_in_limits.get_or_insert(SignInLimits { deadline, requests_left: REQUESTS_MAX });
+        limits.requests_left = limits.requests_left.checked_sub(1).ok_or(End::SlowSignIn)?;
+        self.frames.expect(FRAME_BYTES_MAX, self.sasl.expects_bare_message());
+        Ok(())
+    }
+
+    /// Handles a request whose rule is `Public`.
+    pub(super) async fn handle_public(&mut self, head: &Head, body: Bytes) -> Result<(), End> {
+        let (response, error) = if head.row.api == ApiKey::SaslHandshake {
+            // The user may just have been created through another member.
+            self.broker.refresh(head.row.key()).await;
+            let (response, error) = sasl_handshake::handle(&mut self.sasl, head.version, &decode(head, body)?);
+            (wire::encode(head.correlation_id, head.version, &response), error)
+        } else if head.row.api == ApiKey::SaslAuthenticate {
+            let (response, error) = sasl_authenticate::handle(&mut self.sasl, decode(head, body)?).await;
+            (wire::encode(head.correlation_id, head.version, &response), error)
+        } else {
+            self.handle(head, body).await?;
+            return self.update_limits();
+        };
+        // Clients treat a failed sign-in as fatal, but retry after a closed connection.
+        if !matches!(error, Some(SaslError::SignIn(SignInError::Unavailable))) {
+            self.send(&[AnswerPiece::Memory(response.map_err(End::Encode)?)]).await?;
+        }
+        error.map_or_else(|| self.update_limits(), |error| Err(End::SignIn(error)))
+    }
+
+    /// Handles a SASL message after SaslHandshake version 0, which can report a failure only by closing.
+    pub(super) async fn handle_bare_message(&mut self, message: &[u8]) -> Result<(), End> {
+        let reply = self.sasl.exchange(message).await.map_err(End::SignIn)?;
+        let frame = [&(reply.len() as u32).to_be_bytes()[..], reply.as_bytes()].concat();
+        self.send(&[AnswerPiece::Memory(frame.into())]).await?;
+        self.update_limits()
+    }
+}
