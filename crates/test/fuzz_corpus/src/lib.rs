@@ -7,6 +7,7 @@ mod consensus_message;
 mod entry;
 mod kafka_request;
 mod record_batch;
+mod sasl;
 mod stored;
 mod wal_segment;
 
@@ -14,6 +15,7 @@ pub use consensus_message::consensus_message;
 pub use entry::entry;
 pub use kafka_request::kafka_request;
 pub use record_batch::record_batch;
+pub use sasl::sasl;
 pub use stored::{StoredKind, stored};
 pub use wal_segment::wal_segment;
 
@@ -33,11 +35,12 @@ impl DecodeOutcome {
 /// A fuzz target: its name, which is that of its corpus, and its function.
 pub type Target = (&'static str, fn(&[u8]) -> DecodeOutcome);
 
-pub const TARGETS: [Target; 6] = [
+pub const TARGETS: [Target; 7] = [
     ("consensus_message", consensus_message),
     ("entry", entry),
     ("kafka_request", kafka_request),
     ("record_batch", record_batch),
+    ("sasl", sasl),
     ("stored", stored),
     ("wal_segment", wal_segment),
 ];

@@ -3,6 +3,7 @@
 mod consensus;
 mod log;
 mod request;
+mod sasl;
 
 /// A file of the corpus.
 pub struct Seed {
@@ -19,8 +20,16 @@ impl Seed {
 }
 
 pub fn all() -> Vec<Seed> {
-    [consensus::seeds(), request::seeds(), log::record_batches(), log::entries(), log::stored(), log::wal_segments()]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        consensus::seeds(),
+        request::seeds(),
+        sasl::seeds(),
+        log::record_batches(),
+        log::entries(),
+        log::stored(),
+        log::wal_segments(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }

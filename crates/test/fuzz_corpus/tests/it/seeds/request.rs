@@ -5,11 +5,12 @@ use daybook_kafka_api::find_api;
 use daybook_record::{BatchBuilder, Compression};
 use daybook_types::TimestampMs;
 use kafka_protocol::messages::{
-    AlterConfigsRequest, ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteGroupsRequest,
-    DeleteTopicsRequest, DescribeClusterRequest, DescribeConfigsRequest, DescribeGroupsRequest, FetchRequest,
-    FindCoordinatorRequest, GroupId, HeartbeatRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
-    JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest,
-    OffsetFetchRequest, ProduceRequest, SyncGroupRequest, TopicName, create_topics_request, fetch_request,
+    AlterConfigsRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest, CreateAclsRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteGroupsRequest, DeleteTopicsRequest, DescribeClusterRequest,
+    DescribeConfigsRequest, DescribeGroupsRequest, FetchRequest, FindCoordinatorRequest, GroupId, HeartbeatRequest,
+    IncrementalAlterConfigsRequest, InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest,
+    ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
+    SaslAuthenticateRequest, SaslHandshakeRequest, SyncGroupRequest, TopicName, create_topics_request, fetch_request,
     join_group_request, metadata_request, offset_commit_request, produce_request,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
@@ -78,6 +79,11 @@ pub fn seeds() -> Vec<Seed> {
     let wanted = fetch_request::FetchPartition::default().with_fetch_offset(3).with_partition_max_bytes(1024);
     let wanted = fetch_request::FetchTopic::default().with_partitions(vec![wanted]);
     both_ends(&mut seeds, FetchRequest::default().with_max_wait_ms(500).with_topics(vec![wanted]));
+
+    both_ends(&mut seeds, SaslHandshakeRequest::default().with_mechanism(text("PLAIN")));
+    both_ends(&mut seeds, SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(b"\0a\0b")));
+    both_ends(&mut seeds, AlterUserScramCredentialsRequest::default().with_upsertions(vec![Default::default()]));
+    both_ends(&mut seeds, CreateAclsRequest::default().with_creations(vec![Default::default()]));
 
     let asked = metadata_request::MetadataRequestTopic::default().with_name(Some(topic()));
     both_ends(&mut seeds, MetadataRequest::default().with_topics(Some(vec![asked])));
