@@ -17,8 +17,6 @@ import sys
 import tempfile
 
 HERE = pathlib.Path(__file__).resolve().parent
-# Kafka clients sign in again after this time (KIP-368).
-SESSION_MS = 2000
 
 
 def make_certificates(directory):
@@ -39,6 +37,20 @@ def make_certificates(directory):
     certificate("stranger", "carol", "extendedKeyUsage=clientAuth", ca="other-ca")
 
 
+def kafka_tls_settings(certs, protocol):
+    """Changes the listener of bench/kafka/broker to SSL or SASL_SSL."""
+    keystore = certs / "keystore.pem"
+    keystore.write_text((certs / "server.key").read_text() + (certs / "server.pem").read_text())
+    return {
+        "listener.security.protocol.map": f"PLAINTEXT:{protocol},CONTROLLER:PLAINTEXT",
+        "inter.broker.listener.name": "PLAINTEXT",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": keystore,
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": certs / "ca.pem",
+    }
+
+
 class Secure:
     def __init__(self, oidc_packages):
         self.directory = tempfile.TemporaryDirectory(prefix="daybook-certs-")
@@ -56,29 +68,21 @@ class Secure:
             "tls.key": self.certs / "server.key",
             "tls.client_ca": self.certs / "ca.pem",
             "security.admin_password": self.password,
+            # Many clients try a wrong password for the same user, and some repeat it.
+            "security.sign_in_failures_max": 1000,
             "security.jwks": f"{self.url}/jwks",
             "security.jwt_issuer": self.url,
             "security.jwt_audience": "daybook",
             "security.jwt_scope": "daybook",
-            "security.session_max_ms": SESSION_MS,
         }
 
     def kafka_settings(self):
         """The same for Apache Kafka, except for client certificates, which need another listener there."""
-        keystore = self.certs / "keystore.pem"
-        keystore.write_text((self.certs / "server.key").read_text() + (self.certs / "server.pem").read_text())
         os.environ["KAFKA_HEAP_OPTS"] = f"-Xmx1G -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={self.url}/jwks"
         listener, package = "listener.name.plaintext", "org.apache.kafka.common.security"
-        return {
-            "listener.security.protocol.map": "PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT",
-            "inter.broker.listener.name": "PLAINTEXT",
-            "ssl.keystore.type": "PEM",
-            "ssl.keystore.location": keystore,
-            "ssl.truststore.type": "PEM",
-            "ssl.truststore.location": self.certs / "ca.pem",
+        return kafka_tls_settings(self.certs, "SASL_SSL") | {
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:admin;User:ANONYMOUS",
-            "connections.max.reauth.ms": SESSION_MS,
             "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER",
             "sasl.mechanism.inter.broker.protocol": "PLAIN",
             "sasl.oauthbearer.jwks.endpoint.url": f"{self.url}/jwks",

@@ -1,4 +1,4 @@
-// Go's Kafka clients against the Kafka listener: `kafka LIBRARY --list | ADDRESS [SCENARIO…]`.
+// Go's Kafka clients against the Kafka listener: `kafka LIBRARY [--sasl] --list | ADDRESS [SCENARIO…]`.
 
 package main
 
@@ -16,8 +16,12 @@ var libraries = map[string]func(address, scenario string) client{
 
 func main() {
 	if len(os.Args) < 2 || libraries[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: kafka franz-go|sarama --list | ADDRESS [SCENARIO…]")
+		fmt.Fprintln(os.Stderr, "usage: kafka franz-go|sarama [--sasl] --list | ADDRESS [SCENARIO…]")
 		os.Exit(2)
+	}
+	if len(os.Args) > 2 && os.Args[2] == "--sasl" {
+		saslMain(os.Args[1], os.Args[3:])
+		return
 	}
 	Main(os.Args[2:], scenarios, libraries[os.Args[1]])
 }

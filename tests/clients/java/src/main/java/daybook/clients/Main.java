@@ -39,6 +39,7 @@ public final class Main {
                 AdminToolScenarios.add(scenarios);
                 ChangeToolScenarios.add(scenarios);
             }
+            case "sasl" -> SaslScenarios.add(scenarios);
             case "streams" -> StreamsScenarios.add(scenarios);
             case "connect" -> ConnectScenarios.add(scenarios);
             default -> throw new IllegalArgumentException("no client is called " + args[0]);
@@ -50,20 +51,21 @@ public final class Main {
         List<String> asked = new ArrayList<>(List.of(args).subList(2, args.length));
         // The tools' scenarios redirect System.out, so results go to the stream that was there at the start.
         PrintStream results = System.out;
+        Map<String, String> security = args[0].equals("sasl") ? SaslScenarios.administrator() : Map.of();
         boolean failed = false;
         for (var scenario : scenarios.entrySet()) {
             if (!asked.isEmpty() && !asked.contains(scenario.getKey())) {
                 continue;
             }
-            failed |= !runOne(args[1], scenario.getKey(), scenario.getValue(), results);
+            failed |= !runOne(args[1], security, scenario.getKey(), scenario.getValue(), results);
         }
         System.exit(failed ? 1 : 0);
     }
 
-    private static boolean runOne(String bootstrap, String name, Scenario scenario, PrintStream results) {
+    private static boolean runOne(String bootstrap, Map<String, String> security, String name, Scenario scenario, PrintStream results) {
         long start = System.nanoTime();
         Throwable failure = null;
-        try (Session session = new Session(bootstrap, name)) {
+        try (Session session = new Session(bootstrap, "java-" + name.replace('_', '-'), security)) {
             scenario.run(session);
         } catch (Skipped reason) {
             results.printf("RESULT %s skip %.2f %s%n", name, (System.nanoTime() - start) / 1e9, reason.getMessage());

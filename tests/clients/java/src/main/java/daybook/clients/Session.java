@@ -31,13 +31,19 @@ final class Session implements AutoCloseable {
     final String bootstrap;
     final Admin admin;
     private final String prefix;
+    /** The settings that all clients share. */
+    private final Map<String, Object> connection;
     private final List<AutoCloseable> open = new ArrayList<>();
     private int names = 0;
 
-    Session(String bootstrap, String scenario) {
+    Session(String bootstrap, String prefix, Map<String, String> security) {
         this.bootstrap = bootstrap;
-        this.prefix = "java-" + scenario.replace('_', '-') + "-" + Long.toString(System.nanoTime(), 36);
-        this.admin = Admin.create(Map.of("bootstrap.servers", bootstrap, "default.api.timeout.ms", 30_000));
+        this.prefix = prefix + "-" + Long.toString(System.nanoTime(), 36);
+        this.connection = new HashMap<>(security);
+        connection.put("bootstrap.servers", bootstrap);
+        var settings = new HashMap<>(connection);
+        settings.put("default.api.timeout.ms", 30_000);
+        this.admin = Admin.create(settings);
     }
 
     /** Skips the scenario if the server does not support these optional requests. */
@@ -79,7 +85,7 @@ final class Session implements AutoCloseable {
     }
 
     KafkaProducer<byte[], byte[]> producer(String... configs) {
-        Map<String, Object> all = new HashMap<>(Map.of("bootstrap.servers", bootstrap));
+        Map<String, Object> all = new HashMap<>(connection);
         all.putAll(pairs(configs));
         return closing(new KafkaProducer<>(all, new ByteArraySerializer(), new ByteArraySerializer()));
     }
@@ -87,10 +93,11 @@ final class Session implements AutoCloseable {
     /** By default, reads from the beginning and does not commit automatically. */
     KafkaConsumer<byte[], byte[]> consumer(String... configs) {
         Map<String, Object> all = new HashMap<>(Map.of(
-                "bootstrap.servers", bootstrap, "auto.offset.reset", "earliest", "enable.auto.commit", "false",
+                "auto.offset.reset", "earliest", "enable.auto.commit", "false",
                 // After a seek, the current fetch must end before the next begins. The default wait of half a second is
                 // too long.
                 "fetch.max.wait.ms", "50"));
+        all.putAll(connection);
         all.putAll(pairs(configs));
         return closing(new KafkaConsumer<>(all, new ByteArrayDeserializer(), new ByteArrayDeserializer()));
     }
