@@ -275,27 +275,32 @@ fn pg_name(source: &str) -> String {
 /// Replaces the password in a URI or a `password=` pair with asterisks.
 fn without_password(connection: &str) -> String {
     const STARS: &str = "****";
-    let hidden = match connection.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?))) {
-        Some((scheme, (user, rest))) => match user.split_once(':') {
-            Some((user, _)) => format!("{scheme}://{user}:{STARS}@{rest}"),
-            None => connection.to_owned(),
-        },
-        None => connection.to_owned(),
-    };
-    let Some(start) = hidden.find("password").map(|at| at + "password".len()) else { return hidden };
-    let Some(value) = hidden[start..].trim_start().strip_prefix('=').map(str::trim_start) else { return hidden };
-    let end = match value.strip_prefix('\'') {
-        // A quoted value ends at a quote that isn't escaped.
-        Some(inner) => {
-            let mut escaped = false;
-            let close = inner.char_indices().find(|(_, c)| {
-                let closes = *c == '\'' && !escaped;
-                escaped = *c == '\\' && !escaped;
-                closes
-            });
-            close.map_or(value.len(), |(at, _)| at + 2)
+    let is_url = connection.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('='));
+    let (mut shown, mut rest) = (String::new(), connection);
+    while let Some((before, after)) = rest.split_once("password") {
+        shown.extend([before, "password"]);
+        rest = after;
+        if let Some(value) = after.trim_start().strip_prefix('=').map(str::trim_start) {
+            shown.extend(["=", STARS]);
+            rest = &value[if is_url { value.find('&') } else { end_of_value(value) }.unwrap_or(value.len())..];
         }
-        None => value.find(|c: char| c.is_whitespace() || c == '&').unwrap_or(value.len()),
+    }
+    shown.push_str(rest);
+    let without_user_password = || {
+        let (scheme, rest) = shown.split_once("://")?;
+        let (user, rest) = rest.rsplit_once('@')?;
+        Some(format!("{scheme}://{}:{STARS}@{rest}", user.split_once(':')?.0))
     };
-    format!("{}={STARS}{}", &hidden[..start], &value[end..])
+    without_user_password().unwrap_or(shown)
+}
+
+/// In libpq's `key=value` form: the first space that is neither quoted nor escaped.
+fn end_of_value(value: &str) -> Option<usize> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    value.find(|c: char| {
+        let ends = c.is_whitespace() && !is_quoted && !is_escaped;
+        is_quoted ^= c == '\'' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+        ends
+    })
 }

@@ -123,3 +123,14 @@ proptest! {
         let _ = SourceStatement::parse(&format!("CREATE SOURCE s FROM POSTGRES (connection = '{text}', tables = '{text}', mask '{text}')"));
     }
 }
+
+#[test]
+fn a_password_is_hidden_wherever_it_is_and_whatever_it_contains() {
+    for (connection, shown) in [
+        ("dbname=passwords password=a&b user=u", "dbname=passwords password=**** user=u"),
+        (r"sslpassword=a\ b password='c d' user=u", "sslpassword=**** password=**** user=u"),
+        ("postgresql://db:5432/passwords?password=a@b&user=u", "postgresql://db:5432/passwords?password=****&user=u"),
+    ] {
+        assert_eq!(crate::shown_option("connection", connection), shown);
+    }
+}
