@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daybook_access::AccessState;
+use daybook_command::ProposeError;
 use daybook_shards::ShardHandle;
 use daybook_types::TimestampMs;
 use daybook_world::{Clock, RealClock};
@@ -119,6 +120,11 @@ impl Access {
     /// The users, tokens and rules as they are now.
     pub fn state(&self) -> Arc<AccessState> {
         self.0.shard.access()
+    }
+
+    /// Like [`Self::state`], with every change that another member has acknowledged. Fails without a leader.
+    pub async fn confirmed_state(&self) -> Result<Arc<AccessState>, ProposeError> {
+        self.0.shard.catch_up().await.map(|()| self.state())
     }
 
     /// The node itself, which may do everything.

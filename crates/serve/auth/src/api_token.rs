@@ -27,7 +27,7 @@ impl Identity {
     /// that user. A token of an ordinary user therefore cannot renew itself.
     pub async fn create_token(&self, user: &str, lifetime: Duration) -> Result<NewApiToken, ChangeError> {
         if !self.knows_password_of(user) {
-            self.authorize_user_change(user)?;
+            self.authorize_user_change(user).await?;
         }
         if lifetime.is_zero() || lifetime > LIFETIME_MAX {
             let reason = "the lifetime of a token must be above zero and at most 3650 days".to_owned();
@@ -45,11 +45,11 @@ impl Identity {
     /// Revokes a token of this user, or of one that it may change.
     pub async fn revoke_token(&self, id: &str) -> Result<(), ChangeError> {
         let id = id_of(id).unwrap_or(id);
-        let Some(owner) = self.access().state().token(id).map(|token| token.user.clone()) else {
+        let Some(owner) = self.access().confirmed_state().await?.token(id).map(|token| token.user.clone()) else {
             return Err(AccessRefusal::UnknownToken { id: id.to_owned() }.into());
         };
         if owner != self.name() || self.check().is_err() {
-            self.authorize_user_change(&owner)?;
+            self.authorize_user_change(&owner).await?;
         }
         let events = vec![self.change_event("revoke_token", Resource::user(&owner)).with_detail(&id)];
         self.propose(PutApiToken { id: id.to_owned(), token: None }, events).await

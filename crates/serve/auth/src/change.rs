@@ -44,7 +44,7 @@ impl Identity {
             && put.administrator.is_none()
             && put.verifiers.iter().all(|(_, verifier)| verifier.is_some());
         if !(only_sets_password && self.knows_password_of(&put.name)) {
-            self.authorize_user_change(&put.name)?;
+            self.authorize_user_change(&put.name).await?;
         }
         if put.administrator == Some(true) {
             self.authorize_administrator("creating an administrator")?;
@@ -53,6 +53,11 @@ impl Identity {
         if !self.access().has_identities() && (put.administrator != Some(true) || !self.origin().address.is_loopback())
         {
             return Err(ChangeError::FirstUser);
+        }
+        if !self.access().has_identities() && put.verifiers.is_empty() && self.is_anonymous() {
+            let reason =
+                "the first administrator needs a password, because no client could sign in otherwise".to_owned();
+            return Err(AccessRefusal::Invalid { reason }.into());
         }
         if self.access().state().decoy_key().is_none() {
             self.check_rules_version()?;
@@ -65,7 +70,7 @@ impl Identity {
 
     /// Also deletes the user's tokens and the rules that allow it something.
     pub async fn delete_user(&self, name: &str) -> Result<(), ChangeError> {
-        self.authorize_user_change(name)?;
+        self.authorize_user_change(name).await?;
         self.propose(DeleteUser { name: name.to_owned() }, vec![self.change_event("delete_user", Resource::user(name))])
             .await
     }
@@ -99,9 +104,11 @@ impl Identity {
         if events.is_empty() { Ok(()) } else { self.propose(AlterAcls { remove, create }, events).await }
     }
 
-    pub(crate) fn authorize_user_change(&self, name: &str) -> Result<(), Denied> {
+    /// A follower must not decide by an old state, in which the user is not yet an administrator.
+    pub(crate) async fn authorize_user_change(&self, name: &str) -> Result<(), ChangeError> {
+        let state = self.access().confirmed_state().await?;
         self.authorize(Operation::Alter, Resource::CLUSTER)?;
-        if self.access().names_administrator(&self.access().state(), name) {
+        if self.access().names_administrator(&state, name) {
             self.authorize_administrator("changing an administrator")?;
         }
         Ok(())

@@ -1,0 +1,72 @@
+//! Who may change users and rules, and when a node is open.
+
+use std::time::Duration;
+
+use daybook_auth::{Access, AccessOptions, Acl, ChangeError, Operation, Permission, PutUser, Resource, SignInError};
+use daybook_test_shard::TestShard;
+
+use crate::harness::{FROM, bob, new_password, secured, upgrade};
+
+#[tokio::test]
+async fn the_first_user_is_an_administrator_from_loopback_and_closes_the_node() {
+    let shard = TestShard::start().await;
+    let exposed = Access::new(shard.handle(), AccessOptions { open_without_users: false, ..AccessOptions::default() });
+    assert!(!exposed.anonymous(FROM).allows(Operation::Describe, Resource::CLUSTER));
+
+    let access = Access::open(shard.handle());
+    let (local, remote) = (access.anonymous(access.internal().origin()), access.anonymous(FROM));
+    let first = PutUser { administrator: Some(true), must_exist: None, ..new_password("admin") };
+    assert!(matches!(local.put_user(first.clone()).await, Err(ChangeError::NeedsUpgrade)));
+    upgrade(&shard).await;
+    assert!(matches!(remote.put_user(first.clone()).await, Err(ChangeError::FirstUser)));
+    assert!(matches!(local.put_user(PutUser::new("bob")).await, Err(ChangeError::FirstUser)));
+    assert!(local.put_user(PutUser { verifiers: vec![], ..first.clone() }).await.is_err());
+    local.create_acls(vec![Resource::topic("t").allow("*", Operation::Read)]).await.unwrap();
+    local.put_user(first).await.unwrap();
+    assert_eq!(local.check(), Err(SignInError::Required));
+    assert!(!local.allows(Operation::Read, Resource::topic("t")));
+
+    let admitted = Access::new(shard.handle(), AccessOptions { allow_anonymous: true, ..AccessOptions::default() })
+        .anonymous(FROM);
+    assert_eq!(admitted.authorized_operations(Resource::topic("t")), (1 << 3) | (1 << 8));
+}
+
+#[tokio::test]
+async fn managing_users_does_not_lead_to_an_administrator() {
+    let (_shard, access) =
+        secured(AccessOptions { administrators: vec!["root".to_owned()], ..AccessOptions::default() }).await;
+    let bob = bob(&access).await;
+    let manage = vec![Resource::CLUSTER.allow("bob", Operation::Alter)];
+    assert!(bob.create_acls(manage.clone()).await.is_err() && bob.put_user(PutUser::new("carol")).await.is_err());
+    access.internal().create_acls(manage).await.unwrap();
+    bob.put_user(PutUser::new("carol")).await.unwrap();
+    for attempt in [
+        bob.put_user(PutUser { administrator: Some(true), ..new_password("bob") }).await,
+        bob.put_user(new_password("admin")).await,
+        bob.put_user(PutUser::new("root")).await,
+        bob.delete_user("admin").await,
+        bob.create_token("admin", Duration::from_secs(1)).await.map(drop),
+    ] {
+        assert!(matches!(attempt, Err(ChangeError::Denied(_))), "{attempt:?}");
+    }
+    for name in ["*", "ANONYMOUS", "", "a\nb"] {
+        assert!(bob.put_user(PutUser::new(name)).await.is_err() && access.sign_in_certificate(FROM, name).is_err());
+    }
+}
+
+#[tokio::test]
+async fn deleting_a_user_removes_its_grants_and_keeps_its_denials() {
+    let (_shard, access) = secured(AccessOptions::default()).await;
+    let denial = Acl { permission: Permission::Deny, ..Resource::category("pay").allow("bob", Operation::Read) };
+    access
+        .internal()
+        .create_acls(vec![Resource::topic("*").allow("bob", Operation::Read), denial.clone()])
+        .await
+        .unwrap();
+    let bob = bob(&access).await;
+    assert!(bob.allows_stream(Operation::Read, "cart", "cart"));
+    assert!(!bob.allows_stream(Operation::Read, "pay", "pay") && !bob.allows_all_streams(Operation::Read));
+    access.internal().delete_user("bob").await.unwrap();
+    assert_eq!(bob.check(), Err(SignInError::Revoked));
+    assert_eq!(access.state().acls().collect::<Vec<_>>(), [&denial]);
+}

@@ -1,0 +1,9 @@
+//! Access control over a real shard.
+
+#![allow(clippy::unwrap_used)]
+
+mod audit;
+mod changes;
+mod harness;
+mod jwt;
+mod sign_in;
