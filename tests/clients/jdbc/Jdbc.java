@@ -4,6 +4,8 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.Date;
 import java.sql.DriverManager;
@@ -18,12 +20,14 @@ import java.time.LocalDateTime;
 import java.time.OffsetDateTime;
 import java.time.ZoneOffset;
 import java.util.ArrayList;
+import java.util.Base64;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Properties;
 import java.util.UUID;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import org.postgresql.PGConnection;
@@ -51,6 +55,11 @@ public final class Jdbc {
         SCENARIOS.put("views", Jdbc::views);
         SCENARIOS.put("subscribe", Jdbc::subscribe);
         SCENARIOS.put("cancel", Jdbc::cancel);
+        if (Boolean.getBoolean("daybook.tls")) {
+            SCENARIOS.clear();
+            SCENARIOS.put("sign_in", Jdbc::signIn);
+            SCENARIOS.put("privileges", Jdbc::privileges);
+        }
     }
 
     /** Scenarios that do not work yet, with the reason. */
@@ -344,6 +353,51 @@ public final class Jdbc {
     private static void equal(Object want, Object got, String what) {
         if (!Objects.equals(want, got)) {
             throw new AssertionError(what + ": want " + want + ", got " + got);
+        }
+    }
+
+    private static Path certificateFile(String name) {
+        return Path.of(System.getenv("CLIENTS_CERTS"), name);
+    }
+
+    private Connection openWithPassword(String user, String password) throws SQLException {
+        return open("user", user, "password", password, "channelBinding", "require",
+                "sslmode", "verify-full", "sslrootcert", certificateFile("ca.pem").toString());
+    }
+
+    /** The driver reads a key in DER form. */
+    private Connection openAsCarol() throws Exception {
+        String pem = Files.readString(certificateFile("carol.key")).replaceAll("-----.*-----", "");
+        Path key = Files.write(certificateFile("carol.pk8"), Base64.getMimeDecoder().decode(pem));
+        return open("user", "carol", "sslcert", certificateFile("carol.pem").toString(), "sslkey", key.toString(),
+                "sslmode", "verify-full", "sslrootcert", certificateFile("ca.pem").toString());
+    }
+
+    private static String sqlState(Callable<?> action) throws Exception {
+        try {
+            return "no error, but " + action.call();
+        } catch (SQLException error) {
+            return error.getSQLState();
+        }
+    }
+
+    private void signIn() throws Exception {
+        try (Connection admin = openWithPassword("admin", System.getenv("CLIENTS_PASSWORD")); Connection carol = openAsCarol()) {
+            equal("admin", one(admin, "SELECT current_user"), "with a password");
+            equal("carol", one(carol, "SELECT current_user"), "with a certificate");
+        }
+        equal("28P01", sqlState(() -> openWithPassword("admin", "wrong")), "a wrong password");
+        equal("28P01", sqlState(() -> openWithPassword(name, "wrong")), "an unknown user");
+    }
+
+    private void privileges() throws Exception {
+        try (Connection admin = openWithPassword("admin", System.getenv("CLIENTS_PASSWORD")); Connection carol = openAsCarol()) {
+            run(admin, "CREATE VIEW " + name + " AS SELECT 'row' AS x");
+            equal("42501", sqlState(() -> one(carol, "TABLE " + name)), "before GRANT");
+            that(!carol.getMetaData().getTables(null, "public", name, null).next(), "the view is hidden");
+            run(admin, "GRANT SELECT ON " + name + " TO carol");
+            equal("row", one(carol, "TABLE " + name), "after GRANT");
+            that(carol.getMetaData().getColumns(null, "public", name, "x").next(), "its column is listed");
         }
     }
 

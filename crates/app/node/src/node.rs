@@ -91,7 +91,7 @@ impl Node {
         } else {
             services.add(DeclareSources { defined, is_done: Arc::default() });
         }
-        let sql_frontend = SqlFrontend::open(settings, &member, sources.clone(), &stopped).await?;
+        let sql_frontend = SqlFrontend::open(settings, &member, access.clone(), sources.clone(), &stopped).await?;
         let node_metrics = NodeMetrics {
             recorded: metrics.clone(),
             shards: shards.clone(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use axum::Router;
+use daybook_auth::Access;
 use daybook_capture::Sources;
 use daybook_member::{LocalMember, Port};
 use daybook_session::{STACK_BYTES, Sql, SqlOptions, SqlParts};
@@ -82,6 +83,7 @@ impl SqlFrontend {
     pub async fn open(
         settings: &Settings,
         member: &LocalMember,
+        access: Access,
         sources: Sources,
         stopped: &watch::Receiver<bool>,
     ) -> anyhow::Result<Self> {
@@ -95,7 +97,7 @@ impl SqlFrontend {
         member.share_views(views.clone());
         let options =
             SqlOptions { memory_bytes_max: settings.sql.memory_bytes_max.0 as usize, ..SqlOptions::default() };
-        let sql = Sql::new(SqlParts { shard, views: views.clone(), sources: Some(Arc::new(sources)), options });
+        let sql = Sql::new(SqlParts { shard, access, views: views.clone(), sources: Some(Arc::new(sources)), options });
         let bind = |address| {
             let options = Options { transport: member.transport(), ..listener_options(settings) };
             let binding = runtime.spawn(Server::bind(address, options, sql.clone()));

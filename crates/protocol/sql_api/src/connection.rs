@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use daybook_auth::Identity;
 use daybook_listen::Remote;
 use daybook_session::{Session, Sql, SqlError, TransactionState};
 use pgwire::messages::response::{ReadyForQuery, TransactionStatus};
@@ -20,6 +21,7 @@ use crate::meter::Meter;
 use crate::options::Options;
 use crate::output::Output;
 use crate::prepared::{Named, Portal, Prepared};
+use crate::sign_in::sign_in;
 use crate::startup::{self, Arrival, Client};
 use crate::termination::{End, Failure};
 
@@ -58,20 +60,27 @@ where
     let mut input = Input::new(reading, shared.options.message_bytes_max);
     let mut output = Output::new(writing);
     let mut stopping = shared.stopping.clone();
+    let start = async {
+        match startup::arrive(&mut input, &mut output).await? {
+            Arrival::Cancel { process, secret } => {
+                shared.cancels.cancel(process, secret);
+                Err(Failure::End(End::Terminated))
+            }
+            Arrival::Client(client) => {
+                Ok((sign_in(shared.sql.access(), &remote, &client.user, &mut input, &mut output).await?, client))
+            }
+        }
+    };
     let arrival = tokio::select! {
         _ = stopping.wait_for(|stopping| *stopping) => Err(End::Stopping.into()),
-        arrival = tokio::time::timeout(shared.options.startup_timeout, startup::arrive(&mut input, &mut output)) => {
+        arrival = tokio::time::timeout(shared.options.startup_timeout, start) => {
             arrival.unwrap_or(Err(End::Idle.into()))
         }
     };
     match arrival {
-        Ok(Arrival::Cancel { process, secret }) => {
-            shared.cancels.cancel(process, secret);
-            End::Terminated
-        }
-        Ok(Arrival::Client(client)) => {
+        Ok((identity, client)) => {
             remote.signed_in();
-            Connection::new(&shared, &client, input, output).run(client).await
+            Connection::new(&shared, identity, &client, input, output).run(client).await
         }
         Err(failure) => send_final_error(&mut output, ended(failure)).await,
     }
@@ -104,8 +113,8 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    fn new(shared: &Shared, client: &Client, input: Input<R>, output: Output<W>) -> Self {
-        let session = shared.sql.session(&client.user, &client.database, &client.application);
+    fn new(shared: &Shared, identity: Identity, client: &Client, input: Input<R>, output: Output<W>) -> Self {
+        let session = shared.sql.session(identity, &client.user, &client.database, &client.application);
         let key = shared.cancels.register(session.process());
         let options = &shared.options;
         Self {
@@ -168,6 +177,9 @@ where
     async fn converse(&mut self) -> Result<Infallible, End> {
         loop {
             let message = self.next().await?;
+            if !matches!(message, PgWireFrontendMessage::Terminate(_)) {
+                self.session.admit().map_err(|error| End::Refused { error })?;
+            }
             match self.handle(message).await {
                 Ok(()) => {}
                 Err(Failure::End(end)) => return Err(end),

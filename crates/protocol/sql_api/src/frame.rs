@@ -38,6 +38,15 @@ impl<R: AsyncRead + Unpin> Input<R> {
         Ok(Some(packet))
     }
 
+    /// Takes the body of the next message if it is complete. Any other type of message is an error.
+    pub fn take_sasl_response(&mut self, bytes_max: usize) -> Result<Option<BytesMut>, End> {
+        if self.buffer.first().is_some_and(|kind| *kind != b'p') {
+            return Err(End::protocol("expected a SASL response"));
+        }
+        let length = self.length(1, bytes_max)?.filter(|length| *length < self.buffer.len());
+        Ok(length.map(|length| self.buffer.split_to(1 + length).split_off(HEAD_BYTES)))
+    }
+
     /// Takes the next message if it is complete.
     pub fn take(&mut self) -> Result<Option<PgWireFrontendMessage>, End> {
         let Some(&kind) = self.buffer.first() else { return Ok(None) };

@@ -28,6 +28,7 @@ mod portal;
 mod prepared;
 mod row_description;
 mod server;
+mod sign_in;
 mod simple_query;
 mod startup;
 pub mod subscribe;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
-use axum::extract::{Query, State};
+use axum::extract::{Extension, Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -18,6 +18,7 @@ use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::{Array, AsArray};
 use datafusion::arrow::datatypes::Int64Type;
 use datafusion::execution::SendableRecordBatchStream;
+use daybook_auth::Identity;
 use daybook_session::{Answer, Notices, Session, Sql, SqlError, to_sql_error};
 use daybook_value::{JsonRows, JsonStyle, Zone};
 use futures::{StreamExt, stream};
@@ -31,7 +32,7 @@ use crate::termination::sql_error;
 /// The columns before the result's own: `daybook_lsn`, `daybook_diff`, `daybook_progress`.
 const OWN_COLUMNS: usize = 3;
 const APPLICATION: &str = "http";
-const ANYONE: &str = "daybook";
+const DATABASE: &str = "daybook";
 
 #[derive(Clone)]
 struct Api {
@@ -42,7 +43,7 @@ struct Api {
     stopping: watch::Receiver<bool>,
 }
 
-/// The router has no fallback, so it can be merged with others.
+/// The router has no fallback, so it can be merged with others. Requests must have an [`Identity`] as an extension.
 pub fn routes(sql: Sql, options: Options, stopping: watch::Receiver<bool>) -> Router {
     let subscribers = Arc::new(Semaphore::new(options.subscribers_max));
     let api = Api { sql, options: Arc::new(options), subscribers, meter: Meter::new(), stopping };
@@ -51,22 +52,28 @@ pub fn routes(sql: Sql, options: Options, stopping: watch::Receiver<bool>) -> Ro
 
 async fn subscribe(
     State(api): State<Api>,
+    Extension(identity): Extension<Identity>,
     Query(parameters): Query<HashMap<String, String>>,
     headers: HeaderMap,
 ) -> Response {
-    match open(&api, &parameters, &headers).await {
+    match open(&api, identity, &parameters, &headers).await {
         Ok(subscriber) => respond(subscriber),
         Err(error) => refusal(&error),
     }
 }
 
-async fn open(api: &Api, parameters: &HashMap<String, String>, headers: &HeaderMap) -> Result<Subscriber, SqlError> {
+async fn open(
+    api: &Api,
+    identity: Identity,
+    parameters: &HashMap<String, String>,
+    headers: &HeaderMap,
+) -> Result<Subscriber, SqlError> {
     let Ok(permit) = Arc::clone(&api.subscribers).try_acquire_owned() else {
         let max = api.options.subscribers_max;
         return Err(SqlError::new("53300", format!("the limit of {max} open subscriptions has been reached")));
     };
     let statement = statement(parameters, headers)?;
-    let mut session = api.sql.session(ANYONE, ANYONE, APPLICATION);
+    let mut session = api.sql.session(identity.clone(), identity.name(), DATABASE, APPLICATION);
     for (parameter, setting) in [("token", "daybook.token"), ("time_zone", "TimeZone")] {
         if let Some(value) = parameters.get(parameter) {
             run(&mut session, &format!("SET {setting} = '{}'", value.replace('\'', "''"))).await?;
@@ -144,6 +151,8 @@ fn refusal(error: &SqlError) -> Response {
     let status = match error.sqlstate {
         "53300" => StatusCode::SERVICE_UNAVAILABLE,
         "57014" => StatusCode::REQUEST_TIMEOUT,
+        "28000" => StatusCode::UNAUTHORIZED,
+        "42501" => StatusCode::FORBIDDEN,
         "42P01" => StatusCode::NOT_FOUND,
         state if state.starts_with("XX") => StatusCode::INTERNAL_SERVER_ERROR,
         _ => StatusCode::BAD_REQUEST,

@@ -4,3 +4,4 @@ mod harness;
 mod hostile;
 mod http;
 mod protocol;
+mod sign_in;

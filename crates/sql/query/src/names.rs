@@ -15,6 +15,11 @@ pub trait Names: Debug + Send + Sync {
     /// `events('topic')`, or `events()` over all event topics.
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError>;
 
+    /// The resolver for the SELECT of a view, if that may read other relations than the query itself.
+    fn inside_view(&self) -> Option<Arc<dyn Names>> {
+        None
+    }
+
     /// The relations that a query can name without a schema, for hints.
     fn known(&self) -> Vec<String>;
 }
@@ -24,6 +29,6 @@ pub trait Names: Debug + Send + Sync {
 pub enum Named {
     /// A relation that can be scanned.
     Table(Arc<dyn TableProvider>),
-    /// The text of a SELECT that replaces the name. It is planned with the same `Names`.
+    /// The text of a SELECT that replaces the name. It is planned with [`Names::inside_view`].
     View { select: String },
 }

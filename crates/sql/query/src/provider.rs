@@ -87,10 +87,12 @@ impl<'a> Provider<'a> {
                 format!("view \"{name}\" is nested in more than {VIEW_DEPTH_MAX} other views"),
             ));
         }
+        let inside = self.context.names().inside_view().map(|names| self.context.with_names(names));
+        let context = inside.as_ref().unwrap_or(self.context);
         let plan = || {
             let outer = VIEW_DEPTH.replace(depth + 1);
             let plan =
-                ast::parse_query(&select).and_then(|query| self.context.plan_for(Destination::OuterQuery, &query, &[]));
+                ast::parse_query(&select).and_then(|query| context.plan_for(Destination::OuterQuery, &query, &[]));
             VIEW_DEPTH.set(outer);
             plan
         };

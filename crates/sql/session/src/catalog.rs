@@ -1,5 +1,6 @@
-//! System catalogs: `daybook.*`, `information_schema.*` and `pg_catalog.*`.
+//! System catalogs: `daybook.*`, `information_schema.*` and `pg_catalog.*`. They show only what the user may describe.
 
+mod acls;
 mod consumer_groups;
 mod definitions;
 mod information_schema;
@@ -22,7 +23,8 @@ pub(crate) use relations::{RelationInfo, RelationKind, relations};
 use crate::names::SessionNames;
 
 /// The relations of the schema `daybook`.
-pub(crate) const DAYBOOK: [&str; 9] = [
+pub(crate) const DAYBOOK: [&str; 10] = [
+    "acls",
     "consumer_groups",
     "definitions",
     "errors",
@@ -46,17 +48,18 @@ pub(crate) fn table(names: &SessionNames, schema: &str, name: &str) -> Result<Op
 }
 
 fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn TableProvider>>, SqlError> {
-    let shared = &names.shared;
+    let privileges = &names.privileges;
     Ok(Some(match name {
-        "topics" => Arc::new(topics::topics(shared)),
-        "partitions" => Arc::new(topics::partitions(shared)),
-        "streams" => Arc::new(streams::Streams::new(shared)),
-        "consumer_groups" => Arc::new(consumer_groups::consumer_groups(shared)),
-        "views" => Arc::new(views::views(shared)),
-        "errors" => Arc::new(views::errors(shared)),
-        "sources" => Arc::new(sources::sources(shared)),
-        "source_tables" => Arc::new(sources::tables(shared)),
-        "definitions" => Arc::new(definitions::definitions(shared)),
+        "acls" => Arc::new(acls::acls(privileges)),
+        "topics" => Arc::new(topics::topics(privileges)),
+        "partitions" => Arc::new(topics::partitions(privileges)),
+        "streams" => Arc::new(streams::Streams::new(privileges)),
+        "consumer_groups" => Arc::new(consumer_groups::consumer_groups(privileges)),
+        "views" => Arc::new(views::views(names)),
+        "errors" => Arc::new(views::errors(privileges)),
+        "sources" => Arc::new(sources::sources(privileges)),
+        "source_tables" => Arc::new(sources::tables(privileges)),
+        "definitions" => Arc::new(definitions::definitions(privileges)),
         _ => return Ok(None),
     }))
 }

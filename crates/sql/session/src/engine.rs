@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
+use daybook_auth::{Access, Identity};
 use daybook_query::SqlError;
 use daybook_relation::{RejectedRowCounter, Relation, TableDefinition};
 use daybook_shards::{Definition, ShardHandle};
@@ -21,6 +22,7 @@ use crate::Session;
 #[derive(Clone)]
 pub struct SqlParts {
     pub shard: ShardHandle,
+    pub access: Access,
     pub views: Views,
     /// The service that runs sources, if any.
     pub sources: Option<Arc<dyn SourceControl>>,
@@ -60,6 +62,7 @@ pub struct Sql {
 /// State shared by all sessions.
 pub(crate) struct Shared {
     pub shard: ShardHandle,
+    pub access: Access,
     pub views: Views,
     pub sources: Option<Arc<dyn SourceControl>>,
     pub options: SqlOptions,
@@ -73,13 +76,14 @@ pub(crate) struct Shared {
 
 impl Sql {
     pub fn new(parts: SqlParts) -> Self {
-        let SqlParts { shard, views, sources, options } = parts;
+        let SqlParts { shard, access, views, sources, options } = parts;
         let runtime = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(FairSpillPool::new(options.memory_bytes_max)))
             .build_arc()
             .expect("a runtime without caches can be made");
         let shared = Shared {
             shard,
+            access,
             views,
             sources,
             options,
@@ -91,9 +95,14 @@ impl Sql {
         Self { shared: Arc::new(shared) }
     }
 
-    pub fn session(&self, user: &str, database: &str, application: &str) -> Session {
+    pub fn access(&self) -> &Access {
+        &self.shared.access
+    }
+
+    /// A session with the permissions of `identity`. `user` is only the value of `current_user`.
+    pub fn session(&self, identity: Identity, user: &str, database: &str, application: &str) -> Session {
         let process = self.shared.next_process.fetch_add(1, Ordering::Relaxed);
-        Session::new(Arc::clone(&self.shared), user, database, application, process)
+        Session::new(Arc::clone(&self.shared), identity, user, database, application, process)
     }
 }
 

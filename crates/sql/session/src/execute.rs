@@ -1,7 +1,9 @@
 //! Describes and executes statements according to their kind.
 
+mod authorize;
 mod define;
 mod explain;
+mod grant;
 pub(crate) mod pending;
 mod query;
 mod setting;
@@ -59,6 +61,7 @@ impl Session {
         statement: &Statement,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
+        self.authorize(statement)?;
         match &*statement.kind {
             Kind::Empty => Ok(Answer::Empty),
             Kind::Query(query) => self.select(&statement.kind, query, parameters).await,
@@ -75,6 +78,8 @@ impl Session {
             Kind::Drop(drop) => self.drop_definitions(drop).await,
             Kind::RenameView { name, to } => self.rename_view(name, to).await,
             Kind::Refresh(name) => self.refresh(name),
+            Kind::Grant(grant) => self.grant(grant).await,
+            Kind::SetRole(role) => self.set_role(role),
             Kind::Setting(setting) => self.setting(setting),
             Kind::Transaction(transaction) => self.transact(transaction).await,
             Kind::Cursor(cursor) => self.cursor_statement(&statement.text, cursor, parameters).await,

@@ -17,6 +17,7 @@ mod omitted_records;
 mod output;
 mod plan;
 mod position;
+mod privileges;
 mod read_at;
 mod relations;
 mod replica;

@@ -1,9 +1,10 @@
-//! Name resolution for a session's queries.
+//! Name resolution for a session's queries. Every relation that a query reads is resolved here, so reads are authorized here.
 
 use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
-use daybook_query::{CreateView, Named, Names, SqlError};
+use daybook_auth::Operation;
+use daybook_query::{CreateView, Extras, Named, Names, QueryContext, SqlError};
 use daybook_relation::Relation;
 use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_view::ViewHandle;
@@ -12,20 +13,23 @@ use parking_lot::Mutex;
 use crate::catalog;
 use crate::engine::Shared;
 use crate::execute::pending::UNCOMMITTED;
+use crate::privileges::{INSUFFICIENT_PRIVILEGE, Privileges, Readable};
 use crate::read_at::ReadAt;
 use crate::relations::{TopicScan, ViewScan};
 use crate::settings::Settings;
 
 /// Resolves names and records which ones were used. Created once per plan.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct SessionNames {
+    pub privileges: Privileges,
     pub shared: Arc<Shared>,
     pub definitions: Arc<Definitions>,
     pub at: Arc<ReadAt>,
     pub settings: Arc<Settings>,
     /// Whether materialized views resolve to their queries instead of their stored results.
     from_log: bool,
-    uses: Mutex<Uses>,
+    is_inside_view: bool,
+    uses: Arc<Mutex<Uses>>,
 }
 
 /// The inputs of a plan.
@@ -37,11 +41,31 @@ pub(crate) struct Uses {
     pub topics: bool,
     /// Whether the plan reads system relations, which show current state and cannot be maintained.
     pub system: bool,
+    /// What the query names. The user must be allowed to read it.
+    pub reads: Vec<Readable>,
+    /// What the views in the query read.
+    pub view_inputs: Vec<Readable>,
+    last_denied: Option<Readable>,
 }
 
 impl SessionNames {
-    pub fn new(shared: Arc<Shared>, definitions: Arc<Definitions>, at: Arc<ReadAt>, settings: Arc<Settings>) -> Self {
-        Self { shared, definitions, at, settings, from_log: false, uses: Mutex::default() }
+    pub fn new(
+        privileges: Privileges,
+        definitions: Arc<Definitions>,
+        at: Arc<ReadAt>,
+        settings: Arc<Settings>,
+    ) -> Self {
+        let shared = Arc::clone(&privileges.shared);
+        Self {
+            privileges,
+            shared,
+            definitions,
+            at,
+            settings,
+            from_log: false,
+            is_inside_view: false,
+            uses: Arc::default(),
+        }
     }
 
     /// The same names, with every view computed from the log.
@@ -52,14 +76,72 @@ impl SessionNames {
     /// The same resolver with the current definitions.
     pub fn now(&self) -> Self {
         let definitions = self.at.definitions(&self.shared.shard);
-        Self::new(Arc::clone(&self.shared), definitions, Arc::clone(&self.at), Arc::clone(&self.settings))
+        Self::new(self.privileges.clone(), definitions, Arc::clone(&self.at), Arc::clone(&self.settings))
     }
 
     pub fn uses(&self) -> Uses {
         self.uses.lock().clone()
     }
 
+    /// A resolver for another plan, which is only inspected and never run. It refuses nothing.
+    pub fn unchecked(&self) -> Self {
+        Self { is_inside_view: true, uses: Arc::default(), ..self.clone() }
+    }
+
+    /// What a view with this SELECT reads. Materialized views are planned with their own resolver, which checks nothing, so
+    /// this must succeed first.
+    pub fn uses_of(self, select: &str) -> Result<Uses, SqlError> {
+        let names = Arc::new(self.rebuilt());
+        let extras = Extras { functions: crate::functions::of_session(0, &names), types: None };
+        let runtime = Arc::clone(&names.shared.runtime);
+        let context = QueryContext::with_settings(Arc::clone(&names) as _, Default::default(), runtime, extras);
+        context.plan(select).map_err(|error| names.record_denial(error))?;
+        Ok(names.uses())
+    }
+
+    /// Everything that the view `name` is computed from. Nothing for other names.
+    pub fn inputs_of(&self, name: &str) -> Result<Vec<Readable>, SqlError> {
+        match self.definitions.get(name).and_then(|view| CreateView::parse(&view.text).ok()) {
+            Some(view) => Ok(self.unchecked().uses_of(&view.select)?.view_inputs),
+            None => Ok(vec![]),
+        }
+    }
+
+    /// The planner also looks up the names of WITH clauses and ignores those errors. A denial is therefore recorded only
+    /// when planning has failed because of it.
+    pub fn record_denial(&self, error: SqlError) -> SqlError {
+        match self.uses().last_denied {
+            Some(readable) if error.sqlstate == INSUFFICIENT_PRIVILEGE => self.privileges.deny_read(&readable),
+            _ => error,
+        }
+    }
+
+    fn check(&self, operation: Operation, readable: &Readable) -> Result<(), SqlError> {
+        if self.is_inside_view || self.privileges.allows(operation, readable) {
+            return Ok(());
+        }
+        self.uses.lock().last_denied = Some(readable.clone());
+        Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied"))
+    }
+
+    fn read(&self, readable: Readable) -> Result<(), SqlError> {
+        self.check(Operation::Read, &readable)?;
+        let mut uses = self.uses.lock();
+        let list = if self.is_inside_view { &mut uses.view_inputs } else { &mut uses.reads };
+        if !list.contains(&readable) {
+            list.push(readable);
+        }
+        Ok(())
+    }
+
+    /// Only a user who could see the relation learns that it does not exist.
+    fn missing(&self, name: &str) -> Result<Option<Named>, SqlError> {
+        self.check(Operation::Describe, &Readable::View(name.to_owned())).map(|()| None)
+    }
+
     fn defined(&self, definition: &Definition) -> Result<Named, SqlError> {
+        let readable = self.privileges.readable(definition);
+        self.read(readable.clone())?;
         let mut uses = self.uses.lock();
         if !uses.definitions.contains(&definition.name) {
             uses.definitions.push(definition.name.clone());
@@ -74,7 +156,7 @@ impl SessionNames {
             DefinitionKind::Table => {
                 uses.topics = true;
                 drop(uses);
-                Ok(Named::Table(self.topic_scan(self.shared.relation(definition)?)))
+                Ok(Named::Table(self.topic_scan(self.shared.relation(definition)?, &readable)))
             }
             DefinitionKind::View => Ok(Named::View { select: CreateView::parse(&definition.text)?.select }),
             DefinitionKind::MaterializedView if self.from_log || definition.created == UNCOMMITTED => {
@@ -94,8 +176,9 @@ impl SessionNames {
         }
     }
 
-    fn topic_scan(&self, relation: Arc<Relation>) -> Arc<dyn TableProvider> {
-        Arc::new(TopicScan { relation, shard: self.shared.shard.clone(), at: Arc::clone(&self.at) })
+    fn topic_scan(&self, relation: Arc<Relation>, readable: &Readable) -> Arc<dyn TableProvider> {
+        let reports_size = self.privileges.allows(Operation::Describe, readable);
+        Arc::new(TopicScan { relation, reports_size, shard: self.shared.shard.clone(), at: Arc::clone(&self.at) })
     }
 
     fn system(&self, schema: &str, name: &str) -> Result<Option<Named>, SqlError> {
@@ -112,24 +195,35 @@ impl Names for SessionNames {
         match schema {
             None => match self.definitions.get(name).cloned() {
                 Some(definition) => self.defined(&definition).map(Some),
-                None => self.system("pg_catalog", name),
+                None if name.starts_with("pg_") => self.system("pg_catalog", name),
+                None => self.missing(name),
             },
             Some("public") => match self.definitions.get(name).cloned() {
                 Some(definition) => self.defined(&definition).map(Some),
-                None => Ok(None),
+                None => self.missing(name),
             },
             Some(schema) => self.system(schema, name),
         }
     }
 
     fn events(&self, topic: Option<&str>) -> Result<Arc<dyn TableProvider>, SqlError> {
+        let readable = topic.map_or(Readable::AllEvents, |topic| Readable::Topic(topic.to_owned()));
+        self.read(readable.clone())?;
         let relation = Relation::events(topic);
         relation.topics(&self.shared.shard.catalog()).map_err(|error| SqlError::new("42P01", error.to_string()))?;
         self.uses.lock().topics = true;
-        Ok(self.topic_scan(Arc::new(relation)))
+        Ok(self.topic_scan(Arc::new(relation), &readable))
+    }
+
+    fn inside_view(&self) -> Option<Arc<dyn Names>> {
+        Some(Arc::new(Self { is_inside_view: true, ..self.clone() }))
     }
 
     fn known(&self) -> Vec<String> {
-        self.definitions.all().map(|definition| definition.name.clone()).collect()
+        self.definitions
+            .all()
+            .filter(|definition| self.privileges.sees(definition))
+            .map(|definition| definition.name.clone())
+            .collect()
     }
 }

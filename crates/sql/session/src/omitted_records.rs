@@ -11,6 +11,7 @@ use daybook_view::{RejectedRecord, RejectedSummary};
 use futures::StreamExt;
 
 use crate::notices::{Notices, counted};
+use crate::privileges::Privileges;
 
 /// The SQLSTATE of a warning.
 const WARNING: &str = "01000";
@@ -23,21 +24,25 @@ pub(crate) fn after_rows(
     rows: SendableRecordBatchStream,
     reports: Reports,
     notices: &Notices,
+    privileges: &Privileges,
 ) -> SendableRecordBatchStream {
     if reports.is_empty() {
         return rows;
     }
     let schema = rows.schema();
-    let state = (rows, ReportOnDrop { reports, notices: notices.clone() });
+    let state = (rows, ReportOnDrop { reports, notices: notices.clone(), privileges: privileges.clone() });
     let rows =
         futures::stream::unfold(state, |(mut rows, report)| async move { Some((rows.next().await?, (rows, report))) });
     Box::pin(RecordBatchStreamAdapter::new(schema, rows.fuse()))
 }
 
 /// The notice for the view `name`. `None` means the temporary view of a subscription.
-pub(crate) fn of_view(name: Option<&str>, summary: &RejectedSummary) -> SqlError {
+pub(crate) fn of_view(name: Option<&str>, summary: &RejectedSummary, privileges: &Privileges) -> SqlError {
     let RejectedRecord { table, partition, offset, reason, .. } = &summary.oldest;
     let subject = name.map_or_else(|| "the subscription".to_owned(), |name| format!("view \"{name}\""));
+    if !privileges.reads_partition(*partition) {
+        return without_details(&subject);
+    }
     let which = if summary.is_first { "the first" } else { "one" };
     let message = format!(
         "{subject} rejected {}; {which} is in \"{table}\" at partition {}, offset {offset}: {reason}",
@@ -48,16 +53,25 @@ pub(crate) fn of_view(name: Option<&str>, summary: &RejectedSummary) -> SqlError
     SqlError { hint, ..SqlError::new(WARNING, message) }
 }
 
+/// The reason for a rejection quotes the record.
+fn without_details(subject: &str) -> SqlError {
+    SqlError::new(WARNING, format!("{subject} rejected records"))
+        .with_hint("a user who may read their topic gets the details")
+}
+
 struct ReportOnDrop {
     reports: Reports,
     notices: Notices,
+    privileges: Privileges,
 }
 
 impl Drop for ReportOnDrop {
     fn drop(&mut self) {
         for (relation, report) in &self.reports {
             let RecordCounts { read, rejected, first_rejected } = report.records();
-            if let Some(Rejected { partition, offset, reason, .. }) = first_rejected {
+            if first_rejected.as_ref().is_some_and(|first| !self.privileges.reads_partition(first.partition)) {
+                self.notices.push(without_details(relation));
+            } else if let Some(Rejected { partition, offset, reason, .. }) = first_rejected {
                 let message = format!(
                     "{relation} rejected {rejected} of {} read; the first is at partition {}, offset {offset}: {reason}",
                     counted(read, "record"),

@@ -117,7 +117,7 @@ pub(crate) fn plan(
     if given.len() > PARAMETERS_MAX {
         return Err(SqlError::new("54023", format!("there are more than {PARAMETERS_MAX} parameters")));
     }
-    let locate = |error: SqlError| error.located_in(&query.text);
+    let locate = |error: SqlError| names.record_denial(error).located_in(&query.text);
     let context = context.with_names(Arc::clone(names) as _);
     let mut given = given.to_vec();
     give_position(query.as_of.as_ref(), &mut given);

@@ -31,6 +31,8 @@ const REPORTED_SCAN_RECORDS_MIN: u64 = 1000;
 #[derive(Debug)]
 pub(crate) struct TopicScan {
     pub relation: Arc<Relation>,
+    /// Whether the user may learn the number of records.
+    pub reports_size: bool,
     pub shard: ShardHandle,
     pub at: Arc<ReadAt>,
 }
@@ -108,6 +110,7 @@ impl TableProvider for TopicScan {
             .with_report(self.at.report(&self.relation));
         let stream = filters.iter().find_map(|filter| table.of_stream(fixed(filter, "stream")?.try_as_str()??));
         if stream.is_none()
+            && self.reports_size
             && let Some(column) = filters.iter().find_map(|filter| self.compared_key(filter))
             && let records @ REPORTED_SCAN_RECORDS_MIN.. = table.offsets()
         {

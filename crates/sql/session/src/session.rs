@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
+use daybook_auth::Identity;
 use daybook_query::{Extras, QueryContext};
 use daybook_shards::{Cut, Definitions};
 use daybook_types::Lsn;
@@ -14,6 +15,7 @@ use crate::engine::Shared;
 use crate::execute::pending::Pending;
 use crate::names::SessionNames;
 use crate::plan::Plans;
+use crate::privileges::Privileges;
 use crate::read_at::ReadAt;
 use crate::settings::Settings;
 use crate::statement::Kind;
@@ -22,6 +24,7 @@ use crate::{Answer, Described, Notices, SqlError, Statement, TransactionState};
 /// The settings, prepared statements and cursors of one connection.
 pub struct Session {
     pub(crate) shared: Arc<Shared>,
+    pub(crate) privileges: Privileges,
     pub(crate) user: String,
     pub(crate) database: String,
     pub(crate) process: i32,
@@ -62,9 +65,17 @@ impl Transaction {
 }
 
 impl Session {
-    pub(crate) fn new(shared: Arc<Shared>, user: &str, database: &str, application: &str, process: i32) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        identity: Identity,
+        user: &str,
+        database: &str,
+        application: &str,
+        process: i32,
+    ) -> Self {
         let settings = Settings::new(user, application, shared.options.wait_max);
         Self {
+            privileges: Privileges { identity, shared: Arc::clone(&shared) },
             shared,
             user: user.to_owned(),
             database: database.to_owned(),
@@ -94,6 +105,7 @@ impl Session {
     /// Returns a statement's parameter types, from `given` or inferred, and its result schema.
     pub async fn describe(&mut self, statement: &Statement, given: &[Option<DataType>]) -> Result<Described, SqlError> {
         self.catch_up(&statement.kind).await?;
+        self.admit()?;
         let described = self.describe_kind(&statement.kind, given).await;
         described.map_err(|error| error.moved_by(statement.offset))
     }
@@ -113,8 +125,13 @@ impl Session {
         let answer = self.execute_kind(statement, &parameters).await;
         answer.map_err(|error| {
             self.fail();
-            error.moved_by(statement.offset)
+            self.privileges.redact(error, &[]).moved_by(statement.offset)
         })
+    }
+
+    /// Fails with SQLSTATE 28000 if the user is no longer signed in.
+    pub fn admit(&self) -> Result<(), SqlError> {
+        self.privileges.admit()
     }
 
     /// The queue of notices, which the caller sends to the client while it waits for statements and rows.
@@ -173,7 +190,7 @@ impl Session {
         let definitions = self.definitions();
         *self.at.cursors.lock() = self.cursors.values().map(Cursor::declaration).collect();
         let settings = Arc::new(self.settings.clone());
-        SessionNames::new(Arc::clone(&self.shared), definitions, Arc::clone(&self.at), settings)
+        SessionNames::new(self.privileges.clone(), definitions, Arc::clone(&self.at), settings)
     }
 
     /// To be called when a setting has changed.

@@ -81,7 +81,7 @@ const ROWS: &[Row] = &[
     reported("IntervalStyle", "postgres", Kind::OneOf(&["postgres"]), "The display format of intervals."),
     reported("TimeZone", "UTC", Kind::Zone, "The time zone for reading and displaying timestamps."),
     reported("integer_datetimes", "on", Kind::Fixed, "Times are stored as integer microseconds."),
-    reported("is_superuser", "off", Kind::Fixed, "Privileges are not implemented."),
+    reported("is_superuser", "off", Kind::Fixed, "Always off; pg_roles shows whether the user is an administrator."),
     reported("in_hot_standby", "off", Kind::Fixed, "Whether this server is a follower in a cluster."),
     reported("default_transaction_read_only", "off", Kind::Boolean, "Transactions are always read-only."),
     reported("scram_iterations", "4096", Kind::Fixed, "Reported for client compatibility."),

@@ -3,6 +3,7 @@
 mod copy;
 mod cursor;
 mod define;
+mod grant;
 mod query;
 mod setting;
 mod source;
@@ -21,6 +22,7 @@ use daybook_text::{SpannedToken, Token, TokenCursor, is_keyword, tokenize};
 pub(crate) use copy::CopyOut;
 pub(crate) use cursor::{Count, CursorStatement};
 pub(crate) use define::{Drop, DropKind};
+pub(crate) use grant::Grant;
 pub(crate) use query::QueryStatement;
 pub(crate) use setting::SettingStatement;
 pub(crate) use source::TableOfSource;
@@ -62,6 +64,9 @@ pub(crate) enum Kind {
         to: String,
     },
     Refresh(String),
+    Grant(Grant),
+    /// SET ROLE or SET SESSION AUTHORIZATION.
+    SetRole(String),
     Setting(SettingStatement),
     Transaction(TransactionStatement),
     Cursor(CursorStatement),
@@ -149,6 +154,7 @@ fn parse(words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         "DROP" => Ok(Kind::Drop(Drop::parse(words)?)),
         "ALTER" if words.remaining().iter().any(|word| is_keyword(&word.token, "RENAME")) => define::rename(words),
         "REFRESH" => define::refresh(words),
+        "GRANT" | "REVOKE" => Ok(Kind::Grant(Grant::parse(words)?)),
         "SET" | "SHOW" | "RESET" => setting::parse(words),
         "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => {
             Ok(Kind::Transaction(TransactionStatement::parse(words)?))
@@ -183,10 +189,6 @@ fn refused(verb: &str, words: &TokenCursor<'_>) -> SqlError {
         "LISTEN" | "NOTIFY" => {
             unsupported("LISTEN and NOTIFY are not supported", "SUBSCRIBE (SELECT …) streams the changes of a query")
         }
-        "GRANT" | "REVOKE" => unsupported(
-            "privileges are not supported yet",
-            "the SQL listener accepts any client that can reach it; keep it on loopback",
-        ),
         "LOCK" => unsupported("locks are not supported", "every statement reads one state of the log"),
         "CALL" | "DO" => unsupported("procedures are not supported", "run the query directly"),
         _ => words.unexpected("a statement: SELECT, SUBSCRIBE, CREATE, DROP, EXPLAIN, SHOW, SET, COPY, BEGIN, …"),

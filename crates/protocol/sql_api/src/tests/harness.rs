@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use daybook_auth::{Access, AccessOptions};
 use daybook_session::{Sql, SqlOptions, SqlParts};
 use daybook_test_shard::TestShard;
 use daybook_view::{ViewOptions, Views};
@@ -38,10 +39,16 @@ pub struct Client {
 
 impl TestServer {
     pub async fn open() -> Self {
+        Self::with_access(AccessOptions::default()).await
+    }
+
+    pub async fn with_access(options: AccessOptions) -> Self {
         let log = TestShard::start().await;
         let views = Views::start(log.handle(), log.dir().join("views"), ViewOptions::default());
         let views = views.await.expect("they start");
-        let sql = Sql::new(SqlParts { shard: log.handle(), views, sources: None, options: SqlOptions::default() });
+        let access = Access::new(log.handle(), options);
+        let sql =
+            Sql::new(SqlParts { shard: log.handle(), access, views, sources: None, options: SqlOptions::default() });
         let (stop, stopping) = watch::channel(false);
         let options = Arc::new(Options { message_bytes_max: 1024 * 1024, ..Options::default() });
         let shared = Shared { sql, options, cancels: Cancels::default(), meter: Meter::new(), stopping };
@@ -51,7 +58,9 @@ impl TestServer {
     /// The SQL routes of the HTTP port.
     pub fn router(&self) -> axum::Router {
         let Shared { sql, options, stopping, .. } = &self.shared;
+        let anonymous = sql.access().anonymous(sql.access().internal().origin());
         crate::subscribe::routes(sql.clone(), Options::clone(options), stopping.clone())
+            .layer(axum::Extension(anonymous))
     }
 
     /// A connection that has not sent anything yet.

@@ -63,3 +63,12 @@ async fn rows_come_as_messages_until_the_server_stops() {
         chunk.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_subscription_has_the_permissions_of_its_client() {
+    let options =
+        daybook_auth::AccessOptions { open_without_users: false, allow_anonymous: true, ..Default::default() };
+    let (status, problem) =
+        refusal(&TestServer::with_access(options).await, "/sql/subscribe?query=SUBSCRIBE%20v").await;
+    assert_eq!((status, problem["sqlstate"].as_str()), (StatusCode::FORBIDDEN, Some("42501")));
+}

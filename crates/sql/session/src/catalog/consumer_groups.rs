@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use datafusion::scalar::ScalarValue;
+use daybook_auth::{Operation, Resource};
 use daybook_shards::PartitionCut;
 use daybook_types::{Offset, PartitionId};
 
 use super::system_table::{SystemTable, bigint, float, integer, moment, number, text, texts, time};
 use crate::engine::Shared;
+use crate::privileges::Privileges;
 
-pub(super) fn consumer_groups(shared: &Arc<Shared>) -> SystemTable {
+pub(super) fn consumer_groups(privileges: &Privileges) -> SystemTable {
     let fields = vec![
         text("group"),
         text("protocol"),
@@ -22,7 +24,7 @@ pub(super) fn consumer_groups(shared: &Arc<Shared>) -> SystemTable {
         float("lag_seconds"),
         time("committed_at"),
     ];
-    let shared = Arc::clone(shared);
+    let (shared, privileges) = (Arc::clone(&privileges.shared), privileges.clone());
     SystemTable::new(fields, move || {
         let catalog = shared.shard.catalog();
         let mut rows = Vec::new();
@@ -30,6 +32,10 @@ pub(super) fn consumer_groups(shared: &Arc<Shared>) -> SystemTable {
             let Some(offsets) = shared.shard.group_offsets(&group) else { continue };
             for (partition, committed) in &offsets.offsets {
                 let Some(topic) = catalog.topic_by_id(partition.topic) else { continue };
+                let resources = [Resource::group(group.as_str()), Resource::topic(topic.name.as_str())];
+                if !resources.into_iter().all(|resource| privileges.identity.allows(Operation::Describe, resource)) {
+                    continue;
+                }
                 let end = shared.shard.partition(*partition).map_or(Offset(0), |ends| ends.end_offset);
                 let lag = (end.0 - committed.offset.0).max(0);
                 rows.push(vec![

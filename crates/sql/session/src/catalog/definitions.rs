@@ -6,7 +6,7 @@ use daybook_shards::{Definition, DefinitionKind};
 use daybook_source::SourceDefinition;
 
 use super::system_table::{SystemTable, bigint, moment, number, text, texts, time};
-use crate::engine::Shared;
+use crate::privileges::Privileges;
 
 /// A source's text may hold a password.
 fn shown(definition: &Definition) -> String {
@@ -18,7 +18,7 @@ fn shown(definition: &Definition) -> String {
     }
 }
 
-pub(super) fn definitions(shared: &Arc<Shared>) -> SystemTable {
+pub(super) fn definitions(privileges: &Privileges) -> SystemTable {
     let fields = vec![
         text("name"),
         text("kind"),
@@ -28,10 +28,10 @@ pub(super) fn definitions(shared: &Arc<Shared>) -> SystemTable {
         time("created_at"),
         bigint("altered_lsn"),
     ];
-    let shared = Arc::clone(shared);
+    let (shared, privileges) = (Arc::clone(&privileges.shared), privileges.clone());
     SystemTable::new(fields, move || {
         let definitions = shared.shard.definitions();
-        let rows = definitions.all().map(|definition| {
+        let rows = definitions.all().filter(|definition| privileges.sees(definition)).map(|definition| {
             vec![
                 texts(definition.name.clone()),
                 texts(definition.kind.to_string()),

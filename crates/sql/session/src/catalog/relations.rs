@@ -34,7 +34,8 @@ pub(crate) struct RelationInfo {
 /// The relations of the schemas `public` and `daybook`. A relation whose columns cannot be determined (its underlying
 /// table is gone) is listed without columns.
 pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
-    let public = names.definitions.all().filter_map(|definition| defined(names, definition));
+    let visible = names.definitions.all().filter(|definition| names.privileges.sees(definition));
+    let public = visible.filter_map(|definition| defined(names, definition));
     let daybook = DAYBOOK.iter().map(|name| RelationInfo {
         schema_name: "daybook",
         name: (*name).to_owned(),
@@ -75,12 +76,7 @@ fn defined(names: &SessionNames, definition: &Definition) -> Option<RelationInfo
 }
 
 fn columns(names: &SessionNames, definition: &Definition) -> Result<SchemaRef, SqlError> {
-    let fresh = SessionNames::new(
-        Arc::clone(&names.shared),
-        Arc::clone(&names.definitions),
-        Arc::clone(&names.at),
-        Arc::clone(&names.settings),
-    );
+    let fresh = names.unchecked();
     let planned = match fresh.relation(Some("public"), &definition.name)? {
         Some(Named::Table(table)) => table.schema(),
         Some(Named::View { select }) => {

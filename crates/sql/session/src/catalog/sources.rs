@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
+use daybook_auth::{Operation, Resource};
 use daybook_query::SqlError;
 use daybook_relation::Relation;
 use daybook_shards::DefinitionKind;
@@ -10,13 +11,14 @@ use daybook_source::{CopyingRows, SourceStatus};
 
 use super::system_table::{Row, SystemTable, bigint, float, number, text, texts};
 use crate::engine::Shared;
+use crate::privileges::Privileges;
 
 /// Columns of `daybook.source_tables`.
 const TOPIC: usize = 3;
 const REJECTED_ROWS: usize = 7;
 const REJECTED_REASON: usize = 8;
 
-pub(super) fn sources(shared: &Arc<Shared>) -> SystemTable {
+pub(super) fn sources(privileges: &Privileges) -> SystemTable {
     let fields = vec![
         text("name"),
         text("state"),
@@ -31,9 +33,9 @@ pub(super) fn sources(shared: &Arc<Shared>) -> SystemTable {
         bigint("wal_retained_bytes"),
         text("warnings"),
     ];
-    let shared = Arc::clone(shared);
+    let privileges = privileges.clone();
     SystemTable::new(fields, move || {
-        let rows = statuses(&shared).into_iter().map(|(name, status)| {
+        let rows = statuses(&privileges).into_iter().map(|(name, status)| {
             let (reason, remedy) = status.state.reason().unzip();
             let mut row = vec![
                 texts(name),
@@ -55,7 +57,7 @@ pub(super) fn sources(shared: &Arc<Shared>) -> SystemTable {
     })
 }
 
-pub(super) fn tables(shared: &Arc<Shared>) -> SystemTable {
+pub(super) fn tables(privileges: &Privileges) -> SystemTable {
     let fields = vec![
         text("source"),
         text("schema"),
@@ -67,11 +69,14 @@ pub(super) fn tables(shared: &Arc<Shared>) -> SystemTable {
         bigint("rejected_rows"),
         text("rejected_reason"),
     ];
-    let (shared, counting) = (Arc::clone(shared), Arc::clone(shared));
+    let (privileges, counting) = (privileges.clone(), Arc::clone(&privileges.shared));
     SystemTable::new(fields, move || {
         let mut rows = Vec::new();
-        for (name, status) in statuses(&shared) {
-            for table in status.tables {
+        for (name, status) in statuses(&privileges) {
+            // The reason for a rejected row quotes it.
+            for table in
+                status.tables.into_iter().filter(|table| privileges.allows_topic(Operation::Read, &table.topic))
+            {
                 let mut row =
                     vec![texts(name.clone()), texts(table.name.schema), texts(table.name.table), texts(table.topic)];
                 row.extend(copying(table.copying));
@@ -108,7 +113,10 @@ fn count_rejected(shared: &Shared, rows: &mut [Row], is_cancelled: &dyn Fn() -> 
     Ok(())
 }
 
-fn statuses(shared: &Shared) -> Vec<(String, SourceStatus)> {
+fn statuses(Privileges { identity, shared }: &Privileges) -> Vec<(String, SourceStatus)> {
+    if !identity.allows(Operation::Describe, Resource::CLUSTER) {
+        return vec![];
+    }
     let definitions = shared.shard.definitions();
     let status = |name: &String| shared.sources.as_ref().and_then(|sources| sources.status(name)).unwrap_or_default();
     definitions.of_kind(DefinitionKind::Source).map(|source| (source.name.clone(), status(&source.name))).collect()

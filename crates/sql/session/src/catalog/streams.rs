@@ -15,23 +15,25 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion::scalar::ScalarValue;
+use daybook_auth::Operation;
 use daybook_query::SqlError;
 use daybook_shards::Stream;
 use daybook_types::TopicId;
 
 use super::system_table::{batch, bigint, boolean, number, text, texts};
 use crate::engine::Shared;
+use crate::privileges::Privileges;
 
 /// Streams per page.
 const PAGE: usize = 1000;
 
 pub(super) struct Streams {
     schema: SchemaRef,
-    shared: Arc<Shared>,
+    privileges: Privileges,
 }
 
 impl Streams {
-    pub fn new(shared: &Arc<Shared>) -> Self {
+    pub fn new(privileges: &Privileges) -> Self {
         let fields = vec![
             text("topic"),
             text("stream"),
@@ -41,15 +43,17 @@ impl Streams {
             boolean("is_deleted"),
             boolean("is_tombstoned"),
         ];
-        Self { schema: Arc::new(Schema::new(fields)), shared: Arc::clone(shared) }
+        Self { schema: Arc::new(Schema::new(fields)), privileges: privileges.clone() }
     }
 
     /// The event topics by name, restricted to one if the filters specify it.
     fn topics(&self, filters: &[Expr]) -> VecDeque<(TopicId, String)> {
         let wanted = filters.iter().find_map(topic_of);
-        let catalog = self.shared.shard.catalog();
+        let catalog = self.privileges.shared.shard.catalog();
         let event_topics = catalog.topics().filter(|topic| topic.settings.streams);
+        // The names of streams are the keys of records, so listing them needs READ.
         event_topics
+            .filter(|topic| self.privileges.allows_topic(Operation::Read, topic.name.as_str()))
             .filter(|topic| wanted.as_deref().is_none_or(|wanted| wanted == topic.name.as_str()))
             .map(|topic| (topic.id, topic.name.as_str().to_owned()))
             .collect()
@@ -97,7 +101,8 @@ impl TableProvider for Streams {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let pages = Pages { schema: self.schema(), shared: Arc::clone(&self.shared), topics: self.topics(filters) };
+        let pages =
+            Pages { schema: self.schema(), shared: Arc::clone(&self.privileges.shared), topics: self.topics(filters) };
         Ok(Arc::new(StreamingTableExec::try_new(self.schema(), vec![Arc::new(pages)], projection, [], false, limit)?))
     }
 }

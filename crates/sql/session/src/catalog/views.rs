@@ -9,8 +9,10 @@ use daybook_view::{RejectedRecord, ViewState};
 
 use super::system_table::{Row, SystemTable, bigint, float, integer, moment, number, text, texts, time};
 use crate::engine::Shared;
+use crate::names::SessionNames;
+use crate::privileges::Privileges;
 
-pub(super) fn views(shared: &Arc<Shared>) -> SystemTable {
+pub(super) fn views(names: &SessionNames) -> SystemTable {
     let fields = vec![
         text("name"),
         text("state"),
@@ -28,15 +30,16 @@ pub(super) fn views(shared: &Arc<Shared>) -> SystemTable {
         time("checkpoint_at"),
         text("topic"),
     ];
-    let shared = Arc::clone(shared);
+    let names = names.unchecked();
     SystemTable::new(fields, move || {
-        let definitions = shared.shard.definitions();
-        Ok(definitions.of_kind(DefinitionKind::MaterializedView).map(|view| row(&shared, &view.name)).collect())
+        let definitions = names.shared.shard.definitions();
+        let views = definitions.of_kind(DefinitionKind::MaterializedView).filter(|view| names.privileges.sees(view));
+        Ok(views.map(|view| row(&names, &view.name)).collect())
     })
 }
 
-fn row(shared: &Shared, name: &str) -> Row {
-    let Some(view) = shared.views.view(name) else {
+fn row(names: &SessionNames, name: &str) -> Row {
+    let Some(view) = names.shared.views.view(name) else {
         let mut row = vec![texts(name), texts("starting"), ScalarValue::Utf8(None)];
         row.extend([(); 3].map(|()| ScalarValue::Int64(None)));
         row.push(ScalarValue::Float64(None));
@@ -53,7 +56,7 @@ fn row(shared: &Shared, name: &str) -> Row {
         ViewState::Copying { .. } => ("copying", None, None),
         ViewState::CatchingUp { done, of } => ("catching up", Some(share(*done, *of)), None),
         ViewState::Live => ("live", Some(1.0), None),
-        ViewState::Stalled { reason } => ("stalled", None, Some(reason.clone())),
+        ViewState::Stalled { reason } => ("stalled", None, reads_inputs(names, name).then(|| reason.clone())),
         ViewState::Closed => ("closed", None, None),
         ViewState::Dropped => ("dropped", None, None),
     };
@@ -76,12 +79,20 @@ fn row(shared: &Shared, name: &str) -> Row {
     ]
 }
 
+/// The reason why a view is stalled can quote a value from its inputs.
+fn reads_inputs(names: &SessionNames, name: &str) -> bool {
+    names.privileges.identity.is_administrator()
+        || names
+            .inputs_of(name)
+            .is_ok_and(|inputs| !inputs.is_empty() && names.privileges.first_denied(&inputs).is_none())
+}
+
 fn share(done: u64, of: u64) -> f64 {
     if of == 0 { 1.0 } else { (done as f64 / of as f64).min(1.0) }
 }
 
 /// The most recent records that each view rejected because they did not match their table.
-pub(super) fn errors(shared: &Arc<Shared>) -> SystemTable {
+pub(super) fn errors(privileges: &Privileges) -> SystemTable {
     let fields = vec![
         text("view"),
         text("relation"),
@@ -92,13 +103,18 @@ pub(super) fn errors(shared: &Arc<Shared>) -> SystemTable {
         text("reason"),
         Field::new("value", DataType::Binary, true),
     ];
-    let shared = Arc::clone(shared);
+    let (shared, privileges) = (Arc::clone(&privileges.shared), privileges.clone());
     SystemTable::new(fields, move || {
         let definitions = shared.shard.definitions();
         let mut rows = Vec::new();
-        for definition in definitions.of_kind(DefinitionKind::MaterializedView) {
+        for definition in definitions.of_kind(DefinitionKind::MaterializedView).filter(|view| privileges.sees(view)) {
             let Some(view) = shared.views.view(&definition.name) else { continue };
-            rows.extend(view.rejected().iter().map(|record| error_row(&shared, &definition.name, record)));
+            rows.extend(
+                view.rejected()
+                    .iter()
+                    .filter(|record| privileges.reads_partition(record.partition))
+                    .map(|record| error_row(&shared, &definition.name, record)),
+            );
         }
         Ok(rows)
     })

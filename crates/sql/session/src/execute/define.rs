@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use daybook_auth::Resource;
 use daybook_command::{
-    Acknowledged, AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition, Proposable,
-    Stage,
+    Acknowledged, AlterDefinition, Command, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition,
+    Proposable, ProposeError, Stage,
 };
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns};
@@ -179,10 +180,17 @@ impl Session {
     }
 
     /// Waits for the stage in `daybook.ack`. Returns `None` if the command is not committed yet.
-    pub(super) async fn propose_until_stage<C: Proposable>(
+    pub(super) async fn propose_until_stage<C, T: Send + 'static>(
         &mut self,
         command: C,
-    ) -> Result<Option<(Lsn, C::Answer)>, SqlError> {
+    ) -> Result<Option<(Lsn, C::Answer)>, SqlError>
+    where
+        C: Proposable<Answer = Result<T, DefinitionRefusal>> + Clone,
+    {
+        // The audit record needs the answer.
+        if !self.shared.access.is_open() {
+            return self.propose(command).await.map(Some);
+        }
         let (stage, shard) = (self.settings.stage(), &self.shared.shard);
         let mut pending = shard.acknowledging(stage).submit(command).await.map_err(|error| propose(&error))?;
         Ok(match pending.reached(stage).await.map_err(|error| propose(&error))? {
@@ -192,10 +200,24 @@ impl Session {
     }
 
     /// For statements that depend on the answer, and so never return early.
-    pub(super) async fn propose<C: Proposable>(&mut self, command: C) -> Result<(Lsn, C::Answer), SqlError> {
+    /// Also records the change in the audit topic, even if the client cancels the statement.
+    pub(super) async fn propose<C, T: Send + 'static>(&mut self, command: C) -> Result<(Lsn, C::Answer), SqlError>
+    where
+        C: Proposable<Answer = Result<T, DefinitionRefusal>> + Clone,
+    {
+        let (identity, (action, name)) = (self.privileges.identity.clone(), action_and_name(command.clone().into()));
         let shard = self.shared.shard.acknowledging(self.settings.stage());
         let pending = shard.submit(command).await.map_err(|error| propose(&error))?;
-        let applied = pending.await.map_err(|error| propose(&error))?;
+        let recorded = tokio::spawn(async move {
+            let applied = pending.await;
+            let error: Option<&dyn std::fmt::Display> = match &applied {
+                Ok(applied) => applied.answer.as_ref().err().map(|refusal| refusal as _),
+                Err(error) => Some(error),
+            };
+            identity.audit_change(&action, Resource::view(&name), error);
+            applied
+        });
+        let applied = recorded.await.unwrap_or(Err(ProposeError::Unknown)).map_err(|error| propose(&error))?;
         Ok((applied.lsn, applied.answer))
     }
 
@@ -224,6 +246,19 @@ impl Session {
             .with_detail("it uses another database, where ROLLBACK would have no effect")
             .with_hint("COMMIT first"))
     }
+}
+
+/// The text of a definition is not recorded, because that of a source can contain a password.
+fn action_and_name(command: Command) -> (String, String) {
+    let (action, name) = match command {
+        Command::CreateDefinition(create) => (format!("create {}", create.kind), create.name),
+        Command::AlterDefinition(alter) => (format!("alter {}", alter.kind), alter.name),
+        Command::DropDefinition(drop) => {
+            (format!("drop {}{}", drop.kind, if drop.cascade { " cascade" } else { "" }), drop.name)
+        }
+        other => (other.name().to_owned(), String::new()),
+    };
+    (action.replace(' ', "_"), name)
 }
 
 fn skipped(tag: &str, name: &str) -> Answer {

@@ -48,6 +48,8 @@ impl Session {
         let context = self.context();
         let names = Arc::new(self.names());
         let planned = plan(&context, &names, query, &[])?;
+        // A plan shows the sizes of its inputs.
+        self.privileges.authorize_reads(&planned.uses.view_inputs)?;
         let bound = if analyze { bind(&planned, parameters)? } else { planned.plan.clone() };
         let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
         let mut text = Vec::new();

@@ -64,7 +64,11 @@ impl Session {
         let applied = match change {
             Change::Create(create) => self.propose_until_stage(create).await?.map(without_names),
             Change::Alter(alter) => self.propose_until_stage(alter).await?.map(without_names),
-            Change::Drop(drop) => self.propose_until_stage(drop).await?,
+            Change::Drop(drop) => {
+                // Before COMMIT, other users can have added dependent views.
+                self.authorize_drop(&drop.name, drop.cascade)?;
+                self.propose_until_stage(drop).await?
+            }
             Change::Vacate(name) => self.propose_until_stage(drop_view(name)).await?,
         };
         let Some((lsn, outcome)) = applied else { return Ok(Ok(Vec::new())) };

@@ -61,6 +61,7 @@ impl Session {
     ) -> Result<Arc<Planned>, SqlError> {
         let definitions = self.definitions();
         if let Some(planned) = self.plans.get(kind, given, &definitions) {
+            self.privileges.authorize_reads(&planned.uses.reads)?;
             return Ok(planned);
         }
         let context = self.context();
@@ -93,12 +94,13 @@ impl Session {
             physical = self.physical_in_time(&context, &planned, parameters, wanted).await;
         }
         let rows = execute_stream(physical?, context.task()).map_err(to_sql_error)?;
+        let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
         for (name, view) in &planned.uses.views {
             if let Some(summary) = view.rejected_summary() {
-                self.at.notices.push(omitted_records::of_view(Some(name), &summary));
+                self.at.notices.push(omitted_records::of_view(Some(name), &summary, &self.privileges));
             }
         }
-        let rows = omitted_records::after_rows(rows, self.at.take_reports(), &self.at.notices);
+        let rows = omitted_records::after_rows(rows, self.at.take_reports(), &self.at.notices, &self.privileges);
         Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout)))
     }
 
@@ -232,6 +234,7 @@ impl Session {
         let planned = plan(&context, &names, query, &[])?;
         let physical = context.physical(&planned.plan).await?;
         let rows = output::rows(&planned.schema, execute_stream(physical, context.task()).map_err(to_sql_error)?, None);
+        let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
         let batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
         let first = batches.iter().find(|batch| batch.num_rows() > 0);
         let Some(first) = first else { return Ok(vec![]) };

@@ -17,6 +17,7 @@ use daybook_view::{Subscription, SubscriptionError, SubscriptionEvent, Temporary
 
 use super::view_selection::Selection;
 use crate::position::RequestedPosition;
+use crate::privileges::Privileges;
 use crate::relations::{NOT_YET, PASSED, snapshot_error};
 use crate::session::Session;
 use crate::statement::{Kind, Subscribe, SubscribeOptions};
@@ -46,9 +47,16 @@ impl Session {
                 .with_hint("write the values into the query"));
         }
         let selected = Selection::of(&planned.plan, self.context().state()).filter(|_| planned.keep);
+        let mut uses = planned.uses.clone();
         let (view, selection, temporary) = match selected {
             Some((view, selection)) => (view, selection, None),
             None => {
+                if !self.privileges.identity.is_administrator() {
+                    let mut names = self.names();
+                    // A temporary view does not see the definitions of an open transaction.
+                    names.definitions = self.shared.shard.definitions();
+                    uses = names.uses_of(&subscribe.select)?;
+                }
                 let temporary = self.shared.views.temporary(&subscribe.select)?;
                 (ViewHandle::clone(&temporary), Selection::default(), Some(temporary))
             }
@@ -79,6 +87,7 @@ impl Session {
             selection,
             temporary,
             notices: self.notices(),
+            privileges: self.privileges.clone(),
             rejected: 0,
             subscription: None,
             options: subscribe.options,
@@ -92,10 +101,9 @@ impl Session {
                 Err(error) => Some((Err(DataFusionError::External(Box::new(error))), None)),
             }
         });
-        Ok(Answer::Changes {
-            schema: Arc::clone(&schema),
-            rows: Box::pin(RecordBatchStreamAdapter::new(schema, stream)),
-        })
+        let rows = Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), stream));
+        let rows = self.privileges.redact_rows(rows, &uses.view_inputs);
+        Ok(Answer::Changes { schema, rows: self.privileges.while_allowed(rows, uses.reads) })
     }
 }
 
@@ -112,6 +120,7 @@ struct Changes {
     /// Keeps the temporary view alive.
     temporary: Option<TemporaryView>,
     notices: Notices,
+    privileges: Privileges,
     /// The number of rejected records that was last reported.
     rejected: u64,
     subscription: Option<Subscription>,
@@ -136,7 +145,7 @@ impl Changes {
             if let Some(summary) = self.view.rejected_summary().filter(|summary| summary.total > self.rejected) {
                 self.rejected = summary.total;
                 let name = self.temporary.is_none().then(|| self.view.name());
-                self.notices.push(omitted_records::of_view(name, &summary));
+                self.notices.push(omitted_records::of_view(name, &summary, &self.privileges));
             }
         }
     }

@@ -51,6 +51,7 @@ pub(crate) fn create(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
         "TEMP" | "TEMPORARY" | "UNLOGGED" => "use CREATE VIEW or a WITH clause instead of a temporary table",
         "INDEX" | "UNIQUE" => "a materialized view is indexed by its key: GROUP BY the columns that you search by",
         "SCHEMA" | "DATABASE" => "there is one database, daybook, with the schema public",
+        "USER" | "ROLE" => "run `daybook user create`, then use GRANT",
         "SINK" => "WITH (topic = '…') writes a view's changes to a topic",
         _ => "use CREATE TABLE … FROM TOPIC, CREATE VIEW, CREATE MATERIALIZED VIEW or CREATE SOURCE",
     };

@@ -62,8 +62,9 @@ fn set(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     if words.accept(&["SESSION", "CHARACTERISTICS"]) || words.sees(&["TRANSACTION"]) || words.sees(&["CONSTRAINTS"]) {
         return Ok(Kind::Nothing { tag: "SET" });
     }
-    if words.sees(&["SESSION", "AUTHORIZATION"]) || words.sees(&["ROLE"]) {
-        return Ok(Kind::Nothing { tag: "SET" });
+    if words.accept(&["SESSION", "AUTHORIZATION"]) || words.accept(&["ROLE"]) {
+        let _ = words.accept(&["TO"]) || words.accept_token(&Token::Eq);
+        return Ok(Kind::SetRole(super::grant::name(&mut words)?));
     }
     let local = words.accept(&["LOCAL"]);
     if !local {

@@ -7,6 +7,7 @@ use datafusion::arrow::array::{Array, RecordBatch};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::scalar::ScalarValue;
+use daybook_auth::{Access, AccessOptions};
 use daybook_command::{AppendBatch, Command, CreateTopic, Outcome};
 use daybook_record::{BatchBuilder, Compression, Record};
 use daybook_session::{Answer, Session, Sql, SqlError, SqlOptions, SqlParts, to_sql_error};
@@ -38,7 +39,8 @@ impl Node {
         let views = ViewOptions { steps_behind_max: 1_000_000, ..ViewOptions::default() };
         let views = Views::start(log.handle(), log.dir().join("views"), views).await.unwrap();
         let options = SqlOptions { wait_max: Duration::from_secs(60), query_threads: 1, ..SqlOptions::default() };
-        let sql = Sql::new(SqlParts { shard: log.handle(), views, sources: None, options });
+        let access = Access::new(log.handle(), AccessOptions { audit: true, ..AccessOptions::default() });
+        let sql = Sql::new(SqlParts { shard: log.handle(), access, views, sources: None, options });
         Self { shard: log.handle(), sql, _log: log }
     }
 
@@ -56,7 +58,7 @@ impl Node {
     }
 
     pub fn client(&self) -> Client {
-        Client { session: self.sql.session("tester", "daybook", "tests") }
+        Client { session: self.sql.session(self.sql.access().internal(), "tester", "daybook", "tests") }
     }
 
     pub async fn propose(&self, command: Command) -> (Lsn, Outcome) {
@@ -152,7 +154,7 @@ impl Client {
         }
     }
 
-    async fn rows_or_done(&mut self, text: &str) -> Result<Vec<String>, SqlError> {
+    pub async fn rows_or_done(&mut self, text: &str) -> Result<Vec<String>, SqlError> {
         match self.answer(text, &[]).await? {
             Answer::Rows { rows, .. } => Ok(lines(&rows.try_collect::<Vec<_>>().await.map_err(to_sql_error)?)),
             other => Ok(vec![format!("{other:?}")]),

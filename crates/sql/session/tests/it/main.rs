@@ -7,6 +7,7 @@ mod cursors;
 mod definitions;
 mod harness;
 mod positions;
+mod privileges;
 mod queries;
 mod sessions;
 mod subscriptions;

@@ -70,6 +70,7 @@ pub(super) fn pg_database(_names: &SessionNames) -> SystemTable {
 
 pub(super) fn pg_roles(names: &SessionNames, relation: &str) -> SystemTable {
     let user = names.settings.get("session_authorization").unwrap_or("daybook").to_owned();
+    let is_administrator = names.privileges.identity.is_administrator();
     if relation == "pg_user" {
         let fields = vec![
             name("usename"),
@@ -88,7 +89,7 @@ pub(super) fn pg_roles(names: &SessionNames, relation: &str) -> SystemTable {
                 texts(user.clone()),
                 int(OWNER),
                 flag(false),
-                flag(true),
+                flag(is_administrator),
                 flag(false),
                 flag(false),
                 none.clone(),
@@ -117,7 +118,7 @@ pub(super) fn pg_roles(names: &SessionNames, relation: &str) -> SystemTable {
         Ok(vec![vec![
             int(OWNER),
             texts(user.clone()),
-            flag(true),
+            flag(is_administrator),
             flag(true),
             flag(false),
             flag(false),

@@ -1,0 +1,87 @@
+//! Signs a client in with its certificate or with SCRAM-SHA-256 (PostgreSQL's documentation, "SASL Authentication").
+
+use bytes::BytesMut;
+use daybook_auth::{Access, ChannelBinding, Identity, Origin, ScramMechanism, SignInError};
+use daybook_listen::Remote;
+use daybook_session::SqlError;
+use pgwire::messages::PgWireBackendMessage;
+use pgwire::messages::startup::Authentication;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::frame::Input;
+use crate::output::Output;
+use crate::termination::{End, Failure};
+
+const MECHANISM: ScramMechanism = ScramMechanism::Sha256;
+const MECHANISM_WITH_BINDING: &str = "SCRAM-SHA-256-PLUS";
+const RESPONSE_BYTES_MAX: usize = 4096;
+
+/// `user` is the name in the startup packet. The caller sends AuthenticationOk, and limits the time.
+pub async fn sign_in<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    access: &Access,
+    remote: &Remote,
+    user: &str,
+    input: &mut Input<R>,
+    output: &mut Output<W>,
+) -> Result<Identity, Failure> {
+    let from = Origin { protocol: "sql", address: remote.address.ip() };
+    let refused = |error| refusal(user, &error);
+    if remote.certificate_user.as_deref() == Some(user) {
+        return Ok(access.sign_in_certificate(from, user).map_err(refused)?);
+    }
+    // The protocol always has a user name. Admitting every unknown name instead would reveal which users exist.
+    let anonymous = access.anonymous(from);
+    if access.is_open() || user == anonymous.name() {
+        anonymous.admit().map_err(refused)?;
+        return Ok(anonymous);
+    }
+    let certificate = remote.channel_binding.as_deref();
+    let offered = certificate.map(|_| MECHANISM_WITH_BINDING).into_iter().chain([MECHANISM.name()]);
+    let response = ask(Authentication::SASL(offered.map(str::to_owned).collect()), input, output).await?;
+    let (chosen, client_first) =
+        initial_response(&response).ok_or_else(|| End::protocol("malformed SASL initial response"))?;
+    let binding = match certificate {
+        Some(hash) if chosen == MECHANISM_WITH_BINDING => ChannelBinding::ServerEndPoint(hash),
+        _ if chosen != MECHANISM.name() => {
+            return Err(End::protocol("the client chose a SASL mechanism that was not offered").into());
+        }
+        Some(_) => ChannelBinding::Declined,
+        None => ChannelBinding::Unavailable,
+    };
+    let (exchange, server_first) =
+        access.scram_start(from, MECHANISM, Some(user), binding, client_first).map_err(refused)?;
+    let client_final = ask(Authentication::SASLContinue(server_first.into()), input, output).await?;
+    let (identity, server_final) = exchange.finish(&client_final).map_err(refused)?;
+    output.push(&PgWireBackendMessage::Authentication(Authentication::SASLFinal(server_final.into())))?;
+    Ok(identity)
+}
+
+async fn ask<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    request: Authentication,
+    input: &mut Input<R>,
+    output: &mut Output<W>,
+) -> Result<BytesMut, Failure> {
+    output.push(&PgWireBackendMessage::Authentication(request))?;
+    output.flush().await?;
+    loop {
+        match input.take_sasl_response(RESPONSE_BYTES_MAX)? {
+            Some(response) => return Ok(response),
+            None => input.fill().await?,
+        }
+    }
+}
+
+/// The name of the mechanism, and its first message.
+fn initial_response(body: &[u8]) -> Option<(&str, &[u8])> {
+    let name = std::ffi::CStr::from_bytes_until_nul(body).ok()?.to_str().ok()?;
+    let (length, message) = body[name.len() + 1..].split_first_chunk()?;
+    (u32::from_be_bytes(*length) as usize == message.len()).then_some((name, message))
+}
+
+fn refusal(user: &str, error: &SignInError) -> SqlError {
+    match error {
+        SignInError::Invalid => SqlError::new("28P01", format!("password authentication failed for user {user:?}")),
+        SignInError::Malformed { .. } => SqlError::new("08P01", error.to_string()),
+        _ => SqlError::new("28000", error.to_string()),
+    }
+}

@@ -1,0 +1,105 @@
+//! The permissions that each kind of statement needs. What a query reads is checked when its names are resolved.
+
+use daybook_auth::{Operation, Resource};
+use daybook_command::DropDefinition;
+use daybook_query::{CreateView, SqlError};
+use daybook_relation::{TableDefinition, TableWithoutColumns};
+use daybook_shards::Definitions;
+
+use crate::Statement;
+use crate::privileges::{INSUFFICIENT_PRIVILEGE, Readable, permission_denied};
+use crate::session::Session;
+use crate::statement::Kind;
+
+impl Session {
+    /// The match has no wildcard, so that a new kind of statement needs a decision here.
+    pub(super) fn authorize(&self, statement: &Statement) -> Result<(), SqlError> {
+        let privileges = &self.privileges;
+        if privileges.identity.is_administrator() {
+            return Ok(());
+        }
+        privileges.admit()?;
+        match &*statement.kind {
+            Kind::CreateTable => self.authorize_table(&statement.text),
+            Kind::CreateView(view) => {
+                privileges.authorize(Operation::Create, Resource::view(&view.name))?;
+                if view.or_replace {
+                    privileges.authorize(Operation::Alter, Resource::view(&view.name))?;
+                }
+                self.authorize_inputs_and_changelog(view)
+            }
+            Kind::Explain { statement, .. } => match &**statement {
+                Kind::CreateView(view) => self.authorize_inputs_and_changelog(view),
+                _ => Ok(()),
+            },
+            Kind::ExplainView(name) => {
+                privileges.authorize(Operation::Read, Resource::view(name))?;
+                privileges.authorize_reads(&self.names().inputs_of(name)?)
+            }
+            Kind::Drop(drop) => drop.names.iter().try_for_each(|name| self.authorize_drop(name, drop.cascade)),
+            // Without READ, a user could move a view to a name that it may read.
+            Kind::RenameView { name, to } => {
+                [(Operation::Read, name), (Operation::Delete, name), (Operation::Create, to)]
+                    .into_iter()
+                    .try_for_each(|(operation, name)| privileges.authorize(operation, Resource::view(name)))
+            }
+            Kind::Refresh(name) => privileges.authorize(Operation::Describe, Resource::view(name)),
+            // A source connects to any address with the server's files and environment, and writes to any topic.
+            Kind::Source(_) | Kind::TableOfSource(_) => privileges
+                .identity
+                .authorize_administrator("using sources")
+                .map_err(|denied| permission_denied(&denied)),
+            Kind::Grant(_) => privileges.authorize(Operation::Alter, Resource::CLUSTER),
+            Kind::Query(_)
+            | Kind::Subscribe(_)
+            | Kind::Copy(_)
+            | Kind::Cursor(_)
+            | Kind::Prepare { .. }
+            | Kind::Execute { .. }
+            | Kind::Empty
+            | Kind::Setting(_)
+            | Kind::SetRole(_)
+            | Kind::Transaction(_)
+            | Kind::Nothing { .. } => Ok(()),
+        }
+    }
+
+    fn authorize_table(&self, text: &str) -> Result<(), SqlError> {
+        let table = match TableWithoutColumns::parse(text)? {
+            Some(table) => table.definition().clone(),
+            None => TableDefinition::parse(text)?,
+        };
+        self.privileges.authorize(Operation::Create, Resource::view(&table.name))?;
+        self.privileges.authorize_reads(&[Readable::Topic(table.topic)])
+    }
+
+    fn authorize_inputs_and_changelog(&self, view: &CreateView) -> Result<(), SqlError> {
+        self.names().uses_of(&view.select).map_err(|error| SqlError { position: None, ..error })?;
+        let Some(topic) = view.options.get("topic") else { return Ok(()) };
+        self.privileges.authorize(Operation::Write, Resource::topic(topic))?;
+        // Also if the topic exists: the view creates it again after a deletion.
+        self.privileges.authorize(Operation::Create, Resource::topic(topic))
+    }
+
+    /// The usual errors list the dependent views, whose names the user may not be allowed to see.
+    pub(super) fn authorize_drop(&self, name: &str, cascade: bool) -> Result<(), SqlError> {
+        self.privileges.authorize(Operation::Delete, Resource::view(name))?;
+        let mut trial = Definitions::clone(&self.definitions());
+        let Some(kind) = trial.get(name).map(|found| found.kind) else { return Ok(()) };
+        let dropped = Definitions::drop(&mut trial, &DropDefinition { kind, name: name.to_owned(), cascade: true });
+        let identity = &self.privileges.identity;
+        for view in dropped.iter().flatten().map(|name| Resource::view(name)) {
+            if cascade && identity.authorize(Operation::Delete, view).is_err() {
+                let message = format!("permission denied: \"{name}\" is used by a view that this user may not drop");
+                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message));
+            }
+            if !cascade && !identity.allows(Operation::Describe, view) {
+                return Err(SqlError::new(
+                    "2BP01",
+                    format!("\"{name}\" is used by a view of another user; ask an administrator"),
+                ));
+            }
+        }
+        Ok(())
+    }
+}

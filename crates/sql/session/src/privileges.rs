@@ -1,0 +1,166 @@
+//! What the user of a session may read and see (`docs/security.md`).
+//!
+//! A query needs READ on what it names, but not on the inputs of its views. Errors and notices can quote records, so they
+//! lose their details if the user may not read those inputs.
+
+use std::sync::Arc;
+
+use datafusion::common::DataFusionError;
+use datafusion::execution::SendableRecordBatchStream;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use daybook_auth::{Denied, Identity, Operation, Resource};
+use daybook_query::{SqlError, to_sql_error};
+use daybook_relation::Relation;
+use daybook_shards::{Definition, DefinitionKind};
+use daybook_types::PartitionId;
+use futures::{StreamExt, TryStreamExt};
+
+use crate::engine::Shared;
+
+pub(crate) const INSUFFICIENT_PRIVILEGE: &str = "42501";
+/// The message contains the error that stopped a view.
+const STALLED: &str = "58000";
+
+/// A user of this engine. Clones are cheap.
+#[derive(Clone, Debug)]
+pub(crate) struct Privileges {
+    pub identity: Identity,
+    pub shared: Arc<Shared>,
+}
+
+/// Data that a statement reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Readable {
+    /// Rules for its name and for its topic apply.
+    Table {
+        name: String,
+        topic: String,
+    },
+    /// Also a name that does not exist, so that a denial does not reveal whether it does.
+    View(String),
+    Topic(String),
+    AllEvents,
+}
+
+impl Privileges {
+    pub fn allows(&self, operation: Operation, readable: &Readable) -> bool {
+        match readable {
+            Readable::Table { name, topic } => self.allows_records(operation, topic, Resource::view(name)),
+            Readable::View(name) => self.identity.allows(operation, Resource::view(name)),
+            Readable::Topic(topic) => self.allows_topic(operation, topic),
+            Readable::AllEvents => self.identity.allows_all_streams(operation),
+        }
+    }
+
+    pub fn allows_topic(&self, operation: Operation, topic: &str) -> bool {
+        self.allows_records(operation, topic, Resource::topic(topic))
+    }
+
+    pub fn reads_partition(&self, partition: PartitionId) -> bool {
+        let catalog = self.shared.shard.catalog();
+        self.identity.is_administrator()
+            || catalog
+                .topic_by_id(partition.topic)
+                .is_some_and(|topic| self.allows_topic(Operation::Read, topic.name.as_str()))
+    }
+
+    /// Whether catalogs and hints may show the definition.
+    pub fn sees(&self, definition: &Definition) -> bool {
+        self.identity.is_administrator()
+            || (definition.kind != DefinitionKind::Source
+                && self.allows(Operation::Describe, &self.readable(definition)))
+    }
+
+    pub fn readable(&self, definition: &Definition) -> Readable {
+        let name = definition.name.clone();
+        match (definition.kind == DefinitionKind::Table)
+            .then(|| self.shared.relation(definition).ok())
+            .flatten()
+            .as_deref()
+        {
+            Some(Relation::Table { definition, .. }) => Readable::Table { name, topic: definition.topic.clone() },
+            _ => Readable::View(name),
+        }
+    }
+
+    pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), SqlError> {
+        self.identity.authorize(operation, resource).map_err(|denied| permission_denied(&denied))
+    }
+
+    pub fn authorize_reads(&self, reads: &[Readable]) -> Result<(), SqlError> {
+        self.first_denied(reads).map_or(Ok(()), |readable| Err(self.deny_read(readable)))
+    }
+
+    /// Records the denial.
+    pub fn deny_read(&self, readable: &Readable) -> SqlError {
+        let resource = match readable {
+            Readable::Table { name, .. } | Readable::View(name) => Resource::view(name),
+            Readable::Topic(topic) => Resource::topic(topic),
+            Readable::AllEvents => Resource::category("*"),
+        };
+        permission_denied(&self.identity.deny(Operation::Read, resource))
+    }
+
+    pub fn first_denied<'r>(&self, reads: &'r [Readable]) -> Option<&'r Readable> {
+        reads.iter().find(|readable| !self.allows(Operation::Read, readable))
+    }
+
+    /// The error of a running query, whose views have read `inputs`, as the user may see it.
+    pub fn redact(&self, error: SqlError, inputs: &[Readable]) -> SqlError {
+        let is_about_resources = error.sqlstate.starts_with("53") || error.sqlstate.starts_with("57");
+        if error.sqlstate == STALLED && !self.identity.is_administrator() {
+            SqlError::new(STALLED, "a view that this statement reads is stalled")
+                .with_hint("daybook.views shows its state")
+        } else if !is_about_resources && self.first_denied(inputs).is_some() {
+            SqlError::new(error.sqlstate, format!("the query failed with SQLSTATE {}", error.sqlstate))
+                .with_detail("the message is hidden, because it can contain values from the inputs of a view")
+                .with_hint("a user who may read those inputs gets the full message")
+        } else {
+            error
+        }
+    }
+
+    pub fn redact_rows(&self, rows: SendableRecordBatchStream, inputs: &[Readable]) -> SendableRecordBatchStream {
+        let (privileges, inputs, schema) = (self.clone(), inputs.to_vec(), rows.schema());
+        let redact = move |error| DataFusionError::External(Box::new(privileges.redact(to_sql_error(error), &inputs)));
+        Box::pin(RecordBatchStreamAdapter::new(schema, rows.map_err(redact)))
+    }
+
+    /// Ends a subscription with an error when the user loses a permission or is no longer signed in.
+    pub fn while_allowed(&self, changes: SendableRecordBatchStream, reads: Vec<Readable>) -> SendableRecordBatchStream {
+        let (privileges, schema) = (self.clone(), changes.schema());
+        let lost = Box::pin(async move {
+            loop {
+                privileges.identity.lost(|_| privileges.first_denied(&reads).is_none()).await;
+                if let Err(error) = privileges.admit().and_then(|()| privileges.authorize_reads(&reads)) {
+                    return DataFusionError::External(Box::new(error));
+                }
+            }
+        });
+        let changes = futures::stream::unfold(Some((changes, lost)), |state| async move {
+            let (mut changes, mut lost) = state?;
+            tokio::select! {
+                biased;
+                error = &mut lost => Some((Err(error), None)),
+                next = changes.next() => Some((next?, Some((changes, lost)))),
+            }
+        });
+        Box::pin(RecordBatchStreamAdapter::new(schema, changes.fuse()))
+    }
+
+    /// Fails if the user is no longer signed in.
+    pub fn admit(&self) -> Result<(), SqlError> {
+        self.identity.admit().map_err(|error| SqlError::new("28000", error.to_string()))
+    }
+
+    /// Rules for a category also apply to the event topic with its name. `alias` is another name for the same records.
+    fn allows_records(&self, operation: Operation, topic: &str, alias: Resource<'_>) -> bool {
+        let has_streams = self.shared.shard.catalog().topic(topic).is_some_and(|topic| topic.settings.streams);
+        let category = if has_streams && !topic.starts_with('_') { Resource::category(topic) } else { alias };
+        self.identity.allows_either(operation, &[alias, Resource::topic(topic), category])
+    }
+}
+
+pub(crate) fn permission_denied(denied: &Denied) -> SqlError {
+    SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied: {denied}"))
+}

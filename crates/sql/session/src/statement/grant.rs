@@ -1,0 +1,103 @@
+//! The syntax of GRANT and REVOKE.
+
+use daybook_auth::{Operation, PatternType, Resource, ResourceType};
+use daybook_query::SqlError;
+use daybook_text::{Token, TokenCursor};
+
+const TYPES: [(&[&str], ResourceType); 7] = [
+    (&["TABLE"], ResourceType::View),
+    (&["VIEW"], ResourceType::View),
+    (&["MATERIALIZED", "VIEW"], ResourceType::View),
+    (&["TOPIC"], ResourceType::Topic),
+    (&["GROUP"], ResourceType::Group),
+    (&["CATEGORY"], ResourceType::Category),
+    (&["TRANSACTIONAL", "ID"], ResourceType::TransactionalId),
+];
+
+#[derive(Debug)]
+pub(crate) struct Grant {
+    pub revokes: bool,
+    pub operations: Vec<Operation>,
+    pub resource_type: ResourceType,
+    pub pattern: PatternType,
+    /// `None` means the tables and views that exist.
+    pub names: Option<Vec<String>>,
+    /// `*` is PUBLIC.
+    pub users: Vec<String>,
+}
+
+impl Grant {
+    pub fn parse(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
+        let revokes = !words.accept(&["GRANT"]) && words.accept(&["REVOKE"]);
+        let privileges = list(&mut words, |words| words.identifier())?;
+        words.accept(&["PRIVILEGES"]);
+        words.expect("ON")?;
+        let (resource_type, pattern, names) = if words.accept(&["CLUSTER"]) {
+            (ResourceType::Cluster, PatternType::Literal, Some(vec![Resource::CLUSTER.name.to_owned()]))
+        } else if words.accept(&["ALL", "TABLES"]) {
+            words.expect_all(&["IN", "SCHEMA", "PUBLIC"])?;
+            (ResourceType::View, PatternType::Literal, None)
+        } else {
+            let named = TYPES.iter().find(|(keywords, _)| words.accept(keywords));
+            let pattern = if words.accept(&["PREFIX"]) { PatternType::Prefixed } else { PatternType::Literal };
+            let resource_type = named.map_or(ResourceType::View, |(_, resource_type)| *resource_type);
+            let names = list(&mut words, |words| match words.peek_string() {
+                Some(_) => words.string(),
+                None if resource_type == ResourceType::View => words.relation_name(),
+                None => words.dotted(),
+            })?;
+            (resource_type, pattern, Some(names))
+        };
+        let operations =
+            privileges.iter().map(|privilege| operation(privilege, resource_type)).collect::<Result<_, _>>()?;
+        words.expect(if revokes { "FROM" } else { "TO" })?;
+        let users = list(&mut words, |words| match words.accept(&["PUBLIC"]) {
+            true => Ok("*".to_owned()),
+            false if words.accept(&["ANONYMOUS"]) => Ok("ANONYMOUS".to_owned()),
+            false => name(words),
+        })?;
+        if words.sees(&["WITH"]) {
+            return Err(SqlError::unsupported("WITH GRANT OPTION is not supported")
+                .with_hint("ALTER ON CLUSTER lets a user grant any privilege"));
+        }
+        words.expect_end()?;
+        Ok(Self { revokes, operations, resource_type, pattern, names, users })
+    }
+}
+
+/// An identifier or a string.
+pub(super) fn name(words: &mut TokenCursor<'_>) -> Result<String, SqlError> {
+    if words.peek_string().is_some() { words.string() } else { words.identifier() }
+}
+
+fn list(
+    words: &mut TokenCursor<'_>,
+    item: impl Fn(&mut TokenCursor<'_>) -> Result<String, SqlError>,
+) -> Result<Vec<String>, SqlError> {
+    let mut items = vec![item(words)?];
+    while words.accept_token(&Token::Comma) {
+        items.push(item(words)?);
+    }
+    Ok(items)
+}
+
+fn operation(privilege: &str, resource_type: ResourceType) -> Result<Operation, SqlError> {
+    let is_relation = resource_type == ResourceType::View;
+    let operation = match privilege {
+        "select" => Some(Operation::Read),
+        "insert" => Some(Operation::Write),
+        "drop" => Some(Operation::Delete),
+        // In PostgreSQL this is about rows. It must not silently allow DROP.
+        "delete" if is_relation => None,
+        other => other.parse().ok(),
+    };
+    let valid = Resource { resource_type, name: "" }.operations();
+    operation.filter(|operation| *operation == Operation::All || valid.contains(operation)).ok_or_else(|| {
+        let names = match is_relation {
+            true => "SELECT, CREATE, ALTER, DROP, DESCRIBE".to_owned(),
+            false => valid.iter().map(|operation| operation.name()).collect::<Vec<_>>().join(", "),
+        };
+        SqlError::new("0LP01", format!("invalid privilege type {} for {resource_type}", privilege.to_uppercase()))
+            .with_hint(format!("use {names} or ALL"))
+    })
+}

@@ -1,0 +1,186 @@
+//! What an anonymous, an unprivileged and a privileged user get from each kind of statement.
+
+use daybook_auth::{Identity, Origin, PutUser};
+use daybook_command::UpgradeRules;
+use daybook_session::{Answer, to_sql_error};
+use daybook_types::{RulesVersion, TopicId};
+use futures::StreamExt;
+
+use crate::harness::{Client, Node, lines};
+
+const FROM: Origin = Origin { protocol: "sql", address: std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST) };
+
+async fn secured() -> (Node, TopicId, Client) {
+    let (node, topic, mut admin) = Node::with_orders().await;
+    node.propose(UpgradeRules { version: RulesVersion::LATEST }.into()).await;
+    node.sql
+        .access()
+        .internal()
+        .put_user(PutUser { administrator: Some(true), ..PutUser::new("admin") })
+        .await
+        .unwrap();
+    node.topic_with("account", 1, vec![("daybook.streams".to_owned(), "true".to_owned())]).await;
+    admin.done("CREATE VIEW large AS SELECT id, customer FROM orders WHERE amount > 1").await;
+    (node, topic, admin)
+}
+
+fn client(node: &Node, identity: Identity) -> Client {
+    Client { session: node.sql.session(identity, "tester", "daybook", "tests") }
+}
+
+fn user(node: &Node, name: &str) -> Client {
+    client(node, node.sql.access().sign_in_certificate(FROM, name).unwrap())
+}
+
+async fn outcome(mut client: Client, statement: &str) -> &'static str {
+    client.rows_or_done(statement).await.map_or_else(|error| error.sqlstate, |_| "ok")
+}
+
+/// Statements with the privileges that they need. Each privilege is necessary, and together they are sufficient.
+const NEEDS: &[(&str, &[&str])] = &[
+    ("SELECT 1; SHOW TimeZone; SET TimeZone = 'UTC'; BEGIN; COMMIT", &[]),
+    ("WITH orders AS (SELECT 1 AS x), other AS (SELECT * FROM orders) SELECT * FROM other", &[]),
+    ("SELECT * FROM orders", &["SELECT ON orders"]),
+    ("TABLE public.orders", &["READ ON TOPIC orders"]),
+    ("SELECT * FROM spend WHERE customer = 'ann'", &["SELECT ON MATERIALIZED VIEW spend"]),
+    ("SELECT * FROM large", &["SELECT ON ALL TABLES IN SCHEMA public"]),
+    ("SELECT * FROM large JOIN orders USING (id)", &["SELECT ON large", "SELECT ON orders"]),
+    ("SELECT (SELECT max(id) FROM orders) FROM large", &["SELECT ON large", "SELECT ON orders"]),
+    ("SELECT * FROM events('account')", &["READ ON CATEGORY account"]),
+    ("SELECT * FROM events()", &["READ ON TOPIC '*'"]),
+    ("COPY orders TO STDOUT", &["SELECT ON orders"]),
+    ("BEGIN; DECLARE c CURSOR FOR SELECT * FROM orders; FETCH c", &["SELECT ON orders"]),
+    ("PREPARE p AS SELECT * FROM orders; EXECUTE p", &["SELECT ON orders"]),
+    ("PREPARE p AS SELECT $1::bigint; EXECUTE p((SELECT count(*) FROM orders))", &["SELECT ON orders"]),
+    ("SUBSCRIBE spend", &["SELECT ON spend"]),
+    ("SUBSCRIBE (SELECT count(*) FROM large)", &["SELECT ON large"]),
+    // A query over an empty catalog relation returns no rows if it cannot be planned.
+    ("SUBSCRIBE (WITH pg_proc AS (SELECT id FROM orders) SELECT id FROM pg_proc)", &["SELECT ON orders"]),
+    (
+        "CREATE VIEW e AS WITH pg_proc AS (SELECT id FROM orders) SELECT id FROM pg_proc",
+        &["CREATE ON e", "SELECT ON orders"],
+    ),
+    ("EXPLAIN ANALYZE SELECT * FROM large", &["SELECT ON large", "SELECT ON orders"]),
+    ("EXPLAIN MATERIALIZED VIEW spend", &["SELECT ON spend", "SELECT ON orders"]),
+    ("EXPLAIN CREATE MATERIALIZED VIEW m AS SELECT id FROM orders", &["SELECT ON orders"]),
+    ("CREATE TABLE t (id BIGINT) FROM TOPIC orders FORMAT JSON", &["CREATE ON t", "READ ON TOPIC orders"]),
+    ("CREATE TABLE inferred FROM TOPIC orders FORMAT JSON", &["ALL ON PREFIX inf", "READ ON TOPIC orders"]),
+    ("CREATE VIEW v AS SELECT id FROM large", &["CREATE ON v", "SELECT ON large"]),
+    ("CREATE OR REPLACE VIEW v AS SELECT id FROM t", &["CREATE ON v", "ALTER ON v", "SELECT ON t"]),
+    ("ALTER VIEW v RENAME TO w", &["SELECT ON v", "DROP ON v", "CREATE ON w"]),
+    (
+        "CREATE MATERIALIZED VIEW m WITH (TOPIC = 'out') AS SELECT id, count(*) FROM large GROUP BY id",
+        &["CREATE ON m", "SELECT ON large", "WRITE ON TOPIC 'out'", "CREATE ON TOPIC 'out'"],
+    ),
+    ("REFRESH MATERIALIZED VIEW m", &["DESCRIBE ON m"]),
+    ("DROP TABLE t CASCADE", &["DROP ON t", "DROP ON w"]),
+    ("DROP VIEW IF EXISTS absent", &["DROP ON absent"]),
+    ("GRANT SELECT ON spend TO other", &["ALTER ON CLUSTER"]),
+    ("REVOKE SELECT ON spend FROM other", &["ALTER ON CLUSTER"]),
+];
+
+#[tokio::test]
+async fn each_statement_needs_exactly_its_privileges() {
+    let (node, _, mut admin) = secured().await;
+    for (number, (statement, privileges)) in NEEDS.iter().enumerate() {
+        assert_eq!(outcome(client(&node, node.sql.access().anonymous(FROM)), statement).await, "28000", "{statement}");
+        let name = format!("user{number}");
+        for privilege in *privileges {
+            admin.done(&format!("GRANT {privilege} TO {name}")).await;
+        }
+        for privilege in *privileges {
+            admin.done(&format!("REVOKE {privilege} FROM {name}")).await;
+            assert_eq!(outcome(user(&node, &name), statement).await, "42501", "{statement} without {privilege}");
+            admin.done(&format!("GRANT {privilege} TO {name}")).await;
+        }
+        assert_eq!(user(&node, &name).rows_or_done(statement).await.err(), None, "{statement}");
+    }
+    admin.done("GRANT ALL ON CLUSTER TO bob; GRANT ALL ON '*' TO bob; GRANT ALL ON TOPIC '*' TO bob").await;
+    for statement in [
+        "CREATE SOURCE s FROM POSTGRES (connection = 'postgresql://u@db/shop', tables = 'public.*')",
+        "ALTER SOURCE s PAUSE",
+        "DROP SOURCE s",
+        "CREATE TABLE u FROM SOURCE s TABLE public.u",
+        "CREATE MATERIALIZED VIEW forged WITH (topic = '_audit') AS SELECT id FROM orders",
+    ] {
+        assert_eq!(outcome(user(&node, "bob"), statement).await, "42501", "{statement}");
+    }
+    assert_eq!(outcome(user(&node, "bob"), "SET ROLE admin").await, "0A000");
+    assert_eq!(outcome(admin, "GRANT DELETE ON orders TO bob").await, "0LP01");
+}
+
+#[tokio::test]
+async fn catalogs_and_errors_reveal_no_names() {
+    let (node, topic, mut admin) = secured().await;
+    node.order(topic, 9, "eve", "\"invalid\"").await;
+    node.append(node.shard.catalog().topic("account").unwrap().id, "account-1", Some("{}")).await;
+    admin.done("SELECT * FROM spend; GRANT SELECT ON orders TO other; GRANT DESCRIBE ON ordres TO bob").await;
+    let mut bob = user(&node, "bob");
+    let mut catalogs = admin
+        .rows("SELECT 'daybook.' || table_name FROM information_schema.tables WHERE table_schema = 'daybook'")
+        .await;
+    assert!(catalogs.contains(&"daybook.errors".to_owned()));
+    catalogs.extend(
+        ["pg_class", "pg_attribute", "pg_tables", "pg_views", "pg_matviews", "pg_constraint"].map(String::from),
+    );
+    catalogs
+        .extend(["tables", "columns", "views", "key_column_usage"].map(|name| format!("information_schema.{name}")));
+    for catalog in catalogs {
+        let rows = bob.rows(&format!("SELECT * FROM {catalog}")).await.concat();
+        assert!(
+            !["orders", "spend", "large", "customer", "account"].iter().any(|name| rows.contains(name)),
+            "{catalog}"
+        );
+    }
+    assert_eq!(bob.rows("SELECT to_regclass('orders')").await, ["NULL"]);
+    let (existing, missing) = (bob.error("TABLE orders").await, bob.error("TABLE absent").await);
+    assert_eq!(format!("{existing:?}").replace("orders", "absent"), format!("{missing:?}"));
+    let misspelled = bob.error("TABLE ordres").await;
+    assert!(misspelled.sqlstate == "42P01" && !misspelled.hint.unwrap().contains("orders"));
+
+    admin.done("GRANT DESCRIBE ON large TO PUBLIC").await;
+    assert_eq!(
+        bob.sorted("SELECT column_name FROM information_schema.columns WHERE table_schema = 'public'").await,
+        ["customer", "id"]
+    );
+}
+
+#[tokio::test]
+async fn notices_and_errors_do_not_quote_the_inputs_of_a_view() {
+    let (node, topic, mut admin) = secured().await;
+    node.order(topic, 8, "hidden", "0.01").await;
+    node.order(topic, 9, "eve", "\"hidden\"").await;
+    admin.done("GRANT SELECT ON spend, large TO bob").await;
+    for (mut client, sees_values) in [(admin, true), (user(&node, "bob"), false)] {
+        for query in ["SELECT n FROM spend", "SELECT id FROM large"] {
+            client.rows(query).await;
+            let notices = client.notices().concat();
+            assert!(notices.contains("rejected") && notices.contains("offset") == sees_values, "{notices}");
+        }
+        assert_eq!(client.rows("SELECT reason FROM daybook.errors").await.len(), usize::from(sees_values));
+        let error = client.error("SELECT id FROM large WHERE ('value ' || customer)::int = 1").await;
+        assert_eq!(error.message.contains("value "), sees_values, "{error:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_revocation_reaches_cached_plans_and_subscriptions() {
+    let (node, topic, mut admin) = secured().await;
+    admin.done("GRANT ALL ON spend TO bob").await;
+    let mut bob = user(&node, "bob");
+    assert_eq!(bob.rows("PREPARE p AS SELECT n FROM spend; EXECUTE p").await.len(), 2);
+    let Ok(Answer::Changes { mut rows, .. }) = bob.answer("SUBSCRIBE spend", &[]).await else { panic!() };
+    assert_eq!(lines(&[rows.next().await.unwrap().unwrap()]).len(), 2);
+
+    admin.done("REVOKE SELECT ON spend FROM bob").await;
+    node.order(topic, 4, "later", "1").await;
+    assert_eq!(to_sql_error(rows.next().await.unwrap().unwrap_err()).sqlstate, "42501");
+    assert_eq!(bob.error("EXECUTE p").await.sqlstate, "42501");
+    assert_eq!(bob.sorted("SELECT operation FROM daybook.acls").await, ["ALTER", "CREATE", "DELETE", "DESCRIBE"]);
+
+    bob.done("WITH c AS (SELECT 1) SELECT * FROM c; DROP MATERIALIZED VIEW spend").await;
+    node.sql.access().clone().run(async {}).await;
+    admin.done("CREATE TABLE audit FROM TOPIC _audit FORMAT JSON").await;
+    let recorded = admin.sorted("SELECT action, resource, result, count FROM audit WHERE \"user\" = 'bob'").await;
+    assert_eq!(recorded, ["READ|spend|denied|2", "drop_materialized_view|spend|ok|1"]);
+}
