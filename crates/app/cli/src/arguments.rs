@@ -3,6 +3,7 @@
 use clap::{Parser, Subcommand};
 
 use crate::bench::BenchArguments;
+use crate::commands::acl::AclArguments;
 use crate::commands::backup::BackupArguments;
 use crate::commands::category::CategoryArguments;
 use crate::commands::cert::CertArguments;
@@ -18,7 +19,9 @@ use crate::commands::restore::RestoreArguments;
 use crate::commands::serve::ServeArguments;
 use crate::commands::sql::SqlArguments;
 use crate::commands::stream::StreamArguments;
+use crate::commands::token::TokenArguments;
 use crate::commands::topic::TopicArguments;
+use crate::commands::user::UserArguments;
 use crate::credentials::Credentials;
 
 /// Environment variable with the server's Kafka address.
@@ -59,6 +62,12 @@ pub enum Command {
     Cert(CertArguments),
     /// Show and change the members of a cluster.
     Cluster(ClusterArguments),
+    /// Create, list, alter and delete users.
+    User(UserArguments),
+    /// Create, list and revoke API tokens.
+    Token(TokenArguments),
+    /// Add, list and remove access rules.
+    Acl(AclArguments),
     /// Create, list, describe, alter and delete topics.
     Topic(TopicArguments),
     /// Write lines as records.

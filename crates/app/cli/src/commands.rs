@@ -1,5 +1,6 @@
 //! The commands, one per file. `bench` has its own folder.
 
+pub mod acl;
 pub mod backup;
 pub mod category;
 pub mod cert;
@@ -15,4 +16,6 @@ pub mod restore;
 pub mod serve;
 pub mod sql;
 pub mod stream;
+pub mod token;
 pub mod topic;
+pub mod user;

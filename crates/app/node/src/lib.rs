@@ -12,6 +12,7 @@ mod restore;
 mod serve;
 mod sql_frontend;
 
+pub use access::put_user_offline;
 pub use node::Node;
 pub use restore::{restore, restore_from_bucket};
 pub use serve::{AfterServe, ServeOptions, serve, stop_requested};

@@ -101,6 +101,7 @@ impl Node {
         let addresses = Addresses { kafka: kafka.local_addr(), http: http.local_addr(), sql: sql_frontend.address() };
         let routes = operator_routes(settings, &member, Some(addresses), move || node_metrics.render())
             .merge(event_routes::routes(store, subscriptions.clone(), &stopped))
+            .merge(daybook_admin_api::access::routes())
             .merge(sql_frontend.routes(settings, &stopped));
 
         services.add(sources);

@@ -4,6 +4,7 @@
 //! uses Prometheus' text format. The node merges the routes of other APIs with [`routes`] and passes them to
 //! [`HttpPort::run`], so that HTTP/1.1, HTTP/2 and gRPC share one port.
 
+pub mod access;
 mod health_and_metrics;
 mod home_page;
 mod listener;

@@ -1,6 +1,7 @@
 //! Clusters of real processes on this machine.
 #![allow(clippy::unwrap_used)]
 
+mod access;
 mod acknowledgement;
 mod client;
 mod erasure;

@@ -1,0 +1,144 @@
+//! `daybook acl`.
+
+use anyhow::ensure;
+use clap::{Args, Subcommand};
+use daybook_admin_api::access::AclDocument;
+use daybook_auth::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
+
+use crate::commands::stream::client::{Client, HttpArguments};
+use crate::output::Column::Text;
+use crate::output::{Table, print_json};
+use crate::session::Session;
+
+#[derive(Debug, Args)]
+pub struct AclArguments {
+    #[command(flatten)]
+    server: HttpArguments,
+
+    #[command(subcommand)]
+    command: AclCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum AclCommand {
+    /// Allow a user operations on resources.
+    Allow(RuleArguments),
+    /// Deny a user operations on resources, whatever other rules allow.
+    Deny(RuleArguments),
+    /// Remove rules that were added with the same arguments.
+    Remove {
+        #[command(flatten)]
+        rules: RuleArguments,
+        /// Remove rules that deny, instead of rules that allow.
+        #[arg(long)]
+        deny: bool,
+    },
+    /// List the rules.
+    List {
+        /// Only the rules that apply to this user.
+        name: Option<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+struct RuleArguments {
+    /// Name of the user, or * for all users.
+    name: String,
+    /// Separated by commas: read, write, create, delete, alter, describe, describe-configs, alter-configs or all.
+    #[arg(required = true, value_delimiter = ',')]
+    operations: Vec<Operation>,
+    #[command(flatten)]
+    resources: Resources,
+    /// The rules apply to all names that start with the given ones.
+    #[arg(long)]
+    prefix: bool,
+    /// The rules apply only to clients with this IP address.
+    #[arg(long, value_name = "IP", default_value = "*")]
+    host: String,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true)]
+struct Resources {
+    /// A topic, or * for all.
+    #[arg(long, value_name = "NAME")]
+    topic: Vec<String>,
+    /// A group, or * for all.
+    #[arg(long, value_name = "NAME")]
+    group: Vec<String>,
+    /// A transactional id, or * for all.
+    #[arg(long, value_name = "NAME")]
+    transactional_id: Vec<String>,
+    /// A category of streams, or * for all.
+    #[arg(long, value_name = "NAME")]
+    category: Vec<String>,
+    /// A SQL table or view, or * for all.
+    #[arg(long, value_name = "NAME")]
+    view: Vec<String>,
+    /// The cluster.
+    #[arg(long)]
+    cluster: bool,
+}
+
+pub fn run(session: &Session, arguments: AclArguments) -> anyhow::Result<()> {
+    let client = Client::new(session, &arguments.server)?;
+    let acls = match arguments.command {
+        AclCommand::Allow(rules) => rules.send(&client, "/acls", Permission::Allow)?,
+        AclCommand::Deny(rules) => rules.send(&client, "/acls", Permission::Deny)?,
+        AclCommand::Remove { rules, deny } => {
+            let removed =
+                rules.send(&client, "/acls/delete", if deny { Permission::Deny } else { Permission::Allow })?;
+            ensure!(!removed.is_empty(), "no rule has exactly these arguments; `daybook acl list` shows the rules");
+            removed
+        }
+        AclCommand::List { name } => {
+            let principals = name.map(|name| [user_name(&name), "*"].map(Acl::principal_of));
+            let mut acls: Vec<AclDocument> = client.get("/acls")?;
+            acls.retain(|acl| principals.as_ref().is_none_or(|principals| principals.contains(&acl.principal)));
+            acls
+        }
+    };
+    if session.is_json {
+        return print_json(&acls);
+    }
+    let mut table = Table::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "TYPE", "PATTERN", "NAME", "HOST"].map(Text));
+    for acl in acls {
+        table.row([acl.principal, acl.permission, acl.operation, acl.resource_type, acl.pattern, acl.name, acl.host]);
+    }
+    table.print()
+}
+
+impl RuleArguments {
+    fn send(self, client: &Client, path: &str, permission: Permission) -> anyhow::Result<Vec<AclDocument>> {
+        let Resources { topic, group, transactional_id, category, view, cluster } = &self.resources;
+        let named = [
+            (ResourceType::Topic, topic),
+            (ResourceType::Group, group),
+            (ResourceType::TransactionalId, transactional_id),
+            (ResourceType::Category, category),
+            (ResourceType::View, view),
+        ];
+        let resources = named
+            .into_iter()
+            .flat_map(|(resource_type, names)| names.iter().map(move |name| Resource { resource_type, name }));
+        let pattern = if self.prefix { PatternType::Prefixed } else { PatternType::Literal };
+        let mut documents = Vec::new();
+        for resource in resources.chain(cluster.then_some(Resource::CLUSTER)) {
+            for operation in &self.operations {
+                let acl = Acl {
+                    pattern,
+                    permission,
+                    host: self.host.clone(),
+                    ..resource.allow(user_name(&self.name), *operation)
+                };
+                documents.push(AclDocument::from(&acl));
+            }
+        }
+        Ok(client.post(path, &serde_json::to_string(&documents)?)?)
+    }
+}
+
+/// Also accepts a principal, as the list shows it.
+fn user_name(text: &str) -> &str {
+    text.strip_prefix("User:").unwrap_or(text)
+}

@@ -1,0 +1,70 @@
+//! `daybook token`.
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use daybook_admin_api::access::{TokenDocument, TokenRequest};
+use serde_json::Value;
+
+use crate::commands::stream::client::{Client, HttpArguments, encoded};
+use crate::output::Column::Text;
+use crate::output::{Table, print_json, print_line, time_text};
+use crate::session::Session;
+
+#[derive(Debug, Args)]
+pub struct TokenArguments {
+    #[command(flatten)]
+    server: HttpArguments,
+
+    #[command(subcommand)]
+    command: TokenCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum TokenCommand {
+    /// Create a token with the permissions of a user, and print it. It cannot be shown again.
+    Create {
+        /// Name of the user.
+        name: String,
+        /// Time until the token expires: a number followed by s, m, h or d.
+        #[arg(long, value_name = "TIME", default_value = "90d", value_parser = seconds)]
+        expires: u64,
+    },
+    /// List tokens, without their secret parts.
+    List,
+    /// Revoke a token, also for the connections that use it.
+    Revoke {
+        /// Id of the token, as listed.
+        id: String,
+    },
+}
+
+pub fn run(session: &Session, arguments: TokenArguments) -> anyhow::Result<()> {
+    let client = Client::new(session, &arguments.server)?;
+    match arguments.command {
+        TokenCommand::Create { name, expires } => {
+            let request = serde_json::to_string(&TokenRequest { user: name, lifetime_seconds: expires })?;
+            let new: TokenDocument = client.post("/tokens", &request)?;
+            if session.is_json { print_json(&new) } else { print_line(&new.token.unwrap_or_default()) }
+        }
+        TokenCommand::List if session.is_json => print_json(&client.get::<Value>("/tokens")?),
+        TokenCommand::List => {
+            let mut table = Table::new(&[Text("ID"), Text("USER"), Text("EXPIRES")]);
+            for token in client.get::<Vec<TokenDocument>>("/tokens")? {
+                table.row([token.id, token.user, time_text(token.expires_ms)]);
+            }
+            table.print()
+        }
+        TokenCommand::Revoke { id } => {
+            let answer: Value = client.delete(&format!("/tokens/{}", encoded(&id)))?;
+            if session.is_json { print_json(&answer) } else { print_line("revoked the token") }
+        }
+    }
+}
+
+fn seconds(text: &str) -> anyhow::Result<u64> {
+    let read = |(unit, seconds): (char, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds);
+    [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)]
+        .into_iter()
+        .find_map(read)
+        .context("use a number followed by s, m, h or d, such as 30d")
+}
