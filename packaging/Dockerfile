@@ -14,7 +14,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
 COPY --from=build /daybook /usr/bin/daybook
 USER 10001:10001
 
-# There is no authentication yet. Publish these ports only on the loopback address of the host: -p 127.0.0.1:9092:9092.
+# On these addresses, the first start needs DAYBOOK_SECURITY_ADMIN_PASSWORD, or DAYBOOK_SECURITY_ALLOW_ANONYMOUS=true.
 ENV DAYBOOK_DATA=/var/lib/daybook \
     DAYBOOK_KAFKA_LISTEN=0.0.0.0:9092 \
     DAYBOOK_KAFKA_ADVERTISED=127.0.0.1:9092 \

@@ -1,4 +1,4 @@
-# From the root of the repository: docker compose --file packaging/compose.yaml up --wait
+# From the root of the repository: DAYBOOK_PASSWORD=... docker compose --file packaging/compose.yaml up --wait
 name: daybook
 
 services:
@@ -11,7 +11,9 @@ services:
     environment:
       # For Kafka clients on the host. If they run in other containers of this project, use daybook:9092.
       DAYBOOK_KAFKA_ADVERTISED: 127.0.0.1:9092
-    # Loopback only, because there is no authentication yet.
+      # The password of the user admin. It is needed only for the first start.
+      DAYBOOK_SECURITY_ADMIN_PASSWORD: ${DAYBOOK_PASSWORD:-}
+    # Loopback only, because this file does not set up TLS.
     ports:
       - "127.0.0.1:9092:9092"
       - "127.0.0.1:2113:2113"

@@ -1,5 +1,7 @@
-# One Daybook node. Set `image` below, then run: kubectl apply --filename packaging/kubernetes.yaml
-# There is no authentication yet. Do not expose this Service with an Ingress, a NodePort or a LoadBalancer.
+# One Daybook node. Set `image` below, then run:
+#   kubectl create secret generic daybook --from-literal admin-password=...
+#   kubectl apply --filename packaging/kubernetes.yaml
+# Set up TLS before you expose this Service with an Ingress, a NodePort or a LoadBalancer.
 apiVersion: v1
 kind: Service
 metadata:
@@ -69,6 +71,9 @@ spec:
                 fieldRef: { fieldPath: metadata.namespace }
             - name: DAYBOOK_KAFKA_ADVERTISED
               value: $(POD_NAME).daybook.$(POD_NAMESPACE).svc:9092
+            - name: DAYBOOK_SECURITY_ADMIN_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: daybook, key: admin-password }
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: http, containerPort: 2113 }
