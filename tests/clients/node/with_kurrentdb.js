@@ -16,7 +16,8 @@ const {
 
 class Store {
   constructor(address, name) {
-    this.db = KurrentDBClient.connectionString(`kurrentdb://${address}?tls=false&defaultDeadline=30000`);
+    const url = address.includes("://") ? address : `kurrentdb://${address}?tls=false`;
+    this.db = KurrentDBClient.connectionString(`${url}&defaultDeadline=30000`);
     this.category = `node${name.replaceAll("_", "")}${Date.now().toString(16)}`;
     this.names = 0;
     this.open = [];

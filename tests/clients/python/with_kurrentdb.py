@@ -29,7 +29,8 @@ class Store:
     lacks = {}
 
     def __init__(self, address, name):
-        self.db = KurrentDBClient(f"kurrentdb://{address}?Tls=false&DefaultDeadline={PATIENCE_S}")
+        url = address if "://" in address else f"kurrentdb://{address}?Tls=false"
+        self.db = KurrentDBClient(f"{url}&DefaultDeadline={PATIENCE_S}")
         self.category = f"py{name.replace('_', '')}{time.time_ns():x}"
         self._names = 0
         self._open = []

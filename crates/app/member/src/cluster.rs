@@ -143,6 +143,10 @@ impl Cluster {
 }
 
 impl Host for Cluster {
+    fn has_users(&self) -> bool {
+        self.local.shard.access().has_users()
+    }
+
     fn is_removed(&self, member: MemberId) -> bool {
         self.local.shard.member_infos().is_removed(member.node)
     }

@@ -115,7 +115,8 @@ impl LocalMember {
         let leader = services.add(MembershipService { local: Arc::clone(&local), replace_after });
         let cluster = Arc::new(Cluster { local, leader });
         // A separate advertised address means that a proxy may forward strangers to a loopback port.
-        let requires_secret = settings.cluster.secret.is_some() || settings.cluster.advertised.is_some();
+        let requires_secret =
+            settings.cluster.secret.is_some() || settings.cluster.advertised.is_some() || is_secured(settings);
         let (open, closed) = oneshot::channel();
         let port = (
             open,
@@ -332,6 +333,15 @@ async fn bind_member_port(
     remembered.note_start(boot_id(), settings.wal.sync == WalSync::Always);
     file.update(|file| *file = remembered)?;
     Ok(port)
+}
+
+/// Whether the settings restrict clients. A node that joins receives all data, so it is then restricted too.
+fn is_secured(Settings { security, tls, .. }: &Settings) -> bool {
+    security.jwks.is_some()
+        || security.administrators.is_some()
+        || security.admin_password.is_some()
+        || security.admin_password_file.is_some()
+        || tls.require_client_certificate
 }
 
 fn own_info(settings: &Settings, id: MemberId) -> MemberInfo {

@@ -44,6 +44,10 @@ async fn status(State(cluster): Shared) -> Response {
 }
 
 async fn change(State(cluster): Shared, change: change::Kind) -> Response {
+    // The leader trusts this member, which does not know the current users before it has caught up.
+    if !cluster.local.shard.status().borrow().caught_up {
+        return starting().await;
+    }
     match cluster.change(&change).await {
         Ok(changed) => Json(json!({ "node": changed.node, "rules": changed.rules })).into_response(),
         Err(ChangeError::Retry(cause)) => problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", &cause),

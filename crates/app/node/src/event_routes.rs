@@ -16,7 +16,7 @@ pub fn routes(
 ) -> Router {
     let kurrent_options = kurrent::Options { shutdown: Some(stopping.clone()), ..kurrent::Options::default() };
     let kurrent = kurrent::routes(store.clone(), kurrent_options.clone()).add_service(kurrent::persistent::server(
-        store.shard().clone(),
+        store.clone(),
         subscriptions,
         kurrent_options,
     ));

@@ -98,7 +98,12 @@ impl Node {
             views: sql_frontend.views(),
             data: settings.data.clone(),
         };
-        let addresses = Addresses { kafka: kafka.local_addr(), http: http.local_addr(), sql: sql_frontend.address() };
+        let addresses = Addresses {
+            kafka: kafka.local_addr(),
+            http: http.local_addr(),
+            sql: sql_frontend.address(),
+            has_tls: settings.tls.certificate.is_some(),
+        };
         let routes = operator_routes(settings, &member, Some(addresses), move || node_metrics.render())
             .merge(event_routes::routes(store, subscriptions.clone(), &stopped))
             .merge(daybook_admin_api::access::routes())
@@ -116,7 +121,7 @@ impl Node {
         };
         let listener_tasks = vec![
             tokio::spawn(kafka.run(until_stopped(stopped.clone()))),
-            tokio::spawn(http.run(routes, until_stopped(stopped.clone()))),
+            tokio::spawn(http.run(routes, access.clone(), until_stopped(stopped.clone()))),
             tokio::spawn(keep_up_metrics(metrics, stopped)),
         ];
         member.announce(kafka_addr.port(), http_addr.port(), sql_addr.port()).await?;
@@ -163,21 +168,26 @@ pub(crate) async fn catch_up(
         let metrics = metrics.clone();
         let routes =
             operator_routes(settings, member, None, move || metrics.render()).fallback(daybook_member::starting);
+        let access = daybook_auth::Access::new(
+            member.engine().shards().of_metadata().clone(),
+            crate::access::options(settings)?,
+        );
         // Dropping the listener closes its connections without a grace period.
         tokio::select! {
             caught_up = member.catch_up() => return caught_up,
-            () = http.run(routes, std::future::pending()) => {}
+            () = http.run(routes, access, std::future::pending()) => {}
         }
     }
     member.catch_up().await
 }
 
 async fn bind_http(settings: &Settings, member: &LocalMember) -> anyhow::Result<HttpPort> {
-    let options = PortOptions {
-        host_name: Some(settings.http.listen.host.clone()),
-        transport: member.transport(),
-        ..PortOptions::default()
-    };
+    let addresses =
+        [Some(&settings.http.listen), settings.http.advertised.as_ref(), settings.kafka.advertised.as_ref()];
+    let allowed =
+        settings.http.allowed_hosts.iter().flat_map(|names| names.split(',')).map(|name| name.trim().to_owned());
+    let host_names = addresses.into_iter().flatten().map(|address| address.host.clone()).chain(allowed).collect();
+    let options = PortOptions { host_names, transport: member.transport(), ..PortOptions::default() };
     member.bind(Port::Http, |address| HttpPort::bind(address, options.clone())).await
 }
 

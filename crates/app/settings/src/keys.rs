@@ -180,6 +180,9 @@ settings! {
         /// Address that other members name to clients. If empty, the listen address is used, with the host of
         /// kafka.advertised in place of 0.0.0.0.
         advertised: Option<Address> = "";
+        /// Further names of this node, separated by commas, that anonymous clients without TLS may use in the Host header;
+        /// * for any name.
+        allowed_hosts: Option<String> = "";
     }
 
     /// The SQL listener: PostgreSQL's wire protocol.

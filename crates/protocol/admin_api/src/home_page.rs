@@ -21,6 +21,7 @@ pub struct Addresses {
     pub kafka: SocketAddr,
     pub http: SocketAddr,
     pub sql: SocketAddr,
+    pub has_tls: bool,
 }
 
 /// A heading, and its labels with their values. A value that begins with `/` is a path on this port.
@@ -55,10 +56,11 @@ fn sections(addresses: &Addresses, requested: Option<Authority>) -> [Section; 3]
     };
     let fixed =
         |rows: &[(&'static str, &str)]| rows.iter().map(|(label, value)| (*label, (*value).to_owned())).collect();
+    let sslmode = if addresses.has_tls { "?sslmode=verify-full" } else { "" };
     let connect = vec![
         ("Kafka", format!("bootstrap.servers={}", reachable(addresses.kafka))),
-        ("SQL", format!("psql postgresql://{}/daybook", reachable(addresses.sql))),
-        ("KurrentDB", format!("kurrentdb://{}?tls=false", reachable(addresses.http))),
+        ("SQL", format!("psql postgresql://{}/daybook{sslmode}", reachable(addresses.sql))),
+        ("KurrentDB", format!("kurrentdb://{}?tls={}", reachable(addresses.http), addresses.has_tls)),
         ("Events as JSON", "/streams".to_owned()),
     ];
     let documentation = [

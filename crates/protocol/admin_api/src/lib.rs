@@ -1,16 +1,19 @@
-//! The HTTP port: its listener, the endpoints for operators, and the responses for unknown paths.
+//! The HTTP port: its listener, signing in, the endpoints for operators, and the responses for unknown paths.
 //!
 //! `/healthz` reports that the process runs; `/readyz` reports whether it accepts writes, and if not, why; `/metrics`
 //! uses Prometheus' text format. The node merges the routes of other APIs with [`routes`] and passes them to
 //! [`HttpPort::run`], so that HTTP/1.1, HTTP/2 and gRPC share one port.
 
 pub mod access;
+mod admission;
 mod health_and_metrics;
 mod home_page;
 mod listener;
 mod metric_help;
 mod not_found;
 mod origin_and_host;
+mod refusal;
+mod route_rules;
 
 pub use health_and_metrics::{OperatorOptions, ShardView, routes};
 pub use home_page::Addresses;

@@ -1,22 +1,25 @@
 //! The listener: accepts connections, serves HTTP/1.1 and HTTP/2 on them, and ends them.
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
+use axum::http::Request;
+use daybook_auth::Access;
 use daybook_listen::{Connection, Limits, Listener, Protocol, Task, Transport};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
 use tokio::time::sleep;
-use tower::ServiceExt;
 use tracing::debug;
 
+use crate::admission::{Admission, Site};
 use crate::origin_and_host::HostPolicy;
 
 /// Maximum concurrent requests per HTTP/2 connection; a subscription counts as one. Most gRPC clients use a single
@@ -42,8 +45,8 @@ pub struct PortOptions {
     pub head_timeout: Duration,
     /// How long requests in flight may continue after shutdown begins.
     pub shutdown_grace: Duration,
-    /// A name, without a port, that a loopback listener accepts in `Host` in addition to the local names.
-    pub host_name: Option<String>,
+    /// Names, without ports, that anonymous clients may use in `Host` in addition to private names. `*` matches any name.
+    pub host_names: Vec<String>,
     /// TLS, and the limits before sign-in.
     pub transport: Transport,
 }
@@ -54,7 +57,7 @@ impl Default for PortOptions {
             connections_max: 10_000,
             head_timeout: Duration::from_secs(75),
             shutdown_grace: Duration::from_secs(3),
-            host_name: None,
+            host_names: Vec::new(),
             transport: Transport::default(),
         }
     }
@@ -80,9 +83,9 @@ impl HttpPort {
 
     /// Serves until `shutdown` resolves; then stops accepting and gives requests in flight `shutdown_grace` to finish.
     /// Streams still open after that are closed.
-    pub async fn run(self, router: Router, shutdown: impl Future<Output = ()>) {
-        let policy = Arc::new(HostPolicy::new(self.local_addr().ip(), self.options.host_name.clone()));
-        let http = Http { router, policy, options: self.options, graceful: GracefulShutdown::new() };
+    pub async fn run(self, router: Router, access: Access, shutdown: impl Future<Output = ()>) {
+        let site = Arc::new(Site { router, access, hosts: HostPolicy(self.options.host_names.clone()) });
+        let http = Http { site, options: self.options, graceful: GracefulShutdown::new() };
         let open = self.listener.accept_until(&http, shutdown).await;
         // The first future asks the connections to finish. It resolves when all have ended, which the second one guarantees.
         tokio::join!(http.graceful.shutdown(), open.drain());
@@ -90,8 +93,7 @@ impl HttpPort {
 }
 
 struct Http {
-    policy: Arc<HostPolicy>,
-    router: Router,
+    site: Arc<Site>,
     options: PortOptions,
     graceful: GracefulShutdown,
 }
@@ -102,13 +104,7 @@ impl Protocol for Http {
     }
 
     fn serve(&self, connection: Connection) -> Task {
-        Box::pin(serve(
-            connection,
-            self.router.clone(),
-            Arc::clone(&self.policy),
-            self.options.head_timeout,
-            self.graceful.watcher(),
-        ))
+        Box::pin(serve(connection, Arc::clone(&self.site), self.options.head_timeout, self.graceful.watcher()))
     }
 
     fn refuse(&self, Connection { peer, .. }: Connection) -> Option<Task> {
@@ -123,13 +119,7 @@ impl Protocol for Http {
     }
 }
 
-async fn serve(
-    connection: Connection,
-    router: Router,
-    policy: Arc<HostPolicy>,
-    head_timeout: Duration,
-    watcher: Watcher,
-) {
+async fn serve(connection: Connection, site: Arc<Site>, head_timeout: Duration, watcher: Watcher) {
     let peer = connection.peer;
     let Some((stream, remote)) = connection.open(&["h2", "http/1.1"], TLS_REQUIRED.as_bytes()).await else { return };
     let mut builder = auto::Builder::new(TokioExecutor::new());
@@ -142,25 +132,18 @@ async fn serve(
         .initial_stream_window_size(REQUEST_WINDOW_BYTES)
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
-    let has_request = Arc::new(AtomicBool::new(false));
-    let note_request = Arc::clone(&has_request);
+    let admission = Arc::new(Admission::new(site, remote));
+    let shared = Arc::clone(&admission);
     // Not a layer of the router, which would allocate several times for each request.
-    let service = tower::service_fn(move |request| {
-        note_request.store(true, Ordering::Relaxed);
-        remote.signed_in();
-        let (refusal, router) = (policy.refusal(&request), router.clone());
-        async move {
-            match refusal {
-                Some(response) => Ok(response),
-                None => router.oneshot(request).await,
-            }
-        }
+    let service = tower::service_fn(move |request: Request<_>| {
+        let (admission, request) = (Arc::clone(&shared), request.map(Body::new));
+        async move { Ok::<_, Infallible>(admission.respond(request).await) }
     });
     let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
     // No timeout of a protocol applies while the version of HTTP is unknown.
     let unused = async {
         sleep(head_timeout).await;
-        !has_request.load(Ordering::Relaxed)
+        !admission.has_request()
     };
     tokio::select! {
         biased;

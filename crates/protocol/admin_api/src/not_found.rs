@@ -23,7 +23,7 @@ pub async fn unknown_method(headers: HeaderMap) -> Response {
     (StatusCode::METHOD_NOT_ALLOWED, [(header::CONTENT_TYPE, PROBLEM)], text).into_response()
 }
 
-fn is_grpc(headers: &HeaderMap) -> bool {
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     let content_type = headers.get(header::CONTENT_TYPE).map(|value| value.as_bytes()).unwrap_or_default();
     content_type.starts_with(b"application/grpc")
 }

@@ -8,14 +8,16 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode, header};
 use axum::routing::{get, post};
+use daybook_auth::{Access, AccessOptions};
 use daybook_command::{ShardStatus, StatusWatch};
+use daybook_test_shard::TestShard;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tower::ServiceExt;
 
-use crate::{Addresses, HttpPort, OperatorOptions, PortOptions, ShardView, origin_and_host, routes};
+use crate::{Addresses, HttpPort, OperatorOptions, PortOptions, ShardView, routes};
 
 fn status(serving: bool, failure: Option<&str>) -> StatusWatch {
     let failure = failure.map(Arc::from);
@@ -31,7 +33,7 @@ fn router(shards: &[StatusWatch]) -> Router {
     routes(OperatorOptions {
         shards: shards.iter().map(view).collect(),
         metrics,
-        addresses: Some(Addresses { kafka, http, sql }),
+        addresses: Some(Addresses { kafka, http, sql, has_tls: false }),
     })
 }
 
@@ -102,16 +104,22 @@ struct Port {
     address: SocketAddr,
     stop: oneshot::Sender<()>,
     running: JoinHandle<()>,
+    _shard: TestShard,
 }
 
 async fn start(router: Router, options: PortOptions) -> Port {
+    start_with(router, options, AccessOptions::default()).await
+}
+
+async fn start_with(router: Router, options: PortOptions, access: AccessOptions) -> Port {
+    let shard = TestShard::start().await;
     let port = HttpPort::bind(([127, 0, 0, 1], 0).into(), options).await.expect("a port is free");
     let address = port.local_addr();
     let (stop, stopped) = oneshot::channel();
-    let running = tokio::spawn(port.run(router, async {
+    let running = tokio::spawn(port.run(router, Access::new(shard.handle(), access), async {
         let _ = stopped.await;
     }));
-    Port { address, stop, running }
+    Port { address, stop, running, _shard: shard }
 }
 
 impl Port {
@@ -223,13 +231,16 @@ async fn a_connection_that_sends_nothing_is_closed() {
 
 #[tokio::test]
 async fn a_web_page_of_another_site_cannot_post() {
-    let options = PortOptions { host_name: Some("laptop".to_owned()), ..PortOptions::default() };
+    let options = PortOptions { host_names: vec!["db.example".to_owned()], ..PortOptions::default() };
     let port = start(Router::new().route("/", post(async || "accepted")), options).await;
     for (host, origin, expected) in [
         ("LOCALHOST:2113", None, "accepted"),
         ("daybook.localhost", None, "accepted"),
         ("[::1]:2113", None, "accepted"),
         ("10.1.2.3:2113", None, "accepted"),
+        ("db.example:2113", None, "accepted"),
+        ("daybook.default.svc", None, "accepted"),
+        ("site.example.", None, "foreign-host"),
         ("laptop:2113", None, "accepted"),
         ("localhost:2113", Some("http://localhost:2113"), "accepted"),
         ("localhost:2113", Some("http://localhost:8080"), "foreign-origin"),
@@ -248,12 +259,25 @@ async fn a_web_page_of_another_site_cannot_post() {
     port.stop().await;
 }
 
-#[test]
-fn a_listener_on_all_interfaces_accepts_any_host_but_checks_the_origin() {
-    let policy = origin_and_host::HostPolicy::new([0, 0, 0, 0].into(), None);
-    let request = || Request::get("/healthz").header(header::HOST, "daybook.default.svc:2113");
-    let foreign = request().header(header::ORIGIN, "https://site.example");
-    for (request, expected) in [(request(), None), (foreign, Some(StatusCode::FORBIDDEN))] {
-        assert_eq!(policy.refusal(&request.body(()).expect("a request")).map(|response| response.status()), expected);
+#[tokio::test]
+async fn a_route_without_a_rule_is_closed() {
+    let access = AccessOptions { open_without_users: false, allow_anonymous: true, ..AccessOptions::default() };
+    let port = start_with(Router::new().fallback(async || "served"), PortOptions::default(), access).await;
+    for (route, header, expected) in [
+        ("GET /", "a: b", "served"),
+        ("POST /", "a: b", "access-denied"),
+        ("GET /new", "a: b", "access-denied"),
+        ("GET /healthz/../metrics", "a: b", "access-denied"),
+        ("POST /umadb.v1.DCB/New", "content-type: application/grpc", "grpc-status: 7"),
+        ("GET /", "authorization: Basic !", "unauthenticated"),
+        ("GET /", "authorization: basic YTpi", "are not valid"),
+        ("GET /healthz", "authorization: Basic !", "served"),
+        ("GET /healthz", "content-length: 2000", "too-many-requests"),
+    ] {
+        let body = if header.starts_with("content-length") { "x".repeat(2000) } else { String::new() };
+        let request = format!("{route} HTTP/1.1\r\nhost: localhost\r\n{header}\r\nconnection: close\r\n\r\n{body}");
+        let answer = read_until(&mut port.send(request.as_bytes()).await, expected.as_bytes()).await;
+        assert!(String::from_utf8_lossy(&answer).contains(expected), "{route} {header}");
     }
+    port.stop().await;
 }

@@ -27,12 +27,14 @@ mod subscribe;
 mod tests;
 mod token;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::DefaultBodyLimit;
+use axum::extract::{DefaultBodyLimit, FromRequestParts};
 use axum::http::header;
+use axum::http::request::Parts;
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
@@ -86,7 +88,7 @@ pub fn routes(store: EventStore, options: HttpOptions) -> Router {
         .with_state(api)
 }
 
-/// State shared by all handlers.
+/// State shared by all handlers. A handler receives a copy whose store is limited to the client of its request.
 #[derive(Debug)]
 struct Api {
     store: EventStore,
@@ -98,6 +100,19 @@ struct Api {
 }
 
 type SharedApi = Arc<Api>;
+
+impl FromRequestParts<SharedApi> for Api {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(request: &mut Parts, api: &SharedApi) -> Result<Self, Infallible> {
+        Ok(Self {
+            store: crate::caller::store_for(&api.store, &request.extensions),
+            options: api.options.clone(),
+            followers: Arc::clone(&api.followers),
+            uploads: Arc::clone(&api.uploads),
+        })
+    }
+}
 
 fn table() -> Vec<(&'static str, MethodRouter<SharedApi>)> {
     vec![

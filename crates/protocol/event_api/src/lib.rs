@@ -3,6 +3,7 @@
 //! Each protocol is a thin translation to `daybook_event_store`. This crate makes no decisions and has no persistent
 //! state.
 
+mod caller;
 pub mod http;
 pub mod kurrent;
 pub mod proto;

@@ -11,13 +11,15 @@ mod read;
 mod subscribe;
 mod tracking;
 
-use daybook_event_store::{EventStore, ProposeError};
+use daybook_auth::Operation;
+use daybook_event_store::{EventScope, EventStore, ProposeError};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use tokio::sync::watch;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, async_trait};
 
+use crate::caller::store_for;
 use crate::proto::grpc::health::v1::health_server::HealthServer;
 use crate::proto::umadb::v1;
 use crate::proto::umadb::v1::dcb_server::{Dcb, DcbServer};
@@ -65,6 +67,13 @@ struct Service {
 }
 
 impl Service {
+    /// The store for a client that searches all events.
+    fn reader<T>(&self, request: &Request<T>) -> Result<EventStore, Status> {
+        let store = store_for(&self.store, request.extensions());
+        store.authorize(Operation::Read, EventScope::All).map_err(|error| error_code::denied(&error))?;
+        Ok(store)
+    }
+
     /// Makes the following read see all acknowledged appends.
     async fn catch_up(&self) -> Result<(), Status> {
         self.store.shard().catch_up().await.map_err(|_| error_code::of_append(ProposeError::NotLeader.into()))
@@ -83,10 +92,11 @@ impl Dcb for Service {
     type SubscribeStream = BoxStream<'static, Result<v1::SubscribeResponse, Status>>;
 
     async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        let store = self.reader(&request)?;
         let request = request.into_inner();
         let events_max = self.message_events(request.batch_size);
         self.catch_up().await?;
-        let answers = read::answers(self.store.clone(), request, events_max, self.options.message_bytes_max)?;
+        let answers = read::answers(store, request, events_max, self.options.message_bytes_max)?;
         Ok(Response::new(until_stopping(answers, self.options.stopping.clone())))
     }
 
@@ -94,33 +104,37 @@ impl Dcb for Service {
         &self,
         request: Request<v1::SubscribeRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
+        let store = self.reader(&request)?;
         let request = request.into_inner();
         let events_max = self.message_events(request.batch_size);
-        let answers = subscribe::answers(&self.store, request, events_max, self.options.message_bytes_max);
+        let answers = subscribe::answers(&store, request, events_max, self.options.message_bytes_max);
         Ok(Response::new(until_stopping(answers, self.options.stopping.clone())))
     }
 
     async fn append(&self, request: Request<v1::AppendRequest>) -> Result<Response<v1::AppendResponse>, Status> {
+        let store = store_for(&self.store, request.extensions());
         let request = request.into_inner();
         // These requests are answered, at least in part, from a read.
         if request.events.is_empty() || request.tracking_info.is_some() {
             self.catch_up().await?;
         }
-        let position = append::append(&self.store, request).await?;
+        let position = append::append(&store, request).await?;
         Ok(Response::new(v1::AppendResponse { position }))
     }
 
-    async fn head(&self, _: Request<v1::HeadRequest>) -> Result<Response<v1::HeadResponse>, Status> {
+    async fn head(&self, request: Request<v1::HeadRequest>) -> Result<Response<v1::HeadResponse>, Status> {
+        let store = self.reader(&request)?;
         self.catch_up().await?;
-        Ok(Response::new(v1::HeadResponse { position: event::head(self.store.end()) }))
+        Ok(Response::new(v1::HeadResponse { position: event::head(store.end()) }))
     }
 
     async fn get_tracking_info(
         &self,
         request: Request<v1::TrackingRequest>,
     ) -> Result<Response<v1::TrackingResponse>, Status> {
+        let store = store_for(&self.store, request.extensions());
         self.catch_up().await?;
-        let last = tracking::last(&self.store, &tracking::stream(&request.into_inner().source)?).await?;
+        let last = tracking::last(&store, &tracking::stream(&request.into_inner().source)?).await?;
         Ok(Response::new(v1::TrackingResponse { position: last.and_then(|last| last.position) }))
     }
 }

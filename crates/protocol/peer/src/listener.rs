@@ -35,6 +35,9 @@ const SHUTDOWN_GRACE: Duration = Duration::from_millis(20);
 
 /// The node behind a member port.
 pub trait Host: Send + Sync + 'static {
+    /// Whether clients must sign in. No node can then join without the secret.
+    fn has_users(&self) -> bool;
+
     /// Whether the member was removed from the cluster permanently.
     fn is_removed(&self, member: MemberId) -> bool;
 
@@ -140,7 +143,8 @@ impl Acceptor {
         let begin = async move {
             let mut stream = calls.recv().await.ok_or_else(PeerError::closed)?;
             let is_removed = |member| self.host.is_removed(member);
-            let caller = self.network.credentials().admit(&mut stream, self.allows_open_join, is_removed).await?;
+            let allows_open_join = self.allows_open_join && !self.host.has_users();
+            let caller = self.network.credentials().admit(&mut stream, allows_open_join, is_removed).await?;
             let request: Request = stream.receive().await?;
             Ok::<_, PeerError>((stream, caller, request))
         };

@@ -16,6 +16,10 @@ const REMOVED: u32 = 9;
 struct Echo;
 
 impl Host for Echo {
+    fn has_users(&self) -> bool {
+        false
+    }
+
     fn is_removed(&self, member: MemberId) -> bool {
         member.node.0 == REMOVED
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use daybook_auth::{Denied, Operation};
 use daybook_catalog::Topic;
 use daybook_command::{
     Acknowledged, ActualVersion, AppendCondition, AppendEvents, Applied, EventBatch, EventsAppended, EventsRefusal,
@@ -16,6 +17,7 @@ use daybook_types::{Lsn, PartitionId, Position, StreamVersion, TimestampMs, Topi
 use thiserror::Error;
 use uuid::Uuid;
 
+use crate::authorize::EventScope;
 use crate::store::EventStore;
 
 const JSON: &str = "application/json";
@@ -158,6 +160,8 @@ pub enum AppendError {
     Metadata { cause: String },
     #[error(transparent)]
     Propose(#[from] ProposeError),
+    #[error(transparent)]
+    Denied(#[from] Denied),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,7 +184,7 @@ pub const APPEND_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Events are gathered into batches of about this size: what Kafka's consumers fetch by default.
 const BATCH_BYTES: usize = 512 * 1024;
 /// The topic for events without a stream.
-const STREAMLESS_TOPIC: &str = "_events";
+pub(crate) const STREAMLESS_TOPIC: &str = "_events";
 
 /// An event to be added to a batch.
 enum Payload<'a> {
@@ -252,6 +256,9 @@ impl EventStore {
         condition: Option<Condition>,
         payloads: &[(Option<&StreamName>, Payload<'_>)],
     ) -> Result<(AppendEvents, Option<Position>), AppendError> {
+        if self.restricted_caller().is_some() {
+            self.authorize_append(checks, condition.is_some(), payloads)?;
+        }
         if self.check_topics(checks).is_err() {
             // Another member may have created the topic.
             self.shard.catch_up().await?;
@@ -290,6 +297,24 @@ impl EventStore {
             None => None,
         };
         Ok((AppendEvents { streams, condition, batches }, matched))
+    }
+
+    fn authorize_append(
+        &self,
+        checks: &[(StreamName, Expected)],
+        has_condition: bool,
+        payloads: &[(Option<&StreamName>, Payload<'_>)],
+    ) -> Result<(), Denied> {
+        for run in payloads.chunk_by(|a, b| a.0 == b.0) {
+            let (stream, payload) = &run[0];
+            // The metadata of a stream can truncate it.
+            let deletes =
+                matches!(payload, Payload::Tombstone { .. }) || stream.and_then(StreamName::described).is_some();
+            let operation = if deletes { Operation::Delete } else { Operation::Write };
+            self.authorize(operation, stream.map_or(EventScope::Streamless, EventScope::Stream))?;
+        }
+        checks.iter().try_for_each(|(stream, _)| self.authorize(Operation::Describe, EventScope::Stream(stream)))?;
+        if has_condition { self.authorize(Operation::Read, EventScope::All) } else { Ok(()) }
     }
 
     async fn commit(

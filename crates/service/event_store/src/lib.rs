@@ -6,7 +6,9 @@
 //! A stream `order-10491` is the records of key `order-10491` in topic `order`; see `daybook_event::StreamName`.
 
 mod append;
+mod authorize;
 mod condition;
+mod filter;
 mod indexer;
 mod read;
 mod scavenge;
@@ -17,11 +19,13 @@ pub use append::{
     APPEND_BYTES_MAX, Append, AppendError, Appended, Condition, Conflict, Delete, DeleteKind, Expected, PendingAppend,
     Query, QueryItem, StreamAppend, StreamAppended, StreamState,
 };
+pub use authorize::EventScope;
 pub use daybook_command::ProposeError;
 pub use daybook_event::{NewEvent, StreamName, StreamSettings};
 pub use daybook_shards::Token;
+pub use filter::Filter;
 pub use indexer::IndexBuilder;
-pub use read::{AllFrom, Direction, Filter, Page, ReadError, Recorded, StreamFrom, StreamInfo, StreamPage};
+pub use read::{AllFrom, Direction, Page, ReadError, Recorded, StreamFrom, StreamInfo, StreamPage};
 pub use scavenge::{
     LocalStorage, SCAVENGE_BYTES_PER_SECOND_MAX, ScavengeReport, ScavengeService, ScavengeState, StartScavengeError,
 };

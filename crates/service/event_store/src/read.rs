@@ -1,16 +1,18 @@
 //! Read streams and `$all`.
 
 use bytes::Bytes;
+use daybook_auth::{Denied, Operation};
 use daybook_event::{Event, StreamName, StreamSettings};
 use daybook_kv::KvError;
 use daybook_record::Record;
 use daybook_shards::{EventLocation, Located, Order, RecordPicker, Stream, StreamId};
 use daybook_types::{FaultKind, Lsn, Offset, PartitionId, Position, StreamVersion, TimestampMs, TopicId};
-use regex::Regex;
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::append::{Query, StreamState, now};
+use crate::append::{StreamState, now};
+use crate::authorize::{EventScope, OTHER_STREAMS_TOPIC};
+use crate::filter::Filter;
 use crate::store::EventStore;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,23 +35,6 @@ pub enum AllFrom {
     Start,
     End,
     Position(Position),
-}
-
-/// Which events of `$all` are wanted: those that pass every part that is set.
-#[derive(Clone, Debug, Default)]
-pub struct Filter {
-    /// Only this category: the topic's streams, without metadata streams.
-    pub category: Option<String>,
-    /// The stream's name begins with one of these.
-    pub stream_prefixes: Vec<String>,
-    pub stream_regex: Option<Regex>,
-    /// The type begins with one of these.
-    pub type_prefixes: Vec<String>,
-    pub type_regex: Option<Regex>,
-    /// Types and tags.
-    pub query: Query,
-    /// Exclude system events: streams and types that begin with `$`.
-    pub without_system: bool,
 }
 
 /// An event with its version, position and offset.
@@ -131,12 +116,16 @@ pub enum ReadError {
     Log(#[from] daybook_shards::ReadError),
     #[error("{cause}")]
     Index { cause: String },
+    #[error(transparent)]
+    Denied(#[from] Denied),
 }
 
 impl ReadError {
     pub fn kind(&self) -> FaultKind {
         match self {
-            Self::NoStream { .. } | Self::SoftDeleted { .. } | Self::Tombstoned { .. } => FaultKind::Reject,
+            Self::NoStream { .. } | Self::SoftDeleted { .. } | Self::Tombstoned { .. } | Self::Denied(_) => {
+                FaultKind::Reject
+            }
             Self::Indexing { .. } => FaultKind::RetryLater,
             Self::Log(error) => error.kind(),
             Self::Index { .. } => FaultKind::Corrupt,
@@ -158,17 +147,20 @@ impl EventStore {
         direction: Direction,
         max: usize,
     ) -> Result<StreamPage, ReadError> {
+        self.authorize(Operation::Read, EventScope::Stream(stream))?;
         let name = stream.clone();
         self.run(self.is_hot(stream), move |store| store.read_stream_now(&name, from, direction, max)).await
     }
 
     /// Returns the state of a stream without reading it. The state is `None` if it was never written.
     pub async fn stream_info(&self, stream: &StreamName) -> Result<StreamInfo, ReadError> {
+        self.authorize(Operation::Describe, EventScope::Stream(stream))?;
         let name = stream.clone();
         self.run(self.is_hot(stream), move |store| Ok(store.look_up(&name)?.info)).await
     }
 
-    /// Reads up to `max` events of all streams that pass the filter, scanning at most `look_max` events.
+    /// Reads up to `max` events of all streams that pass the filter, scanning at most `look_max` events. Events that the caller
+    /// may not read are skipped.
     pub async fn read_all(
         &self,
         from: AllFrom,
@@ -177,6 +169,7 @@ impl EventStore {
         max: usize,
         look_max: usize,
     ) -> Result<Page, ReadError> {
+        self.authorize(Operation::Read, filter.scope())?;
         let is_hot = match (from, direction) {
             (AllFrom::Position(position), Direction::Forwards) => position >= self.shard.streams().memory_from(),
             (from, direction) => from == AllFrom::End && direction == Direction::Forwards,
@@ -200,7 +193,11 @@ impl EventStore {
     /// name.
     pub fn categories(&self) -> Vec<String> {
         let catalog = self.shard.catalog();
-        catalog.topics().filter(|topic| topic.settings.streams).map(|topic| topic.name.to_string()).collect()
+        catalog
+            .topics()
+            .filter(|topic| topic.settings.streams && self.may_list(topic.name.as_str(), None))
+            .map(|topic| topic.name.to_string())
+            .collect()
     }
 
     /// Waits until reads see `lsn`.
@@ -408,6 +405,7 @@ impl EventStore {
             }
         };
         let mut picker = RecordPicker::new(&self.shard);
+        let reads_everything = self.caller().is_none_or(|caller| caller.allows_all_streams(Operation::Read));
         let (mut events, mut bytes, mut looked) = (Vec::new(), 0, 0);
         'read: while !is_over(at) && events.len() < max && looked < look_max {
             let found = self.candidates(at, direction, filter, BLOCK.min(look_max - looked))?;
@@ -435,13 +433,17 @@ impl EventStore {
                 let Some(partition) = located.partition_id() else { continue };
                 let Some(record) = picker.pick(partition, located.offset)? else { continue };
                 let recorded = recorded(record, located.version, located.position, partition);
-                if filter.passes(&recorded) {
+                if filter.passes(&recorded)
+                    && (reads_everything || self.allows(Operation::Read, EventScope::Event(&recorded)))
+                {
                     bytes += recorded.bytes();
                     events.push(recorded);
                 }
             }
             at = after_block;
         }
+        // If access ended during the scan, the caller must not continue after the events that were skipped for that reason.
+        self.authorize(Operation::Read, filter.scope())?;
         Ok(Page { events, next: AllFrom::Position(at), at_end: is_over(at), end })
     }
 
@@ -485,7 +487,8 @@ impl EventStore {
         let wanted = category.and_then(|category| StreamName::new(category).ok()).map(|name| name.category_topic());
         let mut found = Vec::new();
         for topic in catalog.topics().filter(|topic| topic.settings.streams) {
-            if category.is_some() && wanted.as_ref() != Some(&topic.name) {
+            let is_hidden = topic.name.as_str() != OTHER_STREAMS_TOPIC && !self.may_list(topic.name.as_str(), None);
+            if is_hidden || (category.is_some() && wanted.as_ref() != Some(&topic.name)) {
                 continue;
             }
             let mut after = after.map_or(Vec::new(), |after| after.as_str().as_bytes().to_vec());
@@ -499,7 +502,7 @@ impl EventStore {
                         continue;
                     };
                     let is_wanted = name.described().is_none() && category.is_none_or(|category| name.is_in(category));
-                    if is_wanted && stream.next > StreamVersion(0) {
+                    if is_wanted && stream.next > StreamVersion(0) && self.may_list(topic.name.as_str(), Some(&name)) {
                         found.push(self.info(Some(topic.id), name, Some(stream))?);
                         of_topic += 1;
                     }
@@ -519,36 +522,6 @@ impl Recorded {
         let headers: usize =
             self.headers.iter().map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len)).sum();
         FIXED_BYTES + self.data.len() + self.metadata.as_ref().map_or(0, Bytes::len) + headers
-    }
-}
-
-impl Filter {
-    /// Whether every event passes.
-    pub fn is_open(&self) -> bool {
-        self.category.is_none()
-            && self.stream_prefixes.is_empty()
-            && self.stream_regex.is_none()
-            && self.type_prefixes.is_empty()
-            && self.type_regex.is_none()
-            && self.query.items.is_empty()
-            && !self.without_system
-    }
-
-    pub fn passes(&self, event: &Recorded) -> bool {
-        let stream = event.stream.as_ref().map_or("", StreamName::as_str);
-        let begins = |text: &str, prefixes: &[String]| {
-            prefixes.is_empty() || prefixes.iter().any(|prefix| text.starts_with(prefix.as_str()))
-        };
-        let of_category = |category: &str| {
-            event.stream.as_ref().is_some_and(|name| name.described().is_none() && name.is_in(category))
-        };
-        self.category.as_deref().is_none_or(of_category)
-            && begins(stream, &self.stream_prefixes)
-            && self.stream_regex.as_ref().is_none_or(|regex| regex.is_match(stream))
-            && begins(&event.event_type, &self.type_prefixes)
-            && self.type_regex.as_ref().is_none_or(|regex| regex.is_match(&event.event_type))
-            && !(self.without_system && (stream.starts_with('$') || event.event_type.starts_with('$')))
-            && self.query.matches(&event.event_type, &event.tags)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use daybook_auth::Identity;
 use daybook_event::StreamName;
 use daybook_shards::ShardHandle;
 use daybook_types::TopicName;
@@ -14,6 +15,7 @@ pub struct EventStore {
     pub(crate) shard: ShardHandle,
     pub(crate) options: Options,
     pub(crate) scavenger: Arc<Scavenger>,
+    pub(crate) caller: Option<Identity>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +32,7 @@ impl Default for Options {
 
 impl EventStore {
     pub fn new(shard: ShardHandle, options: Options) -> Self {
-        Self { shard, options, scavenger: Arc::default() }
+        Self { shard, options, scavenger: Arc::default(), caller: None }
     }
 
     /// The same store, writing through another handle of its shard. A service passes its fenced handle.

@@ -12,7 +12,9 @@ use daybook_types::{PartitionId, Position, StreamVersion};
 use tokio::sync::watch;
 
 use crate::append::StreamState;
-use crate::read::{AllFrom, Direction, Filter, ReadError, Recorded, StreamFrom, StreamInfo};
+use crate::authorize::EventScope;
+use crate::filter::Filter;
+use crate::read::{AllFrom, Direction, ReadError, Recorded, StreamFrom, StreamInfo};
 use crate::store::EventStore;
 
 #[derive(Clone, Debug)]
@@ -108,7 +110,16 @@ impl Subscription {
                 self.is_live = true;
                 self.ready.push_back(Followed::CaughtUp { end: self.store.end() });
             } else if looked.at_end && !has_news && self.ready.is_empty() {
-                appearance.changed().await;
+                let scope = match &self.follow {
+                    Follow::Stream { name, .. } => EventScope::Stream(name),
+                    Follow::All { filter, .. } => filter.scope(),
+                };
+                tokio::select! {
+                    biased;
+                    () = appearance.changed() => {}
+                    // The next read reports it.
+                    () = self.store.read_revoked(scope) => {}
+                }
             }
         }
     }

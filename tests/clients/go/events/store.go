@@ -31,7 +31,10 @@ func main() {
 }
 
 func open(address, name string) *store {
-	config := Must(kurrentdb.ParseConnectionString(fmt.Sprintf("kurrentdb://%s?tls=false", address)))
+	if !strings.Contains(address, "://") {
+		address = fmt.Sprintf("kurrentdb://%s?tls=false", address)
+	}
+	config := Must(kurrentdb.ParseConnectionString(address))
 	config.Logger = func(kurrentdb.LogLevel, string, ...any) {}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*Patience)
 	return &store{

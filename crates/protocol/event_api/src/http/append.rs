@@ -1,6 +1,5 @@
 //! Append: to one stream, or to several streams and on a condition.
 
-use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use daybook_event_store::{
@@ -15,7 +14,7 @@ use super::limits::{FILTER_WORDS_MAX, QUERY_ITEMS_MAX, WORD_BYTES_MAX};
 use super::parameters::Parameters;
 use super::problem::Problem;
 use super::request::{self, JsonBody, Path};
-use super::{Api, SharedApi, missed_events, stage, token};
+use super::{Api, missed_events, stage, token};
 
 /// The header for the expected version. Kafka clients use a record header of the same name.
 const EXPECTED_HEADER: &str = "daybook-expected-version";
@@ -114,13 +113,7 @@ impl<'a> StreamOut<'a> {
     }
 }
 
-pub async fn to_one(
-    State(api): State<SharedApi>,
-    path: Path,
-    headers: HeaderMap,
-    uri: Uri,
-    body: JsonBody,
-) -> Result<Response, Problem> {
+pub async fn to_one(api: Api, path: Path, headers: HeaderMap, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[EXPECTED_PARAMETER, missed_events::PARAMETER])?;
     let outside = expected_outside(&headers, &parameters)?;
     let is_list = body.bytes.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[');
@@ -145,12 +138,7 @@ pub async fn to_one(
     Ok(answer(&api, &appended, vec![ids], None))
 }
 
-pub async fn to_several(
-    State(api): State<SharedApi>,
-    headers: HeaderMap,
-    uri: Uri,
-    body: JsonBody,
-) -> Result<Response, Problem> {
+pub async fn to_several(api: Api, headers: HeaderMap, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[missed_events::PARAMETER])?;
     let Several { streams, events, condition } = parsed(&body.bytes)?;
     let mut appends = Vec::with_capacity(streams.len());

@@ -1,6 +1,7 @@
 //! Maps errors of the store to problem documents.
 
 use axum::http::StatusCode;
+use daybook_auth::Denied;
 use daybook_event_store::{AppendError, Conflict, Expected, ProposeError, ReadError, StartScavengeError, StreamState};
 use daybook_types::FaultKind;
 use serde_json::{Value, json};
@@ -38,7 +39,14 @@ impl From<AppendError> for Problem {
             | AppendError::Name(_)
             | AppendError::Metadata { .. } => Self::unprocessable(detail),
             AppendError::Propose(error) => error.into(),
+            AppendError::Denied(error) => error.into(),
         }
+    }
+}
+
+impl From<Denied> for Problem {
+    fn from(error: Denied) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "access-denied", "access is denied", error.to_string())
     }
 }
 
@@ -66,6 +74,7 @@ impl From<ReadError> for Problem {
                 Self::new(StatusCode::NOT_FOUND, "stream-deleted", title, detail).with("stream", stream.as_str())
             }
             ReadError::Tombstoned { stream } => tombstoned(detail).with("stream", stream.as_str()),
+            ReadError::Denied(error) => error.clone().into(),
             ReadError::Log(_) | ReadError::Index { .. } => match error.kind() {
                 FaultKind::Corrupt => {
                     Self::new(StatusCode::INTERNAL_SERVER_ERROR, "damaged", "stored bytes are damaged", detail)

@@ -1,6 +1,5 @@
 //! Read events of all streams in the order of their positions, filtered here; following them is in `follow`.
 
-use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use daybook_event_store::{
@@ -21,7 +20,7 @@ use super::parameters::Parameters;
 use super::problem::Problem;
 use super::read_stream::{direction, direction_name};
 use super::request::{self, JsonBody};
-use super::{SharedApi, subscribe, token};
+use super::{Api, subscribe, token};
 
 const PARAMETERS: &[&str] = &[
     "from",
@@ -52,22 +51,17 @@ struct PageOut<'a> {
     last_position: Option<u64>,
 }
 
-pub async fn get_all(State(api): State<SharedApi>, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
+pub async fn get_all(api: Api, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     read(&api, &headers, &uri, None).await
 }
 
 /// The same read with the query in the body, for queries too long for a URL.
-pub async fn post_query(
-    State(api): State<SharedApi>,
-    headers: HeaderMap,
-    uri: Uri,
-    body: JsonBody,
-) -> Result<Response, Problem> {
+pub async fn post_query(api: Api, headers: HeaderMap, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
     let query = parsed::<QueryIn>(&body.bytes)?.into_query()?;
     read(&api, &headers, &uri, Some(query)).await
 }
 
-async fn read(api: &SharedApi, headers: &HeaderMap, uri: &Uri, query: Option<Query>) -> Result<Response, Problem> {
+async fn read(api: &Api, headers: &HeaderMap, uri: &Uri, query: Option<Query>) -> Result<Response, Problem> {
     let parameters = Parameters::read(uri, PARAMETERS)?;
     token::wait(api, &parameters, headers).await?;
     let filter = filter(&parameters, query)?;

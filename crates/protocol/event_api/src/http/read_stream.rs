@@ -1,6 +1,5 @@
 //! Read a stream: a page of it, or one event as it is; following it is in `follow`.
 
-use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use daybook_event_store::{
@@ -16,7 +15,7 @@ use super::parameters::Parameters;
 use super::problem::Problem;
 use super::request::{self, Path};
 use super::streams::StateOut;
-use super::{SharedApi, error, subscribe, token};
+use super::{Api, error, subscribe, token};
 
 #[derive(Debug, Serialize)]
 struct PageOut<'a> {
@@ -29,7 +28,7 @@ struct PageOut<'a> {
     state: StateOut<'a>,
 }
 
-pub async fn page(State(api): State<SharedApi>, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
+pub async fn page(api: Api, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let known = ["from", "direction", "limit", "follow", token::PARAMETER];
     let parameters = Parameters::read(&uri, &known)?;
     token::wait(&api, &parameters, &headers).await?;
@@ -78,7 +77,7 @@ async fn gather(
 }
 
 async fn follow_stream(
-    api: &SharedApi,
+    api: &Api,
     stream: StreamName,
     parameters: &Parameters,
     headers: &HeaderMap,
@@ -126,7 +125,7 @@ pub fn direction_name(direction: Direction) -> &'static str {
 }
 
 /// Returns the data of one event as it was written, with its other fields in headers.
-pub async fn raw(State(api): State<SharedApi>, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
+pub async fn raw(api: Api, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[token::PARAMETER])?;
     let (from, direction) = match path.version.as_str() {
         "last" => (StreamFrom::End, Direction::Backwards),

@@ -1,12 +1,11 @@
 //! Starts, inspects and stops a scavenge, which frees the space of deleted events.
 
-use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use daybook_event_store::{ScavengeReport, ScavengeState};
 use serde::Serialize;
 
-use super::SharedApi;
+use super::Api;
 use super::parameters::Parameters;
 use super::problem::Problem;
 use super::request;
@@ -63,19 +62,19 @@ impl<'a> ScavengeOut<'a> {
     }
 }
 
-pub async fn start(State(api): State<SharedApi>, uri: Uri) -> Result<Response, Problem> {
+pub async fn start(api: Api, uri: Uri) -> Result<Response, Problem> {
     Parameters::read(&uri, &[])?;
     let report = api.store.start_scavenge()?;
     Ok(request::json(StatusCode::ACCEPTED, &ScavengeOut::of(Some(&report))))
 }
 
-pub async fn show(State(api): State<SharedApi>, uri: Uri) -> Result<Response, Problem> {
+pub async fn show(api: Api, uri: Uri) -> Result<Response, Problem> {
     Parameters::read(&uri, &[])?;
     Ok(request::json(StatusCode::OK, &ScavengeOut::of(api.store.scavenge_report().as_ref())))
 }
 
 /// Stops the active run, if any, and returns the report of the last run.
-pub async fn stop(State(api): State<SharedApi>, uri: Uri) -> Result<Response, Problem> {
+pub async fn stop(api: Api, uri: Uri) -> Result<Response, Problem> {
     Parameters::read(&uri, &[])?;
     api.store.stop_scavenge().await;
     Ok(request::json(StatusCode::OK, &ScavengeOut::of(api.store.scavenge_report().as_ref())))

@@ -3,7 +3,6 @@
 //! They are stored as the last event of the metadata stream, in KurrentDB's format. Fields that begin with `$` are
 //! reserved and have different names in this API; all others are user-defined.
 
-use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use daybook_event::header::METADATA_TYPE;
@@ -18,7 +17,7 @@ use super::parameters::Parameters;
 use super::problem::Problem;
 use super::request::{self, JsonBody, Path};
 use super::streams::SettingsOut;
-use super::{SharedApi, token};
+use super::{Api, token};
 
 const TRUNCATE_BEFORE: &str = "$tb";
 const MAX_COUNT: &str = "$maxCount";
@@ -62,7 +61,7 @@ struct ReplacedOut<'a> {
     token: String,
 }
 
-pub async fn show(State(api): State<SharedApi>, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
+pub async fn show(api: Api, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[token::PARAMETER])?;
     token::wait(&api, &parameters, &headers).await?;
     let read = api.store.read_stream(&path.stream.metadata(), StreamFrom::End, Direction::Backwards, 1).await;
@@ -91,13 +90,7 @@ pub async fn show(State(api): State<SharedApi>, path: Path, headers: HeaderMap, 
 }
 
 /// Replaces all settings; those missing from the body are removed.
-pub async fn replace(
-    State(api): State<SharedApi>,
-    path: Path,
-    headers: HeaderMap,
-    uri: Uri,
-    body: JsonBody,
-) -> Result<Response, Problem> {
+pub async fn replace(api: Api, path: Path, headers: HeaderMap, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &["expected"])?;
     let expected = expected_outside(&headers, &parameters)?.unwrap_or(Expected::Any);
     let event = NewEvent {

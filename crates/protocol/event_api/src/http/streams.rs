@@ -1,6 +1,5 @@
 //! Lists, describes and deletes streams.
 
-use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use daybook_event_store::{Delete, DeleteKind, Expected, StreamInfo, StreamName, StreamSettings, StreamState};
@@ -11,7 +10,7 @@ use super::limits::{LIST_MAX, PAGE_EVENTS_DEFAULT};
 use super::parameters::Parameters;
 use super::problem::Problem;
 use super::request::{self, Path};
-use super::{SharedApi, token};
+use super::{Api, token};
 
 /// The state of a stream.
 #[derive(Debug, Serialize)]
@@ -78,7 +77,7 @@ impl SettingsOut {
     }
 }
 
-pub async fn list(State(api): State<SharedApi>, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
+pub async fn list(api: Api, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &["category", "after", "limit", token::PARAMETER])?;
     token::wait(&api, &parameters, &headers).await?;
     let limit = parameters.limit(PAGE_EVENTS_DEFAULT, LIST_MAX)?;
@@ -89,26 +88,21 @@ pub async fn list(State(api): State<SharedApi>, headers: HeaderMap, uri: Uri) ->
     Ok(request::json(StatusCode::OK, &ListOut { streams: found.iter().map(StateOut::of).collect(), next }))
 }
 
-pub async fn categories(State(api): State<SharedApi>, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
+pub async fn categories(api: Api, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[token::PARAMETER])?;
     token::wait(&api, &parameters, &headers).await?;
     Ok(request::json(StatusCode::OK, &CategoriesOut { categories: api.store.categories() }))
 }
 
 /// Returns the state of a stream, even if it was never written.
-pub async fn info(State(api): State<SharedApi>, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
+pub async fn info(api: Api, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &[token::PARAMETER])?;
     token::wait(&api, &parameters, &headers).await?;
     let info = api.store.stream_info(&path.stream).await?;
     Ok(request::json(StatusCode::OK, &StateOut::of(&info)))
 }
 
-pub async fn delete(
-    State(api): State<SharedApi>,
-    path: Path,
-    headers: HeaderMap,
-    uri: Uri,
-) -> Result<Response, Problem> {
+pub async fn delete(api: Api, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri, &["expected", "tombstone"])?;
     let expected = expected_outside(&headers, &parameters)?.unwrap_or(Expected::Any);
     let kind = if parameters.flag("tombstone", false)? { DeleteKind::Tombstone } else { DeleteKind::Soft };

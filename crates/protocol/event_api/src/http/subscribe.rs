@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use daybook_auth::Operation;
 use daybook_event_store::{FollowFrom, Followed, ReadError, Subscription, Target};
 use futures::{FutureExt, stream};
 use serde_json::json;
@@ -15,7 +16,7 @@ use super::limits::{CHECKPOINT_INTERVAL, FOLLOW_CHUNK_BYTES};
 use super::meter::Following;
 use super::parameters::Parameters;
 use super::problem::Problem;
-use super::{SharedApi, event_json::EventOut, request, sse};
+use super::{Api, event_json::EventOut, request, sse};
 
 /// Whether a parameter or the Accept header requests an event stream.
 pub fn is_wanted(parameters: &Parameters, headers: &HeaderMap) -> Result<bool, Problem> {
@@ -41,7 +42,8 @@ pub fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     }
 }
 
-pub fn respond(api: &SharedApi, target: Target, from: FollowFrom) -> Result<Response, Problem> {
+pub fn respond(api: &Api, target: Target, from: FollowFrom) -> Result<Response, Problem> {
+    api.store.authorize(Operation::Read, target.scope())?;
     let Ok(permit) = api.followers.clone().try_acquire_owned() else {
         let followers_max = api.options.followers_max;
         let detail = format!("the limit of {followers_max} open event streams is reached; try again later");

@@ -1,8 +1,9 @@
 //! Append: one stream, all events or none.
 
+use daybook_auth::Operation;
 use daybook_event_store::{
-    Append, AppendError, Appended, Conflict, EventStore, Expected, NewEvent, PendingAppend, StreamAppend, StreamName,
-    StreamState,
+    Append, AppendError, Appended, Conflict, EventScope, EventStore, Expected, NewEvent, PendingAppend, StreamAppend,
+    StreamName, StreamState,
 };
 use daybook_types::{Position, StreamVersion};
 use tonic::{Status, Streaming};
@@ -104,6 +105,7 @@ impl StartedAppend {
 
 /// An append without events only checks the expected version.
 async fn look_at(store: &EventStore, stream: StreamName, expected: Expected) -> Result<AppendOutcome, AppendError> {
+    store.authorize(Operation::Write, EventScope::Stream(&stream))?;
     store.shard().catch_up().await?;
     let Ok(info) = store.stream_info(&stream).await else { return Err(AppendError::Empty) };
     match info.state {

@@ -2,6 +2,7 @@
 //!
 //! Some clients find out what happened by the metadata's `exception`, some by the text: the shape of both is fixed.
 
+use daybook_auth::Denied;
 use daybook_event_store::{AppendError, ProposeError, ReadError, StreamName};
 use daybook_shards::ShardHandle;
 use daybook_types::FaultKind;
@@ -12,6 +13,10 @@ const EXCEPTION: &str = "exception";
 
 pub(crate) fn invalid(message: impl Into<String>) -> Status {
     Status::invalid_argument(message)
+}
+
+pub(crate) fn denied(error: &Denied) -> Status {
+    exception(Code::PermissionDenied, error.to_string(), "access-denied", &[])
 }
 
 pub(crate) fn stream_deleted(stream: &StreamName) -> Status {
@@ -105,6 +110,7 @@ pub(crate) fn unconfirmed(error: ProposeError) -> Status {
 
 pub(crate) fn of_read(error: &ReadError) -> Status {
     match error {
+        ReadError::Denied(error) => denied(error),
         ReadError::Tombstoned { stream } => stream_deleted(stream),
         // Reads report these in a dedicated message; this arm is for other operations.
         ReadError::NoStream { stream } | ReadError::SoftDeleted { stream } => exception(
@@ -146,6 +152,7 @@ pub(crate) fn of_append(operation: &str, error: &AppendError) -> Status {
         | AppendError::ReservedHeader { .. }
         | AppendError::Metadata { .. } => invalid(error.to_string()),
         AppendError::Indexing { .. } => Status::unavailable(error.to_string()),
+        AppendError::Denied(error) => denied(error),
         AppendError::Propose(error) => of_propose(error),
     }
 }

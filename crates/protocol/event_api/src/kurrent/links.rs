@@ -1,14 +1,16 @@
 //! Resolves links. A link is an event of type `$>` that refers to another event; its data is `version@stream`. Any client may
 //! write links.
 
-use daybook_event_store::{Direction, EventStore, ReadError, Recorded, StreamFrom, StreamName};
+use daybook_auth::Operation;
+use daybook_event_store::{Direction, EventScope, EventStore, ReadError, Recorded, StreamFrom, StreamName};
 use daybook_types::StreamVersion;
 
 use super::event::{ClientEvent, ResolvedEvent};
 
 pub(super) const LINK_TYPE: &str = "$>";
 
-/// Returns the event, resolving it if it is a link and `follow_links` is set.
+/// Returns the event, resolving it if it is a link and `follow_links` is set. A link to a stream that the client may not
+/// read stays unresolved.
 pub(crate) async fn resolve(
     store: &EventStore,
     recorded: Recorded,
@@ -17,10 +19,11 @@ pub(crate) async fn resolve(
     if !follow_links || recorded.event_type != LINK_TYPE {
         return Ok(ResolvedEvent::plain(ClientEvent::of(recorded)));
     }
-    let event = match target(&recorded.data) {
-        Some((stream, version)) => read_one(store, &stream, version).await?.map(ClientEvent::of),
-        None => None,
-    };
+    let event =
+        match target(&recorded.data).filter(|(stream, _)| store.allows(Operation::Read, EventScope::Stream(stream))) {
+            Some((stream, version)) => read_one(store, &stream, version).await?.map(ClientEvent::of),
+            None => None,
+        };
     let link = ClientEvent::of(recorded);
     Ok(ResolvedEvent { event, position: link.position, link: Some(link) })
 }

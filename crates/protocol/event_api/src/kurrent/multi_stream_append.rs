@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 
-use daybook_event_store::{Append, AppendError, Appended, EventStore, Expected, StreamAppend, StreamName, StreamState};
+use daybook_event_store::{
+    Append, AppendError, Appended, EventStore, Expected, ReadError, StreamAppend, StreamName, StreamState,
+};
 use tonic::Status;
 
 use super::expected_revision;
@@ -164,6 +166,7 @@ fn holds(check: &Check, actual: StreamState) -> bool {
 async fn state(store: &EventStore, stream: &StreamName) -> Result<StreamState, Status> {
     match store.stream_info(stream).await {
         Ok(info) => Ok(info.state),
+        Err(ReadError::Denied(denied)) => Err(v2_error::of_append(&denied.into())),
         Err(error) => Err(v2_error::malfunction(error.to_string())),
     }
 }

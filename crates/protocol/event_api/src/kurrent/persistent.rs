@@ -1,11 +1,17 @@
 //! The service `event_store.client.persistent_subscriptions.PersistentSubscriptions`, over `daybook_persistent_subscription`.
 
-use daybook_persistent_subscription::{Source, SubscriptionName, Subscriptions};
-use daybook_shards::{ServiceHandle, ShardHandle};
+use std::fmt::Display;
+
+use daybook_auth::{Operation, Resource};
+use daybook_event_store::EventStore;
+use daybook_persistent_subscription::{ManageError, Source, SubscriptionName, Subscriptions};
+use daybook_shards::ServiceHandle;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
+use self::permissions::Permissions;
 use super::options::Options;
+use crate::caller::store_for;
 use crate::proto::event_store::client::Empty;
 use crate::proto::event_store::client::persistent_subscriptions as messages;
 use crate::proto::event_store::client::persistent_subscriptions::persistent_subscriptions_server::{
@@ -18,6 +24,7 @@ use messages::{
 
 mod info;
 mod name;
+mod permissions;
 mod read;
 mod refusal;
 mod settings;
@@ -26,22 +33,53 @@ mod tests;
 
 /// The service, to be mounted beside the others.
 pub fn server(
-    shard: ShardHandle,
+    store: EventStore,
     subscriptions: ServiceHandle<Subscriptions>,
     options: Options,
 ) -> PersistentSubscriptionsServer<Service> {
-    PersistentSubscriptionsServer::new(Service { shard, subscriptions, options })
+    PersistentSubscriptionsServer::new(Service { store, subscriptions, options })
 }
 
 pub struct Service {
-    shard: ShardHandle,
+    store: EventStore,
     subscriptions: ServiceHandle<Subscriptions>,
     options: Options,
 }
 
 impl Service {
     fn subscriptions(&self) -> Result<Subscriptions, Status> {
-        self.subscriptions.get().map_err(|_| super::error_code::not_leader(&self.shard))
+        self.subscriptions.get().map_err(|_| super::error_code::not_leader(self.store.shard()))
+    }
+
+    fn permissions<T>(&self, request: &Request<T>) -> Permissions {
+        Permissions(store_for(&self.store, request.extensions()))
+    }
+
+    /// Authorizes a change of a group, makes it and records it in the audit topic, even if the client disconnects meanwhile.
+    async fn change<T: Send + 'static, F>(
+        &self,
+        permissions: Permissions,
+        (operation, action): (Operation, &'static str),
+        name: SubscriptionName,
+        change: impl FnOnce(Subscriptions, SubscriptionName) -> F,
+    ) -> Result<(), Status>
+    where
+        F: Future<Output = Result<T, ManageError>> + Send + 'static,
+    {
+        permissions.authorize(operation, &name)?;
+        let change = change(self.subscriptions()?, name.clone());
+        let audited = tokio::spawn(async move {
+            let error = change.await.err();
+            if let Some(caller) = permissions.caller() {
+                caller.audit_change(
+                    action,
+                    Resource::group(&name.to_string()),
+                    error.as_ref().map(|error| error as &dyn Display),
+                );
+            }
+            error.map_or(Ok(()), |error| Err(refusal::of_manage(&error, &name)))
+        });
+        audited.await.map_err(|error| Status::internal(error.to_string()))?
     }
 }
 
@@ -50,40 +88,51 @@ impl PersistentSubscriptions for Service {
     type ReadStream = BoxStream<'static, Result<ReadResp, Status>>;
 
     async fn create(&self, request: Request<CreateReq>) -> Result<Response<CreateResp>, Status> {
+        let permissions = self.permissions(&request);
         let definition = settings::to_create(request.into_inner())?;
         let name = definition.name();
-        self.subscriptions()?.create(definition).await.map_err(|error| refusal::of_manage(&error, &name))?;
+        let create = |all: Subscriptions, _| async move { all.create(definition).await };
+        self.change(permissions, (Operation::AlterConfigs, "create_subscription"), name, create).await?;
         Ok(Response::new(CreateResp {}))
     }
 
     async fn update(&self, request: Request<UpdateReq>) -> Result<Response<UpdateResp>, Status> {
+        let permissions = self.permissions(&request);
         let definition = settings::to_update(request.into_inner())?;
         let name = definition.name();
-        self.subscriptions()?.update(definition).await.map_err(|error| refusal::of_manage(&error, &name))?;
+        let update = |all: Subscriptions, _| async move { all.update(definition).await };
+        self.change(permissions, (Operation::AlterConfigs, "update_subscription"), name, update).await?;
         Ok(Response::new(UpdateResp {}))
     }
 
     async fn delete(&self, request: Request<DeleteReq>) -> Result<Response<DeleteResp>, Status> {
+        let permissions = self.permissions(&request);
         let name = name::to_delete(request.into_inner())?;
-        self.subscriptions()?.delete(&name).await.map_err(|error| refusal::of_manage(&error, &name))?;
+        let delete = move |all: Subscriptions, name: SubscriptionName| async move { all.delete(&name).await };
+        self.change(permissions, (Operation::Delete, "delete_subscription"), name, delete).await?;
         Ok(Response::new(DeleteResp {}))
     }
 
     async fn read(&self, request: Request<Streaming<ReadReq>>) -> Result<Response<Self::ReadStream>, Status> {
-        read::read(&self.subscriptions()?, &self.options, request).await.map(Response::new)
+        let permissions = self.permissions(&request);
+        read::read(&self.subscriptions()?, &self.options, permissions, request).await.map(Response::new)
     }
 
     async fn get_info(&self, request: Request<GetInfoReq>) -> Result<Response<GetInfoResp>, Status> {
+        let permissions = self.permissions(&request);
         let name = name::to_get_info(request.into_inner())?;
+        permissions.authorize(Operation::Describe, &name)?;
         let info = self.subscriptions()?.info(&name).await.map_err(|error| refusal::of_manage(&error, &name))?;
         Ok(Response::new(GetInfoResp { subscription_info: Some(info::message(info)) }))
     }
 
     async fn list(&self, request: Request<ListReq>) -> Result<Response<ListResp>, Status> {
+        let permissions = self.permissions(&request);
         let source = name::to_list(request.into_inner())?;
         let name = SubscriptionName::new(source.as_deref().unwrap_or_default(), "");
         let infos = self.subscriptions()?.list(source.as_deref()).await;
-        let infos = infos.map_err(|error| refusal::of_manage(&error, &name))?;
+        let mut infos = infos.map_err(|error| refusal::of_manage(&error, &name))?;
+        infos.retain(|info| permissions.allows(Operation::Describe, &info.definition.name()));
         if infos.is_empty() && source.is_some() {
             return Err(refusal::unknown(&name));
         }
@@ -91,9 +140,11 @@ impl PersistentSubscriptions for Service {
     }
 
     async fn replay_parked(&self, request: Request<ReplayParkedReq>) -> Result<Response<ReplayParkedResp>, Status> {
+        let permissions = self.permissions(&request);
         let (name, limit) = name::to_replay(request.into_inner())?;
-        let replayed = self.subscriptions()?.replay_parked(&name, limit).await;
-        replayed.map_err(|error| refusal::of_manage(&error, &name))?;
+        let replay =
+            move |all: Subscriptions, name: SubscriptionName| async move { all.replay_parked(&name, limit).await };
+        self.change(permissions, (Operation::AlterConfigs, "replay_parked"), name, replay).await?;
         Ok(Response::new(ReplayParkedResp {}))
     }
 
@@ -101,9 +152,11 @@ impl PersistentSubscriptions for Service {
         &self,
         request: Request<TruncateParkedReq>,
     ) -> Result<Response<TruncateParkedResp>, Status> {
+        let permissions = self.permissions(&request);
         let (name, limit) = name::to_truncate(request.into_inner())?;
-        let truncated = self.subscriptions()?.truncate_parked(&name, limit).await;
-        truncated.map_err(|error| refusal::of_manage(&error, &name))?;
+        let truncate =
+            move |all: Subscriptions, name: SubscriptionName| async move { all.truncate_parked(&name, limit).await };
+        self.change(permissions, (Operation::Delete, "truncate_parked"), name, truncate).await?;
         Ok(Response::new(TruncateParkedResp {}))
     }
 

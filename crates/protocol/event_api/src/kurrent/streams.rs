@@ -6,6 +6,7 @@ use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::options::Options;
 use super::{append, batch_append, delete, error_code, read};
+use crate::caller::store_for;
 use crate::proto::event_store::client::streams::streams_server::Streams;
 use crate::proto::event_store::client::streams::{
     AppendReq, AppendResp, BatchAppendReq, BatchAppendResp, DeleteReq, DeleteResp, ReadReq, ReadResp, TombstoneReq,
@@ -34,28 +35,33 @@ impl Streams for Service {
         if !(accepts_lag && self.store.shard().follows()) {
             self.store.shard().catch_up().await.map_err(error_code::unconfirmed)?;
         }
-        let mut answers = read::read(&self.store, &self.options, request.into_inner())?.fuse();
+        let store = store_for(&self.store, request.extensions());
+        let mut answers = read::read(&store, &self.options, request.into_inner())?.fuse();
         // As in KurrentDB, an error before the first message fails the call itself. Clients look for it there.
         let first = answers.next().await.transpose()?;
         Ok(Response::new(stream::iter(first.map(Ok)).chain(answers).boxed()))
     }
 
     async fn append(&self, request: Request<Streaming<AppendReq>>) -> Result<Response<AppendResp>, Status> {
-        append::append(&self.store, &self.options, request.into_inner()).await.map(Response::new)
+        let store = store_for(&self.store, request.extensions());
+        append::append(&store, &self.options, request.into_inner()).await.map(Response::new)
     }
 
     async fn delete(&self, request: Request<DeleteReq>) -> Result<Response<DeleteResp>, Status> {
-        delete::delete(&self.store, request.into_inner()).await.map(Response::new)
+        let store = store_for(&self.store, request.extensions());
+        delete::delete(&store, request.into_inner()).await.map(Response::new)
     }
 
     async fn tombstone(&self, request: Request<TombstoneReq>) -> Result<Response<TombstoneResp>, Status> {
-        delete::tombstone(&self.store, request.into_inner()).await.map(Response::new)
+        let store = store_for(&self.store, request.extensions());
+        delete::tombstone(&store, request.into_inner()).await.map(Response::new)
     }
 
     async fn batch_append(
         &self,
         request: Request<Streaming<BatchAppendReq>>,
     ) -> Result<Response<Self::BatchAppendStream>, Status> {
-        Ok(Response::new(batch_append::answers(self.store.clone(), self.options.clone(), request.into_inner())))
+        let store = store_for(&self.store, request.extensions());
+        Ok(Response::new(batch_append::answers(store, self.options.clone(), request.into_inner())))
     }
 }

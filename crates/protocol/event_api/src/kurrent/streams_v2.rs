@@ -11,6 +11,7 @@ use super::multi_stream_append::Transaction;
 use super::options::{Options, SESSION_STREAMS_MAX};
 use super::v2_error;
 use super::v2_record::{self, Sizes};
+use crate::caller::store_for;
 use crate::proto::kurrentdb::protocol::v2::streams::streams_service_server::StreamsService;
 use crate::proto::kurrentdb::protocol::v2::streams::{
     AppendRecordsRequest, AppendRecordsResponse, AppendRequest, AppendResponse, AppendSessionResponse, StreamRevision,
@@ -33,12 +34,13 @@ impl StreamsService for Service {
         &self,
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<AppendSessionResponse>, Status> {
+        let store = store_for(&self.store, request.extensions());
         let streams = self.session(request.into_inner()).await?;
         if streams.is_empty() {
             return Err(v2_error::no_requests());
         }
         let append = Append { streams, ..Append::default() };
-        let appended = self.store.append(append).await.map_err(|error| of_session(&error))?;
+        let appended = store.append(append).await.map_err(|error| of_session(&error))?;
         let output = appended
             .streams
             .iter()
@@ -55,8 +57,9 @@ impl StreamsService for Service {
         &self,
         request: Request<AppendRecordsRequest>,
     ) -> Result<Response<AppendRecordsResponse>, Status> {
+        let store = store_for(&self.store, request.extensions());
         let transaction = Transaction::of(request.into_inner(), &self.options)?;
-        let appended = transaction.append(&self.store).await?;
+        let appended = transaction.append(&store).await?;
         let revisions = appended
             .streams
             .iter()

@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use daybook_auth::Operation;
 use daybook_event_store::{AllFrom, EventStore, FollowFrom, Followed, Recorded, StreamFrom, Target};
 use daybook_types::{Position, StreamVersion};
 use prost_types::Timestamp;
@@ -31,6 +32,7 @@ pub(super) async fn follow(
     answers: &Answers<ReadResp>,
 ) -> Result<(), End> {
     let begun = begin(store, source).await?;
+    store.authorize(Operation::Read, begun.target.scope()).map_err(|error| error_code::denied(&error))?;
     let confirmation = SubscriptionConfirmation { subscription_id: Uuid::new_v4().to_string() };
     answers.send(ReadResp { content: Some(Content::Confirmation(confirmation)) }).await?;
     let mut follower =

@@ -1,6 +1,7 @@
 //! Errors as UmaDB's clients decode them: a status code, and an `ErrorResponse` in the details, which takes precedence.
 
 use bytes::Bytes;
+use daybook_auth::Denied;
 use daybook_event_store::{AppendError, ProposeError, ReadError};
 use daybook_types::FaultKind;
 use prost::Message;
@@ -17,6 +18,11 @@ pub(super) fn integrity(message: String) -> Status {
 
 pub(super) fn invalid_argument(message: String) -> Status {
     status(Code::InvalidArgument, ErrorType::InvalidArgument, message)
+}
+
+/// The protocol has no error type for a missing permission.
+pub(super) fn denied(error: &Denied) -> Status {
+    status(Code::PermissionDenied, ErrorType::Authentication, error.to_string())
 }
 
 pub(super) fn of_append(error: AppendError) -> Status {
@@ -38,6 +44,7 @@ pub(super) fn of_append(error: AppendError) -> Status {
         | AppendError::ConditionTooLarge { .. }
         | AppendError::Name(_)
         | AppendError::Metadata { .. } => invalid_argument(error.to_string()),
+        AppendError::Denied(error) => denied(&error),
         AppendError::Indexing { .. } => unavailable(error.to_string()),
         AppendError::Propose(ref cause) => match cause {
             // The write may have been applied, so this must not look like a transport error, which clients retry.
@@ -50,6 +57,9 @@ pub(super) fn of_append(error: AppendError) -> Status {
 }
 
 pub(super) fn of_read(error: &ReadError) -> Status {
+    if let ReadError::Denied(error) = error {
+        return denied(error);
+    }
     match error.kind() {
         FaultKind::Corrupt => status(Code::DataLoss, ErrorType::Corruption, error.to_string()),
         FaultKind::Closed | FaultKind::Redirect | FaultKind::RetryLater => unavailable(error.to_string()),

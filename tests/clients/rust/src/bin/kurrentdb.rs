@@ -42,7 +42,8 @@ struct Store {
 
 impl Store {
     fn open(address: &str, category: String) -> Self {
-        let settings = format!("kurrentdb://{address}?tls=false").parse().unwrap();
+        let url = if address.contains("://") { address.to_owned() } else { format!("kurrentdb://{address}?tls=false") };
+        let settings = url.parse().unwrap();
         Self { db: Client::new(settings).unwrap(), category }
     }
 

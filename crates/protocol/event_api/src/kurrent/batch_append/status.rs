@@ -10,8 +10,8 @@ use crate::proto::event_store::client::wrong_expected_version::{
     CurrentStreamRevisionOption as Current, ExpectedStreamPositionOption as EventFilter,
 };
 use crate::proto::event_store::client::{
-    BadRequest, MaximumAppendEventSizeExceeded, MaximumAppendSizeExceeded, StreamDeleted, Timeout, Unknown,
-    WrongExpectedVersion,
+    AccessDenied, BadRequest, MaximumAppendEventSizeExceeded, MaximumAppendSizeExceeded, StreamDeleted, Timeout,
+    Unknown, WrongExpectedVersion,
 };
 use crate::proto::google::rpc::{Code, Status};
 
@@ -22,6 +22,7 @@ pub(super) fn of_append(error: &AppendError) -> Status {
             None => unknown(&error.to_string()),
         },
         AppendError::Tombstoned { stream } => stream_deleted(stream),
+        AppendError::Denied(_) => status(Code::PermissionDenied, "AccessDenied", &AccessDenied {}),
         AppendError::TooLarge { bytes_max, .. } => append_too_large(*bytes_max),
         AppendError::RepeatedId { .. }
         | AppendError::RepeatedStream { .. }

@@ -4,9 +4,10 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use daybook_auth::{Identity, Operation};
 use daybook_event_store::StreamName;
 use daybook_persistent_subscription::{
-    ALL, Consumer, Delivery, Ended, Item, ItemId, Nack, Profile, SubscriptionName, Subscriptions,
+    ALL, Consumer, Ended, Item, ItemId, Nack, Profile, SubscriptionName, Subscriptions,
 };
 use futures::stream::{BoxStream, StreamExt};
 use parking_lot::Mutex;
@@ -27,6 +28,7 @@ use super::messages::read_req::{
 use super::messages::read_resp::read_event::{Count, Position, RecordedEvent};
 use super::messages::read_resp::{Content, ReadEvent, SubscriptionConfirmation};
 use super::messages::{ReadReq, ReadResp};
+use super::permissions::Permissions;
 use super::{name, refusal};
 use crate::proto::event_store::client;
 
@@ -37,9 +39,10 @@ const CONNECTION_NAME: &str = "connection-name";
 pub(super) async fn read(
     subscriptions: &Subscriptions,
     options: &Options,
+    permissions: Permissions,
     request: Request<Streaming<ReadReq>>,
 ) -> Result<BoxStream<'static, Result<ReadResp, Status>>, Status> {
-    let profile = profile(request.metadata());
+    let profile = profile(request.metadata(), permissions.caller());
     let mut requests = request.into_inner();
     let Some(first) = requests.message().await? else { return Ok(futures::stream::empty().boxed()) };
     let Some(ParsedRead::Options(asked)) = first.content else {
@@ -50,6 +53,7 @@ pub(super) async fn read(
         StreamOption::All(_) => ALL.to_owned(),
     };
     let name = SubscriptionName::new(&stream, &asked.group_name);
+    permissions.authorize(Operation::Read, &name)?;
     let slots = usize::try_from(asked.buffer_size).unwrap_or_default();
     let consumer = subscriptions.join(&name, slots, profile).await.map_err(|error| refusal::of_join(&error))?;
     let session = Session {
@@ -63,23 +67,25 @@ pub(super) async fn read(
         },
         held: HeldEventIds::new(slots),
         consumer,
+        permissions,
         name,
     };
     Ok(answer(options.shutdown.clone(), move |answers| session.run(requests, answers)))
 }
 
-fn profile(metadata: &MetadataMap) -> Profile {
+fn profile(metadata: &MetadataMap, caller: Option<&Identity>) -> Profile {
     let text = |key| metadata.get(key).and_then(|value| value.to_str().ok()).map(str::to_owned);
     Profile {
         connection_name: text(CONNECTION_NAME).unwrap_or_else(|| "<unknown>".to_owned()),
-        user: "anonymous".to_owned(),
-        from: String::new(),
+        user: caller.filter(|caller| !caller.is_anonymous()).map_or("anonymous", Identity::name).to_owned(),
+        from: caller.map(|caller| caller.origin().address.to_string()).unwrap_or_default(),
     }
 }
 
 struct Session {
     name: SubscriptionName,
     consumer: Consumer,
+    permissions: Permissions,
     held: HeldEventIds,
     show: Show,
 }
@@ -92,13 +98,15 @@ impl Session {
         tokio::select! {
             end = self.deliver(&answers) => end,
             end = self.listen(requests) => end,
+            status = self.permissions.revoked(&self.name) => Err(status.into()),
         }
     }
 
     async fn deliver(&self, answers: &Answers<ReadResp>) -> Result<(), End> {
         loop {
             let delivery = self.consumer.recv().await.map_err(|ended| self.end(ended))?;
-            let (id, message) = self.show.message(&delivery);
+            let item = self.permissions.readable(Item::clone(&delivery.item), &self.name)?;
+            let (id, message) = self.show.message(item, delivery.retry);
             self.held.add(id, delivery.id, |item| self.consumer.holds(item));
             answers.send(message).await?;
         }
@@ -201,8 +209,7 @@ struct Show {
 
 impl Show {
     /// The message, and the id by which the client will settle it.
-    fn message(&self, delivery: &Delivery) -> (Uuid, ReadResp) {
-        let Item { event, link } = Item::clone(&delivery.item);
+    fn message(&self, Item { event, link }: Item, retry: u32) -> (Uuid, ReadResp) {
         let resolved = match (&self.stream, event, link) {
             (Some(stream), Some(event), None) => stream.show(event, self.follow_links),
             (_, event, link) => {
@@ -215,7 +222,7 @@ impl Show {
             event: resolved.event.map(|event| self.recorded(event)),
             link: resolved.link.map(|link| self.recorded(link)),
             position: Some(Position::CommitPosition(commit_position::of(resolved.position))),
-            count: Some(Count::RetryCount(i32::try_from(delivery.retry).unwrap_or(i32::MAX))),
+            count: Some(Count::RetryCount(i32::try_from(retry).unwrap_or(i32::MAX))),
         };
         (id, ReadResp { content: Some(Content::Event(event)) })
     }

@@ -24,7 +24,7 @@ type Client = PersistentSubscriptionsClient<PersistentSubscriptionsServer<Servic
 
 fn client(node: &Node) -> Client {
     let subscriptions = node.subscriptions.clone();
-    PersistentSubscriptionsClient::new(server(node.store.shard().clone(), subscriptions, Options::default()))
+    PersistentSubscriptionsClient::new(server(node.store.clone(), subscriptions, Options::default()))
 }
 
 #[allow(deprecated)]

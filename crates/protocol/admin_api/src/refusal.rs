@@ -1,0 +1,56 @@
+//! The responses to requests that do not reach the router: a status for gRPC clients, a problem document for others.
+
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use daybook_auth::{Denied, SignInError};
+use serde_json::json;
+use thiserror::Error;
+use tonic::{Code, Status};
+
+use crate::not_found::PROBLEM;
+
+#[derive(Debug, Error)]
+pub(crate) enum HttpRefusal {
+    #[error("the Origin header does not match this server; requests from other web sites are not allowed")]
+    ForeignOrigin,
+    #[error(
+        "the Host header is not a known name of this server; use an IP address, or add the name to http.allowed_hosts"
+    )]
+    ForeignHost,
+    #[error("this route accepts only a few small requests at a time")]
+    PublicLimit,
+    #[error(transparent)]
+    SignIn(#[from] SignInError),
+    #[error(transparent)]
+    Denied(#[from] Denied),
+}
+
+impl HttpRefusal {
+    pub fn into_response(self, is_grpc: bool) -> Response {
+        let (status, code, kind) = match self {
+            Self::ForeignOrigin => (StatusCode::FORBIDDEN, Code::PermissionDenied, "foreign-origin"),
+            Self::ForeignHost => (StatusCode::FORBIDDEN, Code::PermissionDenied, "foreign-host"),
+            Self::Denied(_) => (StatusCode::FORBIDDEN, Code::PermissionDenied, "access-denied"),
+            Self::PublicLimit | Self::SignIn(SignInError::TooManyFailures) => {
+                (StatusCode::TOO_MANY_REQUESTS, Code::ResourceExhausted, "too-many-requests")
+            }
+            Self::SignIn(SignInError::Unavailable) => {
+                (StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable, "unavailable")
+            }
+            Self::SignIn(_) => (StatusCode::UNAUTHORIZED, Code::Unauthenticated, "unauthenticated"),
+        };
+        if is_grpc {
+            let response: Response = Status::new(code, self.to_string()).into_http();
+            // KurrentDB's clients recognize a denial by this header.
+            return (matches!(self, Self::Denied(_)).then_some([("exception", kind)]), response).into_response();
+        }
+        let document = json!({ "type": format!("urn:daybook:problem:{kind}"), "title": self.to_string(), "status": status.as_u16() });
+        let mut response = (status, [(header::CONTENT_TYPE, PROBLEM)], document.to_string()).into_response();
+        if status == StatusCode::UNAUTHORIZED {
+            for challenge in [r#"Basic realm="daybook", charset="UTF-8""#, r#"Bearer realm="daybook""#] {
+                response.headers_mut().append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+            }
+        }
+        response
+    }
+}
