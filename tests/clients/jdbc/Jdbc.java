@@ -393,10 +393,10 @@ public final class Jdbc {
     private void privileges() throws Exception {
         try (Connection admin = openWithPassword("admin", System.getenv("CLIENTS_PASSWORD")); Connection carol = openAsCarol()) {
             run(admin, "CREATE VIEW " + name + " AS SELECT 'row' AS x");
-            equal("42501", sqlState(() -> one(carol, "TABLE " + name)), "before GRANT");
+            equal("42501", sqlState(() -> one(carol, "SELECT * FROM " + name)), "before GRANT");
             that(!carol.getMetaData().getTables(null, "public", name, null).next(), "the view is hidden");
             run(admin, "GRANT SELECT ON " + name + " TO carol");
-            equal("row", one(carol, "TABLE " + name), "after GRANT");
+            equal("row", one(carol, "SELECT * FROM " + name), "after GRANT");
             that(carol.getMetaData().getColumns(null, "public", name, "x").next(), "its column is listed");
         }
     }

@@ -21,10 +21,10 @@ def sign_in(store):
 @scenario
 def privileges(store):
     view = store.granted_view()
-    equal("7\n", psql(store, f"TABLE {view}"), "the view")
+    equal("7\n", psql(store, f"SELECT * FROM {view}"), "the view")
     equal([view], [line.split("|")[1] for line in psql(store, "\\d").splitlines()], "listed relations")
     that("total|" in psql(store, f"\\d {view}"), "the columns of the view")
-    for command in [f"TABLE {store.name}", f"\\copy {store.name} to stdout", f"GRANT SELECT ON {store.name} TO PUBLIC"]:
+    for command in [f"SELECT * FROM {store.name}", f"\\copy {store.name} to stdout", f"GRANT SELECT ON {store.name} TO PUBLIC"]:
         that("42501" in psql(store, command), f"{command} is denied")
 
 

@@ -33,7 +33,7 @@ def privileges(store):
             return db.execute(f"SELECT total FROM {view} WHERE total > %s", [0], prepare=True).fetchall()
 
         equal([(7,)], prepared(), "the view")
-        fails(store, "42501", "its table", lambda: db.execute(f"TABLE {store.name}"))
+        fails(store, "42501", "its table", lambda: db.execute(f"SELECT * FROM {store.name}"))
         changes = subscriber.cursor().stream(f"SUBSCRIBE {view}")
         equal(7, next(changes)[-1], "the snapshot")
 

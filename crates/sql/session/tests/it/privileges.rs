@@ -41,7 +41,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("SELECT 1; SHOW TimeZone; SET TimeZone = 'UTC'; BEGIN; COMMIT", &[]),
     ("WITH orders AS (SELECT 1 AS x), other AS (SELECT * FROM orders) SELECT * FROM other", &[]),
     ("SELECT * FROM orders", &["SELECT ON orders"]),
-    ("TABLE public.orders", &["READ ON TOPIC orders"]),
+    ("SELECT * FROM public.orders", &["READ ON TOPIC orders"]),
     ("SELECT * FROM spend WHERE customer = 'ann'", &["SELECT ON MATERIALIZED VIEW spend"]),
     ("SELECT * FROM large", &["SELECT ON ALL TABLES IN SCHEMA public"]),
     ("SELECT * FROM large JOIN orders USING (id)", &["SELECT ON large", "SELECT ON orders"]),
@@ -57,7 +57,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     // A query over an empty catalog relation returns no rows if it cannot be planned.
     ("SUBSCRIBE (WITH pg_proc AS (SELECT id FROM orders) SELECT id FROM pg_proc)", &["SELECT ON orders"]),
     (
-        "CREATE VIEW e AS WITH pg_proc AS (SELECT id FROM orders) SELECT id FROM pg_proc",
+        "CREATE MATERIALIZED VIEW e AS WITH pg_proc AS (SELECT id FROM orders) SELECT id FROM pg_proc",
         &["CREATE ON e", "SELECT ON orders"],
     ),
     ("EXPLAIN ANALYZE SELECT * FROM large", &["SELECT ON large", "SELECT ON orders"]),
@@ -133,9 +133,9 @@ async fn catalogs_and_errors_reveal_no_names() {
         );
     }
     assert_eq!(bob.rows("SELECT to_regclass('orders')").await, ["NULL"]);
-    let (existing, missing) = (bob.error("TABLE orders").await, bob.error("TABLE absent").await);
+    let (existing, missing) = (bob.error("SELECT * FROM orders").await, bob.error("SELECT * FROM absent").await);
     assert_eq!(format!("{existing:?}").replace("orders", "absent"), format!("{missing:?}"));
-    let misspelled = bob.error("TABLE ordres").await;
+    let misspelled = bob.error("SELECT * FROM ordres").await;
     assert!(misspelled.sqlstate == "42P01" && !misspelled.hint.unwrap().contains("orders"));
 
     admin.done("GRANT DESCRIBE ON large TO PUBLIC").await;

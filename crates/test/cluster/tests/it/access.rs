@@ -79,7 +79,12 @@ fn users_survive_a_crash_and_no_output_contains_their_secrets() {
     assert_eq!(ask(ADMIN, "acl list carol").unwrap().matches("User:carol").count(), 3);
     assert_fails(ask(ADMIN, "user delete admin"), "last administrator");
     assert_fails(ask("--user bob --password s3cret-wrong", "token list"), "not valid");
-    shown += &run(Some(&server), &format!("sql {ADMIN}"), "TABLE daybook.definitions; TABLE daybook.sources;").unwrap();
+    shown += &run(
+        Some(&server),
+        &format!("sql {ADMIN}"),
+        "SELECT * FROM daybook.definitions; SELECT * FROM daybook.sources;",
+    )
+    .unwrap();
     let metrics = ureq::get(format!("http://{}/metrics", server.http())).config().proxy(None).build();
     let bearer = format!("Bearer {}", ask(ADMIN, "token create admin").unwrap());
     shown += &metrics.header("authorization", bearer).call().unwrap().body_mut().read_to_string().unwrap();
@@ -126,7 +131,7 @@ fn followers_change_users_and_write_audit_records_and_a_failover_changes_nothing
     cluster.restart(&[leader]);
 
     for member in cluster.members() {
-        assert!(retry(member, &format!("sql {BOB}"), "TABLE orders;", "permission denied").contains("\"bob\""));
+        assert!(retry(member, &format!("sql {BOB}"), "SELECT * FROM orders;", "permission denied").contains("\"bob\""));
         assert_eq!(http_get(member.http(), "/users").unwrap().status, 401);
     }
     let query = "CREATE TABLE IF NOT EXISTS audit (node INT, resource TEXT) FROM TOPIC _audit FORMAT JSON;
