@@ -65,7 +65,6 @@ impl Access {
         if self.is_open() {
             return Ok(self.anonymous(from));
         }
-        self.limit_failures(from, user, false)?;
         if user.len() + password.len() > CREDENTIALS_BYTES_MAX {
             return self.conclude(from, user, None);
         }
@@ -74,13 +73,16 @@ impl Access {
         let verifier = self.verifier_or_decoy(user, mechanism);
         let checks = &self.0.passwords;
         let tag = sign(mechanism, &checks.key, &[&verifier.stored_key[..], password.as_bytes()].concat());
+        let turn = self.0.failures.turn(from.address, user).await;
+        self.limit_failures(from, user, false)?;
         if checks.accepted.read().contains(&tag) {
+            drop(turn);
             return self.conclude(from, user, Some(Proof::Password { mechanism, verifier }));
         }
         // The thread counts the failure, so that a client cannot avoid the limit by giving up on each slow answer.
         let (access, name, password) = (self.clone(), user.to_owned(), password.to_owned());
         let check = move || {
-            access.limit_failures(from, &name, false)?;
+            let _turn = turn;
             let is_correct = is_password(mechanism, &verifier, &password);
             if is_correct {
                 access.0.passwords.remember(tag);

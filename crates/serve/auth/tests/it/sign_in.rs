@@ -70,10 +70,9 @@ async fn an_unknown_user_looks_like_a_wrong_password_also_after_a_restart() {
 async fn parallel_guesses_do_not_exceed_the_limit_and_the_cache_does_not_answer_them() {
     let (_shard, access) = secured(AccessOptions { sign_in_failures_max: 1, ..AccessOptions::default() }).await;
     let connected = bob(&access).await;
-    let guess = |access: Access| async move { access.sign_in_password(FROM, "bob", "wrong").await.unwrap_err() };
-    let answers = tokio::task::JoinSet::from_iter(vec![access.clone(); 20].into_iter().map(guess)).join_all().await;
-    assert_eq!(answers.iter().filter(|error| **error == SignInError::Invalid).count(), 1);
-    assert_eq!(access.sign_in_password(FROM, "bob", PASSWORD).await.unwrap_err(), SignInError::TooManyFailures);
+    let guess = async |password| access.sign_in_password(FROM, "bob", password).await.unwrap_err();
+    let answers = tokio::join!(guess("first"), guess("second"), guess(PASSWORD));
+    assert_eq!(answers, (SignInError::Invalid, SignInError::TooManyFailures, SignInError::TooManyFailures));
     assert_eq!(scram(&access, "bob", PASSWORD, unbound()).unwrap_err(), SignInError::TooManyFailures);
     assert_eq!(connected.check(), Ok(()));
 }
