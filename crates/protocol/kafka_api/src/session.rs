@@ -164,6 +164,10 @@ impl Session {
         if self.sasl.expects_bare_message() {
             return self.handle_bare_message(&request).await;
         }
+        if !crate::cluster::finds_leader(self.broker.shards.of_whole_request()).await {
+            self.drain().await?;
+            return Err(End::NoLeader);
+        }
         match open(request)? {
             Opened::Request { head, body } => {
                 self.broker.meter.request(head.row);

@@ -17,6 +17,8 @@ pub(crate) enum End {
     PeerClosed,
     #[error("this node is stopping")]
     Stopping,
+    #[error("this member has no contact with a leader")]
+    NoLeader,
     #[error("its address opens connections faster than its quota allows")]
     TooManyConnections,
     #[error("the connection was idle for too long")]
@@ -53,7 +55,12 @@ impl End {
     /// Whether to log this for the operator, because it is more than a normal disconnect.
     pub fn should_be_logged(&self) -> bool {
         match self {
-            Self::PeerClosed | Self::Stopping | Self::TooManyConnections | Self::Idle | Self::Read(_) => false,
+            Self::PeerClosed
+            | Self::Stopping
+            | Self::NoLeader
+            | Self::TooManyConnections
+            | Self::Idle
+            | Self::Read(_) => false,
             Self::Write(error) => error.kind() == io::ErrorKind::TimedOut,
             Self::SlowSignIn | Self::SignIn(_) => true,
             Self::SlowRequest | Self::Frame(_) | Self::Encode(_) | Self::Unacknowledged(_) => true,
