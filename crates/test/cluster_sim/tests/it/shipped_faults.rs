@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use daybook_command::{AllocateProducerId, CommitOffsets, OffsetToCommit, UpgradeRules};
-use daybook_types::{GroupId, Offset, RulesVersion};
+use daybook_command::{AllocateProducerId, CommitOffsets, OffsetToCommit, RemoveMember, UpgradeRules};
+use daybook_types::{GroupId, NodeId, Offset, RulesVersion};
 use daybook_wal::SyncPolicy;
 
 use crate::cluster::Cluster;
@@ -281,6 +281,25 @@ fn redpanda_12001_a_member_stops_at_an_entry_that_it_cannot_apply() {
         cluster.progress().await;
         sleep_ms(500).await;
         assert_eq!(outdated.up().shard.applied(), applied);
+        workload.finish().await;
+    });
+}
+
+#[test]
+fn redpanda_12001_a_member_stops_at_an_unknown_command() {
+    check(async || {
+        let (cluster, workload) = under_load(Settings::default()).await;
+        let [leader, outdated] = cluster.roles().await;
+        outdated.state.lock().may_fail = true;
+        // This member receives the following command with a tag that does not exist.
+        cluster.network.replace(outdated.id.node, &[46, 0, 0, 0, 4, 0, 0, 0, 99], 250);
+        let unknown = leader.up().shard.submit(RemoveMember { node: NodeId(99) }).await.unwrap().await.unwrap();
+        cluster.until("the member reports a failure", || outdated.state.lock().failure.is_some()).await;
+        let failure = outdated.state.lock().failure.clone().unwrap();
+        assert!(failure.contains("unknown tag 250") && failure.contains("upgrade"), "{failure}");
+        cluster.progress().await;
+        sleep_ms(500).await;
+        assert!(outdated.up().shard.applied() < unknown.lsn);
         workload.finish().await;
     });
 }

@@ -40,6 +40,7 @@ struct State {
     messages: u64,
     last_arrival_ms: BTreeMap<Route, u64>,
     stalled: Vec<(Route, Bytes)>,
+    replacements: BTreeMap<NodeId, (&'static [u8], u8)>,
 }
 
 /// Sender, receiver and lane.
@@ -85,9 +86,15 @@ impl Network {
         self.set(other, one, link);
     }
 
+    /// Until the network heals, `node` receives `byte` in place of the first byte of `pattern`.
+    pub fn replace(&self, node: NodeId, pattern: &'static [u8], byte: u8) {
+        self.state.lock().replacements.insert(node, (pattern, byte));
+    }
+
     pub fn heal(&self) {
         trace("the network heals");
         self.state.lock().faults.clear();
+        self.state.lock().replacements.clear();
         let stalled = std::mem::take(&mut self.state.lock().stalled);
         for (route, message) in stalled {
             self.send(route, message);
@@ -100,9 +107,14 @@ impl Network {
         [(one, other), (other, one)].iter().filter_map(|pair| state.faults.get(pair).copied()).collect()
     }
 
-    fn send(&self, route: Route, message: Bytes) {
+    fn send(&self, route: Route, mut message: Bytes) {
         let (from, to, _) = route;
         let mut state = self.state.lock();
+        if let Some(&(pattern, byte)) = state.replacements.get(&to)
+            && let Some(at) = message.windows(pattern.len()).position(|window| window == pattern)
+        {
+            message = [&message[..at], &[byte], &message[at + 1..]].concat().into();
+        }
         match state.faults.get(&(from, to)).copied() {
             Some(Link::Cut) => {}
             Some(Link::Stalled) => state.stalled.push((route, message)),
