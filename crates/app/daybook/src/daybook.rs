@@ -144,7 +144,7 @@ impl Daybook {
         let handle = handle.connected(shard.sender(), shard.status());
         // In a cluster the operator decides, after all members have been upgraded.
         if is_alone(&handle)
-            && let Err(error) = upgrade_rules(&handle).await
+            && let Err(error) = upgrade_rules(&handle, options.rules_max).await
         {
             shard.stop().await;
             return Err(OpenError::UpgradeRules(error));

@@ -32,6 +32,15 @@ impl DataDir {
         };
         accept().map_err(io_error("accept the snapshot in", &incoming))
     }
+
+    /// Installs the incoming snapshot now, and removes the views that were computed from the old state. The shard must not
+    /// be open, or be ahead of the snapshot.
+    pub fn replace_state(&self) -> Result<(), DataDirError> {
+        let views = self.path.join(Storage::shard_dir(SHARD)).join("views");
+        remove(&views).map_err(io_error("remove", &views))?;
+        self.accept_snapshot()?;
+        complete(&self.path).map_err(io_error("install the snapshot in", &self.path))
+    }
 }
 
 /// Completes the installation of an accepted snapshot, if there is one.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_shard::{ArchivedLog, ShardOptions, StorageOptions};
-use daybook_types::NodeId;
+use daybook_types::{NodeId, RulesVersion};
 use daybook_wal::SyncPolicy;
 use daybook_world::Disk;
 
@@ -21,6 +21,8 @@ use daybook_world::Disk;
 pub struct Options {
     /// Id of this node. It is written to the directory at the first start and must never change.
     pub node_id: u32,
+    /// The version of the apply rules to which an older log is upgraded, if this program supports it.
+    pub rules_max: u32,
     /// When an append counts as durable.
     pub sync: SyncPolicy,
     /// Size to which a file of the log is preallocated.
@@ -51,6 +53,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             node_id: 1,
+            rules_max: RulesVersion::LATEST.0,
             sync: SyncPolicy::Always,
             wal_segment_bytes: 64 * MIB,
             in_flight_bytes_max: 64 * MIB as usize,

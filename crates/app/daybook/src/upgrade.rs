@@ -4,9 +4,9 @@ use daybook_command::{ProposeError, UpgradeRules};
 use daybook_shards::ShardHandle;
 use daybook_types::RulesVersion;
 
-/// Writes nothing if the shard already has the latest version.
-pub(crate) async fn upgrade_rules(shard: &ShardHandle) -> Result<(), ProposeError> {
-    let (current, version) = (shard.rules(), RulesVersion::LATEST);
+/// Writes nothing if the shard already has that version or a later one.
+pub(crate) async fn upgrade_rules(shard: &ShardHandle, rules_max: u32) -> Result<(), ProposeError> {
+    let (current, version) = (shard.rules(), RulesVersion(rules_max).min(RulesVersion::LATEST));
     // A refusal means that the version has been raised further in the meantime.
     if current < version && shard.propose(UpgradeRules { version }).await?.is_ok() {
         tracing::info!(from = %current, to = %version, "upgraded the apply rules");

@@ -5,6 +5,7 @@
 
 mod change;
 mod cluster;
+mod compare_states;
 mod join;
 mod leader;
 mod local_member;

@@ -24,6 +24,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 
 use crate::cluster::{Cluster, Local};
+use crate::compare_states::{DigestService, replace_different_state};
 use crate::join::join;
 use crate::leader::MembershipService;
 use crate::member_file::{MemberFile, Remembered, boot_id};
@@ -52,10 +53,12 @@ pub struct LocalMember {
 }
 
 /// Why a member has to stop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
     /// A snapshot at this LSN has been pulled. The next start installs it.
     Snapshot(Lsn),
+    /// The majority, which has these member ports, has another state. The next start pulls it.
+    DifferentState(Vec<String>),
     Removed,
 }
 
@@ -77,6 +80,7 @@ impl LocalMember {
             secret: remembered.secret.map(Secret),
             tls: members.tls,
         };
+        replace_different_state(&data, &file, &credentials, &tier).await?;
         let network = Network::new(credentials, SHARD, Handle::current());
         let election_timeout = Duration::from_millis(settings.cluster.election_timeout_ms);
         let cluster_options = ClusterOptions {
@@ -111,6 +115,7 @@ impl LocalMember {
         if let Some(tier) = tier {
             services.add_local(|_, stop| tier.run(&engine, stop));
         }
+        services.add(DigestService { interval: Duration::from_millis(settings.cluster.compare_interval_ms) });
         let replace_after = Duration::from_millis(settings.cluster.replace_after_ms);
         let leader = services.add(MembershipService { local: Arc::clone(&local), replace_after });
         let cluster = Arc::new(Cluster { local, leader });
@@ -231,11 +236,14 @@ impl LocalMember {
         self.engine.close().await;
         drop(self.port.0);
         self.port.1.await?;
-        let (local, ending) = (&self.cluster.local, *self.ending.borrow());
+        let (local, ending) = (&self.cluster.local, self.ending.borrow().clone());
         let is_synced = local.shard.status().borrow().failure.is_none();
         local.file.update(|file| {
             file.unsynced_boot.take_if(|_| is_synced);
             file.removed |= ending == Some(Ending::Removed);
+            if let Some(Ending::DifferentState(majority)) = &ending {
+                (file.replace_state_from, file.replace_state_at) = (majority.clone(), local.shard.applied().0);
+            }
         })?;
         // Another leader may have sent the log during the pull. The state must never go back.
         if matches!(ending, Some(Ending::Snapshot(lsn)) if lsn > local.shard.applied()) {
@@ -250,6 +258,7 @@ impl LocalMember {
 async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Ending>>) {
     ending.send_replace(tokio::select! {
         () = cluster.register_until_removed() => Some(Ending::Removed),
+        majority = cluster.local.compare_until_different() => Some(Ending::DifferentState(majority)),
         lsn = cluster.local.pull_when_needed() => Some(Ending::Snapshot(lsn)),
         () = cluster.local.report_metrics() => None,
         () = cluster.local.exchange_reports() => None,
@@ -351,6 +360,6 @@ fn own_info(settings: &Settings, id: MemberId) -> MemberInfo {
         listeners: None,
         rack: settings.node.rack.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        rules_max: RulesVersion::LATEST,
+        rules_max: RulesVersion(settings.cluster.rules_max.unwrap_or(u32::MAX)).min(RulesVersion::LATEST),
     }
 }

@@ -18,6 +18,9 @@ pub(crate) struct Remembered {
     /// Whether this node has joined another, or was joined.
     pub in_cluster: bool,
     pub removed: bool,
+    /// If the state was found to be different: the member ports of the majority, and the last applied LSN.
+    pub replace_state_from: Vec<String>,
+    pub replace_state_at: u64,
     /// The incarnation of an unfinished join, so that a retry gets the same node id.
     pub joining_as: Option<u32>,
     /// The member ports at which this node joined. They are needed until it has received the list of members.

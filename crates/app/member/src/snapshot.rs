@@ -2,17 +2,20 @@
 //!
 //! A pull only fills the incoming directory. The running shard is never switched to it: the next start installs it.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use daybook::{Bytes, SHARD, incoming_snapshot_dir};
-use daybook_command::{Member, ShardStatus};
+use daybook_command::ShardStatus;
 use daybook_peer::wire::snapshot_part::Kind;
 use daybook_peer::wire::{Empty, Request, SnapshotPart, request};
-use daybook_peer::{PeerError, PeerStream};
+use daybook_peer::{Credentials, PeerError, PeerStream};
 use daybook_shard::Storage;
 use daybook_snapshot::{HoldChunks, PinId};
+use daybook_tier::Tier;
 use daybook_types::Lsn;
+use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -20,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::Local;
 
 const HOLD_AFTER_PULL_MAX: Duration = Duration::from_secs(600);
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The sender may first have to write a checkpoint or hash a large file.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -80,7 +83,9 @@ impl Local {
             };
             let from = needed.from.id.node.0;
             tracing::info!(from, applied_lsn = self.shard.applied().0, "pulling a snapshot");
-            match self.pull(&needed.from).await {
+            match pull(self.network.credentials(), &self.network.address_of(&needed.from), &self.directory, &self.tier)
+                .await
+            {
                 Ok(lsn) => return lsn,
                 Err(error) => tracing::warn!(from, error = format!("{error:#}"), "cannot pull the snapshot; retrying"),
             }
@@ -88,41 +93,46 @@ impl Local {
         }
         std::future::pending().await
     }
+}
 
-    async fn pull(&self, from: &Member) -> anyhow::Result<Lsn> {
-        let request = Request { shard: SHARD.0, kind: Some(request::Kind::Snapshot(Empty {})) };
-        let address = self.network.address_of(from);
-        let mut stream = self.network.credentials().open(&address, &request).await?;
-        let Kind::Pin(pin) = receive(&mut stream).await? else { bail!(PeerError::Protocol) };
-        let (to, own) = (incoming_snapshot_dir(&self.directory), self.directory.join(Storage::shard_dir(SHARD)));
-        // The connection stays in this task, so that cancelling the task also ends the blocking thread.
-        let (sender, mut requests) = mpsc::channel(1);
-        let hold = self.tier.clone().map(|tier| move || tier.hold_incoming().map_err(|error| format!("{error:#}")));
-        let pulling = spawn_blocking(move || {
-            let mut exchange = |request: Bytes| {
-                let (answer_sender, answer) = oneshot::channel::<Result<Bytes, String>>();
-                let _ = sender.blocking_send((request, answer_sender));
-                answer.blocking_recv().map_err(|_| "the node is stopping".to_owned())?
-            };
-            let options = daybook_kv::Options::default;
-            let hold = hold.as_ref().map(|hold| hold as HoldChunks<'_>);
-            let pulled = daybook_snapshot::pull(PinId(pin), &mut exchange, &to, Some(&own), options(), hold)?;
-            let lsn = Storage::checkpoint_lsn(&daybook_kv::Store::open(&to.join("index"), options())?)?;
-            let lsn = lsn.context("the snapshot contains no checkpoint")?;
-            tracing::info!(
-                lsn = lsn.0,
-                bytes_received = pulled.bytes_received,
-                bytes_reused = pulled.bytes_reused,
-                bytes_in_bucket = pulled.bytes_in_bucket,
-                "pulled a snapshot"
-            );
-            Ok(lsn)
-        });
-        while let Some((request, answer)) = requests.recv().await {
-            let _ = answer.send(exchange(&mut stream, request).await.map_err(|error| error.to_string()));
-        }
-        pulling.await?
+/// Fills the incoming directory of the data directory `data` from the member port at `address`.
+pub(crate) async fn pull(
+    credentials: &Credentials,
+    address: &str,
+    data: &Path,
+    tier: &Option<Arc<Tier>>,
+) -> anyhow::Result<Lsn> {
+    let request = Request { shard: SHARD.0, kind: Some(request::Kind::Snapshot(Empty {})) };
+    let mut stream = credentials.open(address, &request).await?;
+    let Kind::Pin(pin) = receive(&mut stream).await? else { bail!(PeerError::Protocol) };
+    let (to, own) = (incoming_snapshot_dir(data), data.join(Storage::shard_dir(SHARD)));
+    // The connection stays in this task, so that cancelling the task also ends the blocking thread.
+    let (sender, mut requests) = mpsc::channel(1);
+    let hold = tier.clone().map(|tier| move || tier.hold_incoming().map_err(|error| format!("{error:#}")));
+    let pulling = spawn_blocking(move || {
+        let mut exchange = |request: Bytes| {
+            let (answer_sender, answer) = oneshot::channel::<Result<Bytes, String>>();
+            let _ = sender.blocking_send((request, answer_sender));
+            answer.blocking_recv().map_err(|_| "the node is stopping".to_owned())?
+        };
+        let options = daybook_kv::Options::default;
+        let hold = hold.as_ref().map(|hold| hold as HoldChunks<'_>);
+        let pulled = daybook_snapshot::pull(PinId(pin), &mut exchange, &to, Some(&own), options(), hold)?;
+        let lsn = Storage::checkpoint_lsn(&daybook_kv::Store::open(&to.join("index"), options())?)?;
+        let lsn = lsn.context("the snapshot contains no checkpoint")?;
+        tracing::info!(
+            lsn = lsn.0,
+            bytes_received = pulled.bytes_received,
+            bytes_reused = pulled.bytes_reused,
+            bytes_in_bucket = pulled.bytes_in_bucket,
+            "pulled a snapshot"
+        );
+        Ok(lsn)
+    });
+    while let Some((request, answer)) = requests.recv().await {
+        let _ = answer.send(exchange(&mut stream, request).await.map_err(|error| error.to_string()));
     }
+    pulling.await?
 }
 
 async fn exchange(stream: &mut PeerStream, request: Bytes) -> anyhow::Result<Bytes> {

@@ -91,9 +91,22 @@ impl Local {
             .or(is_starting.then_some("starting"));
         Description {
             member: self.member.id.to_u64(),
+            digest: self.last_digest(),
             applied_lsn: self.shard.applied().0,
             disk_free_bytes: RealDisk::open(&self.directory).and_then(|disk| disk.bytes_free()).ok(),
             problem: problem.map(str::to_owned),
+        }
+    }
+
+    /// The error is a few words for the status table.
+    pub async fn ask_description(&self, member: &MemberStatus) -> Result<Description, String> {
+        let request = Request { shard: SHARD.0, kind: Some(request::Kind::Describe(Empty {})) };
+        match self.network.credentials().ask::<Description>(&self.address_of(member), &request, DESCRIBE_TIMEOUT).await
+        {
+            Ok(described) if described.member == member.id.to_u64() => Ok(described),
+            Ok(_) => Err("another node has its address".to_owned()),
+            Err(error) if error.is_retriable() => Err("unreachable".to_owned()),
+            Err(error) => Err(error.to_string()),
         }
     }
 
@@ -102,14 +115,7 @@ impl Local {
         let (info, described) = if member.id == self.member.id {
             (Some(self.info()), Ok(self.describe()))
         } else {
-            let request = Request { shard: SHARD.0, kind: Some(request::Kind::Describe(Empty {})) };
-            let described =
-                match self.network.credentials().ask::<Description>(&cluster, &request, DESCRIBE_TIMEOUT).await {
-                    Ok(described) if described.member == member.id.to_u64() => Ok(described),
-                    Ok(_) => Err("another node has its address".to_owned()),
-                    Err(error) if error.is_retriable() => Err("unreachable".to_owned()),
-                    Err(error) => Err(error.to_string()),
-                };
+            let described = self.ask_description(member).await;
             (self.shard.member_infos().get(member.id.node).cloned(), described)
         };
         let (info, answer) = (info.as_ref(), described.as_ref().ok());

@@ -243,6 +243,7 @@ fn wal_sync_name(sync: WalSync) -> &'static str {
 pub(crate) fn engine_options(settings: &Settings) -> daybook::Options {
     daybook::Options {
         node_id: settings.node.id,
+        rules_max: settings.cluster.rules_max.unwrap_or(u32::MAX),
         sync: match settings.wal.sync {
             WalSync::Always => SyncPolicy::Always,
             WalSync::Os => SyncPolicy::Os,

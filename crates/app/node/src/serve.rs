@@ -74,8 +74,12 @@ async fn run(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
         Some(Ending::Removed) => {
             bail!("this node was removed from its cluster; {} is no longer needed", settings.data.display())
         }
-        Some(Ending::Snapshot(lsn)) if stop.now_or_never().is_none() => {
+        Some(Ending::Snapshot(lsn)) if stop.clone().now_or_never().is_none() => {
             tracing::info!(lsn = lsn.0, "restarting to install the snapshot");
+            Ok(AfterServe::Restart { is_announced: options.is_announced || has_caught_up })
+        }
+        Some(Ending::DifferentState(_)) if stop.now_or_never().is_none() => {
+            tracing::warn!("restarting to replace the state with that of the majority");
             Ok(AfterServe::Restart { is_announced: options.is_announced || has_caught_up })
         }
         _ => {

@@ -11,6 +11,7 @@ mod compaction;
 mod config;
 mod declare;
 mod definition;
+mod digest;
 mod entry;
 mod events;
 mod group_membership;
@@ -40,6 +41,7 @@ pub use config::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
 pub use daybook_codec::DecodeError;
 pub use declare::Proposable;
 pub use definition::{AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition};
+pub use digest::TakeDigest;
 pub use entry::Entry;
 pub use events::{
     ActualVersion, AppendCondition, AppendEvents, EventBatch, EventsAppended, EventsRefusal, ExpectedVersion,
@@ -118,4 +120,5 @@ declare::commands! {
     52 "append_audit" AppendAudit -> Result<(), AuditRefusal>;
     56 "sync_log" SyncLog -> ();
     57 "request_scavenge" RequestScavenge -> ();
+    58 "take_digest" TakeDigest -> ();
 }

@@ -60,6 +60,11 @@ impl ShardHandle {
         self.derived.rules()
     }
 
+    /// Watches the result of the last `TakeDigest` that this process has applied.
+    pub fn watch_digest(&self) -> watch::Receiver<Option<crate::Digest>> {
+        self.derived.digest()
+    }
+
     /// The last entry that reads see.
     pub fn applied(&self) -> Lsn {
         *self.derived.applied().borrow()

@@ -22,6 +22,7 @@ mod watch;
 pub use aborted_records::Isolation;
 pub use applied_state::PartitionEnds;
 pub use cut::Cut;
+pub use daybook_apply::Digest;
 pub use daybook_catalog::Members;
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};
 pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress};

@@ -19,6 +19,7 @@ use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, Term};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+use crate::digest::Digest;
 use crate::steps::Steps;
 
 /// Shared between apply, which writes, and any number of readers.
@@ -38,6 +39,7 @@ pub struct DerivedState {
     pub(crate) sources: RwLock<SourceProgress>,
     pub(crate) steps: RwLock<Steps>,
     pub(crate) streams: Arc<StreamIndex>,
+    pub(crate) digest: watch::Sender<Option<Digest>>,
     applied: watch::Sender<Lsn>,
     term: AtomicU64,
     pub(crate) rules: RwLock<RulesVersion>,
@@ -60,6 +62,7 @@ impl DerivedState {
             sources: RwLock::default(),
             steps: RwLock::new(Steps::new(Lsn(0), std::iter::empty())),
             streams,
+            digest: watch::Sender::default(),
             applied: watch::Sender::new(Lsn(0)),
             term: AtomicU64::new(0),
             rules: RwLock::new(RulesVersion::INITIAL),
@@ -162,6 +165,11 @@ impl DerivedState {
     /// Calls `look` with the recent steps of the log. Apply is blocked meanwhile, so keep it short.
     pub fn inspect_steps<T>(&self, look: impl FnOnce(&Steps) -> T) -> T {
         look(&self.steps.read())
+    }
+
+    /// Watches the result of the last `TakeDigest` that this process has applied.
+    pub fn digest(&self) -> watch::Receiver<Option<Digest>> {
+        self.digest.subscribe()
     }
 
     /// Watches the LSN of the last applied entry.

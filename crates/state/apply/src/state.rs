@@ -223,6 +223,10 @@ impl ShardState {
             Command::SyncLog(_) => Outcome::SyncLog(()),
             Command::TrimPartition(trim) => Outcome::TrimPartition(self.trim(trim)),
             Command::CompactedTo(compacted) => Outcome::CompactedTo(self.compact(time, compacted)),
+            Command::TakeDigest(_) => {
+                self.publish_digest(at.lsn);
+                Outcome::TakeDigest(())
+            }
             Command::PutSharePartition(put) => {
                 let partitions = &self.partitions;
                 let exists = |partition| partitions.contains_key(&partition);

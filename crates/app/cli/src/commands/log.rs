@@ -199,7 +199,7 @@ fn describe(command: &Command) -> String {
         Command::AlterTopicConfigs(alter) => format!("{name} id {} {:?}", alter.id, alter.changes),
         Command::CreatePartitions(create) => format!("{name} id {} total {}", create.id, create.total),
         Command::AllocateProducerId(_) | Command::SetDecoyKey(_) => name.to_owned(),
-        Command::SyncLog(_) | Command::RequestScavenge(_) => name.to_owned(),
+        Command::SyncLog(_) | Command::RequestScavenge(_) | Command::TakeDigest(_) => name.to_owned(),
         Command::CommitOffsets(commit) => {
             let offsets: Vec<String> =
                 commit.offsets.iter().map(|offset| format!("{}@{}", offset.partition, offset.offset)).collect();

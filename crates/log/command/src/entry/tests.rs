@@ -266,6 +266,14 @@ fn what_no_version_writes_is_malformed() {
 }
 
 #[test]
+fn take_digest_has_the_documented_encoding() {
+    let commands = vec![crate::TakeDigest.into()];
+    let bytes = written(commands.clone());
+    assert!(bytes.ends_with(&[58, 0, 0, 0, 0]));
+    assert_eq!(Entry::decode(bytes).unwrap().commands, commands);
+}
+
+#[test]
 fn member_commands_have_the_documented_encoding() {
     let (node, version) = (daybook_types::NodeId(3), "v".to_owned());
     let member =

@@ -11,4 +11,5 @@ mod object_storage;
 mod one_command;
 mod removal;
 mod snapshots;
+mod upgrade_and_compare;
 mod views;
