@@ -122,6 +122,7 @@ impl Local {
             scavenge_ended: scavenged.ended.0,
             scavenge_finished: scavenged.finished.0,
             views: self.views.get().into_iter().flat_map(|views| views.reports()).map(encode_view).collect(),
+            sources: self.shard.own_source_reports().into_iter().collect(),
             ..Report::default()
         }
     }
@@ -158,6 +159,7 @@ fn decode(report: &Report) -> MemberReport {
         (view.name.clone(), ViewReport { fingerprint, missed, is_live, is_stalled, has_lost_input })
     };
     MemberReport {
+        sources: report.sources.clone().into_iter().collect(),
         in_sync: report.in_sync,
         silent_for: Duration::from_millis(report.silent_ms),
         compacted: report.compacted.iter().filter_map(compacted).collect(),

@@ -31,6 +31,7 @@ pub(crate) struct LogChannels {
     sender: ProposalSender,
     status: StatusWatch,
     pub reports: watch::Sender<Arc<BTreeMap<NodeId, MemberReport>>>,
+    pub own_sources: watch::Sender<BTreeMap<String, String>>,
 }
 
 impl ShardHandle {
@@ -40,13 +41,15 @@ impl ShardHandle {
             sender: ProposalSender::new(0).0,
             status: watch::channel(ShardStatus::default()).1,
             reports: watch::Sender::default(),
+            own_sources: watch::Sender::default(),
         };
         Self { id, derived, files, log: Arc::new(log), terms: Terms::default() }
     }
 
     /// Connects the handle to the running log that applies to its state.
     pub fn connected(self, sender: ProposalSender, status: StatusWatch) -> Self {
-        Self { log: Arc::new(LogChannels { sender, status, reports: watch::Sender::default() }), ..self }
+        let (reports, own_sources) = Default::default();
+        Self { log: Arc::new(LogChannels { sender, status, reports, own_sources }), ..self }
     }
 
     pub fn id(&self) -> ShardId {

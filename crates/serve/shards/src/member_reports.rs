@@ -20,6 +20,8 @@ pub struct MemberReport {
     pub scavenged: Scavenged,
     /// By the name of the view's directory.
     pub views: BTreeMap<String, ViewReport>,
+    /// The status of each source that runs on it, as JSON, by `NAME-LSN` of its definition.
+    pub sources: BTreeMap<String, String>,
 }
 
 /// The requests for a scavenge, named by their LSNs, that a member has handled.
@@ -77,6 +79,16 @@ impl ShardHandle {
     /// Replaces the reports for all clones of this handle.
     pub fn set_member_reports(&self, reports: BTreeMap<NodeId, MemberReport>) {
         self.log.reports.send_replace(Arc::new(reports));
+    }
+
+    /// What this member reports as [`MemberReport::sources`].
+    pub fn own_source_reports(&self) -> BTreeMap<String, String> {
+        self.log.own_sources.borrow().clone()
+    }
+
+    /// Replaces [`Self::own_source_reports`] for all clones of this handle.
+    pub fn report_sources(&self, sources: BTreeMap<String, String>) {
+        self.log.own_sources.send_replace(sources);
     }
 
     /// Like [`Self::members`], but a follower adds what a leader last reported. Without a report, a member counts as in sync.

@@ -24,6 +24,8 @@ use crate::writer::topic;
 const THREADS: usize = 4;
 /// How long a source may take to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the status that other members show is renewed.
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 const DISABLED: &str = "this node was started without sources";
 const DISABLED_REMEDY: &str = "Start it without --without-sources, and with node.run_sources = true.";
 
@@ -139,8 +141,10 @@ impl Inner {
             tokio::select! {
                 changed = definitions.changed() => if changed.is_err() { break },
                 () = stop.wait() => break,
+                () = self.keep_reporting() => {}
             }
         }
+        self.store.shard().report_sources(BTreeMap::new());
         let all: Vec<String> = self.running.borrow().keys().cloned().collect();
         for running in all.iter() {
             self.running.borrow().get(running).inspect(|running| {
@@ -150,6 +154,24 @@ impl Inner {
         for name in all {
             self.end(&name).await;
         }
+    }
+
+    /// Does not return.
+    async fn keep_reporting(&self) {
+        loop {
+            if self.store.shard().is_replicated() {
+                self.store.shard().report_sources(self.reports());
+            }
+            if self.running.borrow().is_empty() {
+                std::future::pending::<()>().await;
+            }
+            tokio::time::sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    fn reports(&self) -> BTreeMap<String, String> {
+        let all = self.running.borrow();
+        all.iter().map(|(name, source)| (report_key(name, source.altered), source.status.borrow().to_json())).collect()
     }
 
     fn begin(&self, store: &EventStore, definition: &Definition) {
@@ -240,10 +262,20 @@ impl SourceControl for Sources {
             let state = SourceState::Stopped { reason: DISABLED.to_owned(), remedy: Some(DISABLED_REMEDY.to_owned()) };
             return Some(SourceStatus { state, ..SourceStatus::default() });
         }
+        let shard = self.inner.store.shard();
+        if shard.follows() {
+            let (key, reports) = (report_key(name, shard.definitions().get(name)?.altered), shard.member_reports());
+            return SourceStatus::from_json(reports.get(&shard.leader()?.node)?.sources.get(&key)?);
+        }
         let running = self.inner.running.borrow();
         let status = running.get(name)?.status.borrow().clone();
         Some(status)
     }
+}
+
+/// The LSN keeps a source from showing the status of an earlier one with its name.
+fn report_key(name: &str, altered: Lsn) -> String {
+    format!("{name}-{}", altered.0)
 }
 
 fn error_of(what: String, hint: Option<String>) -> SqlError {

@@ -1,8 +1,10 @@
 //! The status of a running source.
 
+use serde::{Deserialize, Serialize};
+
 use crate::TableName;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SourceState {
     #[default]
     Connecting,
@@ -22,7 +24,7 @@ pub enum SourceState {
     },
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceStatus {
     pub state: SourceState,
     pub tables: Vec<SourceTable>,
@@ -36,7 +38,7 @@ pub struct SourceStatus {
     pub warnings: Vec<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceTable {
     pub name: TableName,
     pub topic: String,
@@ -44,7 +46,7 @@ pub struct SourceTable {
     pub copying: Option<CopyingRows>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyingRows {
     pub copied: u64,
     /// The database's row estimate, but at least the number already copied.
@@ -80,6 +82,16 @@ impl SourceState {
 }
 
 impl SourceStatus {
+    /// The form in which the leader reports it to the other members.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("it contains no map")
+    }
+
+    /// `None` for a form that this release does not know.
+    pub fn from_json(text: &str) -> Option<Self> {
+        serde_json::from_str(text).ok()
+    }
+
     /// The total progress of all tables while rows are being copied.
     pub fn copying(&self) -> Option<CopyingRows> {
         let tables = self.tables.iter().filter_map(|table| table.copying);
