@@ -5,12 +5,11 @@ import importlib.util
 import pathlib
 
 
-def load():
-    program = pathlib.Path(__file__).resolve().parent.parent / "clients" / "run"
-    loader = importlib.machinery.SourceFileLoader("clients_run", str(program))
+def load(program):
+    loader = importlib.machinery.SourceFileLoader(f"{program.parent.name}_{program.name}", str(program))
     module = importlib.util.module_from_spec(importlib.util.spec_from_loader(loader.name, loader))
     loader.exec_module(module)
     return module
 
 
-clients = load()
+clients = load(pathlib.Path(__file__).resolve().parent.parent / "clients" / "run")
