@@ -121,14 +121,6 @@ pub(crate) fn broker_id(node: NodeId) -> BrokerId {
     BrokerId(node.0 as i32)
 }
 
-/// Waits for the end of an election. If this returns false, the connection must be closed: the others may have a leader,
-/// but librdkafka keeps asking the same broker for as long as that broker answers.
-pub(crate) async fn finds_leader(shard: &ShardHandle) -> bool {
-    const WAIT_MAX: Duration = Duration::from_secs(1);
-    !shard.follows()
-        || tokio::time::timeout(WAIT_MAX, shard.status().wait_for(|status| status.leader.is_some())).await.is_ok()
-}
-
 /// Refuses a request for which the state of a follower may be too old.
 pub(crate) fn check_leads(shard: &ShardHandle) -> Result<(), ErrorCode> {
     if shard.follows() { Err(ErrorCode::NotLeaderOrFollower) } else { Ok(()) }

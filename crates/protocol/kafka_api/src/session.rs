@@ -164,7 +164,7 @@ impl Session {
         if self.sasl.expects_bare_message() {
             return self.handle_bare_message(&request).await;
         }
-        if !crate::cluster::finds_leader(self.broker.shards.of_whole_request()).await {
+        if !self.broker.shards.of_whole_request().finds_leader().await {
             self.drain().await?;
             return Err(End::NoLeader);
         }

@@ -1,5 +1,7 @@
 //! What protocols need to know about the other members of a shard.
 
+use std::time::Duration;
+
 use daybook_command::ProposeError;
 use daybook_types::{LeaderEpoch, NodeId};
 
@@ -26,6 +28,14 @@ impl ShardHandle {
         let (status, epoch) = (self.status(), self.leader_epoch());
         let status = status.borrow();
         status.leader.filter(|_| daybook_apply::leader_epoch(status.term) == epoch).map(|leader| (leader.node, epoch))
+    }
+
+    /// Waits up to one second for the end of an election. If this returns false, the member must not answer requests for
+    /// discovery: the others may have a leader, but clients keep asking the same member for as long as it answers.
+    pub async fn finds_leader(&self) -> bool {
+        const WAIT_MAX: Duration = Duration::from_secs(1);
+        !self.follows()
+            || tokio::time::timeout(WAIT_MAX, self.status().wait_for(|status| status.leader.is_some())).await.is_ok()
     }
 
     /// Waits until reads on this node see every write that any member acknowledged before the call. Returns at once on a

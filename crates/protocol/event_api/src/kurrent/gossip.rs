@@ -38,6 +38,9 @@ impl Service {
 #[async_trait]
 impl Gossip for Service {
     async fn read(&self, request: Request<Empty>) -> Result<Response<ClusterInfo>, Status> {
+        if !self.shard.finds_leader().await {
+            return Err(no_leader());
+        }
         let asked = || request.extensions().get::<Endpoint>().cloned();
         let endpoint = self
             .advertised
@@ -83,11 +86,19 @@ impl Interceptor for RequiresLeader {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let value = request.metadata().get("requires-leader");
         let is_required = value.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
+        if is_required && self.0.follows() && self.0.leader().is_none() {
+            return Err(no_leader());
+        }
         if is_required && self.0.follows() && self.0.leader().is_some_and(|leader| leader.node != self.0.node()) {
             return Err(super::error_code::not_leader(&self.0));
         }
         Ok(request)
     }
+}
+
+/// Makes a client ask another member.
+fn no_leader() -> Status {
+    Status::unavailable("this member has no contact with a leader; try another member")
 }
 
 /// Records the address that a client requested, which is known to reach this node from that client.
