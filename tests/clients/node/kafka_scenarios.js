@@ -53,7 +53,7 @@ module.exports = {
     await refused("TOPIC_ALREADY_EXISTS", "a name that is taken", () => client.create(taken, 1));
     for (const bad of [".", "..", "a b", "a/b", "x".repeat(250)])
       await refused("INVALID_TOPIC_EXCEPTION", `the name ${bad}`, () => client.create(bad, 1));
-    await refused("INVALID_REPLICATION_FACTOR", "more replicas than nodes", () => client.create(client.fresh(), 1, {}, 3));
+    await refused("INVALID_REPLICATION_FACTOR", "more replicas than nodes", () => client.create(client.fresh(), 1, {}, 9));
     for (const configs of [{ "no.such.config": "1" }, { "retention.ms": "long" }])
       await refused("INVALID_CONFIG", Object.keys(configs)[0], () => client.create(client.fresh(), 1, configs));
   },

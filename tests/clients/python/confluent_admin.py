@@ -56,7 +56,7 @@ def configs_altered(client):
 
 @scenario
 def broker_configs(client):
-    _, [(node, *_)] = client.cluster()
+    _, [(node, *_), *_] = client.cluster()
     name = "log.cleaner.threads"
     before = _described(client, RESOURCE_BROKER, str(node))[name].value
     _alter(client, RESOURCE_BROKER, str(node), (SET, name, "2"))

@@ -61,7 +61,7 @@ def topics_refused(client):
         fails(client, "INVALID_TOPIC_EXCEPTION", f"the name {bad}", lambda: client.create(bad))
     fails(client, "INVALID_PARTITIONS", "no partitions", lambda: client.create(client.name(), partitions=0))
     fails(client, "INVALID_REPLICATION_FACTOR", "more replicas than nodes",
-          lambda: client.create(client.name(), replicas=3))
+          lambda: client.create(client.name(), replicas=9))
     for config in [{"no.such.config": "1"}, {"retention.ms": "long"}]:
         fails(client, "INVALID_CONFIG", f"{config}", lambda: client.create(client.name(), configs=config))
 

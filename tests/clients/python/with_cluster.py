@@ -4,7 +4,7 @@ The scenarios start their own cluster from $DAYBOOK_BIN. Member `n` is in the ra
 With $DAYBOOK_LONG_SCENARIOS, one more scenario keeps a member down for 40 seconds.
 """
 
-import atexit
+import contextlib
 import functools
 import json
 import os
@@ -13,9 +13,12 @@ import signal
 import socket
 import struct
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.request
+import uuid
+from concurrent import futures
 
 import confluent_kafka as ck
 import grpc
@@ -27,73 +30,34 @@ from kurrentdbclient.protos.v1 import gossip_pb2_grpc, shared_pb2
 
 from scenario import PATIENCE_S, equal, eventually, main, scenario, that
 
-BINARY = os.environ.get("DAYBOOK_BIN", pathlib.Path(__file__).parents[3] / "target" / "debug" / "daybook")
+sys.path.append(str(pathlib.Path(__file__).parents[2] / "cluster"))
+import members
+from network import Network, between
+
 SETTINGS = {"group.initial_rebalance_delay_ms": 0, "checkpoint.interval_ms": 500, "cleaner.compaction_interval_ms": 300}
 
 
-class Member:
-    def __init__(self, directory, node, join):
-        self.node, self.log = node, pathlib.Path(directory, f"{node}.log")
-        settings = SETTINGS | {"node.rack": f"rack-{node}"}
-        self.words = [BINARY, "serve", "--data", f"{directory}/{node}", *(f"--set={key}={value}" for key, value in settings.items()), *join]
-        self.addresses = dict.fromkeys(["kafka", "http", "sql", "cluster"], "127.0.0.1:0")
-        self.start()
-
-    def start(self):
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("DAYBOOK_")}
-        self.process = subprocess.Popen([*self.words, *(f"--{name}={address}" for name, address in self.addresses.items())],
-                                        stdout=subprocess.PIPE, stderr=self.log.open("ab"), text=True, env=environment)
-        atexit.register(self.process.kill)
-        ready = dict(word.split("=", 1) for word in self.process.stdout.readline().split() if "=" in word)
-        that(ready, f"member {self.node} did not start:\n{self.log.read_text()[-2000:]}")
-        self.addresses = {name: ready[name] for name in self.addresses}
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
-    def get(self, path):
-        return urllib.request.urlopen(f"http://{self.addresses['http']}{path}", timeout=PATIENCE_S).read().decode()
-
-    def call(self, key, version, body):
-        """Sends one Kafka request, and returns the response after its correlation id."""
-        with socket.create_connection(self.addresses["kafka"].split(":"), PATIENCE_S) as connection:
-            connection.sendall(struct.pack(">ihhih", 10 + len(body), key, version, 1, -1) + body)
-            response = connection.makefile("rb")
-            return response.read(int.from_bytes(response.read(4), "big"))[4:]
-
+class Member(members.Member):
     def sql(self, *statements):
         return psql(f"postgresql://{self.addresses['sql']}/daybook", *statements)
 
+    def call(self, api, version, body=b""):
+        """Sends a request that no library retries. Returns the body of the response, or nothing if the connection fails."""
+        with contextlib.suppress(ConnectionError), socket.create_connection(self.addresses["kafka"].split(":"), PATIENCE_S) as connection:
+            connection.sendall(struct.pack(">ihhih", 10 + len(body), api, version, 1, -1) + body)
+            response = connection.makefile("rb")
+            return response.read(int.from_bytes(response.read(4), "big"))[4:]
 
-class Cluster:
+
+class Cluster(members.Cluster):
+    member_type = Member
     lacks = {}
 
     def __init__(self):
-        self.directory = tempfile.TemporaryDirectory(prefix="daybook-cluster-")
-        first = Member(self.directory.name, 1, [])
-        self.members = [first, *(Member(self.directory.name, node, ["--join", first.addresses["cluster"]]) for node in (2, 3))]
+        self.directory, self.network = tempfile.TemporaryDirectory(prefix="daybook-cluster-"), Network()
+        super().__init__(self.directory.name, SETTINGS, prepare=self.network.attach)
         self.config = {"bootstrap.servers": self.addresses("kafka"), "log_level": 2, "error_cb": lambda error: None,
                        "reconnect.backoff.max.ms": 200}
-
-    def addresses(self, listener):
-        return ",".join(member.addresses[listener] for member in self.members)
-
-    def settle(self):
-        """Restarts killed members and waits until all are ready voters. Returns the leader and the followers."""
-        for member in self.members:
-            that("panicked" not in member.log.read_text(), f"member {member.node} panicked")
-            if member.process.poll() is not None:
-                member.start()
-        roles = {}
-
-        def settled():
-            status = json.loads(self.members[0].get("/cluster"))
-            roles.update({member["node"]: member["problem"] or member["role"] for member in status["members"]})
-            return not status["changing"] and sorted(roles.values()) == ["follower", "follower", "leader"]
-
-        eventually(lambda: f"three ready voters: {roles}", settled)
-        return sorted(self.members, key=lambda member: roles[member.node] != "leader")
 
     def create(self, topic, **configs):
         client = admin.AdminClient(self.config)
@@ -154,7 +118,7 @@ def brokers(cluster):
 
 @scenario
 def group_and_transaction(cluster):
-    """A transaction that is open when the leader dies commits, and the consumer keeps its membership and position."""
+    """A transaction that is open when the leader dies commits, and the consumer keeps its membership and position (redpanda#3732)."""
     cluster.settle()
     cluster.create("payments")
     producer, consumer = ck.Producer(cluster.config | {"transactional.id": "payments"}), cluster.consumer("payments")
@@ -237,21 +201,84 @@ def kurrentdb(cluster):
     equal([b"0", b"1"], [event.data for event in client.get_stream("account-1")], "the stream")
 
 
+def ask_while_behind(cluster, role, write, *questions):
+    """Lets a member miss `write`, and asks it before it can have heard of that. It is paused meanwhile, so a leader still
+    regards itself as one. Returns the answers to the questions that did not fail."""
+    others = cluster.settle()
+    member = others.pop(role)
+    member.sql("SELECT 'this member has applied all earlier writes'")
+    with futures.ThreadPoolExecutor(len(questions)) as pool, cluster.network.cut(between([member], others)):
+        member.process.send_signal(signal.SIGSTOP)
+        try:
+            eventually("another leader", lambda: any("daybook_cluster_is_leader 1" in other.get("/metrics") for other in others))
+            write(others[0])
+            answers = [pool.submit(question, member) for question in questions]
+        finally:
+            member.process.send_signal(signal.SIGCONT)
+        # Only wrong answers can arrive before the network heals.
+        futures.wait(answers, timeout=0.5)
+    return [answer.result() for answer in answers if not answer.exception()]
+
+
 @scenario
 def no_stale_reads(cluster):
-    """A member that was paused during an append answers only with that append, even if it was the leader."""
+    """A member that has missed an append answers only with that append, even if it was the leader."""
+    versions = []
+
+    def append(member):
+        event = {"id": str(uuid.uuid4()), "type": "fresh", "data": {}}
+        body = json.dumps({"streams": [{"stream": "fresh-1", "expected": versions[-1] if versions else "none", "events": [event]}]})
+        request = urllib.request.Request(f"http://{member.addresses['http']}/append", body.encode(), {"content-type": "application/json"})
+        eventually("an append", lambda: succeeds(lambda: urllib.request.urlopen(request, timeout=PATIENCE_S), OSError))
+        versions.append(len(versions))
+
+    def count_with_umadb(member):
+        client = umadb.Client(f"http://{member.addresses['http']}")
+        return sum(read.event.event_type == "fresh" for read in client.read())
+
+    counts = [lambda member: len(json.loads(member.get("/streams/fresh-1"))["events"]),
+              lambda member: int(member.sql("SELECT count(*) FROM events('fresh')")),
+              count_with_umadb]
+    append(cluster.settle()[0])
+    equal([1, 1, 1], [count(cluster.members[0]) for count in counts], "the events without a fault")
     for role in (1, 0):
-        members = cluster.settle()
-        paused, other = (umadb.Client(f"http://{member.addresses['http']}") for member in (members[role], members[2]))
-        members[role].process.send_signal(signal.SIGSTOP)
-        try:
-            positions = []
-            append = lambda: positions.append(other.append([umadb.Event(event_type="noted", data=b"", tags=[])]))
-            eventually("an append", lambda: succeeds(append, Exception))
-        finally:
-            members[role].process.send_signal(signal.SIGCONT)
-        eventually("a read", lambda: succeeds(lambda: positions.append(paused.head()), Exception))
-        equal(positions[0], positions[1], "the last position")
+        seen = ask_while_behind(cluster, role, append, *counts)
+        equal([len(versions)] * len(seen), seen, "the events in each answer")
+
+
+@scenario
+def no_consumer_reset(cluster):
+    """redpanda#5435: a former leader does not report an offset of the new leader as out of range."""
+    def fetch_error(member):
+        # Version 4, from offset 2 of partition 0.
+        response = member.call(1, 4, struct.pack(">iiiibih5siiqi", -1, 0, 0, 1000, 0, 1, 5, b"ahead", 1, 0, 2, 1000))
+        return struct.unpack_from(">h", response, 23)[0]
+
+    def write(member):
+        equal([], cluster.produce("ahead", [("k", "v")] * 2, **{"bootstrap.servers": member.addresses["kafka"]}), "errors")
+
+    leader, *_ = cluster.settle()
+    cluster.create("ahead")
+    equal(ck.KafkaError.OFFSET_OUT_OF_RANGE, fetch_error(leader), "the error while the offset does not exist")
+    that(ck.KafkaError.OFFSET_OUT_OF_RANGE not in ask_while_behind(cluster, 0, write, fetch_error), "the consumer was reset")
+
+
+@scenario
+def always_brokers(cluster):
+    """librdkafka#5301: even the first Metadata response after a crash of all members lists the brokers."""
+    def first_count(member):
+        deadline = time.monotonic() + PATIENCE_S
+        while not (response := member.call(3, 1, struct.pack(">i", 0))):
+            that(time.monotonic() < deadline, f"member {member.node} does not answer")
+            time.sleep(0.001)
+        return struct.unpack_from(">i", response)[0]
+
+    for member in cluster.settle():
+        member.kill()
+    with futures.ThreadPoolExecutor(3) as pool:
+        counts = pool.map(first_count, cluster.members)
+        cluster.settle()
+        equal([3, 3, 3], list(counts), "brokers")
 
 
 @scenario
@@ -263,10 +290,7 @@ def minority(cluster):
     try:
         that("cannot confirm" in member.sql("SELECT 1"), "a query is refused")
         equal("1", member.sql("SET daybook.stale_reads = on", "SELECT 1"), "a stale read")
-        # Clients retry this error without showing it, so send ListGroups (API 16, version 0) directly.
-        (code,) = struct.unpack_from(">h", member.call(16, 0, b""))
-        equal(ck.KafkaError.COORDINATOR_LOAD_IN_PROGRESS, code, "the error of ListGroups")
-        equal((3,), struct.unpack_from(">i", member.call(3, 1, bytes(4))), "the brokers without a leader (librdkafka#5301)")
+        that(not member.call(16, 0), "the connection of a ListGroups request is closed")
     finally:
         for other in others:
             other.process.send_signal(signal.SIGCONT)
@@ -342,7 +366,7 @@ def aborted_transactions_are_forgotten(cluster):
     leader, follower, _ = cluster.settle()
     cluster.create("undone", **{"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "0"})
     # A scavenge purges the start of the log on all members.
-    subprocess.run([BINARY, "stream", "scavenge", "--http", leader.addresses["http"]], check=True, capture_output=True)
+    subprocess.run([members.BINARY, "stream", "scavenge", "--http", leader.addresses["http"]], check=True, capture_output=True)
     follower.kill()
     producer = ck.Producer(cluster.config | {"transactional.id": "undone"})
     producer.init_transactions(PATIENCE_S)

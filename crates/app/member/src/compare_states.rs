@@ -2,6 +2,7 @@
 //!
 //! A member discards its state only if a majority of the voters agrees on another one. The leader has no special weight.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use daybook::DataDir;
@@ -12,7 +13,6 @@ use daybook_shards::{Digest, Service, ShardHandle, StopSignal};
 use daybook_tier::Tier;
 use daybook_types::{Lsn, RulesVersion};
 use futures::future::join_all;
-use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::Local;

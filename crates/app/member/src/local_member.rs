@@ -80,6 +80,7 @@ impl LocalMember {
             secret: remembered.secret.map(Secret),
             tls: members.tls,
         };
+        let tier = Tier::open(&settings.tier, &data)?;
         replace_different_state(&data, &file, &credentials, &tier).await?;
         let network = Network::new(credentials, SHARD, Handle::current());
         let election_timeout = Duration::from_millis(settings.cluster.election_timeout_ms);
@@ -92,7 +93,6 @@ impl LocalMember {
             may_have_lost_writes: remembered.may_have_lost_writes,
             ..ClusterOptions::default()
         };
-        let tier = Tier::open(&settings.tier, &data)?;
         let connection = tier.as_deref().map(Tier::connection);
         let engine = Daybook::open_member(Arc::clone(&data), options, cluster_options, connection).await?;
         network.deliver_to(engine.log().inbound());

@@ -3,6 +3,7 @@
 //! A pull only fills the incoming directory. The running shard is never switched to it: the next start installs it.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -15,7 +16,6 @@ use daybook_shard::Storage;
 use daybook_snapshot::{HoldChunks, PinId};
 use daybook_tier::Tier;
 use daybook_types::Lsn;
-use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};

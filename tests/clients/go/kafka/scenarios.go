@@ -89,7 +89,7 @@ func topicsRefused(c client) {
 		refused(c, "INVALID_TOPIC_EXCEPTION", "the name "+bad, c.create(bad, 1, 1, nil))
 	}
 	refused(c, "INVALID_PARTITIONS", "no partitions", c.create(c.fresh(), 0, 1, nil))
-	refused(c, "INVALID_REPLICATION_FACTOR", "more replicas than nodes", c.create(c.fresh(), 1, 3, nil))
+	refused(c, "INVALID_REPLICATION_FACTOR", "more replicas than nodes", c.create(c.fresh(), 1, 9, nil))
 	for name, value := range map[string]string{"no.such.config": "1", "retention.ms": "long"} {
 		refused(c, "INVALID_CONFIG", name, c.create(c.fresh(), 1, 1, map[string]string{name: value}))
 	}

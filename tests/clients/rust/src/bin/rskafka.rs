@@ -173,7 +173,7 @@ async fn topics_refused(address: String, prefix: String) {
     for bad in [".", "..", "a b", "a/b", &"x".repeat(250)] {
         refused(ProtocolError::InvalidTopicException, broker.try_create(bad, 1).await, bad);
     }
-    refused(ProtocolError::InvalidReplicationFactor, broker.try_create(&broker.name(2), 3).await, "more than nodes");
+    refused(ProtocolError::InvalidReplicationFactor, broker.try_create(&broker.name(2), 9).await, "more than nodes");
 }
 
 async fn many_topics(address: String, prefix: String) {

@@ -255,8 +255,9 @@ final class AdminScenarios {
                 new DescribeTopicsOptions().partitionSizeLimitPerResponse(3)).allTopicNames().get().get(topic);
         Check.equal(List.of(0, 1, 2, 3, 4, 5, 6),
                 found.partitions().stream().map(partition -> partition.partition()).toList(), "partitions, of three pages");
+        int nodes = session.nodes().size();
         Check.that(found.partitions().stream().allMatch(partition -> partition.leader() != null
-                && partition.replicas().size() == 1 && partition.isr().equals(partition.replicas())), "each with its leader");
+                && partition.replicas().size() == nodes && partition.isr().contains(partition.leader())), "each with its leader");
         Check.fails(UnknownTopicOrPartitionException.class, "a topic that isn't there", () -> session.admin
                 .describeTopics(TopicCollection.ofTopicNames(List.of(session.name()))).allTopicNames().get());
     }
@@ -276,7 +277,7 @@ final class AdminScenarios {
         int node = session.admin.describeCluster().nodes().get().iterator().next().id();
         var partition = new TopicPartition(session.topic(1), 0);
         session.admin.alterPartitionReassignments(
-                Map.of(partition, Optional.of(new NewPartitionReassignment(List.of(node))))).all().get();
+                Map.of(partition, Optional.of(new NewPartitionReassignment(session.nodes())))).all().get();
         Check.equal(Map.of(), session.admin.listPartitionReassignments().reassignments().get(), "under way");
         Check.fails(NoReassignmentInProgressException.class, "nothing to cancel", () -> session.admin
                 .alterPartitionReassignments(Map.of(partition, Optional.empty())).all().get());
@@ -289,11 +290,11 @@ final class AdminScenarios {
     }
 
     private static void quorum(Session session) throws Exception {
-        int node = session.admin.describeCluster().nodes().get().iterator().next().id();
+        int node = session.admin.describeCluster().controller().get().id();
         var quorum = session.admin.describeMetadataQuorum().quorumInfo().get();
         Check.equal(node, quorum.leaderId(), "leader");
-        Collection<Integer> voters = quorum.voters().stream().map(voter -> voter.replicaId()).toList();
-        Check.equal(List.of(node), voters, "voters");
+        Collection<Integer> voters = quorum.voters().stream().map(voter -> voter.replicaId()).sorted().toList();
+        Check.equal(session.nodes(), voters, "voters");
         Check.that(quorum.highWatermark() > 0, "high watermark: " + quorum.highWatermark());
     }
 

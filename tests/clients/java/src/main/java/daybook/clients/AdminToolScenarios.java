@@ -26,7 +26,7 @@ final class AdminToolScenarios {
     }
 
     private static String node(Session session) throws Exception {
-        return session.admin.describeCluster().nodes().get().iterator().next().idString();
+        return session.admin.describeCluster().controller().get().idString();
     }
 
     private static void contains(String want, String got) {
@@ -110,10 +110,12 @@ final class AdminToolScenarios {
 
     private static void reassignments(Session session) throws Exception {
         String topic = session.topic(1);
+        var replicas = session.admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().get(0)
+                .replicas().stream().map(node -> node.id()).toList();
         Path plan = Files.createTempFile("reassignment", ".json");
         try {
             Files.writeString(plan, "{\"version\":1,\"partitions\":[{\"topic\":\"" + topic
-                    + "\",\"partition\":0,\"replicas\":[" + node(session) + "]}]}");
+                    + "\",\"partition\":0,\"replicas\":" + replicas + "}]}");
             String file = plan.toString();
             contains("Successfully started partition reassignment for " + topic + "-0",
                     tool(session, "reassign.ReassignPartitionsCommand", "--execute", "--reassignment-json-file", file));

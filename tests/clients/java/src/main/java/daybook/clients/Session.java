@@ -68,6 +68,11 @@ final class Session implements AutoCloseable {
         return topic;
     }
 
+    /** The ids of all brokers, in ascending order. Each has a replica of every partition. */
+    List<Integer> nodes() throws Exception {
+        return admin.describeCluster().nodes().get().stream().map(node -> node.id()).sorted().toList();
+    }
+
     /** Returns when the topic can be described: Kafka's brokers may learn of it a moment after it was created. */
     void create(NewTopic topic) throws Exception {
         admin.createTopics(List.of(topic)).all().get();

@@ -65,7 +65,7 @@ final class ToolScenarios {
         Check.eventually("it is listed",
                 () -> tool(session, "TopicCommand", "--list").lines().anyMatch(line -> line.equals(name)));
         String described = tool(session, "TopicCommand", "--describe", "--topic", name);
-        Check.that(described.contains("PartitionCount: 3\tReplicationFactor: 1"), "describe: " + described);
+        Check.that(described.contains("PartitionCount: 3\tReplicationFactor: " + session.nodes().size()), "describe: " + described);
         Check.that(described.contains("retention.ms=60000"), "describe shows what was set: " + described);
         Check.equal(4L, described.lines().count(), "lines of the description: one and three");
         Check.equal("", tool(session, "TopicCommand", "--describe", "--unavailable-partitions").strip(), "unavailable");
@@ -81,7 +81,7 @@ final class ToolScenarios {
             {"Topic '" + name + "' already exists", "--create", "--topic", name},
             {"opic name", "--create", "--topic", "a b"},
             {"The partitions must be greater than 0", "--create", "--topic", session.name(), "--partitions", "0"},
-            {"eplicat", "--create", "--topic", session.name(), "--replication-factor", "2"},
+            {"eplicat", "--create", "--topic", session.name(), "--replication-factor", "9"},
             {"does not exist as expected", "--describe", "--topic", session.name()},
             {"does not exist as expected", "--delete", "--topic", session.name()},
         };

@@ -51,9 +51,9 @@ final class TopicScenarios {
 
     private static void topics(Session session) throws Exception {
         String name = session.name();
-        var created = session.admin.createTopics(List.of(new NewTopic(name, 3, (short) 1)));
+        var created = session.admin.createTopics(List.of(new NewTopic(name, 3, (short) session.nodes().size())));
         Check.equal(3, created.numPartitions(name).get(), "partitions in the answer");
-        Check.equal(1, created.replicationFactor(name).get(), "replication factor in the answer");
+        Check.equal(session.nodes().size(), created.replicationFactor(name).get(), "replication factor in the answer");
         Check.eventually("it is listed", () -> session.admin.listTopics().names().get().contains(name));
         Uuid id = created.topicId(name).get();
         Check.that(!id.equals(Uuid.ZERO_UUID), "a topic has an id");
@@ -63,7 +63,7 @@ final class TopicScenarios {
         Check.equal(1, describe(session, byDefault).partitions().size(), "partitions by default");
 
         String placed = session.name();
-        int node = session.admin.describeCluster().nodes().get().iterator().next().id();
+        int node = session.admin.describeCluster().controller().get().id();
         session.create(new NewTopic(placed, Map.of(0, List.of(node), 1, List.of(node))));
         Check.equal(2, describe(session, placed).partitions().size(), "partitions placed by hand");
 
@@ -78,8 +78,8 @@ final class TopicScenarios {
         Check.equal(List.of(0, 1, 2), description.partitions().stream().map(p -> p.partition()).toList(), "partitions");
         for (var partition : description.partitions()) {
             Check.equal(node, partition.leader().id(), "leader");
-            Check.equal(List.of(node), partition.replicas().stream().map(n -> n.id()).toList(), "replicas");
-            Check.equal(List.of(node), partition.isr().stream().map(n -> n.id()).toList(), "in-sync replicas");
+            Check.equal(session.nodes(), partition.replicas().stream().map(n -> n.id()).sorted().toList(), "replicas");
+            Check.that(partition.isr().contains(partition.leader()) && partition.replicas().containsAll(partition.isr()), "in-sync replicas");
         }
         var byId = session.admin.describeTopics(TopicCollection.ofTopicIds(List.of(id))).topicIdValues().get(id).get();
         Check.equal(name, byId.name(), "described by id");
@@ -108,7 +108,7 @@ final class TopicScenarios {
                 () -> create(session, dotted.replace('.', '_'), 1));
         Check.fails(InvalidPartitionsException.class, "no partitions", () -> create(session, session.name(), 0));
         Check.fails(InvalidReplicationFactorException.class, "more replicas than nodes", () -> session.admin
-                .createTopics(List.of(new NewTopic(session.name(), 1, (short) 3))).all().get());
+                .createTopics(List.of(new NewTopic(session.name(), 1, (short) 9))).all().get());
         Check.fails(InvalidConfigurationException.class, "an unknown config",
                 () -> session.topic(1, "no.such.config", "1"));
         Check.fails(InvalidConfigurationException.class, "a config with a wrong value",

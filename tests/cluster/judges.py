@@ -1,0 +1,72 @@
+"""Decides whether what the clients saw could have come from one log. No I/O. The examples are run before each campaign."""
+
+import itertools
+import math
+import typing
+
+
+class Violation(Exception):
+    pass
+
+
+class Operation(typing.NamedTuple):
+    """A call on one stream. Times are from one monotonic clock."""
+
+    # "read", or the outcome of an append: "appended", "conflict" or "unknown".
+    kind: str
+    # The version that was read, or that the event was meant to get.
+    version: int
+    event: str
+    begin: float
+    end: float
+
+
+def require(holds, problem):
+    if not holds:
+        raise Violation(problem)
+
+
+def same(what, expected, found):
+    """Finds lost, doubled, reordered and changed items.
+
+    >>> same("records", [1, 2], [1, 2, 2])
+    Traceback (most recent call last):
+    judges.Violation: records: item 2 is 2, expected None
+    """
+    for index, (wanted, got) in enumerate(itertools.zip_longest(expected, found)):
+        require(wanted == got, f"{what}: item {index} is {got!r}, expected {wanted!r}")
+
+
+def linearizable(operations, stream):
+    """Checks the calls on a stream against its final events.
+
+    The versions fix the order of the appends. The history is therefore linearizable if each event can be given a moment, in that
+    order, which is after every call that missed it began and before every call that noticed it ended.
+
+    >>> a, b = Operation("appended", 0, "a", 0, 1), Operation("unknown", 1, "b", 2, 3)
+    >>> linearizable([a, b, Operation("read", 0, "a", 4, 5), Operation("conflict", 1, "c", 6, 7)], ["a", "b"])
+    >>> linearizable([a, b, Operation("conflict", 1, "c", 4, 5), Operation("read", 0, "a", 6, 7)], ["a", "b"])
+    Traceback (most recent call last):
+    judges.Violation: version 1 existed at 5, but not at 6
+    >>> linearizable([a, b._replace(kind="appended")], ["a"])
+    Traceback (most recent call last):
+    judges.Violation: Operation(kind='appended', version=1, event='b', begin=2, end=3) needs a version that the stream does not have
+    >>> linearizable([a, b], ["a", "b", "b"])
+    Traceback (most recent call last):
+    judges.Violation: no append can have stored b as version 2
+    >>> linearizable([a, b, Operation("appended", 1, "c", 2, 3)], ["a", "b"])
+    Traceback (most recent call last):
+    judges.Violation: version 1 was c, and is b
+    """
+    began = {(call.version, call.event): call.begin for call in operations if call.kind in ("appended", "unknown")}
+    for version, event in enumerate(stream):
+        require((version, event) in began, f"no append can have stored {event} as version {version}")
+    absent_at, present_at = [began[stored] for stored in enumerate(stream)] + [0], [math.inf] * len(stream)
+    for call in (call for call in operations if call.kind != "unknown"):
+        require(call.version < len(stream), f"{call} needs a version that the stream does not have")
+        require(call.kind == "conflict" or stream[call.version] == call.event, f"version {call.version} was {call.event}, and is {stream[call.version]}")
+        present_at[call.version] = min(present_at[call.version], call.end)
+        if call.kind == "read":
+            absent_at[call.version + 1] = max(absent_at[call.version + 1], call.begin)
+    for version, (absent, present) in enumerate(zip(itertools.accumulate(absent_at, max), present_at)):
+        require(absent <= present, f"version {version} existed at {present}, but not at {absent}")
