@@ -164,7 +164,8 @@ impl<M: ApplyTarget> Consensus<M> {
     /// Set while the leader's log begins after the end of this member's.
     pub fn snapshot_needed(&self) -> Option<SnapshotNeeded> {
         let applied = self.applied();
-        self.local.lock().snapshot_needed.clone().filter(|needed| needed.lsn > applied)
+        // A member that has applied nothing also reports LSN 0, although it lacks that entry.
+        self.local.lock().snapshot_needed.clone().filter(|needed| needed.lsn > applied || applied == Lsn(0))
     }
 
     /// Fails once the engine has stopped, which it does when storage fails.

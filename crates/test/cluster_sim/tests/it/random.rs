@@ -61,6 +61,13 @@ fn random_faults_break_no_guarantee() {
     }
 }
 
+/// In this run, an empty member joins a leader that has purged only the entry at LSN 0.
+#[test]
+fn a_member_that_lacks_only_the_first_entry_pulls_a_snapshot() {
+    let report = simulate(8583, random_run());
+    assert!(report.violation.is_none(), "{report}");
+}
+
 pub async fn random_run() {
     let settings = Settings {
         voters: pick(&[3, 3, 5]),
