@@ -24,6 +24,7 @@ class BalancedCluster:
         self.addresses = {name: listen(self.serve, listener) for name, listener in (("kafka", "kafka"), ("events", "http"), ("sql", "sql"))}
         self.kills, self.wrong, self.changing, self.is_over = [], [], threading.Lock(), threading.Event()
         self.leader, self.leader_seen = None, 0
+        self.no_kills, self.repeated = threading.Lock(), []
         self.killer = threading.Thread(target=self.kill_at_intervals, args=(kill_seconds,), daemon=True)
         self.killer.start()
 
@@ -46,7 +47,7 @@ class BalancedCluster:
         due = time.monotonic() + seconds
         try:
             while seconds and not self.is_over.wait(due - time.monotonic()):
-                with self.changing:
+                with self.no_kills, self.changing:
                     victim = self.cluster.settle()[len(self.kills) % 3 // 2]
                     self.kills.append(time.monotonic())
                     victim.kill()
@@ -73,5 +74,5 @@ class BalancedCluster:
         except RuntimeError as error:
             self.wrong.append(str(error))
         self.directory.cleanup()
-        print(f"{len(self.kills)} members were killed at intervals")
+        print(f"{len(self.kills)} members were killed; {len(self.repeated)} scenarios were interrupted, and repeated without kills:", *self.repeated, sep="\n  ")
         return self.wrong

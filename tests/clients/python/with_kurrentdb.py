@@ -542,7 +542,7 @@ def deadlines(store):
 def connect(store):
     """With several hosts in the connection string, the client first requests the members of the cluster."""
     members = store.db.read_gossip()
-    equal(1, len(members), "members")
+    equal(1, sum(member.state == "NODE_STATE_LEADER" for member in members), "leaders")
     with KurrentDBClient(f"kurrentdb+discover://{store.db.connection_target}?Tls=false&NodePreference=leader") as again:
         equal(NO_STREAM, again.get_current_version(store.stream()), "through discovery")
     refused(KurrentDBClientError, "projections are not offered", lambda: store.db.get_projection_statistics("none"))

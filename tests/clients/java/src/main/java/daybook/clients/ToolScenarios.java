@@ -241,7 +241,7 @@ final class ToolScenarios {
             Check.eventually("newtopic is gone", () -> !session.admin.listTopics().names().get().contains("newtopic"));
         }
         Tool.ok("", "ClientCompatibilityTest", "--bootstrap-server", session.bootstrap, "--topic", session.name(),
-                "--num-cluster-nodes", "1", "--offsets-for-times-supported", "true", "--cluster-id-supported", "true",
+                "--num-cluster-nodes", "" + session.nodes().size(), "--offsets-for-times-supported", "true", "--cluster-id-supported", "true",
                 "--expect-record-too-large-exception", "false", "--create-topics-supported", "true",
                 "--describe-configs-supported", "true", "--idempotent-producer-supported", "true",
                 "--describe-acls-supported", String.valueOf(acls));
