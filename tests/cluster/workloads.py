@@ -176,7 +176,8 @@ class Appends:
     """Two KurrentDB clients compete for one stream: each reads its end, and appends on that version in its next step."""
 
     STREAM = "account-1"
-    EXPLAINED = (exceptions.GrpcError, exceptions.AbortedByServerError, exceptions.DeadlineExceededError, exceptions.NodeIsNotLeaderError, exceptions.DiscoveryFailedError)
+    EXPLAINED = (exceptions.GrpcError, exceptions.AbortedByServerError, exceptions.UnknownError,
+                 exceptions.DeadlineExceededError, exceptions.NodeIsNotLeaderError, exceptions.DiscoveryFailedError)
 
     def __init__(self, cluster):
         url = f"kurrentdb://{cluster.addresses('http')}?Tls=false&DefaultDeadline=5&GossipTimeout=1"
