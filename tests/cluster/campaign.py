@@ -29,7 +29,10 @@ class Campaign:
     def __init__(self, options, directory, postgres):
         self.options, self.rng, self.network = options, random.Random(options.seed), Network()
         self.kills, self.faults = collections.Counter(), collections.Counter()
-        self.cluster = Cluster(directory, SETTINGS | dict(options.set), options.members, options.upgrade_from or BINARY, self.network.attach)
+        # An older program may not know these settings.
+        self.settings = SETTINGS | {"cluster.compare_interval_ms": 1000} | dict(options.set)
+        settings, binary = (SETTINGS, options.upgrade_from) if options.upgrade_from else (self.settings, BINARY)
+        self.cluster = Cluster(directory, settings, options.members, binary, self.network.attach)
         produced = [workloads.Idempotent(self.cluster), workloads.Transactional(self.cluster)]
         self.writers = [*produced, workloads.Appends(self.cluster), workloads.Source(self.cluster, postgres)]
         self.workloads = [*self.writers, workloads.Views(self.cluster, *produced)]
@@ -89,6 +92,7 @@ class Campaign:
         for member in members:
             member.stop()
             member.binary = BINARY
+            member.settings |= self.settings
             self.cluster.settle()
             self.lead(member)
             if member is not members[-1]:
