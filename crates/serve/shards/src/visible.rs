@@ -144,6 +144,8 @@ impl VisibleRecords {
         if !self.from.is_beginning() {
             return Err(VisibleError::Trimmed { partition: self.partition, wanted: self.next, start });
         }
+        // The start can be inside a batch, which is still stored whole.
+        self.note_found(start, start);
         self.next = start;
         Ok(())
     }
