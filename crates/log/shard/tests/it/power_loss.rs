@@ -79,14 +79,19 @@ async fn a_change_of_members_is_not_forgotten() {
 #[tokio::test(start_paused = true)]
 async fn a_durable_write_survives_the_loss_of_all_power_and_an_applied_one_need_not() {
     for (syncs, stage) in [(true, Stage::Durable), (false, Stage::Applied)] {
-        let mut group = unsynced(3).await;
-        group.write_all(0, 0..49).await;
-        assert_eq!(group.submit(1, 49, Terms { syncs, ..Terms::default() }).await.await.unwrap().stage, stage);
-        for node in 0..3 {
-            group.cut_power(node).await;
+        // A power failure keeps a random part of what was not fsynced.
+        let mut is_always_kept = true;
+        for (first, second) in [(0, 1), (0, 2), (1, 2)] {
+            let mut group = unsynced(3).await;
+            group.write_all(0, 0..49).await;
+            assert_eq!(group.submit(1, 49, Terms { syncs, ..Terms::default() }).await.await.unwrap().stage, stage);
+            for node in 0..3 {
+                group.cut_power(node).await;
+            }
+            group.start(first).await;
+            group.start(second).await;
+            is_always_kept &= group.values(group.leader().await).len() == 50;
         }
-        group.start(1).await;
-        group.start(2).await;
-        assert_eq!(group.values(group.leader().await).len() == 50, syncs);
+        assert_eq!(is_always_kept, syncs);
     }
 }
