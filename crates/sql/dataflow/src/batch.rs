@@ -37,12 +37,6 @@ impl ZBatch {
         self.weights.len()
     }
 
-    /// Removes insertions and retractions that cancel each other. Fails if the values of a column cannot be compared.
-    pub fn net_change(self) -> Result<Self, ArrowError> {
-        let codec = RowCodec::of_schema(&self.rows.schema())?;
-        self.consolidate(&codec)
-    }
-
     /// The same rows under another schema of the same types.
     pub(crate) fn with_schema(self, schema: &SchemaRef) -> Result<Self, ArrowError> {
         if Arc::ptr_eq(&self.rows.schema(), schema) {

@@ -1,6 +1,6 @@
 //! SUBSCRIBE: streams the changes to a query's result.
 //!
-//! A query that only filters and projects a materialized view follows that view. Any other query becomes a temporary view,
+//! A query that reads only one materialized view follows that view. Any other query becomes a temporary view,
 //! built from the log and maintained while the subscription lasts. Queries that cannot be maintained are refused.
 
 use std::collections::VecDeque;
@@ -11,9 +11,10 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::DataFusionError;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
+use daybook_dataflow::ZBatch;
 use daybook_query::{SqlError, to_sql_error};
 use daybook_types::Lsn;
-use daybook_view::{Subscription, SubscriptionError, SubscriptionEvent, TemporaryView, ViewHandle};
+use daybook_view::{Snapshot, Subscription, SubscriptionError, SubscriptionEvent, TemporaryView, ViewHandle};
 
 use super::view_selection::Selection;
 use crate::position::RequestedPosition;
@@ -46,7 +47,7 @@ impl Session {
             return Err(SqlError::unsupported("a SUBSCRIBE cannot have parameters")
                 .with_hint("write the values into the query"));
         }
-        let selected = Selection::of(&planned.plan, self.context().state()).filter(|_| planned.keep);
+        let selected = Selection::of(&subscribe.select, &self.context().with_names(Arc::new(self.names())));
         let mut uses = planned.uses.clone();
         let (view, selection, temporary) = match selected {
             Some((view, selection)) => (view, selection, None),
@@ -96,7 +97,8 @@ impl Session {
         };
         let stream = futures::stream::unfold(Some(changes), |changes| async move {
             let mut changes = changes?;
-            match changes.next().await {
+            // A step of the dataflow polls its plans until they finish, so they must not wait for a new task budget.
+            match tokio::task::unconstrained(changes.next()).await {
                 Ok(batch) => Some((Ok(batch), Some(changes))),
                 Err(error) => Some((Err(DataFusionError::External(Box::new(error))), None)),
             }
@@ -153,25 +155,39 @@ impl Changes {
     /// Opens the snapshot, if requested, and the changes that follow it.
     async fn begin(&mut self) -> Result<(), SqlError> {
         if let Some(from) = self.from {
+            if self.selection.has_state {
+                self.start_from(self.view.scan(from).map_err(|error| snapshot_error(&error))?, false)?;
+            }
             self.subscription = Some(self.view.subscribe(from));
             return Ok(());
         }
         view_progress::report_until(&self.view, &self.notices, self.built()).await?;
         let (snapshot, subscription) = self.view.snapshot_and_subscribe().map_err(|error| snapshot_error(&error))?;
         let lsn = snapshot.lsn;
-        if self.options.snapshot {
-            for rows in snapshot {
-                let rows = rows.map_err(|error| snapshot_error(&error))?;
-                let weights = vec![1; rows.num_rows()];
-                let selected = self.selection.rows(rows, weights).map_err(to_sql_error)?;
-                self.push(lsn, &selected.rows, selected.weights)?;
-            }
+        if self.options.snapshot || self.selection.has_state {
+            self.start_from(snapshot, self.options.snapshot)?;
         }
         if self.options.progress {
             self.progress(lsn)?;
         }
         self.subscription = Some(subscription);
         Ok(())
+    }
+
+    fn start_from(&mut self, snapshot: Snapshot, is_sent: bool) -> Result<(), SqlError> {
+        let (lsn, mut parts) = (snapshot.lsn, Vec::new());
+        for rows in snapshot {
+            let rows = rows.map_err(|error| snapshot_error(&error))?;
+            parts.push(ZBatch { weights: vec![1; rows.num_rows()], rows });
+            if !self.selection.has_state {
+                self.send(lsn, std::mem::take(&mut parts))?;
+            }
+        }
+        if is_sent { self.send(lsn, parts) } else { self.selection.apply(parts).map(drop) }
+    }
+
+    fn send(&mut self, lsn: Lsn, changes: Vec<ZBatch>) -> Result<(), SqlError> {
+        self.selection.apply(changes)?.into_iter().try_for_each(|change| self.push(lsn, &change.rows, change.weights))
     }
 
     /// Waits until the view can be read at all.
@@ -196,10 +212,7 @@ impl Changes {
 
     fn take(&mut self, event: SubscriptionEvent) -> Result<(), SqlError> {
         match event {
-            SubscriptionEvent::Change(change) => {
-                let selected = self.selection.change(&change.batch).map_err(to_sql_error)?;
-                self.push(change.lsn, &selected.rows, selected.weights)
-            }
+            SubscriptionEvent::Change(change) => self.send(change.lsn, vec![ZBatch::clone(&change.batch)]),
             SubscriptionEvent::Progress(lsn) if self.options.progress => self.progress(lsn),
             SubscriptionEvent::Progress(_) => Ok(()),
         }

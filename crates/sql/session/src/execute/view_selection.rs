@@ -1,93 +1,72 @@
-//! Filters and projections of one materialized view. They need no state, so a subscription applies them to the view's own
-//! rows and changes.
+//! A query over one materialized view. A subscription computes it from the view's own rows and changes, so it does not
+//! read the view's topics.
 
-use std::sync::Arc;
-
-use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
-use datafusion::arrow::compute::filter_record_batch;
-use datafusion::arrow::datatypes::SchemaRef;
-use datafusion::common::Result;
-use datafusion::common::cast::as_boolean_array;
+use datafusion::common::tree_node::Transformed;
 use datafusion::datasource::source_as_provider;
-use datafusion::execution::SessionState;
-use datafusion::logical_expr::LogicalPlan;
-use datafusion::physical_expr::PhysicalExpr;
-use daybook_dataflow::ZBatch;
+use datafusion::logical_expr::{LogicalPlan, TableScan};
+use daybook_dataflow::{
+    Dataflow, DataflowError, Input, Source, SourceId, StateTables, ZBatch, compile, optimize_for_maintenance,
+};
+use daybook_query::{QueryContext, SqlError, to_sql_error, transform_plan};
 use daybook_view::ViewHandle;
+use parking_lot::Mutex;
 
 use crate::relations::ViewScan;
+
+/// The state of a subscription is in memory.
+const STATE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The default selects all rows and columns.
 #[derive(Default)]
 pub(super) struct Selection {
-    steps: Vec<Step>,
-}
-
-enum Step {
-    Columns(Vec<usize>),
-    Filter(Arc<dyn PhysicalExpr>),
-    Project(Vec<Arc<dyn PhysicalExpr>>, SchemaRef),
+    /// The mutex only lets a stream that is shared between threads own the dataflow.
+    dataflow: Option<Mutex<Dataflow>>,
+    /// Whether the result of a change depends on the rows before it.
+    pub has_state: bool,
 }
 
 impl Selection {
-    /// Returns `None` if the optimized `plan` does more than filter and project a view.
-    pub(super) fn of(plan: &LogicalPlan, state: &SessionState) -> Option<(ViewHandle, Self)> {
-        let (input, step) = match plan {
-            // The filters of the scan are repeated above it.
-            LogicalPlan::TableScan(scan) if scan.fetch.is_none() => {
-                let view = source_as_provider(&scan.source).ok()?.downcast_ref::<ViewScan>()?.view.clone();
-                let columns = scan
-                    .projection
-                    .clone()
-                    .filter(|columns| !columns.iter().copied().eq(0..view.schema().fields().len()));
-                return Some((view, Self { steps: columns.into_iter().map(Step::Columns).collect() }));
+    /// Returns `None` if `select` reads anything but one view, or cannot be maintained.
+    pub(super) fn of(select: &str, context: &QueryContext) -> Option<(ViewHandle, Self)> {
+        let mut views = Vec::new();
+        let plan = transform_plan(context.maintainable(select).ok()?, &mut |node| {
+            if let LogicalPlan::TableScan(scan) = &node {
+                views.push(view_of(scan));
             }
-            LogicalPlan::SubqueryAlias(alias) => return Self::of(&alias.input, state),
-            LogicalPlan::Filter(filter) => (
-                &filter.input,
-                Step::Filter(state.create_physical_expr(filter.predicate.clone(), filter.input.schema()).ok()?),
-            ),
-            LogicalPlan::Projection(own) => {
-                let columns =
-                    own.expr.iter().map(|column| state.create_physical_expr(column.clone(), own.input.schema()).ok());
-                (&own.input, Step::Project(columns.collect::<Option<_>>()?, Arc::clone(own.schema.inner())))
-            }
-            _ => return None,
+            Ok(Transformed::no(node))
+        });
+        let view = views.pop()??;
+        let plan = optimize_for_maintenance(plan.ok()?.data, context.state()).ok()?;
+        let source = |scan: &TableScan| {
+            (view_of(scan)?.name() == view.name()).then_some(Source { id: SourceId(0), keyed: false, key: None })
         };
-        let (view, mut selection) = Self::of(input, state)?;
-        selection.steps.push(step);
-        Some((view, selection))
+        let dataflow = compile(&plan, context.state(), &source, StateTables::in_memory()).ok()?;
+        let operators = dataflow.operators();
+        let has_state = operators.iter().any(|operator| !matches!(operator.name, "Source" | "Filter" | "Project"));
+        let is_whole =
+            !has_state && operators.len() == 1 && dataflow.schema().fields().len() == view.schema().fields().len();
+        Some((view, Self { dataflow: (!is_whole).then(|| Mutex::new(dataflow)), has_state }))
     }
 
-    /// The selected part of a change. It is empty if only other columns have changed.
-    pub(super) fn change(&self, change: &ZBatch) -> Result<ZBatch> {
-        let selected = self.rows(change.rows.clone(), change.weights.clone())?;
-        if self.steps.iter().all(|step| matches!(step, Step::Filter(_))) {
-            return Ok(selected);
+    /// The changes to the query's result. With state, the first call must pass all rows of the view.
+    pub(super) fn apply(&mut self, changes: Vec<ZBatch>) -> Result<Vec<ZBatch>, SqlError> {
+        let Some(dataflow) = self.dataflow.as_mut().map(Mutex::get_mut) else { return Ok(changes) };
+        let inputs = changes.into_iter().map(|change| (SourceId(0), Input::Changes(change))).collect();
+        let change = dataflow.step(inputs).map_err(|error| match error {
+            DataflowError::Compute(error) => to_sql_error(error),
+            error => SqlError::internal(error.to_string()),
+        })?;
+        if dataflow.state_bytes() > STATE_BYTES_MAX {
+            return Err(SqlError::new(
+                "53200",
+                format!("the subscription needs more than {STATE_BYTES_MAX} bytes of memory"),
+            )
+            .with_hint("create a materialized view for the query, and subscribe to it"));
         }
-        Ok(selected.net_change()?)
+        Ok(vec![change])
     }
+}
 
-    /// `weights` has one entry for each row.
-    pub(super) fn rows(&self, mut rows: RecordBatch, mut weights: Vec<i64>) -> Result<ZBatch> {
-        for step in &self.steps {
-            let count = rows.num_rows();
-            rows = match step {
-                Step::Columns(columns) => rows.project(columns)?,
-                Step::Filter(condition) => {
-                    let holds = condition.evaluate(&rows)?.into_array(count)?;
-                    let holds = as_boolean_array(&holds)?;
-                    weights =
-                        weights.into_iter().zip(holds).filter_map(|(weight, holds)| holds?.then_some(weight)).collect();
-                    filter_record_batch(&rows, holds)?
-                }
-                Step::Project(columns, schema) => {
-                    let columns = columns.iter().map(|column| column.evaluate(&rows)?.into_array(count));
-                    let options = RecordBatchOptions::new().with_row_count(Some(count));
-                    RecordBatch::try_new_with_options(Arc::clone(schema), columns.collect::<Result<_>>()?, &options)?
-                }
-            };
-        }
-        Ok(ZBatch { rows, weights })
-    }
+fn view_of(scan: &TableScan) -> Option<ViewHandle> {
+    Some(source_as_provider(&scan.source).ok()?.downcast_ref::<ViewScan>()?.view.clone())
 }

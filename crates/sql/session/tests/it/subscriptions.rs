@@ -38,7 +38,7 @@ async fn a_view_is_followed_from_a_snapshot() {
 #[tokio::test]
 async fn a_query_is_followed_as_a_view_of_its_own() {
     let (node, topic, mut client) = Node::with_orders().await;
-    let mut changes = stream(&mut client, "SUBSCRIBE (SELECT DISTINCT customer FROM spend WHERE total > 5)").await;
+    let mut changes = stream(&mut client, "SUBSCRIBE (SELECT DISTINCT customer FROM orders WHERE amount > 5)").await;
     assert_eq!(take(&mut changes, 1).await, ["1|false|ann"]);
     node.order(topic, 2, "bob", "40").await;
     assert_eq!(take(&mut changes, 1).await, ["1|false|bob"]);
@@ -67,5 +67,8 @@ async fn a_part_of_a_view_follows_that_view() {
     // A new view would not have these earlier changes.
     let text = format!("SUBSCRIBE (SELECT upper(customer) FROM spend s WHERE total > 5) AS OF LSN {from}");
     assert_eq!(take(&mut stream(&mut client, &text).await, 1).await, ["1|false|BOB"]);
+    let text = format!("SUBSCRIBE (SELECT string_agg(customer, ',' ORDER BY customer) FROM spend) AS OF LSN {from}");
+    assert_eq!(take(&mut stream(&mut client, &text).await, 2).await, ["-1|false|ann,bob", "1|false|ann,bob,eve"]);
+    assert_eq!(take(&mut stream(&mut client, "SUBSCRIBE (SELECT count(*) FROM spend)").await, 1).await, ["1|false|3"]);
     assert_eq!(client.error("SUBSCRIBE (SELECT now() FROM spend)").await.sqlstate, "42P17");
 }
