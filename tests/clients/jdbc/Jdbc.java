@@ -287,7 +287,7 @@ public final class Jdbc {
                 }
                 throw new AssertionError(each.getKey() + " succeeded");
             }
-            equal(1L, one(db, "SELECT 1"), "the connection goes on");
+            equal(1, one(db, "SELECT 1"), "the connection goes on");
         }
     }
 
@@ -345,7 +345,7 @@ public final class Jdbc {
                 equal("57014", error.getSQLState(), error.getMessage());
             }
             cancelled.get(30, TimeUnit.SECONDS);
-            equal(1L, one(db, "SELECT 1"), "the connection goes on");
+            equal(1, one(db, "SELECT 1"), "the connection goes on");
             that(db.unwrap(PGConnection.class).getBackendPID() != 0, "a process id");
         }
     }

@@ -107,11 +107,9 @@ def ordering(both):
         rows = ", ".join(f"({number}, {value.strip()}::{pg_type})" for number, value in enumerate(values.split(",")))
         for order in ["v", "v DESC", "v NULLS FIRST", "v DESC NULLS LAST"]:
             queries[f"SELECT v FROM (VALUES {rows}) AS t(n, v) ORDER BY {order}, n"] = None
-        # Sorting and comparison use the length of an interval. Grouping uses its fields.
-        reason = "intervals are equal if their parts are" if pg_type == "interval" else None
-        queries[f"SELECT count(DISTINCT v), count(v), count(*) FROM (VALUES {rows}) AS t(n, v)"] = reason
+        queries[f"SELECT count(DISTINCT v), count(v), count(*) FROM (VALUES {rows}) AS t(n, v)"] = None
         if pg_type not in ("boolean", "uuid", "bytea"):
-            queries[f"SELECT min(v), max(v) FROM (VALUES {rows}) AS t(n, v)"] = reason
+            queries[f"SELECT min(v), max(v) FROM (VALUES {rows}) AS t(n, v)"] = None
     both.same(queries)
 
 

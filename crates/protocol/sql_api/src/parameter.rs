@@ -41,7 +41,9 @@ pub fn decode(bound: Bound<'_>, wanted: &DataType, time_zone: &str) -> Result<Sc
         Format::Text => text::decode(bound.pg_type, utf8(bytes)?, time_zone)?,
         Format::Binary => binary::decode(bound.pg_type, bytes, time_zone)?,
     };
-    if value.data_type() == *wanted {
+    // These precisions stand for `numeric` without a precision, in which a value keeps its scale.
+    let keeps_scale = matches!((&value, wanted), (ScalarValue::Decimal128(..), DataType::Decimal128(37.., _)));
+    if keeps_scale || value.data_type() == *wanted {
         return Ok(value);
     }
     match fit_decimal(&value, wanted) {

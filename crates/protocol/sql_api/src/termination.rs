@@ -82,6 +82,7 @@ impl From<EncodeError> for Failure {
 /// Maps an encoding error to its SQLSTATE.
 pub fn sql_error(error: &EncodeError) -> SqlError {
     let sqlstate = match error {
+        EncodeError::Numeric(error) => error.sqlstate(),
         EncodeError::OutOfRange { .. } => "22003",
         EncodeError::Uuid { .. } => "22P02",
         EncodeError::Ragged => "2202E",

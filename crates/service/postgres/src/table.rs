@@ -50,7 +50,6 @@ pub(crate) struct Column {
     /// The name and a colon, as JSON.
     label: Vec<u8>,
     shape: Shape,
-    has_numerics: bool,
     pub is_taken: bool,
     pub is_masked: bool,
 }
@@ -69,7 +68,7 @@ impl Table {
                     is_taken: is_key || listed.is_empty() || listed.contains(&column),
                     is_masked: !is_key && source.mask.contains(&masked),
                     shape: types.shape(type_oid),
-                    has_numerics: types.has_numerics(type_oid),
+
                     name: column,
                     is_key,
                     type_oid,
@@ -145,15 +144,10 @@ impl Table {
         let mut has_changed = false;
         for (column, value) in self.columns.iter().zip(row).filter(|(column, _)| column.is_taken && !column.is_masked) {
             let is_array = matches!(column.shape, Shape::Array { .. });
-            let (Value::Text(text), true) = (value, is_array || column.has_numerics) else { continue };
+            let (Value::Text(text), true) = (value, is_array) else { continue };
             let before = extents.get(&column.name).copied().unwrap_or_default();
             let mut extent = before;
-            if is_array {
-                extent.add_array(text);
-            }
-            if column.has_numerics {
-                extent.add_numbers(text);
-            }
+            extent.add_array(text);
             if extent != before {
                 extents.insert(column.name.clone(), extent);
                 has_changed = true;

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::CaptureError;
 use crate::array_to_json;
 use crate::connection::Connection;
-use crate::extent::Extent;
+use crate::extent::{Extent, numeric};
 
 /// PostgreSQL's limit for arrays.
 const DIMENSIONS_MAX: usize = 6;
@@ -125,7 +125,7 @@ impl Types {
             (1114, _) => "TIMESTAMP".to_owned(),
             (1184, _) => "TIMESTAMPTZ".to_owned(),
             (1186, _) => "INTERVAL".to_owned(),
-            (1700, _) => extent.numeric(modifier),
+            (1700, _) => numeric(modifier),
             (2950, _) => "UUID".to_owned(),
             (3802, _) => "JSONB".to_owned(),
             (_, Some(Kind::Domain(base, modifier))) => self.sql(*base, *modifier, extent),
@@ -136,14 +136,6 @@ impl Types {
                 self.sql(*element, modifier, inner) + &"[]".repeat(extent.dimensions.clamp(1, DIMENSIONS_MAX))
             }
             _ => "TEXT".to_owned(),
-        }
-    }
-
-    /// Whether the type is `numeric`, or a domain or array of it.
-    pub fn has_numerics(&self, oid: u32) -> bool {
-        match self.known.get(&oid).map(|found| &found.kind) {
-            Some(Kind::Domain(inner, _) | Kind::Array(inner)) => self.has_numerics(*inner),
-            _ => oid == 1700,
         }
     }
 

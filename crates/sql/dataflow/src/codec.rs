@@ -13,6 +13,8 @@ use datafusion::arrow::row::{RowConverter, Rows, SortField};
 pub(crate) struct RowCodec {
     /// `None` if there are no columns; each row is then empty.
     converter: Option<RowConverter>,
+    /// The number of leading columns in which -0 is encoded as 0.
+    keys: usize,
 }
 
 impl RowCodec {
@@ -27,14 +29,21 @@ impl RowCodec {
     /// Creates a codec whose bytes sort in the order given by `fields`.
     pub fn sorted(fields: Vec<SortField>) -> Result<Self, ArrowError> {
         let converter = if fields.is_empty() { None } else { Some(RowConverter::new(fields)?) };
-        Ok(Self { converter })
+        Ok(Self { converter, keys: 0 })
+    }
+
+    /// Encodes the first `keys` columns for comparison. The others are values that must be returned unchanged.
+    pub fn with_keys(self, keys: usize) -> Self {
+        Self { keys, ..self }
     }
 
     pub fn encode(&self, columns: &[ArrayRef]) -> Result<Encoded, ArrowError> {
         let Some(converter) = &self.converter else { return Ok(Encoded { rows: None }) };
-        let has_floats = columns.iter().any(|column| column.data_type().is_floating());
+        let (keys, values) = columns.split_at(self.keys.min(columns.len()));
+        let has_floats = keys.iter().any(|column| column.data_type().is_floating());
         let rows = match has_floats {
-            true => converter.convert_columns(&columns.iter().map(with_one_zero).collect::<Vec<_>>()),
+            true => converter
+                .convert_columns(&keys.iter().map(with_one_zero).chain(values.iter().cloned()).collect::<Vec<_>>()),
             false => converter.convert_columns(columns),
         };
         let rows = Some(rows?);

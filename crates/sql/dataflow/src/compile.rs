@@ -268,7 +268,7 @@ impl Compiler<'_> {
     /// A codec for the values of `expressions` over rows of `schema`.
     fn codec_of(&self, expressions: &[Arc<dyn PhysicalExpr>], schema: &SchemaRef) -> Result<RowCodec, CompileError> {
         let types = expressions.iter().map(|expression| expression.data_type(schema));
-        row_codec(types.collect::<Result<Vec<_>, _>>()?)
+        Ok(row_codec(types.collect::<Result<Vec<_>, _>>()?)?.with_keys(expressions.len()))
     }
 }
 
@@ -324,9 +324,13 @@ fn place_of_column(expression: &Arc<dyn PhysicalExpr>) -> Option<usize> {
     expression.downcast_ref::<datafusion::physical_expr::expressions::Column>().map(|column| column.index())
 }
 
-/// The index of the input `column` in `expressions`.
+/// The index of the input `column` in `expressions`, or of the value whose comparison key it is.
 fn place_of(column: usize, expressions: &[Arc<dyn PhysicalExpr>]) -> Option<usize> {
-    expressions.iter().position(|expression| place_of_column(expression) == Some(column))
+    expressions.iter().position(|expression| {
+        let call = expression.downcast_ref::<datafusion::physical_expr::ScalarFunctionExpr>();
+        let key = call.filter(|call| call.name() == "representative").and_then(|call| call.args().first());
+        place_of_column(key.unwrap_or(expression)) == Some(column)
+    })
 }
 
 fn list(expressions: &[Expr]) -> String {

@@ -1,6 +1,8 @@
 //! DataFusion's numeric aggregates with other accumulators where its own lose digits. Names and types are unchanged.
 
 mod moving;
+mod numeric_sum;
+mod spread;
 mod wide_sum;
 
 use std::sync::Arc;
@@ -9,14 +11,15 @@ use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::execution::FunctionRegistry;
 use datafusion::execution::session_state::SessionState;
-use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, Expr, GroupsAccumulator, Operator, ReversedUDAF, Signature,
+    Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, Signature,
 };
 
 use moving::Recomputed;
+pub(crate) use numeric_sum::NUMERIC_SUM;
+pub(crate) use spread::spread;
 use wide_sum::WideSum;
 
 /// The aggregates that add up their arguments, besides `regr_…`.
@@ -109,16 +112,5 @@ impl AggregateUDFImpl for Accurate {
 
     fn reverse_expr(&self) -> ReversedUDAF {
         self.0.inner().reverse_expr()
-    }
-
-    fn simplify_expr_op_literal(
-        &self,
-        call: &AggregateFunction,
-        argument: &Expr,
-        op: Operator,
-        literal: &Expr,
-        is_left: bool,
-    ) -> Result<Option<Expr>> {
-        self.0.inner().simplify_expr_op_literal(call, argument, op, literal, is_left)
     }
 }

@@ -11,11 +11,9 @@ use daybook_value::Json;
 
 use crate::arithmetic::rewrite;
 use crate::rewrite::with_seconds;
-use crate::stable_types::fold_round_digits;
 use crate::types::PG_TYPE_KEY;
 
-/// Runs before type coercion. A decimal combined with a float becomes a float, whereas DataFusion would convert both to
-/// decimal. Time, uuid and JSON literals are normalized.
+/// Runs before type coercion. Time, uuid and JSON literals are normalized.
 #[derive(Debug)]
 pub(crate) struct PostgresConstants;
 
@@ -29,15 +27,10 @@ impl AnalyzerRule for PostgresConstants {
             let (mut parts, compares): (Vec<&mut Expr>, _) = match &mut expr {
                 Expr::BinaryExpr(BinaryExpr { left, op, right }) => (vec![left, right], is_comparison(*op)),
                 Expr::Between(Between { expr, low, high, .. }) => (vec![expr, low, high], true),
-                Expr::ScalarFunction(call) if call.func.name() == "round" => {
-                    let is_changed = fold_round_digits(&mut call.args, schema);
-                    return Ok(Transformed::new_transformed(expr, is_changed));
-                }
                 Expr::InList(list) => (std::iter::once(&mut *list.expr).chain(&mut list.list).collect(), true),
                 _ => return Ok(Transformed::no(expr)),
             };
-            let is_changed = beside_floats(&mut parts, schema)
-                || compares && (beside_booleans(&mut parts, schema) || beside_values(&mut parts, schema));
+            let is_changed = compares && (beside_booleans(&mut parts, schema) || beside_values(&mut parts, schema));
             Ok(if is_changed { Transformed::yes(expr) } else { Transformed::no(expr) })
         })
     }
@@ -46,20 +39,6 @@ impl AnalyzerRule for PostgresConstants {
 pub(crate) fn is_comparison(op: Operator) -> bool {
     use Operator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
     matches!(op, Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom)
-}
-
-/// Whether something changed.
-fn beside_floats(parts: &mut [&mut Expr], schema: &DFSchema) -> bool {
-    let is = |part: &Expr, test: fn(&DataType) -> bool| part.get_type(schema).is_ok_and(|kind| test(&kind));
-    if !parts.iter().any(|part| is(part, DataType::is_floating)) {
-        return false;
-    }
-    let mut is_changed = false;
-    for part in parts.iter_mut().filter(|part| is(part, DataType::is_decimal)) {
-        **part = cast((**part).clone(), DataType::Float64);
-        is_changed = true;
-    }
-    is_changed
 }
 
 /// Whether something changed.

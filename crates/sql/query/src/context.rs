@@ -15,15 +15,14 @@ use datafusion::prelude::SessionConfig;
 use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query, Statement};
 
-use crate::arithmetic::PostgresArithmetic;
 use crate::constants::PostgresConstants;
 use crate::infinite_times::InfiniteTimes;
 use crate::provider::Provider;
 use crate::subquery_order::{self, Destination};
 use crate::types::PostgresTypes;
 use crate::{
-    Names, QuerySettings, SqlError, aggregates, arithmetic, ast, averages, correlated_subqueries, except_intersect,
-    functions, in_subqueries, operators, rewrite, stable_types, to_sql_error, volatility,
+    Names, QuerySettings, SqlError, aggregates, ast, correlated_subqueries, except_intersect, functions, in_subqueries,
+    operators, rewrite, stable_types, to_sql_error, typing, volatility,
 };
 
 /// Functions and types that a context has besides its own.
@@ -136,11 +135,14 @@ impl QueryContext {
         let plan = planner
             .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
             .map_err(to_sql_error)?;
+        // The other passes run once, on the query that reads the view.
+        if matches!(destination, Destination::OuterQuery) {
+            return Ok(plan);
+        }
         subquery_order::preserve(plan, destination)
             .and_then(in_subqueries::respect_nulls)
-            .and_then(averages::as_quotients)
-            .and_then(arithmetic::widen_sums)
             .and_then(except_intersect::count_equal_rows)
+            .and_then(typing::assign)
             .and_then(correlated_subqueries::join_subqueries)
             .map_err(to_sql_error)
     }
@@ -148,7 +150,7 @@ impl QueryContext {
     /// The field that results from a cast to `sql_type`.
     pub fn field_of(&self, sql_type: &SqlType) -> Result<FieldRef, SqlError> {
         let plan = self.plan(&format!("SELECT CAST(NULL AS {sql_type}) AS value"))?;
-        Ok(Arc::new(plan.schema().as_arrow().field(0).clone()))
+        Ok(typing::for_planner(plan.schema().field(0)))
     }
 
     /// The optimized plan of the text of one SELECT.
@@ -219,11 +221,12 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     options.sql_parser.parse_float_as_decimal = true;
     options.sql_parser.map_string_types_to_utf8view = false;
     options.sql_parser.enable_subquery_sort_elimination = false;
+    // The logical and the physical plan can derive different nullability for a CASE.
+    options.execution.skip_physical_aggregate_schema_check = true;
     options.execution.time_zone = Some(settings.time_zone.clone());
     let mut rules = Analyzer::new().rules;
     rules.insert(0, Arc::new(PostgresConstants));
     rules.push(Arc::new(functions::PostgresConversions));
-    rules.push(Arc::new(PostgresArithmetic));
     rules.push(Arc::new(InfiniteTimes));
     let state = SessionStateBuilder::new().with_config(config).with_runtime_env(runtime).with_default_features();
     let mut state = state.with_analyzer_rules(rules).with_optimizer_rules(stable_types::optimizer_rules()).build();

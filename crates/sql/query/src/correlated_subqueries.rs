@@ -11,8 +11,8 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::logical_plan::FetchType;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
-    BinaryExpr, Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Operator, Projection, Sort, Subquery, binary_expr,
-    lit,
+    BinaryExpr, Expr, ExprSchemable, Filter, Join, LogicalPlan, LogicalPlanBuilder, Operator, Projection, Sort,
+    Subquery, binary_expr, lit,
 };
 use datafusion::optimizer::decorrelate_lateral_join::DecorrelateLateralJoin;
 use datafusion::optimizer::{OptimizerContext, OptimizerRule};
@@ -27,6 +27,7 @@ const SPLIT_TERMS_MAX: usize = 100;
 /// Joins the correlated subqueries of `plan` to their outer rows.
 pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut joined = 0;
+    let plan = transform_plan(plan, &mut |node| with_simple_tests(node, &mut joined))?.data;
     let rewritten = transform_plan(plan, &mut |node| match &node {
         LogicalPlan::Filter(filter) if is_product(&filter.input) => {
             let rewritten = without_subqueries(subqueries_last(filter)?, &mut joined, Plain::Leave)?;
@@ -44,6 +45,43 @@ pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
         _ => Ok(Transformed::no(node)),
     })?;
     Ok(rewritten.data)
+}
+
+/// Rewrites the subqueries of EXISTS, IN, ANY and ALL so that only a filter on their result refers to the outer row.
+fn with_simple_tests(node: LogicalPlan, joined: &mut usize) -> Result<Transformed<LogicalPlan>> {
+    let [input] = node.inputs()[..] else { return Ok(Transformed::no(node)) };
+    let input = input.clone();
+    node.map_expressions(|expr| transform_expr(expr, &mut |mut part| {
+let subquery = match &mut part {
+Expr::Exists(test) if !matches!(&*test.subquery.subquery, LogicalPlan::Limit(limit) if is_simple(&limit.input)) => &mut test.subquery,
+Expr::InSubquery(test) => &mut test.subquery,
+Expr::SetComparison(test) => &mut test.subquery,
+_ => return Ok(Transformed::no(part)),
+};
+let (columns, _) = references(&subquery.subquery, &input);
+if columns.is_empty() || is_simple(&subquery.subquery) { return Ok(Transformed::no(part)); }
+let outer = Outer::new(&input, columns.clone(), *joined, Rows::Distinct)?;
+*joined += 1;
+let mut rows = LogicalPlanBuilder::from(outer.with(&subquery.subquery)?);
+for (own, column) in outer.own().zip(columns) {
+let field = Expr::Column(column.clone()).to_field(input.schema())?.1;
+rows = rows.filter(binary_expr(own, Operator::IsNotDistinctFrom, Expr::OuterReferenceColumn(field, column)))?;
+}
+subquery.subquery = rows.project(subquery.subquery.schema().columns().into_iter().map(Expr::Column))?.build()?.into();
+Ok(Transformed::yes(part))
+}))
+}
+
+/// Whether the correlated conditions can be moved to the top. DataFusion also moves them across aggregates, windows and
+/// DISTINCT, which changes the result.
+fn is_simple(plan: &LogicalPlan) -> bool {
+    let passes_rows = match plan {
+        LogicalPlan::Projection(own) => !own.expr.iter().any(Expr::contains_outer),
+        LogicalPlan::Filter(_) | LogicalPlan::SubqueryAlias(_) => true,
+        LogicalPlan::Join(own) => own.join_type == JoinType::Inner && !own.filter.iter().any(Expr::contains_outer),
+        _ => false,
+    };
+    if passes_rows { plan.inputs().into_iter().all(is_simple) } else { plan.all_out_ref_exprs().is_empty() }
 }
 
 /// Whether `plan` joins relations without a condition, as in `FROM a, b`.
@@ -183,7 +221,10 @@ fn lateral(join: &Join, number: usize) -> Result<Option<LogicalPlan>> {
     };
     let LogicalPlan::Subquery(subquery) = subquery else { return Ok(None) };
     let (columns, _) = references(&subquery.subquery, &join.left);
-    if columns.is_empty() || !matches!(join.join_type, JoinType::Inner | JoinType::Left) || is_for_datafusion(join) {
+    if columns.is_empty()
+        || !matches!(join.join_type, JoinType::Inner | JoinType::Left)
+        || is_simple(&subquery.subquery) && is_for_datafusion(join)
+    {
         return Ok(None);
     }
     let of_join = join.schema.columns().into_iter().map(Expr::Column);

@@ -1,18 +1,22 @@
 //! PostgreSQL functions that DataFusion lacks or implements differently.
 
+mod checked;
 mod conversions;
 mod corrected;
-mod decimals;
 mod expand_array;
 mod input;
 mod interval_input;
 mod json;
 mod json_operators;
+mod keys;
 mod labeled;
 mod lengths;
+mod number_casts;
 mod numbers;
+mod numeric;
 mod optional;
 mod ordered_sets;
+mod regexp;
 mod session;
 mod session_window;
 mod text;
@@ -22,6 +26,7 @@ mod to_char_number;
 mod to_timestamp;
 mod tumble_hop;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -37,11 +42,19 @@ use datafusion::logical_expr::{
 
 use crate::{QuerySettings, SqlError};
 
-pub(crate) use conversions::PostgresConversions;
-pub(crate) use decimals::{PRODUCT, QUOTIENT, SCALE_MAX, quotient};
+pub(crate) use checked::checked_operator;
+pub(crate) use conversions::{PostgresConversions, converted};
 pub use input::bytea_of_text;
 pub(crate) use interval_input::interval_of_text;
+pub(crate) use keys::{
+    chosen_by_key, comparison_key, float_of_sortable, has_key, has_sort_key, interval_of_sortable, representative,
+    sort_key, sortable_float, sortable_interval,
+};
+pub(crate) use lengths::PADDED_KEY;
+pub(crate) use number_casts::{number_cast, numeric_failure, numerics_of};
 pub(crate) use numbers::round_to_even;
+pub(crate) use numeric::{numeric_call, sum_of_array};
+pub(crate) use optional::optional;
 pub use session::VERSION;
 #[cfg(test)]
 pub(crate) use text::texts;
@@ -50,7 +63,8 @@ pub(crate) use time::{DIVIDED, TIMES, difference};
 pub(crate) fn register(state: &mut SessionState, settings: &QuerySettings) {
     let all = [
         corrected::FUNCTIONS.clone(),
-        decimals::functions(),
+        numeric::functions(),
+        regexp::functions(),
         expand_array::functions(),
         input::functions(),
         json::functions(),
@@ -73,7 +87,7 @@ pub(crate) fn register(state: &mut SessionState, settings: &QuerySettings) {
     state.register_udwf(session_window::session_start()).expect("a state takes every window function");
 }
 
-fn failure(sqlstate: &'static str, message: impl Into<String>) -> DataFusionError {
+pub(crate) fn failure(sqlstate: &'static str, message: impl Into<String>) -> DataFusionError {
     crate::provider::external(SqlError::new(sqlstate, message))
 }
 
@@ -84,7 +98,7 @@ type Simplify = fn(Vec<Expr>, &SimplifyContext) -> Result<ExprSimplifyResult>;
 /// A builder for scalar functions.
 #[derive(Clone)]
 pub(crate) struct Function {
-    name: &'static str,
+    name: Cow<'static, str>,
     aliases: Vec<String>,
     signature: Signature,
     /// The session setting that the function depends on, passed to `returns` and `call`.
@@ -97,7 +111,7 @@ pub(crate) struct Function {
 impl Function {
     pub(crate) fn new(name: &'static str, signature: Signature, returns: Returns, call: Call) -> Self {
         let simplify: Simplify = |arguments, _| Ok(ExprSimplifyResult::Original(arguments));
-        Self { name, aliases: vec![], signature, setting: String::new(), returns, call, simplify }
+        Self { name: name.into(), aliases: vec![], signature, setting: String::new(), returns, call, simplify }
     }
 
     pub(crate) fn aliased(mut self, names: &[&str]) -> Self {
@@ -128,7 +142,7 @@ impl fmt::Debug for Function {
 
 impl PartialEq for Function {
     fn eq(&self, other: &Self) -> bool {
-        (self.name, &self.setting) == (other.name, &other.setting)
+        (&self.name, &self.setting) == (&other.name, &other.setting)
     }
 }
 
@@ -136,13 +150,13 @@ impl Eq for Function {}
 
 impl Hash for Function {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.name, &self.setting).hash(state);
+        (&self.name, &self.setting).hash(state);
     }
 }
 
 impl ScalarUDFImpl for Function {
     fn name(&self) -> &str {
-        self.name
+        &self.name
     }
 
     fn aliases(&self) -> &[String] {

@@ -3,12 +3,16 @@
 //! DataFusion evaluates both operands of AND and OR, and the arguments of an aggregate with FILTER, for all rows. This rule
 //! turns `x > 0 AND ln(x) > 1` into `x > 0 AND ln(CASE WHEN x > 0 IS NOT FALSE THEN x END) > 1`.
 
-use datafusion::common::Result;
+use std::cell::Cell;
+
+use datafusion::arrow::error::ArrowError;
 use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::utils::{conjunction, split_binary};
-use datafusion::logical_expr::{Expr, LogicalPlan, Operator, when};
+use datafusion::logical_expr::utils::{conjunction, merge_schema, split_binary};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator, when};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
+use daybook_value::NUMERIC;
 
 /// Each of these returns NULL if its first argument is NULL.
 const FALLIBLE: &[&str] = &[
@@ -25,9 +29,26 @@ const FALLIBLE: &[&str] = &[
     "make_date",
     "json_in",
     "jsonb_in",
+    "sqrt",
+    "uuid_in",
+    "bytea_in",
+    "number_cast",
+    "divided",
+    "remainder",
+    "numeric_divided",
+    "numeric_remainder",
+    "numeric_div",
+    "numeric_sqrt",
+    "numeric_exp",
+    "numeric_ln",
+    "numeric_log",
+    "numeric_log10",
+    "numeric_power",
+    "daybook_convert",
 ];
-/// Conditions are copied into every call, so their number is limited.
+/// Conditions are copied into every call, so their number and size are limited.
 const GUARDS_MAX: usize = 16;
+const GUARD_PARTS_MAX: usize = 200;
 
 /// Must run after filters are merged, and before common subexpressions are moved out of their conditions.
 #[derive(Debug)]
@@ -43,33 +64,49 @@ impl OptimizerRule for GuardedCalls {
     }
 
     fn rewrite(&self, plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        let names = NamePreserver::new(&plan);
+        let (names, schema) = (NamePreserver::new(&plan), merge_schema(&plan.inputs()));
         plan.map_expressions(|expr| {
-            if !has(&expr, is_fallible) {
+            if !has(&expr, &|part| is_fallible(part, &schema)) {
                 return Ok(Transformed::no(expr));
             }
+            // As in PostgreSQL, this fails even in a branch that no row takes.
+            if has(&expr, &divides_constant_by_zero) {
+                return Err(ArrowError::DivideByZero.into());
+            }
             let name = names.save(&expr);
-            Ok(guard(expr, &[])?.update_data(|expr| name.restore(expr)))
+            Ok(guard(expr, &[], &schema)?.update_data(|expr| name.restore(expr)))
         })
     }
 }
 
 /// The value of `expr` matters only in rows for which all of `outer` are true.
-fn guard(expr: Expr, outer: &[Expr]) -> Result<Transformed<Expr>> {
-    if !has(&expr, is_fallible) {
+fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let can_fail = |expr: &Expr| has(expr, &|part| is_fallible(part, schema));
+    if !can_fail(&expr) {
         return Ok(Transformed::no(expr));
     }
     let mut guards = outer.to_vec();
-    for condition in conditions(&expr) {
-        if guards.len() < GUARDS_MAX && !guards.contains(&condition) && !has(&condition, cannot_be_copied) {
-            guards.push(condition);
+    conditions(&expr)
+        .into_iter()
+        .filter(|condition| !can_fail(condition))
+        .for_each(|condition| add(&mut guards, condition));
+    let op = if let Expr::BinaryExpr(binary) = &expr { Some(binary.op) } else { None };
+    let guarded = expr.map_children(|child| {
+        let child = guard(child, &guards, schema)?;
+        // Once it is guarded itself, an operand that can fail guards those after it.
+        if let Some(op @ (Operator::And | Operator::Or)) = op {
+            split_binary(&child.data, op).into_iter().for_each(|operand| add(&mut guards, undecided(operand, op)));
         }
-    }
-    expr.map_children(|child| guard(child, &guards))?.transform_data(|mut expr| {
-        // A CASE is the result of an earlier pass, or the query's own guard.
-        if is_fallible(&expr)
-            && let Expr::ScalarFunction(call) = &mut expr
-            && let Some(first) = call.args.first_mut().filter(|first| !matches!(first, Expr::Case(_)))
+        Ok(child)
+    })?;
+    guarded.transform_data(|mut expr| {
+        let first = match (is_fallible(&expr, schema), &mut expr) {
+            (true, Expr::ScalarFunction(call)) => call.args.first_mut(),
+            (true, Expr::Cast(cast)) => Some(&mut *cast.expr),
+            _ => None,
+        };
+        // Such a CASE is the result of an earlier pass, or the query's own guard.
+        if let Some(first) = first.filter(|first| !matches!(first, Expr::Case(case) if case.else_expr.is_none()))
             && let Some(condition) = conjunction(guards)
         {
             *first = when(condition, first.clone()).end()?;
@@ -79,29 +116,66 @@ fn guard(expr: Expr, outer: &[Expr]) -> Result<Transformed<Expr>> {
     })
 }
 
+fn add(guards: &mut Vec<Expr>, condition: Expr) {
+    let parts = Cell::new(0);
+    let is_unfit = |part: &Expr| parts.replace(parts.get() + 1) > GUARD_PARTS_MAX || cannot_be_copied(part);
+    if guards.len() < GUARDS_MAX && !guards.contains(&condition) && !has(&condition, &is_unfit) {
+        guards.push(condition);
+    }
+}
+
 /// What must be true for the other parts of `expr` to affect its value.
 fn conditions(expr: &Expr) -> Vec<Expr> {
-    let operands = |operator| split_binary(expr, operator).into_iter().cloned();
     match expr {
-        Expr::BinaryExpr(binary) if binary.op == Operator::And => operands(binary.op).map(Expr::is_not_false).collect(),
-        Expr::BinaryExpr(binary) if binary.op == Operator::Or => operands(binary.op).map(Expr::is_not_true).collect(),
+        Expr::BinaryExpr(binary) if binary.op.is_logic_operator() => {
+            split_binary(expr, binary.op).into_iter().map(|operand| undecided(operand, binary.op)).collect()
+        }
         Expr::AggregateFunction(call) => call.params.filter.as_deref().cloned().into_iter().collect(),
         _ => Vec::new(),
     }
 }
 
-fn is_fallible(expr: &Expr) -> bool {
-    matches!(expr, Expr::ScalarFunction(call) if FALLIBLE.contains(&call.name()))
+/// The condition that `operand` does not decide the result of AND or OR.
+fn undecided(operand: &Expr, op: Operator) -> Expr {
+    if op == Operator::And { operand.clone().is_not_false() } else { operand.clone().is_not_true() }
+}
+
+fn is_fallible(expr: &Expr, schema: &DFSchema) -> bool {
+    match expr {
+        Expr::Cast(cast) => {
+            !cast.field.data_type().is_string()
+                && cast.expr.any_column_refs()
+                && cast
+                    .expr
+                    .get_type(schema)
+                    .is_ok_and(|kind| kind.is_string() || kind.is_floating() && cast.field.data_type().is_integer())
+        }
+        Expr::ScalarFunction(call) => match (call.name(), &call.args[..]) {
+            ("divided" | "remainder" | "numeric_divided", [_, Expr::Literal(divisor, _), ..]) => {
+                divisor.to_string() == "0"
+            }
+            ("number_cast", [value, Expr::Literal(to, _)]) if to.data_type() == NUMERIC => {
+                value.get_type(schema).is_ok_and(|kind| kind.is_string())
+            }
+            (name, _) => FALLIBLE.contains(&name),
+        },
+        _ => false,
+    }
+}
+
+fn divides_constant_by_zero(expr: &Expr) -> bool {
+    matches!(expr, Expr::ScalarFunction(call) if call.name() == "divided"
+&& matches!(&call.args[..], [Expr::Literal(value, _), Expr::Literal(divisor, _), _] if !value.is_null() && divisor.to_string() == "0"))
 }
 
 fn cannot_be_copied(expr: &Expr) -> bool {
-    let is_correlation = matches!(
-        expr,
-        Expr::Exists(_) | Expr::InSubquery(_) | Expr::ScalarSubquery(_) | Expr::OuterReferenceColumn(..)
-    );
-    is_fallible(expr) || expr.is_volatile_node() || is_correlation
+    expr.is_volatile_node()
+        || matches!(
+            expr,
+            Expr::Exists(_) | Expr::InSubquery(_) | Expr::ScalarSubquery(_) | Expr::OuterReferenceColumn(..)
+        )
 }
 
-fn has(expr: &Expr, test: fn(&Expr) -> bool) -> bool {
+fn has(expr: &Expr, test: &dyn Fn(&Expr) -> bool) -> bool {
     expr.exists(|part| Ok(test(part))).unwrap_or(true)
 }

@@ -53,7 +53,9 @@ fn condition(expr: &mut Expr, schema: &DFSchema, is_whole: bool) -> Result<bool>
         _ => {}
     }
     let rewritten = transform_expr(std::mem::take(expr), &mut |part| match part {
-        Expr::InSubquery(test) if is_nullable(&test, schema) => as_any(test).map(Transformed::yes),
+        Expr::InSubquery(test) if is_nullable(&test, schema) || !test.subquery.outer_ref_columns.is_empty() => {
+            as_any(test).map(Transformed::yes)
+        }
         _ => Ok(Transformed::no(part)),
     })?;
     *expr = rewritten.data;

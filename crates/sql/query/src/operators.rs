@@ -13,8 +13,9 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
 use crate::constants::beside_booleans;
-use crate::functions::{DIVIDED, PRODUCT, QUOTIENT, SCALE_MAX, TIMES, bytea_of_text, difference};
+use crate::functions::{DIVIDED, TIMES, bytea_of_text, difference};
 use crate::types::PG_TYPE_KEY;
+use crate::typing::STAND_IN;
 
 pub(crate) fn register(state: &mut SessionState) {
     let named = |name: &str| state.scalar_functions().get(name).cloned().expect("the functions are registered before");
@@ -32,8 +33,6 @@ pub(crate) fn register(state: &mut SessionState) {
         times: named(TIMES),
         divided: named(DIVIDED),
         overlap: named("array_has_any"),
-        product: named(PRODUCT),
-        quotient: named(QUOTIENT),
     };
     state.register_expr_planner(Arc::new(planner)).expect("a state takes planners of expressions");
 }
@@ -54,8 +53,6 @@ struct Operators {
     times: Arc<ScalarUDF>,
     divided: Arc<ScalarUDF>,
     overlap: Arc<ScalarUDF>,
-    product: Arc<ScalarUDF>,
-    quotient: Arc<ScalarUDF>,
 }
 
 impl ExprPlanner for Operators {
@@ -87,9 +84,9 @@ impl ExprPlanner for Operators {
             BinaryOperator::Multiply if is_scaled(right, left, schema) => Some(call(&self.times, right, left)),
             BinaryOperator::Divide if is_scaled(left, right, schema) => Some(call(&self.divided, left, right)),
             BinaryOperator::PGOverlap => Some(call(&self.overlap, left, right)),
-            BinaryOperator::Divide if scales(left, right, schema).is_some() => Some(call(&self.quotient, left, right)),
-            BinaryOperator::Multiply if scales(left, right, schema).is_some_and(|scale| scale > SCALE_MAX) => {
-                Some(call(&self.product, left, right))
+            // The planner refuses a product with more than 38 decimal places.
+            BinaryOperator::Multiply if scales(left, right, schema).is_some_and(|scale| scale > 38) => {
+                Some(cast(left.clone(), STAND_IN) * cast(right.clone(), STAND_IN))
             }
             BinaryOperator::Minus => minus(left, right, schema),
             BinaryOperator::Plus => plus(left, right, schema).or_else(|| plus(right, left, schema)),
@@ -117,7 +114,7 @@ fn is_text(expr: &Expr, schema: &DFSchema) -> bool {
 }
 
 fn is_bytea(expr: &Expr, schema: &DFSchema) -> bool {
-    matches!(type_of(expr, schema), Some(DataType::Binary | DataType::LargeBinary | DataType::BinaryView))
+    matches!(type_of(expr, schema), Some(DataType::Binary | DataType::BinaryView))
 }
 
 /// A string combined with a `bytea` is parsed as `bytea`.

@@ -119,7 +119,7 @@ impl<'a> Provider<'a> {
             let column = ident(field.name());
             if zoned(field.data_type()) { cast(column, local.clone()).alias(field.name()) } else { column }
         });
-        let plan = LogicalPlanBuilder::scan(TableReference::bare(name), provider_as_source(table), None)
+        let plan = LogicalPlanBuilder::scan(TableReference::bare(name), crate::typing::source(table), None)
             .and_then(|scan| scan.project(columns)?.build())
             .map_err(to_sql_error)?;
         Ok(Arc::new(ViewTable::new(plan, None)))
@@ -171,18 +171,26 @@ impl ContextProvider for Provider<'_> {
         let key = (name.schema().map(str::to_owned), name.table().to_owned());
         let resolved = self.resolved.borrow_mut().get_mut(&key).and_then(Vec::pop);
         let relation = resolved.map_or_else(|| self.relation(name.schema(), name.table()), Ok).map_err(external)?;
-        Ok(provider_as_source(relation))
+        Ok(crate::typing::source(relation))
     }
 
     fn get_table_function_source(&self, name: &str, args: Vec<Expr>) -> Result<Arc<dyn TableSource>> {
-        let args = self.simplified(args)?;
         if name == "events" {
-            return Ok(provider_as_source(self.events(&args)?));
+            return Ok(provider_as_source(self.events(&self.simplified(args)?)?));
         }
         let state = self.context.state();
         if let Some(function) = state.table_functions().get(name) {
-            let arguments = TableFunctionArgs::new(&args, state);
-            return Ok(provider_as_source(function.create_table_provider_with_args(arguments)?));
+            let args = self.simplified(args)?;
+            let series =
+                provider_as_source(function.create_table_provider_with_args(TableFunctionArgs::new(&args, state))?);
+            let is_integer = |bound: &Expr| matches!(bound, Expr::Literal(ScalarValue::Int64(Some(bound)), _) if i32::try_from(*bound).is_ok());
+            if name != "generate_series" || !args.iter().all(is_integer) {
+                return Ok(series);
+            }
+            let plan = LogicalPlanBuilder::scan(name, series, None)?
+                .project([cast(ident("value"), DataType::Int32).alias("value")])?
+                .build()?;
+            return Ok(provider_as_source(Arc::new(ViewTable::new(plan, None))));
         }
         let Some(function) = state.scalar_functions().get(name) else {
             return Err(external(

@@ -21,7 +21,8 @@ pub fn revised_functions(plan: &LogicalPlan) -> BTreeSet<String> {
         if let Expr::ScalarFunction(call) = expr
             && is_revised(call, node)
         {
-            names.insert(call.name().to_owned());
+            // `regexp_match` has been revised twice.
+            names.insert(call.name().replace("regexp_", "longest_regexp_"));
         }
         Ok(TreeNodeRecursion::Continue)
     });
@@ -37,8 +38,11 @@ fn is_revised(call: &ScalarFunction, node: &LogicalPlan) -> bool {
         call.args.get(at).and_then(|value| value.get_type(&merge_schema(&node.inputs())).ok()).is_none_or(test)
     };
     match call.name() {
-        "array_has" | "array_length" | "regexp_match" | "quote_literal" | "chr" | "make_date" => true,
+        "array_has" | "array_length" | "quote_literal" | "chr" | "make_date" => true,
         "ln" | "log" | "log10" | "exp" | "power" | "asin" | "acos" | "acosh" | "atanh" => true,
+        name if name.starts_with("regexp_") => true,
+        "array_has_all" | "array_has_any" | "array_slice" => true,
+        "array_element" => may_be(1, |subscript| subscript.starts_with('-')),
         "array_remove_all" => may_be(1, |element| element == "NULL"),
         "daybook_text" => has(0, |kind| kind.is_floating() || kind.is_nested()),
         "encode" => may_be(1, |format| format == "base64"),

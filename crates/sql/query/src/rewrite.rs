@@ -1,11 +1,15 @@
 //! Rewrites a query's syntax tree before planning to give it PostgreSQL's semantics.
 
+mod arrays;
 mod cast_labels;
 mod casts;
 mod from;
+mod invalid;
 mod literals;
 mod named_windows;
+mod numbers;
 mod parameters;
+mod patterns;
 mod result_names;
 mod rows;
 mod scopes;
@@ -17,8 +21,8 @@ use std::ops::ControlFlow;
 
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, Ident, ObjectName, Query, Select, SelectItem, SetExpr, TableFactor, Value, ValueWithSpan,
+    AccessExpr, BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
+    Ident, ObjectName, Query, Select, SelectItem, SetExpr, TableFactor, Value, ValueWithSpan,
 };
 
 use crate::walk_ast::{EachRelation, Pass, walk};
@@ -28,11 +32,13 @@ pub(crate) use literals::{array_elements, with_seconds};
 pub use parameters::cast_parameters;
 pub use result_names::{column_names, output_name};
 pub(crate) use scopes::resolve_names;
+pub(crate) use subqueries::OPTIONAL;
 
 /// `may_repeat` allows a column to have the same name as one expanded from a wildcard. That column cannot be
 /// referenced.
 pub(crate) fn rewrite(query: &mut Query, may_repeat: bool) -> Result<(), SqlError> {
     let _ = walk(query, &mut operator_chains::Balance);
+    invalid::refuse(query)?;
     match walk(query, &mut Rewriter { may_repeat, elements: HashSet::new(), typed: 0 }) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(error),
@@ -91,6 +97,11 @@ impl Pass for Rewriter {
             casts::cast_alike(&mut values.rows);
         }
         subqueries::as_values(&mut query.order_by);
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
+        numbers::protect_casts(query);
         ControlFlow::Continue(())
     }
 
@@ -188,7 +199,6 @@ impl Pass for Rewriter {
                     **pattern = call("like_escape", vec![given, Expr::Value(escape)]);
                 }
             }
-            Expr::SimilarTo { .. } => synonyms::similar_to(expr),
             Expr::CompoundFieldAccess { root, access_chain } => {
                 if let Some(field) = field(root, access_chain) {
                     *expr = field;
@@ -203,12 +213,11 @@ impl Pass for Rewriter {
             Expr::Exists { subquery, negated } if subqueries::is_one_row(subquery) => {
                 *expr = Expr::value(Value::Boolean(!*negated));
             }
-            Expr::Value(ValueWithSpan { value: Value::Number(number, _), .. }) if literals::needs_double(number) => {
-                let text = Expr::value(Value::SingleQuotedString(std::mem::take(number)));
-                *expr = synonyms::cast(text, DataType::DoublePrecision);
-            }
+            Expr::Value(_) => numbers::literal(expr),
             _ => {}
         }
+        patterns::as_call(expr);
+        arrays::rewrite(expr);
         ControlFlow::Continue(())
     }
 }

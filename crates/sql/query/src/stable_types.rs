@@ -3,28 +3,11 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
+use datafusion::common::Result;
 use datafusion::common::tree_node::Transformed;
-use datafusion::common::{DFSchema, Result};
-use datafusion::logical_expr::simplify::SimplifyContext;
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, cast};
-use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::optimizer::single_distinct_to_groupby::SingleDistinctToGroupBy;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
-
-/// The scale of `round(x, n)` depends on whether `n` is a literal, so a constant `n` must be evaluated before coercion.
-/// Returns whether it was.
-pub(crate) fn fold_round_digits(arguments: &mut [Expr], schema: &DFSchema) -> bool {
-    let [_, digits] = arguments else { return false };
-    if digits.any_column_refs() || !digits.get_type(schema).is_ok_and(|kind| kind.is_integer()) {
-        return false;
-    }
-    let simplifier = ExprSimplifier::new(SimplifyContext::builder().build());
-    let folded =
-        simplifier.coerce(cast(digits.clone(), DataType::Int32), schema).and_then(|digits| simplifier.simplify(digits));
-    let Ok(literal @ Expr::Literal(..)) = folded else { return false };
-    *digits = literal;
-    true
-}
 
 /// DataFusion's optimizer rules, restricted to the cases in which they preserve types, and the rule that guards calls.
 pub(crate) fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {

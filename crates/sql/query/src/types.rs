@@ -9,8 +9,7 @@ use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, ExactNumberInfo, TimezoneInfo};
 pub use daybook_value::PG_TYPE_KEY;
 
-/// The type of unconstrained `numeric`: 128 bits, with enough digits for money and measurements.
-const NUMERIC: DataType = DataType::Decimal128(38, 10);
+use crate::typing::STAND_IN;
 
 /// A field of JSON text.
 pub fn jsonb_field(name: &str) -> Field {
@@ -53,10 +52,11 @@ impl PostgresTypes {
                 DataType::Time64(TimeUnit::Microsecond)
             }
             SqlType::Numeric(info) | SqlType::Decimal(info) | SqlType::Dec(info) => match info {
-                ExactNumberInfo::None => NUMERIC,
+                ExactNumberInfo::None => STAND_IN,
                 ExactNumberInfo::Precision(precision) => decimal(*precision, 0)?,
                 ExactNumberInfo::PrecisionAndScale(precision, scale) => decimal(*precision, *scale)?,
             },
+            SqlType::Float(ExactNumberInfo::None | ExactNumberInfo::Precision(25..=53)) => DataType::Float64,
             SqlType::Uuid => DataType::Utf8,
             SqlType::JSON | SqlType::JSONB => DataType::Utf8,
             SqlType::Bytea => DataType::Binary,
@@ -86,8 +86,10 @@ impl PostgresTypes {
 
 fn decimal(precision: u64, scale: i64) -> Result<DataType> {
     match (u8::try_from(precision), i8::try_from(scale)) {
-        (Ok(p @ 1..=38), Ok(s)) if s >= 0 && s <= p as i8 => Ok(DataType::Decimal128(p, s)),
-        (Ok(p @ 39..=76), Ok(s)) if s >= 0 && s <= p as i8 => Ok(DataType::Decimal256(p, s)),
+        (Ok(p @ 1..=38), Ok(s)) if s >= 0 && s <= p as i8 && DataType::Decimal128(p, s) != STAND_IN => {
+            Ok(DataType::Decimal128(p, s))
+        }
+        (Ok(p @ 1..=76), Ok(s)) if s >= 0 && s <= p as i8 => Ok(DataType::Decimal256(p, s)),
         _ => plan_err!("NUMERIC({precision}, {scale}): precision can be 1 to 76, scale 0 to the precision"),
     }
 }

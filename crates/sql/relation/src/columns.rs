@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{
     Array, ArrayRef, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Decimal256Builder,
-    Float32Builder, Float64Builder, Int16Builder, Int32Builder, Int64Builder, IntervalMonthDayNanoBuilder, ListArray,
-    NullBufferBuilder, StringBuilder, Time64MicrosecondBuilder, TimestampMicrosecondBuilder, UInt32Array,
+    Float32Builder, Float64Builder, Int16Builder, Int32Builder, Int64Builder, IntervalMonthDayNanoBuilder,
+    LargeBinaryBuilder, ListArray, NullBufferBuilder, StringBuilder, Time64MicrosecondBuilder,
+    TimestampMicrosecondBuilder, UInt32Array,
 };
 use datafusion::arrow::buffer::{OffsetBuffer, ScalarBuffer};
 use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
@@ -15,6 +16,7 @@ use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalMonthDayNano, Int
 use datafusion::arrow::error::ArrowError;
 use daybook_types::{interval_in_words, uuid_of_text};
 use daybook_value::write_json_string;
+use daybook_value::{NUMERIC, Numeric};
 
 use crate::json::{self, Kind, Slot};
 use crate::value;
@@ -110,6 +112,7 @@ pub(crate) enum Builder {
     Float64(Float64Builder),
     Decimal128(Decimal128Builder, u8, i8),
     Decimal256(Decimal256Builder, u8, i8),
+    Numeric(LargeBinaryBuilder),
     Text(StringBuilder),
     Uuid(StringBuilder),
     Json(StringBuilder),
@@ -151,6 +154,7 @@ impl Builder {
             (DataType::Utf8, Some("json")) => Self::Json(StringBuilder::new()),
             (DataType::Utf8, Some("jsonb")) => Self::Jsonb(StringBuilder::new()),
             (DataType::Utf8, _) => Self::Text(StringBuilder::new()),
+            _ if *data_type == NUMERIC => Self::Numeric(LargeBinaryBuilder::new()),
             (DataType::Binary, _) => Self::Bytea(BinaryBuilder::new()),
             (DataType::Date32, _) => Self::Date(Date32Builder::new()),
             (DataType::Time64(TimeUnit::Microsecond), _) => Self::Time(Time64MicrosecondBuilder::new()),
@@ -246,6 +250,10 @@ impl Builder {
                 let value = cell.digits().and_then(|digits| value::decimal256(&digits, *precision, *scale));
                 builder.append_value(value.ok_or_else(|| mismatch(&format!("numeric({precision},{scale})")))?);
             }
+            Self::Numeric(builder) => {
+                let value = cell.digits().and_then(|digits| digits.parse::<Numeric>().ok()?.encode().ok());
+                builder.append_value(value.ok_or_else(|| mismatch("numeric"))?);
+            }
             Self::Text(builder) => {
                 let text = cell.text().ok_or_else(|| mismatch("UTF-8 string"))?;
                 // Neither PostgreSQL's text type nor its wire protocol allows a NUL character.
@@ -313,6 +321,7 @@ impl Builder {
             Self::Text(builder) | Self::Uuid(builder) | Self::Json(builder) | Self::Jsonb(builder) => {
                 builder.append_null();
             }
+            Self::Numeric(builder) => builder.append_null(),
             Self::Bytea(builder) => builder.append_null(),
             Self::Date(builder) => builder.append_null(),
             Self::Time(builder) => builder.append_null(),
@@ -337,6 +346,7 @@ impl Builder {
             Self::Decimal128(builder, ..) => builder.len(),
             Self::Decimal256(builder, ..) => builder.len(),
             Self::Text(builder) | Self::Uuid(builder) | Self::Json(builder) | Self::Jsonb(builder) => builder.len(),
+            Self::Numeric(builder) => builder.len(),
             Self::Bytea(builder) => builder.len(),
             Self::Date(builder) => builder.len(),
             Self::Time(builder) => builder.len(),
@@ -378,6 +388,7 @@ impl Builder {
             Self::Text(builder) | Self::Uuid(builder) | Self::Json(builder) | Self::Jsonb(builder) => {
                 Arc::new(builder.finish())
             }
+            Self::Numeric(builder) => Arc::new(builder.finish()),
             Self::Bytea(builder) => Arc::new(builder.finish()),
             Self::Date(builder) => Arc::new(builder.finish()),
             Self::Time(builder) => Arc::new(builder.finish()),

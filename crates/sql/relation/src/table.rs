@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use datafusion::arrow::array::{AsArray, LargeBinaryArray};
 use datafusion::arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -14,6 +15,7 @@ use datafusion::arrow::row::{RowConverter, SortField};
 use daybook_record::Record;
 use daybook_text::SqlError;
 use daybook_types::{Offset, PartitionId};
+use daybook_value::Numeric;
 
 use crate::columns::{Builder, Cell, Mismatch};
 use crate::debezium::{Debezium, Operation};
@@ -452,7 +454,15 @@ impl Keys {
         if changes.iter().all(|change| matches!(change.key, KeyFrom::Record(_))) {
             return Ok(None);
         }
-        let columns: Vec<_> = self.indexes.iter().map(|index| Arc::clone(built.column(*index))).collect();
+        let columns =
+            self.indexes.iter().map(|index| built.column(*index)).map(|column| match column.as_binary_opt::<i64>() {
+                // 1.0 and 1.00 are the same key.
+                Some(numbers) if self.are_unique => {
+                    Arc::new(numbers.iter().map(|bytes| bytes.map(Numeric::key)).collect::<LargeBinaryArray>()) as _
+                }
+                _ => Arc::clone(column),
+            });
+        let columns: Vec<_> = columns.collect();
         Ok(Some(self.converter.convert_columns(&columns)?))
     }
 }

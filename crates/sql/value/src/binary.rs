@@ -7,7 +7,7 @@ use crate::array::write_array_binary;
 use crate::datetime::{pg_days, pg_micros};
 use crate::interval::NANOS_PER_MICRO;
 use crate::number::Digits;
-use crate::row_json::write_json;
+use crate::text::write_text;
 use crate::{Cells, EncodeError, Zone};
 
 /// The version byte at the start of a binary `jsonb` value.
@@ -29,6 +29,9 @@ pub fn write_binary(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -
         Cells::Float4(cells) => out.put_f32(cells.value(row)),
         Cells::Float8(cells) => out.put_f64(cells.value(row)),
         Cells::Numeric(cells) => Digits::new(&cells.value(row).to_string(), cells.scale()).write_binary(out),
+        Cells::AnyNumeric(cells) => {
+            cells[row].iter().for_each(|number| crate::number::write_numeric_binary(out, number))
+        }
         Cells::LongNumeric(cells) => Digits::new(&cells.value(row).to_string(), cells.scale()).write_binary(out),
         Cells::Text(cells) | Cells::Json(cells) => out.put_slice(cells.value(row).as_bytes()),
         Cells::Jsonb(cells) => {
@@ -52,7 +55,7 @@ pub fn write_binary(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -
             out.put_i32(value.months);
         }
         Cells::Array(lists, items, pg_type) => write_array_binary(out, lists, items, pg_type, row, zone)?,
-        Cells::Struct(..) | Cells::Map(..) => write_json(out, cells, row, zone)?,
+        Cells::Struct(..) | Cells::Map(..) => write_text(out, cells, row, zone)?,
     }
     Ok(())
 }

@@ -15,7 +15,9 @@ use arrow::datatypes::{
 use arrow::util::display::FormatOptions;
 use postgres_types::Type;
 
+use crate::pg_type::is_record;
 use crate::{EncodeError, type_of_field};
+use crate::{NUMERIC, Numeric};
 
 /// A column, tagged with its PostgreSQL type.
 #[derive(Debug)]
@@ -32,6 +34,8 @@ pub enum Cells {
     Float8(Float64Array),
     Numeric(Decimal128Array),
     LongNumeric(Decimal256Array),
+    /// `numeric` without a precision.
+    AnyNumeric(Vec<Option<Numeric>>),
     Text(StringArray),
     Json(StringArray),
     Jsonb(StringArray),
@@ -75,6 +79,7 @@ impl Cells {
             Type::TIMESTAMP => Self::Timestamp(timestamps(array)?),
             Type::TIMESTAMPTZ => Self::TimestampTz(timestamps(array)?),
             Type::INTERVAL => Self::Interval(intervals(array)?),
+            Type::TEXT if is_record(array.data_type()) => return nested(array),
             Type::JSON if array.data_type().is_nested() => return nested(array),
             Type::JSON => Self::Json(strings(array)?),
             Type::JSONB => Self::Jsonb(strings(array)?),
@@ -93,6 +98,7 @@ impl Cells {
             Self::Float4(cells) => cells.is_null(row),
             Self::Float8(cells) => cells.is_null(row),
             Self::Numeric(cells) => cells.is_null(row),
+            Self::AnyNumeric(cells) => cells[row].is_none(),
             Self::LongNumeric(cells) => cells.is_null(row),
             Self::Text(cells) | Self::Json(cells) | Self::Jsonb(cells) | Self::UuidText(cells) => cells.is_null(row),
             Self::Uuid(cells) => cells.is_null(row),
@@ -121,6 +127,10 @@ fn strings(array: &ArrayRef) -> Result<StringArray, EncodeError> {
 }
 
 fn numeric(array: &ArrayRef) -> Result<Cells, EncodeError> {
+    if *array.data_type() == NUMERIC {
+        let numbers = array.as_binary::<i64>().iter().map(|bytes| bytes.map(Numeric::decode).transpose());
+        return Ok(Cells::AnyNumeric(numbers.collect::<Result<_, _>>()?));
+    }
     let to = match array.data_type() {
         DataType::Decimal256(..) => return Ok(Cells::LongNumeric(array.as_primitive::<Decimal256Type>().clone())),
         DataType::Decimal32(precision, scale)

@@ -12,6 +12,8 @@ pub enum EncodeError {
     Uuid { text: String },
     #[error("an array whose sub-arrays differ in length cannot be sent in binary format")]
     Ragged,
+    #[error(transparent)]
+    Numeric(#[from] crate::NumericError),
     #[error("a result can have at most {max} columns")]
     Columns { max: usize },
     #[error("a row exceeds the maximum message size")]

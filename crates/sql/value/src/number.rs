@@ -2,6 +2,8 @@
 
 use bytes::{BufMut, BytesMut};
 
+use crate::Numeric;
+
 /// PostgreSQL uses exponent notation for floats at or above this power of ten.
 const FLOAT8_EXPONENT: i32 = 15;
 const FLOAT4_EXPONENT: i32 = 6;
@@ -82,7 +84,8 @@ pub(crate) struct Digits {
 
 impl Digits {
     /// `unscaled` is the text of an integer.
-    pub(crate) fn new(unscaled: &str, scale: i8) -> Self {
+    pub(crate) fn new(unscaled: &str, scale: impl Into<i32>) -> Self {
+        let scale: i32 = scale.into();
         let (is_negative, digits) = match unscaled.strip_prefix('-') {
             Some(digits) => (true, digits),
             None => (false, unscaled),
@@ -98,7 +101,7 @@ impl Digits {
             }
             Err(_) => {
                 if !is_zero {
-                    digits.extend(std::iter::repeat_n(b'0', usize::from(scale.unsigned_abs())));
+                    digits.extend(std::iter::repeat_n(b'0', scale.unsigned_abs() as usize));
                 }
                 Self { is_negative: is_negative && !is_zero, digits, scale: 0 }
             }
@@ -129,7 +132,7 @@ impl Digits {
         let leading = groups.iter().take_while(|group| **group == 0).count();
         let trailing = groups.iter().rev().take_while(|group| **group == 0).count();
         let kept = groups.get(leading..groups.len() - trailing.min(groups.len() - leading)).unwrap_or(&[]);
-        let weight = if kept.is_empty() { 0 } else { groups_before as i16 - 1 - leading as i16 };
+        let weight = if kept.is_empty() { 0 } else { (groups_before as i32 - 1 - leading as i32) as i16 };
         out.put_i16(kept.len() as i16);
         out.put_i16(weight);
         out.put_u16(if self.is_negative { NEGATIVE } else { 0 });
@@ -138,6 +141,16 @@ impl Digits {
             out.put_u16(*group);
         }
     }
+}
+
+pub(crate) fn write_numeric_binary(out: &mut BytesMut, number: &Numeric) {
+    let sign = match number {
+        Numeric::Finite(digits, scale) => return Digits::new(&digits.to_string(), *scale).write_binary(out),
+        Numeric::NaN => 0xC000,
+        Numeric::Infinite(1) => 0xD000,
+        Numeric::Infinite(_) => 0xF000,
+    };
+    [0, 0, sign, 0].into_iter().for_each(|word| out.put_u16(word));
 }
 
 /// The value of a digit group, padded on the right with zeros to `width`.

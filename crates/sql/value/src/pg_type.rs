@@ -68,11 +68,12 @@ fn type_of_data_type(data_type: &DataType) -> Type {
         DataType::Float16 | DataType::Float32 => Type::FLOAT4,
         DataType::Float64 => Type::FLOAT8,
         DataType::UInt64
+        | DataType::LargeBinary
         | DataType::Decimal32(..)
         | DataType::Decimal64(..)
         | DataType::Decimal128(..)
         | DataType::Decimal256(..) => Type::NUMERIC,
-        DataType::Binary | DataType::LargeBinary | DataType::BinaryView | DataType::FixedSizeBinary(_) => Type::BYTEA,
+        DataType::Binary | DataType::BinaryView | DataType::FixedSizeBinary(_) => Type::BYTEA,
         DataType::Date32 | DataType::Date64 => Type::DATE,
         DataType::Time32(_) | DataType::Time64(_) => Type::TIME,
         DataType::Timestamp(_, None) => Type::TIMESTAMP,
@@ -83,9 +84,15 @@ fn type_of_data_type(data_type: &DataType) -> Type {
             array_of(&type_of_field(item))
         }
         DataType::ListView(item) | DataType::LargeListView(item) => array_of(&type_of_field(item)),
+        _ if is_record(data_type) => Type::TEXT,
         DataType::Struct(_) | DataType::Map(..) | DataType::Union(..) => Type::JSON,
         _ => Type::TEXT,
     }
+}
+
+/// Whether this is the type of `ROW(…)`, whose fields the planner names by their positions.
+pub(crate) fn is_record(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Struct(fields) if fields.iter().enumerate().all(|(at, field)| *field.name() == format!("c{at}")))
 }
 
 /// PostgreSQL has no arrays of arrays: every dimension is of the same type.

@@ -66,6 +66,9 @@ pub fn write_json(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> 
     match cells {
         Cells::Bool(cells) => out.put_slice(if cells.value(row) { b"true" } else { b"false" }),
         Cells::Float4(floats) if floats.value(row).is_finite() => write_text(out, cells, row, zone)?,
+        Cells::AnyNumeric(numbers) if matches!(numbers[row], Some(crate::Numeric::Finite(..))) => {
+            write_text(out, cells, row, zone)?
+        }
         Cells::Float8(floats) if floats.value(row).is_finite() => write_text(out, cells, row, zone)?,
         Cells::Int2(_)
         | Cells::Int4(_)

@@ -2,12 +2,14 @@
 
 use std::fmt::Write;
 
+use arrow::array::Array;
 use bytes::{BufMut, BytesMut};
 
 use crate::array::write_array_text;
 use crate::datetime::{write_date, write_time, write_timestamp};
 use crate::interval::write_interval;
 use crate::number::{Digits, write_float4, write_float8};
+use crate::pg_type::is_record;
 use crate::row_json::write_json;
 use crate::{Cells, EncodeError, Zone};
 
@@ -24,6 +26,7 @@ pub fn write_text(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> 
         Cells::Float4(cells) => write_float4(out, cells.value(row)),
         Cells::Float8(cells) => write_float8(out, cells.value(row)),
         Cells::Numeric(cells) => Digits::new(&cells.value(row).to_string(), cells.scale()).write_text(out),
+        Cells::AnyNumeric(cells) => cells[row].iter().for_each(|number| print(out, number)),
         Cells::LongNumeric(cells) => Digits::new(&cells.value(row).to_string(), cells.scale()).write_text(out),
         Cells::Text(cells) | Cells::Json(cells) | Cells::Jsonb(cells) | Cells::UuidText(cells) => {
             out.put_slice(cells.value(row).as_bytes());
@@ -36,8 +39,28 @@ pub fn write_text(out: &mut BytesMut, cells: &Cells, row: usize, zone: Zone) -> 
         Cells::TimestampTz(cells) => write_timestamp(out, cells.value(row), Some(zone), b' '),
         Cells::Interval(cells) => write_interval(out, cells.value(row)),
         Cells::Array(lists, items, _) => write_array_text(out, lists, items, row, zone)?,
+        Cells::Struct(rows, parts) if is_record(rows.data_type()) => write_record(out, parts, row, zone)?,
         Cells::Struct(..) | Cells::Map(..) => write_json(out, cells, row, zone)?,
     }
+    Ok(())
+}
+
+/// Writes `(1,,"a b")`, in which NULL is empty.
+fn write_record(out: &mut BytesMut, parts: &[(String, Cells)], row: usize, zone: Zone) -> Result<(), EncodeError> {
+    out.put_u8(b'(');
+    for (at, (_, cells)) in parts.iter().enumerate() {
+        out.put_bytes(b',', usize::from(at > 0));
+        if !cells.is_null(row) {
+            let mut text = BytesMut::new();
+            write_text(&mut text, cells, row, zone)?;
+            let quotes =
+                usize::from(text.is_empty() || text.iter().any(|byte| b"\"\\(), \t\n\r\x0b\x0c".contains(byte)));
+            out.put_bytes(b'"', quotes);
+            text.iter().for_each(|byte| out.put_bytes(*byte, 1 + usize::from(matches!(byte, b'"' | b'\\'))));
+            out.put_bytes(b'"', quotes);
+        }
+    }
+    out.put_u8(b')');
     Ok(())
 }
 

@@ -75,7 +75,9 @@ impl Compiled {
         let inputs: Vec<_> = self.inputs.iter().map(describe).collect();
         let plan = self.plan.display_indent_schema().to_string();
         let version = if plan.contains("json") { STATE_VERSION + JSON_REVISIONS } else { STATE_VERSION };
-        let revised: String = daybook_query::revised_functions(&self.plan).into_iter().collect();
+        let mut revised: String = daybook_query::revised_functions(&self.plan).into_iter().collect();
+        // Earlier releases stored -0 as 0, so the retraction of a computed -0 would not find its row.
+        revised.extend(plan.contains(":Float").then_some("-0"));
         format!(
             "{version}{revised}\n{}\n{}\n{plan}\n{}",
             daybook_query::VERSION,

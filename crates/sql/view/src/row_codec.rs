@@ -50,11 +50,11 @@ impl RowCodec {
     }
 
     pub fn encode(&self, batch: &RecordBatch) -> Result<EncodedRows, ArrowError> {
-        let all: Vec<ArrayRef> = batch.columns().iter().map(with_one_zero).collect();
-        let rows = self.rows.as_ref().map(|rows| rows.convert_columns(&all)).transpose()?;
+        let all = batch.columns();
+        let rows = self.rows.as_ref().map(|rows| rows.convert_columns(all)).transpose()?;
         let keys = match &self.key {
             Some(key) => {
-                let columns: Vec<ArrayRef> = key.columns.iter().map(|column| Arc::clone(&all[*column])).collect();
+                let columns: Vec<ArrayRef> = key.columns.iter().map(|column| with_one_zero(&all[*column])).collect();
                 Some(key.converter.as_ref().map(|keys| keys.convert_columns(&columns)).transpose()?)
             }
             None => None,

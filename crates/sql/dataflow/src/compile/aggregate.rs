@@ -56,7 +56,7 @@ impl Compiler<'_> {
             *at = extremes.len();
             let data_type = arguments[0].get_type(schema)?;
             extremes.push(Extreme {
-                codec: row_codec(vec![data_type.clone()])?,
+                codec: row_codec(vec![data_type.clone()])?.with_keys(function.params.distinct.into()),
                 data_type,
                 values: self.cache(&format!("extreme{at}"))?,
             });
@@ -84,7 +84,14 @@ impl Compiler<'_> {
             let groups = columns.iter().zip(set).filter(|(_, missing)| !**missing).map(|(column, _)| column.clone());
             let groups = groups.collect::<Vec<_>>();
             let width = groups.len();
-            let node = Aggregate::try_new(Arc::clone(&aggregate.input), groups, aggregate.aggr_expr.clone())?;
+            // A node must have a column.
+            let is_empty = width == 0 && aggregate.aggr_expr.is_empty();
+            let calls = if is_empty {
+                vec![datafusion::functions_aggregate::count::count_all()]
+            } else {
+                aggregate.aggr_expr.clone()
+            };
+            let node = Aggregate::try_new(Arc::clone(&aggregate.input), groups, calls)?;
             let node = self.aggregate(&node, input)?;
             let mut expressions: Vec<Arc<dyn PhysicalExpr>> = Vec::new();
             let mut place = 0..;
@@ -157,6 +164,7 @@ fn linear<'a>(call: &'a Expr, schema: &DFSchema) -> Result<Option<Linear<'a>>, C
         ("sum", [DataType::Decimal128(_, from)], DataType::Decimal128(precision, scale)) if from == scale => {
             Kind::SumDecimal { precision: *precision, scale: *scale }
         }
+        ("numeric_sum", ..) => Kind::SumNumeric,
         ("sum", [DataType::Float64], DataType::Float64) => Kind::SumFloat,
         ("avg", [DataType::Float64], DataType::Float64) => match integer_inside(&params.args[0], schema)? {
             Some(integer) => {

@@ -41,7 +41,8 @@ pub(super) fn first_numbers(filter: &Filter) -> Option<FirstNumbers<'_>> {
             _ => return None,
         }
     };
-    let [Expr::WindowFunction(call)] = &window.window_expr[..] else { return None };
+    let [call] = &window.window_expr[..] else { return None };
+    let call = super::window::call(call)?;
     if call.fun.name() != "row_number" || call.params.filter.is_some() {
         return None;
     }
@@ -150,7 +151,7 @@ impl Compiler<'_> {
             partition_codec: self.codec_of(&partition_by, schema.inner())?,
             partition: partition_by,
             order: self.expressions(&expressions, schema)?,
-            codec: ordered_codec(order, schema)?,
+            codec: ordered_codec(order, schema)?.with_keys(order.len()),
             skip: span.skip,
             fetch: span.fetch,
             numbered: numbered.is_some(),

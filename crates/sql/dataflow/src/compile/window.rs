@@ -26,7 +26,7 @@ impl Compiler<'_> {
     }
 }
 
-fn call(expression: &Expr) -> Option<&WindowFunction> {
+pub(super) fn call(expression: &Expr) -> Option<&WindowFunction> {
     match expression {
         Expr::WindowFunction(call) => Some(call),
         Expr::Alias(alias) => call(&alias.expr),

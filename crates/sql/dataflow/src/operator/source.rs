@@ -5,7 +5,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 
 use super::Operator;
 use crate::batch::take_rows;
-use crate::codec::{RowCodec, batch_of, with_one_zero};
+use crate::codec::{RowCodec, batch_of};
 use crate::state::{Cache, LastRow, RowVersion, State};
 use crate::{DataflowError, Input, KeyedChange, SourceId, ZBatch};
 
@@ -60,8 +60,6 @@ fn replace(
     codec: &RowCodec,
     last: &mut Cache<LastRow>,
 ) -> Result<ZBatch, DataflowError> {
-    // An inserted row must equal its later retraction, which is decoded from the state.
-    let rows = &batch_of(&rows.schema(), rows.columns().iter().map(with_one_zero).collect(), rows.num_rows())?;
     let encoded = codec.encode(rows.columns())?;
     let mut gone: Vec<Box<[u8]>> = Vec::new();
     let mut come: Vec<u32> = Vec::with_capacity(keys.len());

@@ -148,7 +148,7 @@ impl Harness {
         let change = self.dataflow.step(inputs).expect("a step");
         assert_eq!(change.rows.num_rows(), change.weights.len());
         assert!(change.weights.iter().all(|weight| *weight != 0), "a weight of zero");
-        let codec = RowCodec::of_schema(&change.rows.schema()).expect("a codec");
+        let codec = RowCodec::of_schema(&change.rows.schema()).expect("a codec").with_keys(usize::MAX);
         let encoded = codec.encode(change.rows.columns()).expect("encodes");
         for (index, weight) in change.weights.iter().enumerate() {
             let entry = self.result.entry(encoded.row(index).to_vec());
@@ -192,7 +192,7 @@ impl Harness {
         let answer = answer.map_err(|_| "the batch panicked")?.map_err(|error| error.to_string())?;
         let mut wanted: BTreeMap<Vec<u8>, (i64, RecordBatch)> = BTreeMap::new();
         for batch in &answer {
-            let codec = RowCodec::of_schema(&batch.schema()).expect("a codec");
+            let codec = RowCodec::of_schema(&batch.schema()).expect("a codec").with_keys(usize::MAX);
             let encoded = codec.encode(batch.columns()).expect("encodes");
             for index in 0..batch.num_rows() {
                 let entry = wanted.entry(encoded.row(index).to_vec());

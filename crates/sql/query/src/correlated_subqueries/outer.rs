@@ -111,6 +111,17 @@ impl Outer {
             LogicalPlan::Limit(limit) => self.limit(limit, &limit.input),
             LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate),
             LogicalPlan::Join(join) => self.join(join),
+            LogicalPlan::Window(window) => {
+                let names = window.schema.columns().split_off(window.input.schema().fields().len());
+                let calls = self.all_inside(&window.window_expr)?.into_iter().zip(names).map(|(call, name)| {
+                    let mut call = call.unalias();
+                    if let Expr::WindowFunction(call) = &mut call {
+                        call.params.partition_by.extend(self.own());
+                    }
+                    call.alias(name.name)
+                });
+                LogicalPlanBuilder::from(self.with(&window.input)?).window(calls)?.build()
+            }
             LogicalPlan::Union(union) => {
                 let inputs = union.inputs.iter().map(|input| self.with(input).map(Arc::new)).collect::<Result<_>>()?;
                 self.renamed(LogicalPlan::Union(Union::try_new_with_loose_types(inputs)?), &union.schema)

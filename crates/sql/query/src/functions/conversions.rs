@@ -2,10 +2,8 @@
 
 use std::sync::{Arc, LazyLock};
 
-use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, ListArray, ListBuilder, StringBuilder, UInt32Array,
-};
-use datafusion::arrow::compute::{CastOptions, cast, cast_with_options, take};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, ListBuilder, StringBuilder};
+use datafusion::arrow::compute::{CastOptions, cast, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::Transformed;
@@ -64,7 +62,7 @@ impl AnalyzerRule for PostgresConversions {
     }
 }
 
-pub(super) fn converted(value: &Expr, to: &DataType) -> Option<Expr> {
+pub(crate) fn converted(value: &Expr, to: &DataType) -> Option<Expr> {
     Some(CONVERT.call(vec![value.clone(), lit(ScalarValue::try_new_null(to).ok()?)]))
 }
 
@@ -135,11 +133,7 @@ fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
             if from.data_type().is_nested() != item.data_type().is_nested() {
                 return Err(failure("0A000", "the type in a cast of an array must have one [] for each dimension"));
             }
-            // A slice shares the elements of other rows, which must not cause errors.
-            let lists = take(values, &UInt32Array::from_iter_values(0..values.len() as u32), None)?;
-            let lists = lists.as_list::<i32>();
-            let elements = convert(lists.values(), item.data_type())?;
-            Arc::new(ListArray::try_new(Arc::clone(item), lists.offsets().clone(), elements, lists.nulls().cloned())?)
+            super::number_casts::map_elements(values, item, &|values| convert(values, item.data_type()))?
         }
         (_, DataType::List(_)) => {
             let mut lists = ListBuilder::new(StringBuilder::new());

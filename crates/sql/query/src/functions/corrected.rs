@@ -3,25 +3,25 @@
 use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, BooleanArray, ListArray, ListBuilder, StringArray, StringBuilder, UInt32Array,
-    make_comparator,
+    Array, ArrayRef, AsArray, BooleanArray, ListArray, StringArray, UInt32Array, make_comparator,
 };
 use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::compute::{SortOptions, cast, nullif, take};
-use datafusion::arrow::datatypes::{DataType, FieldRef, Float64Type};
+use datafusion::arrow::datatypes::{DataType, FieldRef, Float64Type, Int64Type};
 use datafusion::common::Result;
 use datafusion::execution::SessionStateDefaults;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
-use regex::{Regex, RegexBuilder};
 
 use super::failure;
 use super::json_operators::texts_of;
 
 /// Characters per line of base64 (RFC 2045).
 const BASE64_LINE: usize = 76;
+/// The maximum total output of `lpad` or `rpad` for a batch of rows.
+const PADDED_BYTES_MAX: i64 = 256 * 1024 * 1024;
 
 pub(super) static FUNCTIONS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
     let all = SessionStateDefaults::default_scalar_functions().into_iter();
@@ -33,11 +33,13 @@ type Correction = fn(&ScalarUDF, ScalarFunctionArgs) -> Result<ArrayRef>;
 fn correction(name: &str) -> Option<Correction> {
     Some(match name {
         "array_has" => array_has,
+        "array_has_all" | "array_has_any" => array_contains,
+        "array_element" | "array_slice" | "lpad" | "rpad" => not_negative,
+        "signum" => sign,
         "array_length" => array_length,
         "array_remove_all" => array_remove,
         "decode" => decode,
         "encode" => encode,
-        "regexp_match" => regexp_match,
         "chr" | "make_date" => positive,
         "ln" | "log" | "log10" | "exp" | "power" | "asin" | "acos" | "acosh" | "atanh" => in_domain,
         _ => return None,
@@ -73,7 +75,12 @@ impl ScalarUDFImpl for Corrected {
     }
 
     fn simplify(&self, args: Vec<Expr>, info: &SimplifyContext) -> Result<ExprSimplifyResult> {
-        self.0.simplify(args, info)
+        // Identities such as `power(x, 0) = 1` do not hold for NULL.
+        if matches!(self.name(), "power" | "log") {
+            Ok(ExprSimplifyResult::Original(args))
+        } else {
+            self.0.simplify(args, info)
+        }
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -102,6 +109,51 @@ fn array_has(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
         list => found.filter(|found| *found || list.logical_null_count() == 0),
     });
     Ok(Arc::new(results.collect::<BooleanArray>()))
+}
+
+/// `@>` and `&&`, in which a NULL element matches nothing.
+fn array_contains(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let (lists, wanted) = (args.args[0].to_array(args.number_rows)?, args.args[1].to_array(args.number_rows)?);
+    let (Some(lists), Some(wanted)) = (lists.as_list_opt::<i32>(), wanted.as_list_opt::<i32>()) else {
+        return original(inner, args);
+    };
+    let items = cast(wanted.values(), lists.values().data_type())?;
+    let compare = make_comparator(lists.values(), &items, SortOptions::default())?;
+    let places = |lists: &ListArray, row: usize| lists.offsets()[row] as usize..lists.offsets()[row + 1] as usize;
+    let results = (0..lists.len()).map(|row| {
+        let is_found = |item: usize| items.is_valid(item) && places(lists, row).any(|at| compare(at, item).is_eq());
+        let holds = if inner.name() == "array_has_all" {
+            places(wanted, row).all(is_found)
+        } else {
+            places(wanted, row).any(is_found)
+        };
+        (lists.is_valid(row) && wanted.is_valid(row)).then_some(holds)
+    });
+    Ok(Arc::new(results.collect::<BooleanArray>()))
+}
+
+/// A negative subscript or length has the effect of zero. It does not count from the end.
+fn not_negative(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    for value in args.args.iter_mut().skip(1).filter(|value| value.data_type() == DataType::Int64) {
+        let numbers =
+            value.to_array(args.number_rows)?.as_primitive::<Int64Type>().unary::<_, Int64Type>(|number| number.max(0));
+        if inner.name().ends_with("pad") && numbers.iter().flatten().fold(0, i64::saturating_add) > PADDED_BYTES_MAX {
+            return Err(failure(
+                "54000",
+                format!("requested length too large: {} returns at most {PADDED_BYTES_MAX} bytes", inner.name()),
+            ));
+        }
+        *value = ColumnarValue::Array(Arc::new(numbers));
+    }
+    original(inner, args)
+}
+
+/// The sign of NaN is 0.
+fn sign(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    let signs = cast(&original(inner, args)?, &DataType::Float64)?;
+    Ok(Arc::new(
+        signs.as_primitive::<Float64Type>().unary::<_, Float64Type>(|sign| if sign.is_nan() { 0.0 } else { sign }),
+    ))
 }
 
 /// An empty array has no dimensions.
@@ -153,44 +205,6 @@ fn decode(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<ArrayRef> {
     original(inner, args)
 }
 
-/// A group that takes no part in the match is NULL.
-fn regexp_match(_: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&args, 0)?, texts_of(&args, 1)?);
-    let flags = if args.args.len() > 2 { texts_of(&args, 2)? } else { vec![""; args.number_rows].into() };
-    let (mut groups, mut compiled) = (ListBuilder::new(StringBuilder::new()), None);
-    for row in texts.iter().zip(patterns.iter().zip(&flags)) {
-        let (Some(text), (Some(pattern), Some(flags))) = row else {
-            groups.append_null();
-            continue;
-        };
-        let regex = match compiled.take() {
-            Some((source, regex)) if source == (pattern, flags) => regex,
-            _ => compile(pattern, flags)?,
-        };
-        let found = regex.captures(text);
-        for group in found.iter().flat_map(|found| found.iter().skip(usize::from(found.len() > 1))) {
-            groups.values().append_option(group.map(|group| group.as_str()));
-        }
-        groups.append(found.is_some());
-        compiled = Some(((pattern, flags), regex));
-    }
-    Ok(Arc::new(groups.finish()))
-}
-
-fn compile(pattern: &str, flags: &str) -> Result<Regex> {
-    let mut builder = RegexBuilder::new(pattern);
-    builder.dot_matches_new_line(true);
-    for flag in flags.chars() {
-        match flag {
-            'i' | 'c' => builder.case_insensitive(flag == 'i'),
-            'm' | 'n' | 's' => builder.multi_line(flag != 's').dot_matches_new_line(flag == 's'),
-            'x' => builder.ignore_whitespace(true),
-            _ => return Err(failure("22023", format!("regexp_match does not support the flag \"{flag}\""))),
-        };
-    }
-    builder.build().map_err(|error| failure("2201B", format!("invalid regular expression: {error}")))
-}
-
 /// There is no character 0 and no year 0, and DataFusion counts earlier years differently.
 fn positive(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     match doubles(&args.args[0].to_array(args.number_rows)?)?.into_iter().flatten().find(|number| *number <= 0.0) {
@@ -213,7 +227,16 @@ fn in_domain(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
             ("2201E", "undefined")
         } else if result.is_nan() && !inputs().any(f64::is_nan) {
             (if name == "power" { "2201F" } else { "22003" }, "undefined")
-        } else if result.is_infinite() && name != "atanh" && inputs().all(f64::is_finite) {
+        } else if name == "power"
+            && inputs().next() == Some(f64::NEG_INFINITY)
+            && inputs().any(|input| input.fract().abs() > 0.0)
+        {
+            ("2201F", "undefined")
+        } else if result == 0.0
+            && matches!(name, "exp" | "power")
+            && inputs().all(|input| input.is_finite() && input != 0.0)
+            || result.is_infinite() && name != "atanh" && inputs().all(f64::is_finite)
+        {
             ("22003", "out of range")
         } else {
             continue;

@@ -1,16 +1,19 @@
-//! `length` of text and bytes, `repeat` with a size limit, and `SIMILAR TO` patterns.
+//! `length` of text and bytes, `repeat` with a size limit, and the type `char(n)`.
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{AsArray, Int32Array, StringArray, StringBuilder};
+use datafusion::arrow::array::{AsArray, Int32Array, StringBuilder};
 use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::{DataType, Field, Int64Type};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Int64Type};
 use datafusion::common::{Result, exec_err};
-use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
 
 use super::Function;
 use super::json_operators::texts_of;
 use super::text::text_field;
+
+/// The field metadata key that holds the length of a `char(n)`.
+pub(crate) const PADDED_KEY: &str = "padded_length";
 
 /// The maximum total output of one call for a batch of rows.
 const REPEATED_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -21,7 +24,8 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     vec![
         Function::new("length", any(1), whole, |args, _| length(&args)).build(),
         Function::new("repeat", any(2), |_, _| Ok(text_field()), |args, _| repeat(&args)).build(),
-        Function::new("similar_to_escape", any(2), |_, _| Ok(text_field()), |args, _| similar_to_escape(&args)).build(),
+        Function::new("daybook_char", any(2), padded_field, |args, _| args.args[0].cast_to(&DataType::Utf8, None))
+            .build(),
     ]
 }
 
@@ -57,35 +61,11 @@ fn repeat(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(repeated.finish())))
 }
 
-/// Converts a `SIMILAR TO` pattern to a regular expression.
-fn similar_to_escape(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let (patterns, escapes) = (texts_of(args, 0)?, texts_of(args, 1)?);
-    let rewrite = |(pattern, escape): (Option<&str>, Option<&str>)| Some(similar(pattern?, escape?.chars().next()));
-    let rewritten: StringArray = patterns.iter().zip(escapes.iter()).map(rewrite).collect();
-    Ok(ColumnarValue::Array(Arc::new(rewritten)))
-}
-
-fn similar(pattern: &str, escape: Option<char>) -> String {
-    let mut out = "^(?s:".to_owned();
-    let mut is_in_set = false;
-    let mut characters = pattern.chars();
-    while let Some(character) = characters.next() {
-        match character {
-            _ if Some(character) == escape => {
-                out.extend(characters.next().map(|escaped| regex::escape(&escaped.to_string())));
-            }
-            '[' | ']' => {
-                is_in_set = character == '[';
-                out.push(character);
-            }
-            '\\' => out.push_str("\\\\"),
-            _ if is_in_set => out.push(character),
-            '%' => out.push_str(".*"),
-            '_' => out.push('.'),
-            '(' => out.push_str("(?:"),
-            '.' | '^' | '$' => out.extend(['\\', character]),
-            other => out.push(other),
-        }
-    }
-    out + ")$"
+/// `daybook_char(text, n)` marks a padded text as `char(n)`.
+fn padded_field(args: &ReturnFieldArgs<'_>, _: &str) -> Result<FieldRef> {
+    let mut field = crate::types::marked("text", DataType::Utf8, "bpchar");
+    field
+        .metadata_mut()
+        .insert(PADDED_KEY.to_owned(), args.scalar_arguments[1].map(ToString::to_string).unwrap_or_default());
+    Ok(Arc::new(field))
 }

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float32Array, Float64Array, Int32Array};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, Float32Array, Float64Array, Int32Array};
 use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::{DataType, Decimal128Type, Field, Float32Type, Float64Type};
+use datafusion::arrow::datatypes::{DataType, Field, Float32Type, Float64Type};
 use datafusion::common::{Result, exec_err};
-use datafusion::logical_expr::simplify::ExprSimplifyResult;
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
 
 use super::Function;
@@ -52,20 +51,10 @@ pub(crate) fn round_to_even() -> Arc<ScalarUDF> {
         |args, _| Ok(Arc::clone(&args.arg_fields[0])),
         |args, _| Ok(ColumnarValue::Array(rounded(&args.args[0].to_array(args.number_rows)?)?)),
     );
-    let round = round.simplified(|mut arguments, info| {
-        let is_whole = !matches!(
-            info.get_data_type(&arguments[0])?,
-            DataType::Float32 | DataType::Float64 | DataType::Decimal128(..)
-        );
-        Ok(match arguments.pop() {
-            Some(argument) if is_whole => ExprSimplifyResult::Simplified(argument),
-            argument => ExprSimplifyResult::Original(argument.into_iter().collect()),
-        })
-    });
     round.build()
 }
 
-/// Rounds to the nearest integer. Ties go to even for floats and away from zero for decimals.
+/// Rounds to the nearest integer. Ties go to even.
 pub(super) fn rounded(array: &ArrayRef) -> Result<ArrayRef> {
     let rounded: Arc<dyn Array> = match array.data_type() {
         DataType::Float64 => {
@@ -75,14 +64,6 @@ pub(super) fn rounded(array: &ArrayRef) -> Result<ArrayRef> {
         DataType::Float32 => {
             let rounded: Float32Array = array.as_primitive::<Float32Type>().unary(f32::round_ties_even);
             Arc::new(rounded)
-        }
-        DataType::Decimal128(precision, scale) if *scale > 0 => {
-            let unit = 10_i128.pow(u32::from(scale.unsigned_abs()));
-            let half = unit / 2;
-            let rounded: Decimal128Array = array
-                .as_primitive::<Decimal128Type>()
-                .unary(|value| (value.saturating_add(half * value.signum())) / unit * unit);
-            Arc::new(rounded.with_precision_and_scale(*precision, *scale)?)
         }
         _ => Arc::clone(array),
     };

@@ -10,7 +10,6 @@ use datafusion::common::{Result, exec_datafusion_err, exec_err};
 use datafusion::logical_expr::simplify::ExprSimplifyResult;
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
 use daybook_value::{Cells, Zone, write_text};
-use regex::Regex;
 
 use super::Function;
 use super::json::time_zone;
@@ -54,13 +53,6 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
             Signature::string(1, Volatility::Immutable),
             |_, _| Ok(Arc::new(Field::new_list("parts", Field::new_list_field(DataType::Utf8, true), true))),
             |args, _| parse_idents(&args),
-        )
-        .build(),
-        Function::new(
-            "regexp_split_to_array",
-            Signature::string(2, Volatility::Immutable),
-            |_, _| Ok(Arc::new(Field::new_list("parts", Field::new_list_field(DataType::Utf8, true), true))),
-            |args, _| split_by_regex(&args),
         )
         .build(),
         over_text("quote_ident", |args, _| each_text(&args, quote_ident)),
@@ -107,34 +99,6 @@ fn parse_idents(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
             return exec_err!("string is not a valid identifier: \"{text}\"");
         }
         parts.values().append_value(part);
-        parts.append(true);
-    }
-    Ok(ColumnarValue::Array(Arc::new(parts.finish())))
-}
-
-fn split_by_regex(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let (texts, patterns) = (texts_of(args, 0)?, texts_of(args, 1)?);
-    let mut parts = ListBuilder::new(StringBuilder::new());
-    let mut compiled: Option<(&str, Regex)> = None;
-    for pair in texts.iter().zip(patterns.iter()) {
-        let (Some(text), Some(pattern)) = pair else {
-            parts.append(false);
-            continue;
-        };
-        if compiled.as_ref().is_none_or(|(known, _)| *known != pattern) {
-            let regex = Regex::new(pattern);
-            compiled =
-                Some((pattern, regex.map_err(|error| exec_datafusion_err!("invalid regular expression: {error}"))?));
-        }
-        let mut from = 0;
-        for found in compiled.iter().flat_map(|(_, regex)| regex.find_iter(text)) {
-            // Ignore empty matches at the ends of the text and directly after a previous match.
-            if !found.is_empty() || (found.start() > from && found.end() < text.len()) {
-                parts.values().append_value(&text[from..found.start()]);
-                from = found.end();
-            }
-        }
-        parts.values().append_value(&text[from..]);
         parts.append(true);
     }
     Ok(ColumnarValue::Array(Arc::new(parts.finish())))
@@ -221,8 +185,7 @@ pub(crate) fn texts(array: &ArrayRef) -> Result<StringArray> {
 /// Each value as a client receives it.
 pub(super) fn outputs(array: &ArrayRef) -> Result<StringArray> {
     let kind = array.data_type();
-    if kind.is_string() || kind.is_integer() || matches!(kind, DataType::Null | DataType::Struct(_) | DataType::Map(..))
-    {
+    if kind.is_string() || kind.is_integer() || matches!(kind, DataType::Null | DataType::Map(..)) {
         return Ok(cast(array, &DataType::Utf8)?.as_string::<i32>().clone());
     }
     let cells =

@@ -24,16 +24,19 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         Signature::any(2, Volatility::Immutable),
         |args, _| match args.arg_fields[0].data_type() {
             DataType::Timestamp(..) | DataType::Date32 | DataType::Null => Ok(text_field()),
-            number if number.is_numeric() => Ok(text_field()),
+            number if number.is_numeric() || *number == daybook_value::NUMERIC => Ok(text_field()),
             other => plan_err!("to_char accepts timestamps, dates and numbers, not {other}"),
         },
-        |args, _| if args.arg_fields[0].data_type().is_numeric() { numbers(&args) } else { times(&args) },
+        |args, _| if args.arg_fields[0].data_type().is_temporal() { times(&args) } else { numbers(&args) },
     );
     vec![to_char.build()]
 }
 
 fn numbers(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let numbers = args.args[0].to_array(args.number_rows)?;
+    let mut numbers = args.args[0].to_array(args.number_rows)?;
+    if *numbers.data_type() == daybook_value::NUMERIC {
+        numbers = Arc::new(super::text::outputs(&numbers)?);
+    }
     let patterns = cast(&args.args[1].to_array(args.number_rows)?, &DataType::Utf8)?;
     // Parsed patterns, each with the numbers cast to its scale. NULL marks an overflow.
     let mut known = HashMap::new();

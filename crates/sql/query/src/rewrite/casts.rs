@@ -63,7 +63,13 @@ fn rewrite(expr: &mut Expr) {
         let argument = std::mem::replace(&mut **inner, Expr::value(Value::Null));
         let is_text = matches!(&argument, Expr::Value(value) if matches!(value.value, Value::SingleQuotedString(_) | Value::Null));
         let text = if is_text { argument } else { call("daybook_text", vec![argument]) };
-        **inner = call("left", vec![text, Expr::value(Value::Number(length.to_string(), false))]);
+        let is_padded = length > 1 && matches!(data_type, DataType::Char(_) | DataType::Character(_));
+        let length = Expr::value(Value::Number(length.to_string(), false));
+        if is_padded {
+            *expr = call("daybook_char", vec![call("rpad", vec![text, length.clone()]), length]);
+        } else {
+            **inner = call("left", vec![text, length]);
+        }
         return;
     }
     // A cast declares the type of a parameter, and a literal is already parsed as that type.
@@ -73,6 +79,8 @@ fn rewrite(expr: &mut Expr) {
     if is_integer(data_type) {
         let argument = std::mem::replace(&mut **inner, Expr::value(Value::Null));
         **inner = call("daybook_round", vec![argument]);
+    } else if data_type.to_string().eq_ignore_ascii_case("oid") {
+        **inner = super::synonyms::cast((**inner).clone(), DataType::IntUnsigned(None));
     } else if is_text(data_type) {
         let argument = std::mem::replace(&mut **inner, Expr::value(Value::Null));
         **inner = call("daybook_text", vec![argument]);
@@ -130,6 +138,7 @@ fn registered(data_type: &DataType) -> Option<&'static str> {
 /// The length limit of a string type that truncates.
 fn length(data_type: &DataType) -> Option<u64> {
     match data_type {
+        DataType::Char(None) | DataType::Character(None) => Some(1),
         DataType::Varchar(Some(length))
         | DataType::CharacterVarying(Some(length))
         | DataType::Char(Some(length))

@@ -9,7 +9,7 @@ use super::{call, casts, synonyms};
 use crate::ast::parse_query;
 
 /// Functions that return a list here but a set of rows in PostgreSQL.
-const ROW_FUNCTIONS: [&str; 12] = [
+const ROW_FUNCTIONS: &[&str] = &[
     "_pg_expandarray",
     "generate_series",
     "hop",
@@ -19,6 +19,7 @@ const ROW_FUNCTIONS: [&str; 12] = [
     "json_array_elements_text",
     "jsonb_object_keys",
     "json_object_keys",
+    "regexp_matches",
     "regexp_split_to_table",
     "string_to_table",
     "generate_subscripts",

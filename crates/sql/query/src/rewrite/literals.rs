@@ -101,12 +101,6 @@ pub(crate) fn array_elements(text: &str) -> Result<Vec<Option<String>>, SqlError
     Ok(items)
 }
 
-/// Whether the number can only be represented as a double, such as `1e300`.
-pub(super) fn needs_double(number: &str) -> bool {
-    let size = number.parse::<f64>().map_or(0.0, f64::abs);
-    number.contains(['e', 'E']) && size != 0.0 && !(1e-20..1e38).contains(&size)
-}
-
 /// Rewrites `INTERVAL '…'` unless Arrow already reads it correctly.
 pub(super) fn interval_literal(interval: &mut Interval) -> Result<(), SqlError> {
     let Some(text) = string(&interval.value) else { return Ok(()) };

@@ -34,7 +34,7 @@ pub(super) fn one_row(query: &mut Query) {
 }
 
 /// The function that wraps each scalar subquery.
-pub(super) const OPTIONAL: &str = "daybook_optional";
+pub(crate) const OPTIONAL: &str = "daybook_optional";
 
 /// The subquery of ANY or ALL is not scalar, so it must not be wrapped.
 pub(super) fn unwrap_set_subquery(expr: &mut Expr) {
@@ -110,6 +110,7 @@ pub(super) fn as_values(node: &mut impl VisitMut) {
 }
 
 fn as_value(expr: &mut Expr) {
+    let is_all = matches!(expr, Expr::AllOp { .. });
     let (query, negated) = match expr {
         Expr::InSubquery { expr, subquery, negated } => {
             // The column name cannot conflict with a name in `expr`.
@@ -117,23 +118,30 @@ fn as_value(expr: &mut Expr) {
                 Some(items) => row_equality(&items),
                 None => ("daybook_item".to_owned(), format!("daybook_in.daybook_item = ({expr})")),
             };
-            let select = format!(
-                "SELECT CASE WHEN bool_or({equal}) THEN true \
-                             WHEN count({equal}) < count(*) THEN NULL ELSE false END \
-                 FROM ({subquery}) AS daybook_in ({names})"
-            );
-            // Parse the generated text. If that fails, the planner reports the unsupported expression.
-            let Ok(query) = parse_query(&select) else { return };
+            let Some(query) = any_row(subquery, &names, &equal) else { return };
             (query, *negated)
         }
+        Expr::AnyOp { left, compare_op, right, .. } | Expr::AllOp { left, compare_op, right } => {
+            let Expr::Subquery(subquery) = &**right else { return };
+            let test = format!("{}(({left}) {compare_op} daybook_in.daybook_item)", if is_all { "NOT " } else { "" });
+            let Some(query) = any_row(subquery, "daybook_item", &test) else { return };
+            (query, is_all)
+        }
         Expr::Exists { subquery, negated } => {
-            let Some(query) = counted(subquery) else { return };
+            let whole = || parse_query(&format!("SELECT count(*) > 0 FROM ({subquery}) AS daybook_exists")).ok();
+            let Some(query) = counted(subquery).or_else(whole) else { return };
             (query, *negated)
         }
         _ => return,
     };
     let value = Expr::Subquery(Box::new(query));
     *expr = if negated { Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(value) } } else { value };
+}
+
+/// A query for the OR of `test` over all rows. If its text cannot be parsed, the planner reports the original expression.
+fn any_row(subquery: &Query, names: &str, test: &str) -> Option<Query> {
+    let value = format!("CASE WHEN bool_or({test}) THEN true WHEN count({test}) < count(*) THEN NULL ELSE false END");
+    parse_query(&format!("SELECT {value} FROM ({subquery}) AS daybook_in ({names})")).ok()
 }
 
 /// Rewrites `EXISTS (… OFFSET n)` as a count, because the join for EXISTS ignores the offset.

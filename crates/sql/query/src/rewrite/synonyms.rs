@@ -136,17 +136,6 @@ pub(super) fn not_in_null(expr: &mut Expr) {
     }
 }
 
-/// `a SIMILAR TO b` is a regular expression that the whole of `a` must match.
-pub(super) fn similar_to(expr: &mut Expr) {
-    let Expr::SimilarTo { negated, expr: text, pattern, escape_char } = expr else { return };
-    let take = |expr: &mut Expr| std::mem::replace(expr, Expr::value(Value::Null));
-    let escape =
-        escape_char.take().map_or_else(|| Expr::value(Value::SingleQuotedString("\\".to_owned())), Expr::Value);
-    let op = if *negated { BinaryOperator::PGRegexNotMatch } else { BinaryOperator::PGRegexMatch };
-    let pattern = call("similar_to_escape", vec![take(pattern), escape]);
-    *expr = Expr::BinaryOp { left: Box::new(take(text)), op, right: Box::new(pattern) };
-}
-
 /// `FETCH FIRST n ROWS ONLY` is `LIMIT n`.
 pub(super) fn fetch_first(query: &mut Query) {
     let Some(fetch) = query.fetch.take_if(|fetch| !fetch.with_ties && !fetch.percent) else { return };

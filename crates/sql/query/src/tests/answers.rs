@@ -24,10 +24,10 @@ fn numbers() {
         ("7 % 3", "1"),
         ("0.1 + 0.2", "0.3"),
         ("7.0 / 2", "3.5000000000000000"),
-        ("-2 / 3.0", "-0.6666666666666667"),
+        ("-2 / 3.0", "-0.66666666666666666667"),
         ("1 / 0.0", "error 22012: division by zero"),
         ("(1e15::numeric * 1.5 * 1.5) / (1e15::numeric * 1.5)", "1.5000000000000000"),
-        ("1.1::numeric * 1.1::numeric * 1.1::numeric", "1.33100000000000000000"),
+        ("1.1::numeric * 1.1::numeric * 1.1::numeric", "1.331"),
         ("1.10", "1.10"),
         ("2.5::int", "3"),
         ("3.5::int", "4"),
@@ -47,7 +47,7 @@ fn numbers() {
         ("ceiling(1.2::float8)", "2"),
         ("sign(-3)", "-1"),
         ("mod(7 + 1, 3)", "2"),
-        ("1e300", "1e+300"),
+        ("1e300::float8", "1e+300"),
         ("width_bucket(5.35, 0.024, 10.06, 5)", "3"),
         ("width_bucket(-1, 0, 10, 5)", "0"),
         ("width_bucket(10, 10, 0, 5)", "1"),
@@ -208,7 +208,7 @@ fn series_and_sets() {
 fn aggregates_and_windows() {
     assert_eq!(
         rows("SELECT count(*), count(b), sum(a), sum(c), avg(c), min(b), max(a) FROM t"),
-        ["3|2|3|1.25|0.6250000000000000|x|2"]
+        ["3|2|3|1.25|0.62500000000000000000|x|2"]
     );
     let sums =
         "SELECT sum(n), sum(DISTINCT n + 0), max(sum(n)) OVER () FROM (VALUES (9223372036854775807), (1)) AS v(n)";
@@ -304,7 +304,7 @@ fn averages_of_decimals_have_all_digits() {
     assert_eq!(rows("SELECT avg(c) FROM t WHERE a > 9"), ["NULL"]);
     assert_eq!(
         rows("SELECT b, avg(c) AS mean, avg(DISTINCT c) FILTER (WHERE a < 2) FROM t GROUP BY b HAVING avg(c) > 1"),
-        ["x|1.5000000000000000|1.5000000000000000"]
+        ["x|1.50000000000000000000|1.50000000000000000000"]
     );
 }
 

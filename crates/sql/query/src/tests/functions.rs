@@ -1,4 +1,4 @@
-//! Functions and casts, compared with the answers of PostgreSQL 15 in `functions.txt`.
+//! Functions and casts, compared with the answers of PostgreSQL 15 in `functions.txt` and `typing.txt`.
 
 use super::{context, rows_in};
 use crate::revised_functions;
@@ -7,7 +7,11 @@ use crate::revised_functions;
 fn functions_and_casts_give_the_answers_of_postgresql() {
     let context = context("Europe/Berlin");
     let mut wrong = Vec::new();
-    for line in include_str!("functions.txt").lines().filter(|line| !line.starts_with('#')) {
+    for line in [include_str!("functions.txt"), include_str!("typing.txt")]
+        .into_iter()
+        .flat_map(str::lines)
+        .filter(|line| !line.starts_with('#'))
+    {
         let (select, want) = line.split_once(" => ").expect("a query and its answer");
         let answer = rows_in(&context, &format!("SELECT {select}"));
         let got = answer.as_ref().map_or_else(|error| format!("error {}", error.sqlstate), |rows| rows.join(";"));

@@ -36,7 +36,7 @@ fn the_order_of_a_subquery_reaches_the_client_but_not_a_materialized_view() {
 
 #[test]
 fn a_sum_of_more_than_38_digits_is_an_error() {
-    let from = "FROM (SELECT g, 9500000000000000000::numeric(38, 18) AS n FROM generate_series(1, 72) g) s";
+    let from = "FROM (SELECT g, 9.5e34::numeric(38, 2) AS n FROM generate_series(1, 72) g) s";
     for (sum, rest) in [
         ("sum(n)", ""),
         ("avg(n)", ""),

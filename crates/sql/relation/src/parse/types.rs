@@ -8,9 +8,6 @@ use daybook_text::SqlError;
 
 use crate::definition::PG_TYPE_KEY;
 
-/// `NUMERIC` without precision and scale.
-const NUMERIC: DataType = DataType::Decimal128(38, 10);
-
 /// The Arrow type, and the PostgreSQL type if the Arrow type does not determine it.
 pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static str>), SqlError> {
     let plain = |data_type| Ok((data_type, None));
@@ -66,7 +63,7 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
 
 fn decimal(info: &ExactNumberInfo) -> Result<DataType, SqlError> {
     let (precision, scale) = match *info {
-        ExactNumberInfo::None => return Ok(NUMERIC),
+        ExactNumberInfo::None => return Ok(daybook_value::NUMERIC),
         ExactNumberInfo::Precision(precision) => (precision, 0),
         ExactNumberInfo::PrecisionAndScale(precision, scale) => (precision, scale),
     };

@@ -134,7 +134,7 @@ fn debezium_changes_are_read_with_and_without_their_schema() {
 
 #[test]
 fn connect_schemas_provide_semantic_types() {
-    let sql = "CREATE TABLE t (d NUMERIC(10,2), v NUMERIC, at TIMESTAMP, t TIME, n TIMESTAMP, day DATE)
+    let sql = "CREATE TABLE t (d NUMERIC(10,2), v NUMERIC(38,10), at TIMESTAMP, t TIME, n TIMESTAMP, day DATE)
                FROM TOPIC x ENVELOPE DEBEZIUM";
     let fields = r#"{"field": "after", "fields": [
         {"field": "d", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}},

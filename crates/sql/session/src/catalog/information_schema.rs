@@ -242,7 +242,7 @@ fn type_names(field: &Field) -> (&'static str, &'static str) {
         DataType::Int64 => ("bigint", "int8"),
         DataType::Float32 => ("real", "float4"),
         DataType::Float64 => ("double precision", "float8"),
-        DataType::Decimal128(..) | DataType::Decimal256(..) => ("numeric", "numeric"),
+        DataType::Decimal128(..) | DataType::Decimal256(..) | DataType::LargeBinary => ("numeric", "numeric"),
         DataType::Date32 => ("date", "date"),
         DataType::Time64(_) => ("time without time zone", "time"),
         DataType::Timestamp(_, None) => ("timestamp without time zone", "timestamp"),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use datafusion::arrow::array::AsArray;
 use datafusion::arrow::array::{Array, RecordBatch};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::util::display::array_value_to_string;
@@ -173,7 +174,13 @@ impl Client {
 pub fn lines(batches: &[RecordBatch]) -> Vec<String> {
     let cell = |batch: &RecordBatch, column: usize, row| {
         let column = batch.column(column);
-        if column.is_null(row) { "NULL".to_owned() } else { array_value_to_string(column, row).unwrap() }
+        if column.is_null(row) {
+            "NULL".to_owned()
+        } else if let Some(numbers) = column.as_binary_opt::<i64>() {
+            daybook_value::Numeric::decode(numbers.value(row)).unwrap().to_string()
+        } else {
+            array_value_to_string(column, row).unwrap()
+        }
     };
     let line = |batch: &RecordBatch, row| {
         (0..batch.num_columns()).map(|column| cell(batch, column, row)).collect::<Vec<_>>().join("|")

@@ -27,6 +27,7 @@ async fn views_store_the_rows_of_postgres() {
         ("SELECT count(b.*) FROM z LEFT JOIN b USING (id)", "2"),
         ("SELECT id FROM z WHERE id NOT IN (SELECT id FROM b) OR id = 1", "1"),
         ("SELECT k FROM m WHERE round(amount, 1) > 2.25", "2; 3"),
+        ("SELECT avg(k), sum(amount / 2) FROM m", "2.5000000000000000|6.87500000000000000000"),
         ("SELECT sum(amount), count(DISTINCT k) FROM m", "13.75|4"),
         ("SELECT * FROM (SELECT k FROM m ORDER BY k DESC) s LIMIT 2", "3; 4"),
         ("SELECT string_agg(x, ',') FROM (SELECT x FROM z ORDER BY id DESC) s", "r,q,p"),
@@ -41,7 +42,7 @@ async fn views_store_the_rows_of_postgres() {
 async fn a_sum_of_more_than_38_digits_stalls_the_view() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     // Modulo 2^128, this sum has 38 digits.
-    client.done("CREATE MATERIALIZED VIEW v AS SELECT sum('99000000000000000000'::numeric(38, 18)) FROM orders").await;
+    client.done("CREATE MATERIALIZED VIEW v AS SELECT sum(9.9e35::numeric(38, 2)) FROM orders").await;
     let error = client.error("SELECT * FROM v").await;
     assert!(format!("{error:?}").contains("overflows numeric"), "{error:?}");
 }

@@ -17,7 +17,8 @@ pub(super) fn cells(field: &Field, array: &ArrayRef) -> Result<Cells, EncodeErro
         }
         // `NaN` and `inf` are not valid JSON, so the writer quotes them.
         data_type if data_type.is_numeric() => Cells::Json(formatted(array)?),
-        DataType::Binary | DataType::LargeBinary | DataType::FixedSizeBinary(_) => {
+        data_type if *data_type == crate::NUMERIC => Cells::of(field, array)?,
+        DataType::Binary | DataType::FixedSizeBinary(_) => {
             Cells::Bytea(cast(array, &DataType::Binary)?.as_binary().clone())
         }
         DataType::List(item) | DataType::LargeList(item) => {

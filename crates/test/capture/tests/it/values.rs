@@ -10,6 +10,7 @@ bigint | -9223372036854775808 | 9223372036854775807
 oid | 0 | 4294967295
 real | NaN | -Infinity | 3.4028235e38 | 1e-45 | -0 | 7.038531e-26
 float8 | NaN | Infinity | 1.7976931348623157e308 | 5e-324 | -0 | 0.30000000000000004
+numeric | NaN | -Infinity | 1e-100 | 1e100 | 1.50
 numeric(38,0) | -99999999999999999999999999999999999999
 numeric(76,38) | 99999999999999999999999999999999999999.99999999999999999999999999999999999999 | 1e-38
 price | 12.34
@@ -83,7 +84,7 @@ async fn extreme_values_arrive_copied_and_changed_and_in_arrays() {
     for change in ["SELECT", "UPDATE t SET id = id + 10"] {
         pair.change(change).await;
         let expected = rows(&pair.there, "SELECT * FROM t ORDER BY id").await.join("|");
-        for (relation, expected) in [("t", expected.clone()), ("v", expected.replace("|-0|", "|0|"))] {
+        for relation in ["t", "v"] {
             let found = rows(&pair.here, &format!("SELECT * FROM {relation} ORDER BY id")).await.join("|");
             let different: Vec<_> = found.split('|').zip(expected.split('|')).filter(|(a, b)| a != b).collect();
             assert!(found == expected, "{relation} after {change}: {different:?}");
@@ -132,16 +133,15 @@ async fn types_grow_with_values_and_what_cannot_fit_is_reported() {
     rows(&pair.here, "CREATE MATERIALIZED VIEW total AS SELECT sum(n) FROM t").await;
     rows(&pair.here, "CREATE MATERIALIZED VIEW numbers WITH (topic = 'numbers') AS SELECT DISTINCT n FROM t").await;
     rows(&pair.here, "CREATE TABLE changelog (n TEXT) FROM TOPIC numbers ENVELOPE UPSERT").await;
-    pair.expect("SELECT * FROM changelog", &["1.5000000000"]).await;
+    pair.expect("SELECT * FROM changelog", &["1.5"]).await;
     pair.change("INSERT INTO t VALUES (2, 0.000000000012, '{{a,b},{c,d}}'), (3, 1e40, '{}')").await;
-    pair.expect("SELECT * FROM total", &["10000000000000000000000000000000000000001.50000000001200000000"]).await;
-    pair.agree("SELECT id, n::numeric(76,20), a FROM t").await;
-    pair.expect("SELECT * FROM changelog", &rows(&pair.there, "SELECT n::numeric(76,20) FROM t").await).await;
+    pair.expect("SELECT * FROM total", &["10000000000000000000000000000000000000001.500000000012"]).await;
+    pair.agree("SELECT id, n, a FROM t").await;
+    pair.expect("SELECT * FROM changelog", &rows(&pair.there, "SELECT n FROM t").await).await;
 
     let deep = "[".repeat(200) + &"]".repeat(200);
-    let numbers = ["NaN", "-Infinity", "1e-100", "1e100"].map(|value| ("n", value));
     let others = [("a", "[0:1]={a,b}"), ("a", "{{{a}}}"), ("s", "294276-12-31"), ("i", "3000000:00:00"), ("j", &deep)];
-    for (column, value) in numbers.into_iter().chain(others) {
+    for (column, value) in others {
         let reset = "UPDATE t SET n = 1, a = '{}', s = '2020-01-01', i = '0', j = '1' WHERE id = 1";
         pair.change(&format!("{reset}; UPDATE t SET {column} = '{value}' WHERE id = 1")).await;
         let found = rows(&pair.here, &format!("SELECT {column}, length(long) FROM t WHERE id = 1")).await;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
 use datafusion::arrow::buffer::NullBuffer;
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type, UInt64Type};
+use datafusion::common::exec_datafusion_err;
 use datafusion::physical_expr::PhysicalExpr;
+use daybook_value::Numeric;
 
 use super::Sum;
 use crate::codec::{Encoded, RowCodec};
@@ -30,6 +32,8 @@ pub(crate) enum Kind {
         precision: u8,
         scale: i8,
     },
+    /// The sum of `numeric` values without a fixed scale.
+    SumNumeric,
     SumFloat,
     /// The average of integers, as a float.
     AvgInt,
@@ -113,6 +117,14 @@ impl Call {
                 }
                 for (sum, float) in sums.iter_mut().zip(floats) {
                     sum.float = Some(Box::new(float));
+                }
+            }
+            Kind::SumNumeric => {
+                let values = arguments[0].as_binary::<i64>();
+                for (index, (group, count)) in rows.filter(|(_, (_, count))| *count != 0) {
+                    let value =
+                        Numeric::decode(values.value(index)).map_err(|error| exec_datafusion_err!("{error}"))?;
+                    sums[group].numeric.get_or_insert_default().add(&value, count);
                 }
             }
             Kind::SumUnsigned => {

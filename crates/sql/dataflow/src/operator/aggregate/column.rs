@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    ArrayRef, BooleanArray, Decimal128Array, Float64Array, Int64Array, UInt64Array, new_null_array,
+    ArrayRef, BooleanArray, Decimal128Array, Float64Array, Int64Array, LargeBinaryArray, UInt64Array, new_null_array,
 };
 use datafusion::arrow::datatypes::{Decimal128Type, DecimalType, i256};
 use datafusion::common::exec_datafusion_err;
@@ -23,7 +23,7 @@ impl Column {
         match kind {
             Kind::SumFloat | Kind::AvgFloat | Kind::AvgInt => Self::Float(Vec::new()),
             Kind::BoolAnd | Kind::BoolOr => Self::Bool(Vec::new()),
-            Kind::Extreme { .. } => Self::Encoded(Vec::new()),
+            Kind::Extreme { .. } | Kind::SumNumeric => Self::Encoded(Vec::new()),
             _ => Self::Integer(Vec::new()),
         }
     }
@@ -56,7 +56,10 @@ impl Column {
                 let value = if *kind == Kind::BoolAnd { !falses } else { trues };
                 values.push((trues || falses).then_some(value));
             }
-            Self::Encoded(values) => values.push(None),
+            Self::Encoded(values) => {
+                let value = sum.numeric.as_ref().and_then(|sum| sum.value()).map(|sum| sum.encode()).transpose();
+                values.push(value.map_err(|error| exec_datafusion_err!("{error}"))?.map(Into::into));
+            }
         }
         Ok(())
     }
@@ -117,7 +120,7 @@ impl Column {
             },
             Self::Encoded(values) => {
                 let Kind::Extreme { at, .. } = kind else {
-                    return Ok(new_null_array(&datafusion::arrow::datatypes::DataType::Null, values.len()));
+                    return Ok(Arc::new(values.into_iter().collect::<LargeBinaryArray>()));
                 };
                 // A null is a row too.
                 let codec = &extremes[*at].codec;

@@ -2,6 +2,7 @@
 
 use datafusion::arrow::datatypes::i256;
 use daybook_kv::{Table, TablesBatch};
+use daybook_value::NumericSum;
 
 use crate::exact_sum::ExactSum;
 use crate::state::{Entry, StateError, key_layout};
@@ -26,10 +27,12 @@ pub(crate) struct Sum {
     pub carry: i64,
     /// Their sum, if they are floating-point numbers.
     pub float: Option<Box<ExactSum>>,
+    /// Their sum, if they are `numeric` values without a fixed scale.
+    pub numeric: Option<Box<NumericSum>>,
 }
 
 impl Sum {
-    pub const NONE: Self = Self { count: 0, integer: 0, carry: 0, float: None };
+    pub const NONE: Self = Self { count: 0, integer: 0, carry: 0, float: None, numeric: None };
 
     /// Adds `value * weight` to the integer sum.
     pub fn add(&mut self, value: i128, weight: i64) {
@@ -48,6 +51,9 @@ impl Sum {
         self.count += other.count;
         self.add(other.integer, 1);
         self.carry += other.carry;
+        if let Some(numeric) = &other.numeric {
+            self.numeric.get_or_insert_default().merge(numeric);
+        }
         if let Some(float) = &other.float {
             self.float.get_or_insert_default().merge(float);
         }
@@ -74,7 +80,10 @@ impl Entry for Totals {
         for sum in &self.sums {
             varint::put_signed(&mut value, sum.count.into());
             varint::put_signed(&mut value, sum.integer);
-            value.push(u8::from(sum.float.is_some()));
+            value.push(if sum.numeric.is_some() { 2 } else { sum.float.is_some().into() });
+            if let Some(numeric) = &sum.numeric {
+                numeric.encode(&mut value);
+            }
             if let Some(float) = &sum.float {
                 float.encode(&mut value);
             }
@@ -93,7 +102,8 @@ impl Entry for Totals {
 
     fn bytes(&self) -> usize {
         let floats = self.sums.iter().filter_map(|sum| sum.float.as_ref()).map(|float| float.bytes()).sum::<usize>();
-        size_of::<Self>() + self.sums.len() * size_of::<Sum>() + floats
+        let numerics = self.sums.iter().filter_map(|sum| sum.numeric.as_ref()).map(|sum| sum.bytes()).sum::<usize>();
+        size_of::<Self>() + numerics + self.sums.len() * size_of::<Sum>() + floats
     }
 }
 
@@ -101,10 +111,11 @@ fn read(value: &mut &[u8]) -> Option<Totals> {
     let rows = varint::take_i64(value)?;
     let sums = (0..varint::take_unsigned(value)?).map(|_| {
         let (count, integer) = (varint::take_i64(value)?, varint::take_signed(value)?);
-        let (has_float, rest) = value.split_first()?;
+        let (tag, rest) = value.split_first()?;
         *value = rest;
-        let float = if *has_float == 1 { Some(Box::new(ExactSum::decode(value)?)) } else { None };
-        Some(Sum { count, integer, carry: 0, float })
+        let float = if *tag == 1 { Some(Box::new(ExactSum::decode(value)?)) } else { None };
+        let numeric = if *tag == 2 { Some(Box::new(NumericSum::decode(value)?)) } else { None };
+        Some(Sum { count, integer, carry: 0, float, numeric })
     });
     Some(Totals { rows, sums: sums.collect::<Option<_>>()? })
 }

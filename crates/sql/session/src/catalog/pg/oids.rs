@@ -115,7 +115,8 @@ fn plain(data_type: &DataType) -> (i32, i16, i32) {
         DataType::Timestamp(_, None) => (1114, 8, -1),
         DataType::Timestamp(_, Some(_)) => (1184, 8, -1),
         DataType::Interval(_) | DataType::Duration(_) => (1186, 16, -1),
-        DataType::Binary | DataType::LargeBinary | DataType::BinaryView | DataType::FixedSizeBinary(_) => (17, -1, -1),
+        DataType::LargeBinary => (1700, -1, -1),
+        DataType::Binary | DataType::BinaryView | DataType::FixedSizeBinary(_) => (17, -1, -1),
         DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
             (array_of(pg_type(item).0), -1, -1)
         }

@@ -1,0 +1,210 @@
+//! Comparison keys for the types in which equal values can differ: 1.0 and 1.00, or `1 day` and `24 hours`.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, BinaryArray, BooleanArray, IntervalMonthDayNanoArray, StructArray, make_comparator,
+};
+use datafusion::arrow::compute::kernels::{numeric::add, zip::zip};
+use datafusion::arrow::compute::{SortOptions, nullif};
+use datafusion::arrow::datatypes::{
+    DataType, Field, FieldRef, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
+};
+use datafusion::arrow::row::{RowConverter, SortField};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, Signature, Volatility};
+use daybook_value::{NUMERIC, Numeric};
+
+use super::number_casts::map_elements;
+use super::{Call, Function, Returns};
+
+const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
+const DAY_NANOS: i128 = 86_400_000_000_000;
+/// Days per month in PostgreSQL's interval comparison.
+const MONTH_DAYS: i128 = 30;
+
+pub(crate) fn has_key(kind: &DataType) -> bool {
+    key_type(kind) != *kind
+}
+
+/// Keys are equal exactly if their values are. The key of an array is the array of the keys of its elements.
+pub(crate) fn comparison_key(value: Expr) -> Expr {
+    call(
+        "comparison_key",
+        vec![value],
+        |args, _| Ok(key_field(&args.arg_fields[0])),
+        |args, _| keys(&first(&args)?).map(ColumnarValue::Array),
+    )
+}
+
+/// Whether Arrow sorts the type differently: it also puts -0 before 0, and NULL first inside arrays and rows.
+pub(crate) fn has_sort_key(kind: &DataType) -> bool {
+    has_key(kind) || kind.is_floating() || matches!(kind, DataType::List(_) | DataType::Struct(_))
+}
+
+pub(crate) fn sort_key(value: Expr) -> Expr {
+    let returns: Returns = |args, _| {
+        Ok(match key_field(&args.arg_fields[0]) {
+            field if field.data_type().is_nested() => Arc::new(Field::new("key", DataType::Binary, true)),
+            field => field,
+        })
+    };
+    call("sort_key", vec![value], returns, |args, _| sort_keys(&first(&args)?).map(ColumnarValue::Array))
+}
+
+/// `name` is `greatest`, `least` or `nullif`, and `values` have one type. Of equal values, the first is chosen.
+pub(crate) fn chosen_by_key(name: &str, values: Vec<Expr>) -> Expr {
+    let returns: Returns = |args, _| Ok(Arc::new(Field::new("value", args.arg_fields[0].data_type().clone(), true)));
+    let mut function = Function::new("", Signature::variadic_any(Volatility::Immutable), returns, |args, name| {
+        let mut chosen = first(&args)?;
+        for other in &args.args[1..] {
+            let other = other.to_array(args.number_rows)?;
+            let options = SortOptions { descending: name == "greatest", nulls_first: false };
+            let compare = make_comparator(&sort_keys(&chosen)?, &sort_keys(&other)?, options)?;
+            let rows = |order| (0..other.len()).map(|row| Some(compare(row, row) == order)).collect::<BooleanArray>();
+            chosen = if name == "nullif" {
+                nullif(&chosen, &rows(Ordering::Equal))?
+            } else {
+                zip(&rows(Ordering::Greater), &other, &chosen)?
+            };
+        }
+        Ok(ColumnarValue::Array(chosen))
+    });
+    function.name = format!("{name}_by_key").into();
+    function.with_setting(name).build().call(values)
+}
+
+fn sort_keys(values: &ArrayRef) -> Result<ArrayRef> {
+    let keys = keys(values)?;
+    let kind = keys.data_type().clone();
+    if kind.is_floating() {
+        return Ok(add(&keys, &ScalarValue::new_zero(&kind)?.to_scalar()?)?);
+    }
+    if !kind.is_nested() {
+        return Ok(keys);
+    }
+    let field = SortField::new_with_options(kind, SortOptions { descending: false, nulls_first: false });
+    let rows = RowConverter::new(vec![field])?.convert_columns(&[keys])?;
+    Ok(Arc::new((0..values.len()).map(|row| values.is_valid(row).then(|| rows.row(row))).collect::<BinaryArray>()))
+}
+
+/// Returns `value`. The dataflow recognizes by this name that the result identifies a row if `key` does.
+pub(crate) fn representative(key: Expr, value: Expr) -> Expr {
+    call(
+        "representative",
+        vec![key, value],
+        |args, _| Ok(Arc::clone(&args.arg_fields[1])),
+        |args, _| Ok(args.args[1].clone()),
+    )
+}
+
+/// The key followed by the interval itself, for `min` and `max`.
+pub(crate) fn sortable_interval(interval: Expr) -> Expr {
+    call(
+        "sortable_interval",
+        vec![interval],
+        |args, _| Ok(key_field(&args.arg_fields[0])),
+        |args, _| {
+            let encode = |own: IntervalMonthDayNano| {
+                [&duration(own)[..], &own.months.to_be_bytes(), &own.days.to_be_bytes(), &own.nanoseconds.to_be_bytes()]
+                    .concat()
+            };
+            let encoded: BinaryArray =
+                first(&args)?.as_primitive::<IntervalMonthDayNanoType>().iter().map(|own| own.map(encode)).collect();
+            Ok(ColumnarValue::Array(Arc::new(encoded)))
+        },
+    )
+}
+
+pub(crate) fn interval_of_sortable(sortable: Expr) -> Expr {
+    call(
+        "interval_of_sortable",
+        vec![sortable],
+        |_, _| Ok(Arc::new(Field::new("value", INTERVAL, true))),
+        |args, _| {
+            let decode = |bytes: Option<&[u8]>| {
+                let bits = u128::from_be_bytes(*bytes?.last_chunk()?);
+                Some(IntervalMonthDayNano::new((bits >> 96) as i32, (bits >> 64) as i32, bits as i64))
+            };
+            let intervals: IntervalMonthDayNanoArray = first(&args)?.as_binary::<i32>().iter().map(decode).collect();
+            Ok(ColumnarValue::Array(Arc::new(intervals)))
+        },
+    )
+}
+
+/// An integer that sorts like a double. DataFusion's grouped `min` and `max` of floats mishandle NaN and the infinities.
+pub(crate) fn sortable_float(value: Expr) -> Expr {
+    call(
+        "sortable_float",
+        vec![value],
+        |_, _| Ok(Arc::new(Field::new("key", DataType::Int64, true))),
+        |args, _| {
+            let keys = first(&args)?
+                .as_primitive::<Float64Type>()
+                .unary::<_, Int64Type>(|value| flipped(value.to_bits() as i64));
+            Ok(ColumnarValue::Array(Arc::new(keys)))
+        },
+    )
+}
+
+pub(crate) fn float_of_sortable(key: Expr) -> Expr {
+    call(
+        "float_of_sortable",
+        vec![key],
+        |_, _| Ok(Arc::new(Field::new("value", DataType::Float64, true))),
+        |args, _| {
+            let values = first(&args)?
+                .as_primitive::<Int64Type>()
+                .unary::<_, Float64Type>(|key| f64::from_bits(flipped(key) as u64));
+            Ok(ColumnarValue::Array(Arc::new(values)))
+        },
+    )
+}
+
+/// Converts between a sign with a magnitude and two's complement order, in both directions.
+fn flipped(bits: i64) -> i64 {
+    if bits < 0 { bits ^ i64::MAX } else { bits }
+}
+
+fn call(name: &'static str, arguments: Vec<Expr>, returns: Returns, call: Call) -> Expr {
+    Function::new(name, Signature::any(arguments.len(), Volatility::Immutable), returns, call).build().call(arguments)
+}
+
+fn first(args: &ScalarFunctionArgs) -> Result<ArrayRef> {
+    args.args[0].to_array(args.number_rows)
+}
+
+fn key_field(field: &FieldRef) -> FieldRef {
+    Arc::new(field.as_ref().clone().with_data_type(key_type(field.data_type())))
+}
+
+fn key_type(kind: &DataType) -> DataType {
+    match kind {
+        DataType::List(item) => DataType::List(key_field(item)),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(key_field).collect()),
+        _ if *kind == NUMERIC || *kind == INTERVAL => DataType::Binary,
+        _ => kind.clone(),
+    }
+}
+
+fn keys(values: &ArrayRef) -> Result<ArrayRef> {
+    Ok(match key_type(values.data_type()) {
+        kind if kind == *values.data_type() => Arc::clone(values),
+        DataType::List(item) => map_elements(values, &item, &keys)?,
+        DataType::Struct(fields) => {
+            let columns = values.as_struct().columns().iter().map(keys).collect::<Result<_>>()?;
+            Arc::new(StructArray::try_new(fields, columns, values.nulls().cloned())?)
+        }
+        _ => Arc::new(match values.as_binary_opt::<i64>() {
+            Some(numbers) => numbers.iter().map(|bytes| bytes.map(Numeric::key)).collect::<BinaryArray>(),
+            None => values.as_primitive::<IntervalMonthDayNanoType>().iter().map(|own| own.map(duration)).collect(),
+        }),
+    })
+}
+
+/// The nanoseconds, as bytes that sort like them.
+fn duration(interval: IntervalMonthDayNano) -> [u8; 16] {
+    let days = i128::from(interval.months) * MONTH_DAYS + i128::from(interval.days);
+    ((days * DAY_NANOS + i128::from(interval.nanoseconds)) ^ i128::MIN).to_be_bytes()
+}

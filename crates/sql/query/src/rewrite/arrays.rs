@@ -1,0 +1,32 @@
+//! Array expressions that the planner gives another type or another result for NULL elements.
+
+use datafusion::sql::sqlparser::ast::BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+use datafusion::sql::sqlparser::ast::{DataType, Expr, UnaryOperator};
+
+use super::result_names::last;
+use super::synonyms::cast;
+
+/// These return unsigned integers in DataFusion.
+const COUNTING: [&str; 4] = ["array_length", "array_ndims", "array_position", "cardinality"];
+
+pub(super) fn rewrite(expr: &mut Expr) {
+    *expr = match &*expr {
+        Expr::Function(function) if last(&function.name).is_some_and(|name| COUNTING.contains(&name.as_str())) => {
+            cast(expr.clone(), DataType::Int(None))
+        }
+        // ALL respects NULL elements, so `x < ANY (a)` becomes `NOT x >= ALL (a)`.
+        Expr::AnyOp { left, compare_op, right, .. } if !matches!(**right, Expr::Subquery(_)) => {
+            let compare_op = match compare_op {
+                NotEq => Eq,
+                Lt => GtEq,
+                LtEq => Gt,
+                Gt => LtEq,
+                GtEq => Lt,
+                _ => return,
+            };
+            let all = Expr::AllOp { left: left.clone(), compare_op, right: right.clone() };
+            Expr::Nested(Box::new(Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(all) }))
+        }
+        _ => return,
+    };
+}

@@ -1,0 +1,190 @@
+//! Refuses the forms of a query that the planner would accept although PostgreSQL rejects them or gives them another meaning.
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    Cte, DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments,
+    GroupByExpr, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor, TableWithJoins, Value, VisitMut,
+};
+
+use super::result_names::{folded, last};
+use super::row_function;
+use crate::SqlError;
+use crate::walk_ast::{EachRelation, Pass, visit_own_expressions, walk};
+
+pub(super) fn refuse(query: &mut Query) -> Result<(), SqlError> {
+    walk(query, &mut Invalid).break_value().map_or(Ok(()), Err)
+}
+
+struct Invalid;
+
+impl Pass for Invalid {
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
+        flow(check_query(query))
+    }
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
+        flow(check_select(select))
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        flow(match expr {
+            Expr::Function(function) => check_call(function),
+            Expr::Like { pattern, escape_char: None, .. } | Expr::ILike { pattern, escape_char: None, .. }
+                if super::literals::string(pattern).is_some_and(|text| text.replace("\\\\", "").ends_with('\\')) =>
+            {
+                Err(SqlError::new("22025", "LIKE pattern must not end with escape character"))
+            }
+            Expr::Value(value) if matches!(value.value, Value::HexStringLiteral(_)) => {
+                Err(SqlError::unsupported("hexadecimal constants are not supported")
+                    .with_hint("write a decimal number, or '\\x1f'::bytea"))
+            }
+            _ => Ok(()),
+        })
+    }
+}
+
+fn flow(checked: Result<(), SqlError>) -> ControlFlow<SqlError> {
+    checked.map_or_else(ControlFlow::Break, ControlFlow::Continue)
+}
+
+fn check_query(query: &mut Query) -> Result<(), SqlError> {
+    refuse_sets(&mut query.order_by, "ORDER BY")?;
+    if let SetExpr::Values(values) = &mut *query.body {
+        refuse_sets(values, "VALUES")?;
+    }
+    query
+        .with
+        .iter_mut()
+        .filter(|with| with.recursive)
+        .flat_map(|with| &mut with.cte_tables)
+        .try_for_each(check_recursion)
+}
+
+fn check_select(select: &mut Select) -> Result<(), SqlError> {
+    let mut names = Vec::new();
+    select.from.iter().for_each(|table| relation_names(table, &mut names));
+    names.sort();
+    if let Some(pair) = names.windows(2).find(|pair| pair[0] == pair[1]) {
+        return Err(SqlError::new("42712", format!("table name \"{}\" specified more than once", pair[0]))
+            .with_hint("give one of them another name with AS"));
+    }
+    // The planner merges equal expressions, although a grouping set can contain one alias and omit the other.
+    let GroupByExpr::Expressions(keys, _) = &mut select.group_by else { return Ok(()) };
+    if !keys.iter().any(|key| matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_))) {
+        return Ok(());
+    }
+    let mut used = Vec::new();
+    visit_own_expressions(keys, &mut |key| {
+        for item in &select.projection {
+            if let (SelectItem::ExprWithAlias { expr, alias }, Expr::Identifier(name)) = (item, &*key)
+                && folded(alias) == folded(name)
+            {
+                if used.iter().any(|(value, other)| *value == expr && *other != alias) {
+                    return Err(SqlError::unsupported(format!("grouping sets cannot use two aliases of {expr}"))
+                        .with_hint("compute both columns in a subquery"));
+                }
+                used.push((expr, alias));
+            }
+        }
+        Ok(())
+    })
+}
+
+fn relation_names(table: &TableWithJoins, names: &mut Vec<String>) {
+    for factor in table.joins.iter().map(|join| &join.relation).chain([&table.relation]) {
+        match factor {
+            TableFactor::NestedJoin { table_with_joins, .. } => relation_names(table_with_joins, names),
+            TableFactor::Table { alias: Some(alias), .. } | TableFactor::Derived { alias: Some(alias), .. } => {
+                names.push(folded(&alias.name))
+            }
+            _ => {}
+        }
+    }
+}
+
+fn check_call(function: &mut Function) -> Result<(), SqlError> {
+    let name = last(&function.name).unwrap_or_default();
+    if function.over.is_some() && super::from::is_row_function(&function.name) {
+        return Err(SqlError::new(
+            "42809",
+            format!("OVER specified, but {name} is not a window function nor an aggregate function"),
+        ));
+    }
+    if function.over.is_some() || matches!(&*name, "count" | "min" | "max") || name.ends_with("_agg") {
+        refuse_sets(&mut function.args, "an aggregate or window call")?;
+    }
+    let FunctionArguments::List(list) = &function.args else { return Ok(()) };
+    if name == "count" && list.args.is_empty() {
+        return Err(SqlError::new("42809", "count(*) must be used to call a parameterless aggregate function"));
+    }
+    if name == "row" && list.args.is_empty() {
+        return Err(SqlError::unsupported("a row must have at least one column"));
+    }
+    if !function.within_group.is_empty() && !list.clauses.is_empty() {
+        return Err(SqlError::syntax("cannot use multiple ORDER BY clauses with WITHIN GROUP"));
+    }
+    // The planner makes this check without the casts.
+    if list.duplicate_treatment == Some(DuplicateTreatment::Distinct)
+        && let ([FunctionArg::Unnamed(FunctionArgExpr::Expr(value)), ..], [FunctionArgumentClause::OrderBy(keys)]) =
+            (&list.args[..], &list.clauses[..])
+        && keys.iter().any(|key| matches!(key.expr, Expr::Cast { .. }) != matches!(value, Expr::Cast { .. }))
+    {
+        return Err(SqlError::new(
+            "42P10",
+            "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list",
+        ));
+    }
+    Ok(())
+}
+
+/// A set-returning function would return an array in these places.
+fn refuse_sets(node: &mut impl VisitMut, place: &str) -> Result<(), SqlError> {
+    visit_own_expressions(node, &mut |expr| match row_function(expr) {
+        Some(function) => Err(SqlError::unsupported(format!(
+            "the set-returning function {} is not allowed in {place}",
+            function.name
+        ))
+        .with_hint("call it in FROM")),
+        None => Ok(()),
+    })
+}
+
+fn check_recursion(named: &mut Cte) -> Result<(), SqlError> {
+    let (name, query) = (folded(&named.alias.name), &mut *named.query);
+    if (query.order_by.is_some() || query.limit_clause.is_some()) && reads(query, &name) {
+        return Err(SqlError::unsupported("ORDER BY, LIMIT and OFFSET are not supported in a recursive query")
+            .with_hint("put them in the query that reads it"));
+    }
+    let SetExpr::SetOperation { right, .. } = &mut *query.body else { return Ok(()) };
+    let SetExpr::Select(select) = &mut **right else { return Ok(()) };
+    for table in &mut select.from {
+        let mut is_left = reads(&mut table.relation, &name);
+        for join in &mut table.joins {
+            let is_right = reads(&mut join.relation, &name);
+            let is_optional = match join.join_operator {
+                JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => is_right,
+                JoinOperator::Right(_) | JoinOperator::RightOuter(_) => is_left,
+                JoinOperator::FullOuter(_) => is_left || is_right,
+                _ => false,
+            };
+            if is_optional {
+                return Err(SqlError::new(
+                    "42P19",
+                    format!("recursive reference to query \"{name}\" must not appear within an outer join"),
+                ));
+            }
+            is_left |= is_right;
+        }
+    }
+    Ok(())
+}
+
+fn reads(node: &mut impl VisitMut, name: &str) -> bool {
+    let mut is_found = false;
+    let _ = walk(
+        node,
+        &mut EachRelation(&mut |relation| is_found |= relation.0.len() == 1 && last(relation).as_deref() == Some(name)),
+    );
+    is_found
+}

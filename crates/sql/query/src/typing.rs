@@ -1,0 +1,196 @@
+//! Gives the expressions of a plan PostgreSQL's types and operators. See decision 0037.
+//!
+//! DataFusion's planner resolves names with approximate types. This pass rebuilds its plan from the scans upwards. It
+//! chooses the representation of each number, converts operands, and compares by a key where equal values can have
+//! different bytes. Every column keeps its name, so the nodes above still find it.
+
+mod aggregates;
+mod calls;
+mod expressions;
+mod grouping;
+mod lists;
+mod numbers;
+mod padded;
+mod sets;
+mod stand_in;
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{Column, DFSchemaRef, Result};
+use datafusion::datasource::cte_worktable::CteWorkTable;
+use datafusion::datasource::{provider_as_source, source_as_provider};
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{
+    Aggregate, Distinct, Expr, Join, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, TableScan,
+};
+
+use crate::walk_plan::transform_expr;
+use expressions::{comparable, key, order_keys};
+use numbers::narrowed;
+pub(crate) use numbers::{element, with_element};
+pub(crate) use stand_in::{STAND_IN, for_planner, source};
+
+/// Must run once, on a plan into which all views have been expanded.
+pub(crate) fn assign(plan: LogicalPlan) -> Result<LogicalPlan> {
+    Typing::default().plan(plan)
+}
+
+#[derive(Default)]
+struct Typing {
+    /// The columns of the enclosing queries, innermost last.
+    outer: Vec<DFSchemaRef>,
+    /// The names and columns of the enclosing recursive queries.
+    recursive: Vec<(String, SchemaRef)>,
+}
+
+impl Typing {
+    fn plan(&mut self, plan: LogicalPlan) -> Result<LogicalPlan> {
+        match plan {
+            LogicalPlan::TableScan(scan) => self.scan(scan),
+            LogicalPlan::Join(join) => self.join(join),
+            LogicalPlan::Values(values) => self.values(values),
+            LogicalPlan::RecursiveQuery(query) => self.recursive_query(query),
+            LogicalPlan::Subquery(mut subquery) => {
+                self.subquery(&mut subquery).map(|()| LogicalPlan::Subquery(subquery))
+            }
+            node => {
+                let node = node.map_children(|input| self.plan(input).map(Transformed::yes))?.data;
+                self.node(node)
+            }
+        }
+    }
+
+    fn input(&mut self, plan: Arc<LogicalPlan>) -> Result<Arc<LogicalPlan>> {
+        self.plan(Arc::unwrap_or_clone(plan)).map(Arc::new)
+    }
+
+    /// The inputs of `node` have their final types, and its own schema is still the planner's.
+    fn node(&mut self, node: LogicalPlan) -> Result<LogicalPlan> {
+        let Some(schema) = node.inputs().first().map(|input| Arc::clone(input.schema())) else { return Ok(node) };
+        let depth = self.outer.len();
+        // A subquery in ORDER BY can refer to the input of the projection.
+        if let LogicalPlan::Sort(sort) = &node
+            && let LogicalPlan::Projection(projection) = &*sort.input
+        {
+            self.outer.push(Arc::clone(projection.input.schema()));
+        }
+        let node = node.map_expressions(|expr| self.expr(expr, &schema).map(Transformed::yes))?.data;
+        self.outer.truncate(depth);
+        match node {
+            LogicalPlan::Projection(own) => {
+                project(own.input, own.expr.into_iter().map(narrowed).collect(), own.schema.columns())
+            }
+            LogicalPlan::Aggregate(aggregate) => grouping::aggregate(aggregate),
+            LogicalPlan::Window(window) => grouping::window(window),
+            LogicalPlan::Union(union) => sets::union(&union),
+            LogicalPlan::Distinct(Distinct::All(input)) => grouping::distinct(input),
+            LogicalPlan::Distinct(Distinct::On(mut own)) => {
+                own.sort_expr.iter_mut().for_each(|order| order_keys(order, &schema));
+                own.on_expr.iter_mut().for_each(|value| key(value, &schema));
+                own.select_expr =
+                    own.select_expr.into_iter().map(narrowed).zip(own.schema.columns()).map(named).collect();
+                LogicalPlan::Distinct(Distinct::On(own)).recompute_schema()
+            }
+            LogicalPlan::Filter(mut filter) => {
+                lists::reveal(&mut filter.predicate);
+                Ok(LogicalPlan::Filter(filter))
+            }
+            LogicalPlan::Sort(mut sort) => {
+                order_keys(&mut sort.expr, &schema);
+                Ok(LogicalPlan::Sort(sort))
+            }
+            node => node.recompute_schema(),
+        }
+    }
+
+    fn scan(&self, scan: TableScan) -> Result<LogicalPlan> {
+        let work_table = || {
+            let provider = source_as_provider(&scan.source).ok()?;
+            let name = provider.downcast_ref::<CteWorkTable>()?.name();
+            let (_, schema) = self.recursive.iter().rfind(|(own, _)| own == name)?;
+            Some(provider_as_source(Arc::new(CteWorkTable::new(name, Arc::clone(schema)))))
+        };
+        match stand_in::original(&*scan.source).or_else(work_table) {
+            Some(source) => LogicalPlanBuilder::scan(scan.table_name, source, scan.projection)?.build(),
+            None => Ok(LogicalPlan::TableScan(scan)),
+        }
+    }
+
+    fn join(&mut self, mut join: Join) -> Result<LogicalPlan> {
+        join.left = self.input(join.left)?;
+        let depth = self.outer.len();
+        if is_lateral(&join.right) {
+            self.outer.push(Arc::clone(join.left.schema()));
+        }
+        join.right = self.input(join.right)?;
+        self.outer.truncate(depth);
+        let schema = Arc::new(merge_schema(&[&join.left, &join.right]));
+        join.filter = join.filter.map(|filter| self.expr(filter, &schema)).transpose()?;
+        for (left, right) in &mut join.on {
+            padded::check_alike([(&*left, &**join.left.schema()), (&*right, &**join.right.schema())])?;
+            comparable(&mut [(left, join.left.schema()), (right, join.right.schema())])?;
+        }
+        LogicalPlan::Join(join).recompute_schema()
+    }
+
+    fn subquery(&mut self, subquery: &mut Subquery) -> Result<()> {
+        subquery.subquery = self.input(Arc::clone(&subquery.subquery))?;
+        subquery.outer_ref_columns.iter_mut().for_each(|reference| self.outer_reference(reference));
+        Ok(())
+    }
+
+    fn outer_reference(&self, expr: &mut Expr) {
+        if let Expr::OuterReferenceColumn(field, column) = expr
+            && let Some((_, own)) =
+                self.outer.iter().rev().find_map(|schema| schema.qualified_field_from_column(column).ok())
+        {
+            *field = Arc::new(field.as_ref().clone().with_data_type(own.data_type().clone()));
+        }
+    }
+
+    fn expr(&mut self, expr: Expr, schema: &DFSchemaRef) -> Result<Expr> {
+        let typed = transform_expr(expr, &mut |mut part| {
+            self.outer_reference(&mut part);
+            let subquery = match &mut part {
+                Expr::ScalarSubquery(subquery) => Some(subquery),
+                Expr::Exists(test) => Some(&mut test.subquery),
+                Expr::InSubquery(test) => Some(&mut test.subquery),
+                Expr::SetComparison(test) => Some(&mut test.subquery),
+                _ => None,
+            };
+            if let Some(subquery) = subquery {
+                self.outer.push(Arc::clone(schema));
+                self.subquery(subquery)?;
+                self.outer.pop();
+            }
+            expressions::typed(padded::operands(part, schema)?, schema).map(lists::hidden).map(Transformed::yes)
+        })?;
+        Ok(typed.data)
+    }
+}
+
+fn is_lateral(plan: &LogicalPlan) -> bool {
+    matches!(plan, LogicalPlan::Subquery(_)) || plan.inputs().into_iter().any(is_lateral)
+}
+
+/// Computes `values` under `names`.
+fn project(input: Arc<LogicalPlan>, values: Vec<Expr>, names: Vec<Column>) -> Result<LogicalPlan> {
+    // The analyzer removes this column when it resolves `grouping(…)`.
+    let columns = values.into_iter().zip(names).filter(|(_, column)| column.name != Aggregate::INTERNAL_GROUPING_ID);
+    Projection::try_new(columns.map(named).collect(), input).map(LogicalPlan::Projection)
+}
+
+fn named((value, column): (Expr, Column)) -> Expr {
+    let name = (column.relation, column.name);
+    if value.qualified_name() == name && !matches!(value, Expr::Cast(_)) {
+        value
+    } else {
+        value.unalias().alias_qualified(name.0, name.1)
+    }
+}
+
+fn columns(plan: &LogicalPlan) -> Vec<Expr> {
+    plan.schema().columns().into_iter().map(Expr::Column).collect()
+}

@@ -1,0 +1,212 @@
+//! Aggregate and window calls. The average and the variance of exact numbers are computed from exact sums, which a view
+//! can update row by row.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::DataType::{Float32, Float64, Int16, Int32, Interval};
+use datafusion::common::{Column, DFSchema, Result, ScalarValue};
+use datafusion::functions_aggregate::array_agg::array_agg_udaf;
+use datafusion::functions_aggregate::count::count_udaf;
+use datafusion::functions_aggregate::min_max::{max_udaf, min_udaf};
+use datafusion::functions_aggregate::regr::regr_slope_udaf;
+use datafusion::functions_aggregate::sum::sum_udaf;
+use datafusion::logical_expr::expr::{WindowFunction, WindowFunctionDefinition};
+use datafusion::logical_expr::{AggregateUDF, Expr, WindowFrameBound, WindowFrameUnits, cast, lit, when};
+use daybook_value::NUMERIC;
+
+use super::expressions::{key, operands, order_keys};
+use super::named;
+use super::numbers::{Class, class, convert, decimal, digits, narrowed, type_of, unify};
+use crate::aggregates::{NUMERIC_SUM, accurate, spread};
+use crate::functions::{
+    checked_operator, failure, float_of_sortable, has_sort_key, interval_of_sortable, number_cast, numeric_call,
+    sortable_float, sortable_interval, sum_of_array,
+};
+
+/// A sum has this many more digits than its argument.
+const SUM_DIGITS: i32 = 10;
+
+/// The calls that one node computes.
+pub(super) struct Calls<'a> {
+    schema: &'a DFSchema,
+    pub parts: Vec<Expr>,
+}
+
+impl<'a> Calls<'a> {
+    /// `schema` is that of the node's input.
+    pub fn new(schema: &'a DFSchema) -> Self {
+        Self { schema, parts: Vec::new() }
+    }
+
+    /// Adds what `call` needs, and returns its value in terms of the node's output.
+    pub fn value(&mut self, call: Expr, column: &Column) -> Result<Expr> {
+        let (mut call, schema) = (call.unalias_nested().data, self.schema);
+        let is_window = matches!(call, Expr::WindowFunction(_));
+        let is_outer = call.contains_outer() && !call.any_column_refs();
+        let (name, args, is_distinct) = match &mut call {
+            Expr::AggregateFunction(_) if is_outer => {
+                return Err(failure(
+                    "0A000",
+                    "an aggregate in a subquery must read a column of that subquery; compute it in the outer query",
+                ));
+            }
+            Expr::AggregateFunction(own) => {
+                if !own.params.distinct {
+                    order_keys(&mut own.params.order_by, schema);
+                }
+                (own.func.name().to_owned(), &mut own.params.args, own.params.distinct)
+            }
+            Expr::WindowFunction(own) => {
+                window_call(own, schema)?;
+                (own.fun.name().to_owned(), &mut own.params.args, own.params.distinct)
+            }
+            _ => return Ok(self.part(call, column)),
+        };
+        let value = args.first().cloned().map(narrowed).unwrap_or_default();
+        let kind = type_of(&value, schema);
+        match (name.as_str(), class(&kind)) {
+            ("sum", Some(Class::Integer | Class::Exact)) => return self.sum(&call, value, is_distinct, column),
+            ("sum" | "avg", Some(Class::Real | Class::Double)) => {
+                // This gives the NaN that results from opposite infinities the sign of all other NaNs.
+                let total = checked_operator("times", self.part(call, column), lit(1.0_f64), &Float64)?;
+                return if name == "sum" && kind == Float32 { number_cast(total, &Float32) } else { Ok(total) };
+            }
+            ("min" | "max", Some(Class::Real | Class::Double)) => {
+                args[0] = sortable_float(convert(value, &Float64, schema)?);
+                return Ok(cast(float_of_sortable(self.part(call, column)), kind));
+            }
+            ("var" | "var_pop" | "stddev" | "stddev_pop", Some(_)) if is_distinct => {
+                return Err(failure(
+                    "0A000",
+                    "DISTINCT is not supported in a variance; remove duplicates in a subquery",
+                ));
+            }
+            ("avg" | "var" | "var_pop" | "stddev" | "stddev_pop", Some(Class::Integer | Class::Exact)) => {
+                let part = |role: &str| Column::from_name(format!("{role} for {}", column.name));
+                let sum = self.sum(&call, value.clone(), is_distinct, &part("sum"))?;
+                let count = self.part(like(&call, count_udaf(), value.clone()), &part("count"));
+                if name == "avg" {
+                    return numeric_call("divided", vec![sum, count]);
+                }
+                let squares = self.sum(&call, numeric_call("square", vec![value])?, false, &part("squares"))?;
+                return numeric_call(&name, vec![count, sum, squares]);
+            }
+            ("var" | "var_pop" | "stddev" | "stddev_pop", Some(_)) => call = like(&call, spread(&name), value),
+            ("min" | "max", _) if matches!(kind, Interval(_)) => {
+                args[0] = sortable_interval(value);
+                return Ok(interval_of_sortable(self.part(call, column)));
+            }
+            // Unlike `min` and `max`, these cannot remove a row from a frame.
+            ("bool_and" | "bool_or", _) if is_window => {
+                call = like(&call, if name == "bool_or" { max_udaf() } else { min_udaf() }, value)
+            }
+            ("lag" | "lead", _) => unify(&mut operands(args.iter_mut().step_by(2), schema))?,
+            ("min" | "max" | "array_agg" | "first_value" | "last_value" | "nth_value", Some(_)) if !is_distinct => {
+                args[0] = value
+            }
+            ("count" | "grouping" | "min" | "max" | "array_agg", _) => {}
+            _ => {
+                for value in args.iter_mut().filter(|value| type_of(value, schema) == NUMERIC) {
+                    *value = number_cast(value.clone(), &Float64)?;
+                }
+            }
+        }
+        if name == "regr_r2" {
+            // A horizontal line fits perfectly.
+            let slope = self.part(
+                with_function(&call, accurate(regr_slope_udaf())),
+                &Column::from_name(format!("slope for {}", column.name)),
+            );
+            let fit = self.part(call, column);
+            return when(fit.clone().is_null().and(slope.is_not_null()), lit(1.0_f64)).otherwise(fit);
+        }
+        Ok(self.part(call, column))
+    }
+
+    /// The sum of `smallint` or `integer` is a `bigint`, and that of `bigint` is exact.
+    fn sum(&mut self, call: &Expr, value: Expr, is_distinct: bool, column: &Column) -> Result<Expr> {
+        let kind = match type_of(&value, self.schema) {
+            kind @ (Int16 | Int32) => kind,
+            kind => digits(&kind)
+                .filter(|own| decimal(own.0 + SUM_DIGITS, own.1) != NUMERIC)
+                .map_or(NUMERIC, |own| decimal(own.0, own.1)),
+        };
+        let value = convert(value, &kind, self.schema)?;
+        Ok(match (kind == NUMERIC, is_distinct) {
+            (false, _) => self.part(like(call, accurate(sum_udaf()), value), column),
+            (true, false) => self.part(like(call, Arc::clone(&NUMERIC_SUM), value), column),
+            (true, true) => sum_of_array(self.part(like(call, array_agg_udaf(), value), column)),
+        })
+    }
+
+    fn part(&mut self, call: Expr, column: &Column) -> Expr {
+        self.parts.push(named((call, column.clone())));
+        Expr::Column(column.clone())
+    }
+}
+
+/// Another function and argument with the filter, window and DISTINCT of `call`.
+fn like(call: &Expr, function: Arc<AggregateUDF>, value: Expr) -> Expr {
+    let mut call = with_function(call, function);
+    match &mut call {
+        Expr::AggregateFunction(own) => (own.params.args, own.params.order_by) = (vec![value], vec![]),
+        Expr::WindowFunction(own) => own.params.args = vec![value],
+        _ => {}
+    }
+    call
+}
+
+fn with_function(call: &Expr, function: Arc<AggregateUDF>) -> Expr {
+    let mut call = call.clone();
+    match &mut call {
+        Expr::AggregateFunction(own) => own.func = function,
+        Expr::WindowFunction(own) => own.fun = WindowFunctionDefinition::AggregateUDF(function),
+        _ => {}
+    }
+    call
+}
+
+fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
+    let params = &mut call.params;
+    match (call.fun.name(), params.args.get(1)) {
+        ("nth_value", Some(Expr::Literal(ScalarValue::Int64(Some(..=0)), _))) => {
+            return Err(failure("22016", "argument of nth_value must be greater than zero"));
+        }
+        (name @ ("lag" | "lead" | "nth_value"), Some(offset))
+            if offset.any_column_refs() || type_of(offset, schema).is_null() =>
+        {
+            return Err(failure("0A000", format!("the second argument of {name} must be a constant integer")));
+        }
+        _ => {}
+    }
+    let frame = &mut params.window_frame;
+    let bounds = [&frame.start_bound, &frame.end_bound];
+    if frame.units == WindowFrameUnits::Rows
+        && params.order_by.is_empty()
+        && !bounds.iter().all(|bound| bound.is_unbounded())
+    {
+        return Err(failure(
+            "0A000",
+            "a ROWS frame requires ORDER BY in its window, because rows have no order of their own",
+        ));
+    }
+    if frame.units == WindowFrameUnits::Range
+        && params
+            .order_by
+            .iter()
+            .map(|order| type_of(&order.expr, schema))
+            .any(|kind| has_sort_key(&kind) && !kind.is_floating())
+    {
+        if !bounds.iter().all(|bound| bound.is_unbounded() || **bound == WindowFrameBound::CurrentRow) {
+            return Err(failure(
+                "0A000",
+                "RANGE with an offset is not supported for this type; cast the sort key to numeric(p,s)",
+            ));
+        }
+        // The same rows, without arithmetic on the key.
+        frame.units = WindowFrameUnits::Groups;
+    }
+    order_keys(&mut params.order_by, schema);
+    params.partition_by.iter_mut().for_each(|value| key(value, schema));
+    Ok(())
+}

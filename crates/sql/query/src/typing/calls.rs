@@ -1,0 +1,181 @@
+//! Chooses between the variants of a function for integers, exact numbers and doubles.
+
+use std::mem::take;
+
+use datafusion::arrow::datatypes::DataType::{self, Float64, Int32, Utf8};
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::functions::math::log10;
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::{Expr, cast};
+use daybook_value::NUMERIC;
+
+use super::expressions::{keyed_type, operands};
+use super::numbers::{
+    Class, class, common, convert, convert_all, decimal, digits, for_operator, number_types, type_of, unify,
+};
+use super::{element, with_element};
+use crate::functions::{chosen_by_key, comparison_key, failure, has_key, numeric_call, round_to_even};
+
+/// These return or write their arguments, whatever the type. So do the functions for JSON.
+const ANY_TYPE: &[&str] = &[
+    "array_fill",
+    "daybook_labeled",
+    "daybook_optional",
+    "daybook_text",
+    "format",
+    "named_struct",
+    "num_nonnulls",
+    "num_nulls",
+    "pg_typeof",
+    "struct",
+    "to_char",
+];
+/// PostgreSQL has these only for doubles.
+const DOUBLE_ONLY: &[&str] = &[
+    "acos", "acosh", "asin", "asinh", "atan", "atan2", "atanh", "cbrt", "cos", "cosh", "cot", "degrees", "radians",
+    "sin", "sinh", "tan", "tanh",
+];
+
+/// Converts the arguments, or returns an expression that replaces the call.
+pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Option<Expr>> {
+    let (name, args) = (call.func.name(), &mut call.args);
+    let kinds: Vec<_> = args.iter().map(|value| type_of(value, schema)).collect();
+    let widest = kinds.iter().filter_map(class).max();
+    match name {
+        "coalesce" | "nvl" | "make_array" | "array_append" | "array_prepend" | "array_concat" => {
+            unify(&mut operands(args, schema))?
+        }
+        "greatest" | "least" | "nullif" => return choice(call, schema).map(Some),
+        "array_has" | "array_has_all" | "array_has_any" | "array_position" | "array_positions" => {
+            let mut compared = operands(args.iter_mut().take(2), schema);
+            unify(&mut compared)?;
+            for (value, _) in compared.into_iter().filter(|(value, _)| has_key(&type_of(value, schema))) {
+                *value = comparison_key(take(value));
+            }
+        }
+        "array_remove_all" | "array_replace_all" => {
+            unify(&mut operands(&mut *args, schema))?;
+            if args.iter().any(|value| *element(&type_of(value, schema)) == NUMERIC) {
+                return Err(failure(
+                    "0A000",
+                    "replacing array elements requires numbers of one scale; cast them to numeric(p,s)",
+                ));
+            }
+        }
+        "concat" | "concat_ws" | "array_to_string" | "quote_literal" | "quote_nullable" => {
+            args.iter_mut().try_for_each(|value| as_text(value, schema))?;
+        }
+        "generate_series"
+            if number_types(&mut operands(&mut *args, schema))?.is_some_and(|kinds| common(&kinds, false) == Int32) =>
+        {
+            return Ok(Some(cast(call.func.call(take(args)), DataType::new_list(Int32, true))));
+        }
+        "generate_series" if widest == Some(Class::Exact) => {
+            return Err(failure("0A000", "generate_series does not accept fractions; multiply a series of integers"));
+        }
+        "length" if widest.is_some() => {
+            return Err(failure("42883", "length does not accept a number; cast it to text"));
+        }
+        // The cast around this call rounds exact numbers itself.
+        "daybook_round" if widest.is_none_or(|class| class < Class::Real) => return Ok(args.pop()),
+        "percentile_cont_of" => convert_all(&mut operands(args, schema), &Float64)?,
+        "abs" if kinds == [NUMERIC] => return numeric_call(name, take(args)).map(Some),
+        "abs" => unify(&mut operands(args, schema))?,
+        "gcd" | "lcm" | "div" | "scale" | "min_scale" | "trim_scale" | "factorial" => {
+            return exact_only(name, take(args), schema).map(Some);
+        }
+        "width_bucket" if widest == Some(Class::Exact) => {
+            return convert(numeric_call(name, take(args))?, &Int32, schema).map(Some);
+        }
+        "round" | "trunc" | "ceil" | "floor" | "signum" | "sqrt" | "exp" | "ln" | "log" | "log10" | "power" => {
+            let has_no_double = args.len() == 2 && name != "power";
+            if widest == Some(Class::Exact) || has_no_double && widest <= Some(Class::Exact) {
+                return exact(name, take(args), schema).map(Some);
+            }
+            convert_all(
+                &mut operands(args.iter_mut().take(if matches!(name, "round" | "trunc") { 1 } else { 2 }), schema),
+                &Float64,
+            )?;
+            return Ok(match (name, args.len()) {
+                ("round", 1) => Some(round_to_even().call(take(args))),
+                ("log", 1) => Some(log10().call(take(args))),
+                _ => None,
+            });
+        }
+        _ if DOUBLE_ONLY.contains(&name) => convert_all(&mut operands(args, schema), &Float64)?,
+        _ if ANY_TYPE.contains(&name) || name.contains("json") => {}
+        _ => {
+            for (value, kind) in args.iter_mut().zip(&kinds) {
+                // `decode` of a large string would return the type that is reserved for numbers.
+                if *kind == NUMERIC || *kind == DataType::LargeUtf8 {
+                    *value = convert(take(value), if *kind == NUMERIC { &Float64 } else { &Utf8 }, schema)?;
+                }
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Converts a `numeric`, which Arrow would take for a string of bytes.
+pub(super) fn as_text(value: &mut Expr, schema: &DFSchema) -> Result<()> {
+    let kind = type_of(value, schema);
+    if *element(&kind) == NUMERIC {
+        *value = convert(take(value), &with_element(&kind, &Utf8), schema)?;
+    }
+    Ok(())
+}
+
+/// `greatest`, `least` or `nullif`.
+fn choice(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Expr> {
+    let is_null_if = call.name() == "nullif" && call.args.iter().all(|value| !type_of(value, schema).is_nested());
+    let (mut all, mut result) = (operands(&mut call.args, schema), None);
+    match number_types(&mut all)? {
+        // The result has the type of the first argument, unless only another class of number can be compared.
+        Some(kinds) if is_null_if => {
+            let compared = for_operator(&kinds);
+            convert_all(&mut all, &compared)?;
+            result = match (class(&compared), digits(&kinds[0])) {
+                (Some(Class::Exact), own) => Some(own.map_or(NUMERIC, |(whole, scale)| decimal(whole, scale))),
+                _ => (kinds[0].is_floating() == compared.is_floating()).then(|| kinds[0].clone()),
+            };
+        }
+        _ => unify(&mut all)?,
+    }
+    let chosen = match keyed_type(&all) {
+        Some(kind) => chosen_by_key(
+            call.func.name(),
+            call.args.drain(..).map(|value| convert(value, &kind, schema)).collect::<Result<_>>()?,
+        ),
+        None => call.func.call(take(&mut call.args)),
+    };
+    if let Some(kind) = result { convert(chosen, &kind, schema) } else { Ok(chosen) }
+}
+
+fn exact_only(name: &str, mut args: Vec<Expr>, schema: &DFSchema) -> Result<Expr> {
+    let kind = number_types(&mut operands(&mut args, schema))?.map_or(NUMERIC, |kinds| common(&kinds, false));
+    let result = match name {
+        _ if kind.is_floating() => {
+            return Err(failure(
+                "42883",
+                format!("{name} does not accept floating-point numbers; cast them to numeric"),
+            ));
+        }
+        "scale" | "min_scale" => Int32,
+        "gcd" | "lcm" if kind.is_integer() => common(&[kind, Int32], false),
+        _ => NUMERIC,
+    };
+    convert(numeric_call(name, args)?, &result, schema)
+}
+
+/// A decimal that is rounded to a constant number of places remains a decimal.
+fn exact(name: &str, mut args: Vec<Expr>, schema: &DFSchema) -> Result<Expr> {
+    let places = match (name, &args[..]) {
+        ("round" | "trunc" | "ceil" | "floor" | "signum", [_]) => Some(0),
+        ("round" | "trunc", [_, Expr::Literal(ScalarValue::Int64(Some(places @ 0..=38)), _)]) => Some(*places as i32),
+        _ => None,
+    };
+    let kind =
+        places.and_then(|places| Some(decimal(digits(&type_of(&args[0], schema))?.0 + 1, places))).unwrap_or(NUMERIC);
+    let value = if name == "round" && kind != NUMERIC { args.swap_remove(0) } else { numeric_call(name, args)? };
+    convert(value, &kind, schema)
+}

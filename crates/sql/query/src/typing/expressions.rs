@@ -1,0 +1,202 @@
+//! Casts, operators and comparisons.
+
+use std::iter::once;
+use std::mem::take;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, LogicalPlanBuilder, Operator, SortExpr, Subquery, binary_expr, cast, lit,
+};
+use daybook_value::NUMERIC;
+
+use super::numbers::{
+    Class, Operand, class, common, convert, convert_all, decimal, digits, for_operator, needs_own_cast, number_types,
+    type_of, unify,
+};
+use super::{STAND_IN, calls, columns, element, with_element};
+use crate::constants::is_comparison;
+use crate::functions::{checked_operator, converted, failure, has_sort_key, numeric_call, sort_key};
+
+/// The operands of `expr` already have their final types.
+pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    match &mut expr {
+        Expr::Literal(ScalarValue::UInt64(Some(value)), _) if i64::try_from(*value).is_err() => {
+            return Ok(lit(ScalarValue::Decimal128(Some((*value).into()), 20, 0)));
+        }
+        Expr::Cast(own) => {
+            let (mut from, mut to) = (type_of(&own.expr, schema), own.field.data_type().clone());
+            if *element(&to) == STAND_IN {
+                to = with_element(&to, &NUMERIC);
+            }
+            if from.is_string() && to.is_nested() && needs_own_cast(&from, &to) {
+                from = with_element(&to, &DataType::Utf8);
+                *own.expr = converted(&own.expr, &from).unwrap_or_default();
+            }
+            if *element(&to) == NUMERIC || needs_own_cast(&from, &to) {
+                return convert(take(&mut own.expr), &to, schema);
+            }
+        }
+        Expr::TryCast(own)
+            if *element(&type_of(&own.expr, schema)) == NUMERIC || *element(own.field.data_type()) == STAND_IN =>
+        {
+            return Err(failure("0A000", "TRY_CAST does not support numeric without a precision; use numeric(p,s)"));
+        }
+        Expr::Negative(value) => match type_of(value, schema) {
+            kind if kind == NUMERIC => return numeric_call("negate", vec![take(&mut **value)]),
+            kind if kind.is_integer() => return arithmetic(lit(0_i16), Operator::Minus, take(value), schema),
+            kind if kind.is_floating() => {
+                return arithmetic(cast(lit(-1), kind), Operator::Multiply, take(value), schema);
+            }
+            _ => {}
+        },
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) => match *op {
+            op if is_comparison(op) => comparable(&mut [(left, schema), (right, schema)])?,
+            op if op.is_numerical_operators() => return arithmetic(take(left), op, take(right), schema),
+            Operator::StringConcat => [left, right].into_iter().try_for_each(|side| calls::as_text(side, schema))?,
+            Operator::BitwiseAnd | Operator::BitwiseOr | Operator::BitwiseXor => {
+                unify(&mut [(left, schema), (right, schema)])?
+            }
+            Operator::BitwiseShiftLeft | Operator::BitwiseShiftRight => {
+                return shift(take(left), *op, take(right), schema);
+            }
+            _ => {}
+        },
+        Expr::Like(like) if type_of(&like.expr, schema) == NUMERIC => {
+            return Err(failure("42883", "LIKE does not accept a number; cast it to text"));
+        }
+        Expr::Between(own) => {
+            comparable(&mut [(&mut own.expr, schema), (&mut own.low, schema), (&mut own.high, schema)])?
+        }
+        Expr::InList(own) => {
+            // Several constants are compared as one array of the common type, which matters for `real`.
+            let is_array = own.list.iter().filter(|item| !item.any_column_refs()).count() > 1;
+            let mut all = operands(once(&mut *own.expr).chain(&mut own.list), schema);
+            if is_array && number_types(&mut all)?.is_some_and(|kinds| common(&kinds, false) == DataType::Float32) {
+                unify(&mut all)?;
+            }
+            comparable(&mut all)?;
+            all.into_iter().for_each(|(value, _)| key(value, schema));
+        }
+        Expr::InSubquery(own) => with_subquery(&mut own.expr, &mut own.subquery, schema)?,
+        Expr::SetComparison(own) => with_subquery(&mut own.expr, &mut own.subquery, schema)?,
+        Expr::Case(own) => {
+            let (tests, results): (Vec<_>, Vec<_>) =
+                own.when_then_expr.iter_mut().map(|(when, then)| (&mut **when, &mut **then)).unzip();
+            if let Some(value) = own.expr.as_deref_mut() {
+                comparable(&mut operands(once(value).chain(tests), schema))?;
+            }
+            unify(&mut operands(results.into_iter().chain(own.else_expr.as_deref_mut()), schema))?;
+        }
+        Expr::ScalarFunction(call) => return Ok(calls::typed(call, schema)?.unwrap_or(expr)),
+        _ => {}
+    }
+    Ok(expr)
+}
+
+pub(super) fn operands<'a>(values: impl IntoIterator<Item = &'a mut Expr>, schema: &'a DFSchema) -> Vec<Operand<'a>> {
+    values.into_iter().map(|value| (value, schema)).collect()
+}
+
+/// Replaces the operands of a comparison by values whose order in Arrow is their order in PostgreSQL.
+pub(super) fn comparable(operands: &mut [Operand<'_>]) -> Result<()> {
+    if let Some(kinds) = number_types(operands)? {
+        // The optimizer and the scans recognize comparisons of plain columns.
+        let to = for_operator(&kinds);
+        if digits(&to).is_none()
+            || to.is_decimal() && operands.iter().any(|(value, schema)| digits(&type_of(value, schema)).is_none())
+        {
+            convert_all(operands, &to)?;
+        }
+    }
+    // DataFusion's comparisons of floats already treat -0 as 0.
+    if let Some(kind) = keyed_type(operands).filter(|kind| !kind.is_floating()) {
+        for (value, schema) in operands {
+            **value = sort_key(convert(take(*value), &kind, schema)?);
+        }
+    }
+    Ok(())
+}
+
+/// The common type of the operands, if it has a sort key.
+pub(super) fn keyed_type(operands: &[Operand<'_>]) -> Option<DataType> {
+    let kinds = operands.iter().map(|(value, schema)| type_of(value, schema)).filter(has_sort_key);
+    kinds.reduce(|one, other| comparison_coercion(&one, &other).unwrap_or(one))
+}
+
+/// Replaces a value by the key with which it is sorted and partitioned.
+pub(super) fn key(value: &mut Expr, schema: &DFSchema) {
+    if has_sort_key(&type_of(value, schema)) {
+        *value = sort_key(take(value));
+    }
+}
+
+/// Also removes repeated keys, on which some of DataFusion's operators fail.
+pub(super) fn order_keys(order: &mut Vec<SortExpr>, schema: &DFSchema) {
+    for mut next in take(order) {
+        key(&mut next.expr, schema);
+        if order.iter().all(|earlier| earlier.expr != next.expr) {
+            order.push(next);
+        }
+    }
+}
+
+fn with_subquery(value: &mut Expr, subquery: &mut Subquery, schema: &DFSchema) -> Result<()> {
+    let [item] = &mut columns(&subquery.subquery)[..] else { return Ok(()) };
+    let mut both = [(value, schema), (&mut *item, &**subquery.subquery.schema())];
+    // The analyzer's own cast would have the name of the column, which a correlated condition may also need.
+    if let Some(kinds) = number_types(&mut both)? {
+        convert_all(&mut both, &for_operator(&kinds))?;
+    }
+    comparable(&mut both)?;
+    if !matches!(item, Expr::Column(_)) {
+        let rows = LogicalPlanBuilder::from(Arc::clone(&subquery.subquery));
+        subquery.subquery = Arc::new(rows.project([take(item).alias("daybook_compared")])?.build()?);
+    }
+    Ok(())
+}
+
+/// The result has the type of the left operand, and the distance wraps at its width.
+fn shift(mut value: Expr, op: Operator, distance: Expr, schema: &DFSchema) -> Result<Expr> {
+    unify(&mut [(&mut value, schema)])?;
+    Ok(match type_of(&value, schema) {
+        kind @ (DataType::Int32 | DataType::Int64) => binary_expr(value, op, cast(distance, kind)),
+        DataType::Int16 => {
+            let wide = binary_expr(cast(value, DataType::Int32), op, cast(distance, DataType::Int32));
+            cast((wide << lit(16)) >> lit(16), DataType::Int16)
+        }
+        _ => binary_expr(value, op, distance),
+    })
+}
+
+pub(super) fn arithmetic(mut left: Expr, op: Operator, mut right: Expr, schema: &DFSchema) -> Result<Expr> {
+    let is_constant = !left.any_column_refs() && !right.any_column_refs();
+    let mut both = [(&mut left, schema), (&mut right, schema)];
+    let is_scalar = both.iter().all(|(value, _)| !type_of(value, schema).is_nested());
+    let Some(kinds) = number_types(&mut both)?.filter(|_| is_scalar) else { return Ok(binary_expr(left, op, right)) };
+    let name = match op {
+        Operator::Plus => "plus",
+        Operator::Minus => "minus",
+        Operator::Multiply => "times",
+        Operator::Divide => "divided",
+        _ => "remainder",
+    };
+    let kind = for_operator(&kinds);
+    if class(&kind) != Some(Class::Exact) {
+        convert_all(&mut both, &kind)?;
+        return checked_operator(name, left, right, &kind);
+    }
+    if let [Some(a), Some(b)] = kinds.iter().map(digits).collect::<Vec<_>>()[..]
+        && matches!(op, Operator::Plus | Operator::Minus | Operator::Multiply)
+        && let (whole, scale) =
+            if op == Operator::Multiply { (a.0 + b.0, a.1 + b.1) } else { (a.0.max(b.0) + 1, a.1.max(b.1)) }
+        && let result @ DataType::Decimal128(..) = decimal(whole, scale)
+        && (!is_constant || digits(&result) == Some((whole, scale)))
+    {
+        let (left, right) = (convert(left, &decimal(a.0, a.1), schema)?, convert(right, &decimal(b.0, b.1), schema)?);
+        return checked_operator(name, left, right, &result);
+    }
+    numeric_call(name, vec![left, right])
+}

@@ -1,0 +1,137 @@
+//! The nodes that collect equal rows: aggregates, windows and `DISTINCT`.
+//!
+//! Rows are grouped by comparison keys. A group of values such as 1.0 and 1.00 is represented by the smallest encoding,
+//! so that the result does not depend on the order of the rows.
+
+use std::mem::take;
+use std::sync::Arc;
+
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{Column, Result};
+use datafusion::functions_aggregate::min_max::{min, min_udaf};
+use datafusion::logical_expr::expr::WindowFunction;
+use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, LogicalPlanBuilder, Window};
+
+use super::aggregates::Calls;
+use super::expressions::key;
+use super::numbers::{narrowed, type_of};
+use super::{columns, named, project};
+use crate::functions::{comparison_key, has_key, representative};
+
+pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
+    let names = node.schema.columns();
+    let (group_names, call_names) = names.split_at(names.len() - node.aggr_expr.len());
+    let has_sets = matches!(node.group_expr[..], [Expr::GroupingSet(_)]);
+    if has_sets {
+        precompute_sets(&mut node)?;
+    }
+    merge_distinct_arguments(&mut node, has_sets)?;
+    let schema = Arc::clone(node.input.schema());
+    let mut calls = Calls::new(&schema);
+    let mut representatives = Vec::new();
+    for (at, (group, name)) in node.group_expr.iter_mut().zip(group_names).enumerate().filter(|_| !has_sets) {
+        let value = narrowed(take(group));
+        *group = if has_key(&type_of(&value, &schema)) {
+            representatives
+                .push((at, calls.value(min(value.clone()), &Column::from_name(format!("daybook_first{at}")))?));
+            comparison_key(value).alias(format!("daybook_group{at}"))
+        } else {
+            named((value, name.clone()))
+        };
+    }
+    let results = node.aggr_expr.into_iter().zip(call_names).map(|(call, name)| calls.value(call, name));
+    let results = results.collect::<Result<Vec<_>>>()?;
+    let plan = LogicalPlan::Aggregate(Aggregate::try_new(node.input, node.group_expr, calls.parts)?);
+    let mut values: Vec<_> = columns(&plan).into_iter().take(group_names.len()).chain(results).collect();
+    for (at, first) in representatives {
+        values[at] = representative(take(&mut values[at]), first);
+    }
+    if !has_sets && plan.schema().columns() == names && values == columns(&plan) {
+        Ok(plan)
+    } else {
+        project(Arc::new(plan), values, names)
+    }
+}
+
+pub(super) fn window(node: Window) -> Result<LogicalPlan> {
+    let mut values = columns(&node.input);
+    let mut calls = Calls::new(node.input.schema());
+    let mut names = node.input.schema().columns();
+    let call_names = node.schema.columns().split_off(node.schema.fields().len() - node.window_expr.len());
+    for (call, name) in node.window_expr.into_iter().zip(call_names) {
+        values.push(calls.value(call, &name)?);
+        names.push(name);
+    }
+    let plan = LogicalPlan::Window(Window::try_new(calls.parts, Arc::clone(&node.input))?);
+    if values == columns(&plan) { Ok(plan) } else { project(Arc::new(plan), values, names) }
+}
+
+pub(super) fn distinct(input: Arc<LogicalPlan>) -> Result<LogicalPlan> {
+    if input.schema().fields().iter().any(|field| has_key(field.data_type())) {
+        return aggregate(Aggregate::try_new(Arc::clone(&input), columns(&input), vec![])?);
+    }
+    Ok(LogicalPlan::Distinct(Distinct::All(input)))
+}
+
+/// The members of grouping sets are matched by equality, so later rules cannot rewrite them. This makes them columns.
+fn precompute_sets(node: &mut Aggregate) -> Result<()> {
+    let [Expr::GroupingSet(sets)] = &node.group_expr[..] else { return Ok(()) };
+    let members: Vec<_> = sets.distinct_expr().into_iter().cloned().collect();
+    for member in members {
+        let column = match &member {
+            _ if has_key(&type_of(&member, node.input.schema())) => merged(&mut node.input, &member, &[])?,
+            Expr::Column(_) => continue,
+            _ => {
+                let name = next_name(&node.input);
+                let values = columns(&node.input).into_iter().chain([narrowed(member.clone()).alias(&name)]);
+                node.input = Arc::new(LogicalPlanBuilder::from(Arc::clone(&node.input)).project(values)?.build()?);
+                Expr::Column(Column::from_name(name))
+            }
+        };
+        let is_grouping =
+            |call: &&mut Expr| matches!(call, Expr::AggregateFunction(call) if call.func.name() == "grouping");
+        for user in node.group_expr.iter_mut().chain(node.aggr_expr.iter_mut().filter(is_grouping)) {
+            *user = take(user)
+                .map_children(|own| Ok(Transformed::yes(if own == member { column.clone() } else { own })))?
+                .data;
+        }
+    }
+    Ok(())
+}
+
+/// Gives equal arguments of a DISTINCT aggregate the same bytes.
+fn merge_distinct_arguments(node: &mut Aggregate, has_sets: bool) -> Result<()> {
+    for call in &mut node.aggr_expr {
+        let call = if let Expr::Alias(alias) = call { &mut *alias.expr } else { call };
+        if let Expr::AggregateFunction(call) = call
+            && call.params.distinct
+            && let [value] = &mut call.params.args[..]
+            && has_key(&type_of(value, node.input.schema()))
+        {
+            if call.func.name() == "count" {
+                key(value, node.input.schema());
+                continue;
+            }
+            let groups = node.group_expr.iter().filter(|_| !has_sets).chain(call.params.filter.as_deref());
+            let column = merged(&mut node.input, value, &groups.cloned().collect::<Vec<_>>())?;
+            for order in call.params.order_by.iter_mut().filter(|order| order.expr == *value) {
+                order.expr = column.clone();
+            }
+            *value = column;
+        }
+    }
+    Ok(())
+}
+
+/// Adds a column to `input` that has the representative of `value` among the rows with equal `groups`.
+fn merged(input: &mut Arc<LogicalPlan>, value: &Expr, groups: &[Expr]) -> Result<Expr> {
+    let mut call = WindowFunction::new(min_udaf(), vec![value.clone()]);
+    call.params.partition_by = groups.iter().chain([value]).cloned().collect();
+    let name = next_name(input);
+    *input = Arc::new(window(Window::try_new(vec![Expr::from(call).alias(&name)], Arc::clone(input))?)?);
+    Ok(Expr::Column(Column::from_name(name)))
+}
+
+fn next_name(input: &LogicalPlan) -> String {
+    format!("daybook_member{}", input.schema().fields().len())
+}

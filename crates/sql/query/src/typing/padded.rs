@@ -1,0 +1,87 @@
+//! `char(n)`: text that is padded with spaces, which comparisons and most functions ignore.
+
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, Result};
+use datafusion::functions::string::rtrim;
+use datafusion::logical_expr::{Expr, ExprSchemable};
+
+use super::numbers::is_untyped;
+use crate::constants::is_comparison;
+use crate::functions::{PADDED_KEY, failure};
+
+/// These see the padding.
+const UNTRIMMED: [&str; 9] = [
+    "concat",
+    "concat_ws",
+    "daybook_labeled",
+    "daybook_optional",
+    "daybook_matches",
+    "format",
+    "octet_length",
+    "pg_typeof",
+    "struct",
+];
+/// These would return a padded value without its type.
+const CHOOSING: [&str; 5] = ["coalesce", "greatest", "least", "make_array", "nullif"];
+
+/// Removes the padding from those operands of `expr` from which PostgreSQL removes it.
+pub(super) fn operands(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    let mut has_padding = match &expr {
+        Expr::InSubquery(test) => is_any_padded(test.subquery.subquery.schema()),
+        Expr::SetComparison(test) => is_any_padded(test.subquery.subquery.schema()),
+        _ => false,
+    };
+    expr.apply_children(|operand| {
+        has_padding |= is_padded(operand, schema);
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    let compares = match &expr {
+        _ if !has_padding => return Ok(expr),
+        Expr::Alias(_) | Expr::Like(_) | Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::GroupingSet(_) => {
+            return Ok(expr);
+        }
+        Expr::ScalarFunction(call) if UNTRIMMED.contains(&call.name()) || call.name().contains("json") => {
+            return Ok(expr);
+        }
+        Expr::ScalarFunction(call) if !CHOOSING.contains(&call.name()) => false,
+        Expr::AggregateFunction(call) if matches!(call.func.name(), "count" | "string_agg") => false,
+        Expr::WindowFunction(call) if !call.params.args.iter().any(|value| is_padded(value, schema)) => false,
+        Expr::Cast(_) => false,
+        Expr::BinaryExpr(own) => is_comparison(own.op),
+        Expr::InList(_) | Expr::Between(_) => true,
+        _ => return refuse(),
+    };
+    let trimmed = expr.map_children(|operand| {
+        let is_trimmed = is_padded(&operand, schema) || compares && is_untyped(&operand);
+        Ok(Transformed::yes(if is_trimmed { rtrim().call(vec![operand]) } else { operand }))
+    })?;
+    Ok(trimmed.data)
+}
+
+/// The columns that a set operation or `USING` combines must have the same padding.
+pub(super) fn check_alike<'a>(values: impl IntoIterator<Item = (&'a Expr, &'a DFSchema)>) -> Result<()> {
+    let lengths: Vec<_> = values.into_iter().map(|(value, schema)| length(value, schema)).collect();
+    if lengths.iter().all(|length| *length == lengths[0]) { Ok(()) } else { refuse() }
+}
+
+fn refuse<T>() -> Result<T> {
+    Err(failure("0A000", "char(n) is not supported in this expression; cast the value to text"))
+}
+
+fn is_any_padded(schema: &DFSchema) -> bool {
+    schema.fields().iter().any(|field| field.metadata().contains_key(PADDED_KEY))
+}
+
+fn is_padded(value: &Expr, schema: &DFSchema) -> bool {
+    length(value, schema).is_some()
+}
+
+fn length(value: &Expr, schema: &DFSchema) -> Option<String> {
+    match value {
+        Expr::ScalarFunction(call) if !call.name().starts_with("daybook_") => None,
+        Expr::ScalarFunction(_) | Expr::Column(_) | Expr::OuterReferenceColumn(..) => {
+            value.to_field(schema).ok()?.1.metadata().get(PADDED_KEY).cloned()
+        }
+        _ => None,
+    }
+}

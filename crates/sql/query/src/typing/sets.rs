@@ -1,0 +1,133 @@
+//! The common types of the columns of `UNION`, `VALUES` and recursive queries.
+
+use std::mem::take;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, Field, Schema};
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::{Expr, LogicalPlan, RecursiveQuery, Union, Values, lit};
+use daybook_value::NUMERIC;
+
+use super::expressions::operands;
+use super::numbers::{Class, class, convert, is_untyped, type_of, unify};
+use super::{Typing, columns, element, padded, project, with_element};
+use crate::functions::failure;
+use crate::rewrite::OPTIONAL;
+
+pub(super) fn union(union: &Union) -> Result<LogicalPlan> {
+    let mut values: Vec<_> = union.inputs.iter().map(|input| columns(input)).collect();
+    for at in 0..union.schema.fields().len() {
+        let has_numbers = union.inputs.iter().any(|input| class(input.schema().field(at).data_type()).is_some());
+        let mut column = Vec::new();
+        for (row, input) in values.iter_mut().zip(&union.inputs) {
+            if has_numbers
+                && let LogicalPlan::Projection(own) = &**input
+                && let Expr::Alias(alias) = &own.expr[at]
+                && is_untyped(&alias.expr)
+            {
+                row[at] = (*alias.expr).clone();
+            }
+            column.push((&mut row[at], &**input.schema()));
+        }
+        padded::check_alike(column.iter().map(|(value, schema)| (&**value, *schema)))?;
+        unify(&mut column)?;
+    }
+    let inputs = union.inputs.iter().zip(values).map(|(input, values)| with_values(input, values));
+    Union::try_new_with_loose_types(inputs.collect::<Result<_>>()?).map(LogicalPlan::Union)
+}
+
+fn with_values(input: &Arc<LogicalPlan>, values: Vec<Expr>) -> Result<Arc<LogicalPlan>> {
+    if values == columns(input) {
+        Ok(Arc::clone(input))
+    } else {
+        project(Arc::clone(input), values, input.schema().columns()).map(Arc::new)
+    }
+}
+
+impl Typing {
+    pub(super) fn values(&mut self, Values { schema, mut values }: Values) -> Result<LogicalPlan> {
+        let empty = Arc::new(DFSchema::empty());
+        for value in values.iter_mut().flatten() {
+            *value = self.expr(as_written(take(value), &empty), &empty)?;
+        }
+        let mut fields = Vec::new();
+        for (at, field) in schema.fields().iter().enumerate() {
+            let mut column = operands(values.iter_mut().map(|row| &mut row[at]), &empty);
+            unify(&mut column)?;
+            let mut kinds = column.iter().map(|(value, _)| type_of(value, &empty));
+            let kind = kinds.find(|kind| class(element(kind)).is_some()).unwrap_or_else(|| field.data_type().clone());
+            for (value, _) in column {
+                *value = convert(take(value), &kind, &empty)?;
+            }
+            fields.push(field.as_ref().clone().with_data_type(kind));
+        }
+        Ok(LogicalPlan::Values(Values { schema: Arc::new(Schema::new(fields).try_into()?), values }))
+    }
+
+    /// The first term decides the types. Its decimals become `numeric`, because each step can change their scale.
+    pub(super) fn recursive_query(&mut self, query: RecursiveQuery) -> Result<LogicalPlan> {
+        let first = self.input(query.static_term)?;
+        let fields = first.schema().fields().iter().map(|field| {
+            let kind = field.data_type();
+            let kind = if element(kind).is_decimal() { with_element(kind, &NUMERIC) } else { kind.clone() };
+            Field::clone(field).with_data_type(kind).with_nullable(true)
+        });
+        let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+        let mut step = Arc::unwrap_or_clone(query.recursive_term);
+        if let LogicalPlan::Projection(own) = &mut step {
+            own.expr = own.expr.drain(..).map(|value| as_written(value.unalias(), own.input.schema())).collect();
+        }
+        self.recursive.push((query.name.clone(), Arc::clone(&schema)));
+        let step = Arc::new(self.plan(step)?);
+        self.recursive.pop();
+        for (at, (start, next)) in first.schema().fields().iter().zip(step.schema().fields()).enumerate() {
+            let (start, next) = (element(start.data_type()), element(next.data_type()));
+            if class(start).is_some() && class(next) > class(start)
+                || start.is_decimal() && next.is_decimal() && start != next
+            {
+                let message = format!(
+                    "column {} of recursive query \"{}\" has different types in its two terms; cast both to the same type",
+                    at + 1,
+                    query.name
+                );
+                return Err(failure("42804", message));
+            }
+            if query.is_distinct && class(start) == Some(Class::Exact) && (start != next || *next == NUMERIC) {
+                return Err(failure(
+                    "0A000",
+                    "a recursive UNION requires numbers of one scale; cast both terms to numeric(p,s), or use UNION ALL",
+                ));
+            }
+        }
+        let converted = |term: &Arc<LogicalPlan>| {
+            let values = columns(term).into_iter().zip(schema.fields());
+            with_values(
+                term,
+                values.map(|(value, field)| convert(value, field.data_type(), term.schema())).collect::<Result<_>>()?,
+            )
+        };
+        RecursiveQuery::try_new(query.name, converted(&first)?, converted(&step)?, query.is_distinct)
+            .map(LogicalPlan::RecursiveQuery)
+    }
+}
+
+/// Removes the planner's conversion to a common number type. The query's own casts are inside a call of [`OPTIONAL`].
+fn as_written(value: Expr, schema: &DFSchema) -> Expr {
+    let is_number = |kind: &DataType| class(element(kind)).is_some();
+    let value = match value {
+        Expr::Cast(own)
+            if is_number(own.field.data_type())
+                && (is_untyped(&own.expr) || is_number(&type_of(&own.expr, schema))) =>
+        {
+            *own.expr
+        }
+        Expr::Literal(own, _) if own.is_null() && is_number(&own.data_type()) => lit(ScalarValue::Null),
+        value => value,
+    };
+    match value {
+        Expr::ScalarFunction(mut call) if call.name() == OPTIONAL && matches!(call.args[..], [Expr::Cast(_)]) => {
+            call.args.remove(0)
+        }
+        value => value,
+    }
+}

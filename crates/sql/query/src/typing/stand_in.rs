@@ -1,0 +1,42 @@
+//! DataFusion's planner accepts arithmetic only on Arrow's number types, so it sees `numeric` as a decimal.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
+use datafusion::catalog::TableProvider;
+use datafusion::datasource::provider_as_source;
+use datafusion::logical_expr::TableSource;
+use daybook_value::NUMERIC;
+
+use super::{element, with_element};
+
+/// A cast to this type is a cast to `numeric`. A cast to `numeric(37,9)` has the 256-bit type instead.
+pub(crate) const STAND_IN: DataType = DataType::Decimal128(37, 9);
+
+struct Disguised(Arc<dyn TableSource>);
+
+impl TableSource for Disguised {
+    fn schema(&self) -> SchemaRef {
+        Arc::new(Schema::new(self.0.schema().fields().iter().map(for_planner).collect::<Vec<_>>()))
+    }
+}
+
+/// A relation as the planner must see it.
+pub(crate) fn source(relation: Arc<dyn TableProvider>) -> Arc<dyn TableSource> {
+    let source = provider_as_source(relation);
+    let has_numerics = source.schema().fields().iter().any(|field| *element(field.data_type()) == NUMERIC);
+    if has_numerics && source.get_logical_plan().is_none() { Arc::new(Disguised(source)) } else { source }
+}
+
+pub(crate) fn for_planner(field: &FieldRef) -> FieldRef {
+    if *element(field.data_type()) != NUMERIC {
+        return Arc::clone(field);
+    }
+    Arc::new(field.as_ref().clone().with_data_type(with_element(field.data_type(), &STAND_IN)))
+}
+
+/// The relation with its real types, if [`source`] has changed them.
+pub(super) fn original(source: &dyn TableSource) -> Option<Arc<dyn TableSource>> {
+    (source as &dyn Any).downcast_ref::<Disguised>().map(|source| Arc::clone(&source.0))
+}

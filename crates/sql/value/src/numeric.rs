@@ -1,0 +1,268 @@
+//! PostgreSQL's `numeric` without a precision: each value has its own scale, and can be NaN or infinite.
+//!
+//! The scale of a result follows PostgreSQL 15, because it decides where a quotient or a logarithm is rounded.
+
+mod encoding;
+mod powers;
+mod sum;
+
+use std::cmp::Ordering;
+
+use arrow::datatypes::DataType;
+use num_bigint::{BigInt, Sign};
+use thiserror::Error;
+
+pub use sum::NumericSum;
+
+/// The Arrow type of columns that contain [`Numeric::encode`]d values. `bytea` never has this type.
+pub const NUMERIC: DataType = DataType::LargeBinary;
+
+/// PostgreSQL's limits on the digits before and after the decimal point.
+const WHOLE_MAX: i32 = 131_072;
+const SCALE_MAX: i32 = 16_383;
+/// A result that cannot be exact has at least this many significant digits, within the next limit.
+const SIGNIFICANT_MIN: i32 = 16;
+const INEXACT_SCALE_MAX: i32 = 1000;
+
+/// A number. `==` also compares the scales; [`Numeric::compare`] is SQL's order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Numeric {
+    /// All digits, and how many of them follow the decimal point. That number is not negative.
+    Finite(BigInt, i32),
+    /// With the sign, 1 or -1.
+    Infinite(i32),
+    NaN,
+}
+
+use Numeric::{Finite, Infinite, NaN};
+
+/// Why there is no result.
+#[derive(Debug, Error, PartialEq, Eq)]
+pub enum NumericError {
+    #[error("invalid input syntax for type numeric: \"{0:.80}\"")]
+    Syntax(String),
+    #[error("value overflows numeric format")]
+    Overflow,
+    #[error("division by zero")]
+    DivisionByZero,
+    #[error("cannot take logarithm of zero or a negative number")]
+    Logarithm,
+    #[error("{0}")]
+    Power(&'static str),
+    #[error("a stored numeric value is malformed")]
+    Malformed,
+}
+
+impl NumericError {
+    pub fn sqlstate(&self) -> &'static str {
+        match self {
+            Self::Syntax(_) => "22P02",
+            Self::Overflow => "22003",
+            Self::DivisionByZero => "22012",
+            Self::Logarithm => "2201E",
+            Self::Power(_) => "2201F",
+            Self::Malformed => "XX001",
+        }
+    }
+}
+
+type Result<T = Numeric> = std::result::Result<T, NumericError>;
+
+/// The direction in which digits are dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rounding {
+    /// Ties are rounded away from zero.
+    Nearest,
+    TowardZero,
+    Down,
+    Up,
+}
+
+impl Numeric {
+    /// `digits / 10^scale`.
+    pub fn new(digits: impl Into<BigInt>, scale: i32) -> Self {
+        let digits = digits.into();
+        if scale < 0 { Finite(digits * unit(-scale), 0) } else { Finite(digits, scale) }
+    }
+
+    /// The digits after rounding to `scale` places. `None` if they do not fit or the number is not finite.
+    pub fn unscaled(&self, scale: i32) -> Option<i128> {
+        let Finite(digits, own) = self else { return None };
+        i128::try_from(shifted(digits, scale - own, Rounding::Nearest)).ok()
+    }
+
+    /// The nearest double, which can be infinite.
+    pub fn to_f64(&self) -> f64 {
+        self.to_string().parse().unwrap_or(f64::NAN)
+    }
+
+    /// `None` if the number is not finite.
+    pub fn scale(&self) -> Option<i32> {
+        if let Finite(_, scale) = self { Some(*scale) } else { None }
+    }
+
+    /// -1, 0 or 1. NaN is positive.
+    pub fn sign(&self) -> i32 {
+        match self {
+            Finite(digits, _) => digits.sign().cmp(&Sign::NoSign) as i32,
+            Infinite(sign) => *sign,
+            NaN => 1,
+        }
+    }
+
+    /// NaN equals itself and is greater than all other values.
+    pub fn compare(&self, other: &Self) -> Ordering {
+        let rank = |number: &Self| match number {
+            Finite(..) => 0,
+            Infinite(sign) => *sign,
+            NaN => 2,
+        };
+        self.aligned(other).map_or_else(|| rank(self).cmp(&rank(other)), |(left, right, _)| left.cmp(&right))
+    }
+
+    pub fn negated(&self) -> Self {
+        match self {
+            Finite(digits, scale) => Finite(-digits, *scale),
+            Infinite(sign) => Infinite(-sign),
+            NaN => NaN,
+        }
+    }
+
+    pub fn abs(&self) -> Self {
+        if self.sign() < 0 { self.negated() } else { self.clone() }
+    }
+
+    pub fn plus(&self, other: &Self) -> Self {
+        match (self.aligned(other), self, other) {
+            (Some((left, right, scale)), ..) => Finite(left + right, scale),
+            (_, special, Finite(..)) | (_, Finite(..), special) => special.clone(),
+            _ if self == other => self.clone(),
+            _ => NaN,
+        }
+    }
+
+    pub fn minus(&self, other: &Self) -> Self {
+        self.plus(&other.negated())
+    }
+
+    /// The exact product. [`Self::round`] limits its scale to that of PostgreSQL.
+    pub fn times(&self, other: &Self) -> Self {
+        match (self, other, self.sign() * other.sign()) {
+            (Finite(left, a), Finite(right, b), _) => Finite(left * right, a + b),
+            (NaN, ..) | (_, NaN, _) | (.., 0) => NaN,
+            (.., sign) => Infinite(sign),
+        }
+    }
+
+    /// Has at least 16 significant digits, and the scales of both operands.
+    pub fn divided(&self, other: &Self) -> Result {
+        let ((above, first_above), (below, first_below)) = (self.first_group(), other.first_group());
+        let groups = above - below - i32::from(first_above <= first_below);
+        self.quotient(other, inexact_scale(4 * groups, &[self, other]), Rounding::Nearest)
+    }
+
+    /// The quotient with `scale` places.
+    pub fn quotient(&self, other: &Self, scale: i32, rounding: Rounding) -> Result {
+        Ok(match (self, other) {
+            (NaN, _) | (_, NaN) | (Infinite(_), Infinite(_)) => NaN,
+            _ if other.sign() == 0 => return Err(NumericError::DivisionByZero),
+            (Infinite(sign), _) => Infinite(sign * other.sign()),
+            (_, Infinite(_)) => Self::new(0, 0),
+            (Finite(left, a), Finite(right, b)) => {
+                Finite(divide(&(left * unit(scale + b)), &(right * unit(*a)), rounding), scale)
+            }
+        })
+    }
+
+    /// Has the sign of `self`.
+    pub fn remainder(&self, other: &Self) -> Result {
+        Ok(match (self.aligned(other), self, other) {
+            _ if other.sign() == 0 && *self != NaN => return Err(NumericError::DivisionByZero),
+            (Some((left, right, scale)), ..) => Finite(left % right, scale),
+            (_, Finite(..), Infinite(_)) => self.clone(),
+            _ => NaN,
+        })
+    }
+
+    /// The greatest common divisor.
+    pub fn gcd(&self, other: &Self) -> Self {
+        let Some((mut left, mut right, scale)) = self.aligned(other) else { return NaN };
+        while right != BigInt::ZERO {
+            left %= &right;
+            std::mem::swap(&mut left, &mut right);
+        }
+        Finite(left, scale).abs()
+    }
+
+    /// With exactly `places` decimal places. A negative number rounds to tens, hundreds and so on.
+    pub fn round(&self, places: i32, rounding: Rounding) -> Self {
+        let Finite(digits, scale) = self else { return self.clone() };
+        let places = places.clamp(-WHOLE_MAX - 1, SCALE_MAX);
+        Self::new(shifted(digits, places - scale, rounding), places)
+    }
+
+    /// Without zeros at the end of the fraction.
+    pub fn trimmed(&self) -> Self {
+        let Finite(_, scale) = self else { return self.clone() };
+        let zeros = self.to_string().bytes().rev().take_while(|digit| *digit == b'0').count();
+        self.round((scale - zeros as i32).max(0), Rounding::Nearest)
+    }
+
+    /// The digits of two finite numbers at their common scale.
+    fn aligned(&self, other: &Self) -> Option<(BigInt, BigInt, i32)> {
+        let (Finite(left, a), Finite(right, b)) = (self, other) else { return None };
+        let scale = *a.max(b);
+        Some((shifted(left, scale - a, Rounding::Nearest), shifted(right, scale - b, Rounding::Nearest), scale))
+    }
+
+    /// The power of ten of the first significant digit; 0 if there is none.
+    fn exponent(&self) -> i32 {
+        match self {
+            Finite(digits, scale) if self.sign() != 0 => digits.magnitude().to_string().len() as i32 - 1 - scale,
+            _ => 0,
+        }
+    }
+
+    /// The power and the value of the first digit in base 10,000, from which PostgreSQL estimates a result's size.
+    fn first_group(&self) -> (i32, i32) {
+        let Finite(digits, scale) = self else { return (0, 0) };
+        let power = self.exponent().div_euclid(4);
+        (power, i32::try_from(shifted(digits, -4 * power - scale, Rounding::TowardZero)).map_or(0, i32::abs))
+    }
+}
+
+/// The scale of a result of about `10^exponent`.
+fn inexact_scale(exponent: i32, operands: &[&Numeric]) -> i32 {
+    let scales = operands.iter().filter_map(|operand| operand.scale());
+    scales.fold(SIGNIFICANT_MIN.saturating_sub(exponent), i32::max).clamp(0, INEXACT_SCALE_MAX)
+}
+
+/// `10^places`, for `places >= 0`.
+fn unit(places: i32) -> BigInt {
+    let places = places.unsigned_abs();
+    10_u128.checked_pow(places).map_or_else(|| BigInt::from(10).pow(places), BigInt::from)
+}
+
+/// `digits * 10^places`.
+fn shifted(digits: &BigInt, places: i32, rounding: Rounding) -> BigInt {
+    match places {
+        0 => digits.clone(),
+        1.. => digits * unit(places),
+        _ => divide(digits, &unit(-places), rounding),
+    }
+}
+
+fn divide(dividend: &BigInt, divisor: &BigInt, rounding: Rounding) -> BigInt {
+    let (quotient, rest) = (dividend / divisor, dividend % divisor);
+    let sign = (rest.sign() * divisor.sign()).cmp(&Sign::NoSign) as i32;
+    let is_away = match rounding {
+        Rounding::Nearest => rest.magnitude() * 2_u32 >= *divisor.magnitude(),
+        Rounding::TowardZero => false,
+        Rounding::Down => sign < 0,
+        Rounding::Up => sign > 0,
+    };
+    if is_away { quotient + sign } else { quotient }
+}
+
+#[cfg(test)]
+mod tests;

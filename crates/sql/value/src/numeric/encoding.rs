@@ -1,0 +1,129 @@
+//! The text of a number, and its bytes in a column.
+//!
+//! The bytes sort like the numbers: a class, the magnitude, and the scale as a big-endian `u16`. The magnitude is the
+//! number of digits before the point as a big-endian `i32` with its sign bit flipped, the significant digits in ASCII,
+//! and a zero byte. It is inverted for negative numbers, and absent for zero, NaN and the infinities.
+
+use std::fmt;
+use std::str::FromStr;
+
+use num_bigint::BigInt;
+
+use super::Numeric::{self, Finite, Infinite, NaN};
+use super::{NumericError, Result, SCALE_MAX, WHOLE_MAX, unit};
+
+const MINUS_INFINITY: u8 = 0;
+const NEGATIVE: u8 = 1;
+const ZERO: u8 = 2;
+const POSITIVE: u8 = 3;
+const INFINITY: u8 = 4;
+const NOT_A_NUMBER: u8 = 5;
+
+impl Numeric {
+    /// Fails if the number has more than 131,072 digits before the point.
+    pub fn encode(&self) -> Result<Vec<u8>> {
+        let (digits, scale) = match self {
+            NaN => return Ok(vec![NOT_A_NUMBER, 0, 0]),
+            Infinite(sign) => return Ok(vec![if *sign < 0 { MINUS_INFINITY } else { INFINITY }, 0, 0]),
+            Finite(digits, scale) => (digits.magnitude(), *scale),
+        };
+        let digits = u128::try_from(digits).map_or_else(|_| digits.to_string(), |small| small.to_string());
+        let whole = digits.len() as i32 - scale;
+        if whole > WHOLE_MAX {
+            return Err(NumericError::Overflow);
+        }
+        let mut bytes = Vec::with_capacity(digits.len() + 8);
+        bytes.push(ZERO.wrapping_add_signed(self.sign() as i8));
+        if self.sign() != 0 {
+            let mask = if self.sign() < 0 { 0xff } else { 0 };
+            let magnitude = (whole ^ i32::MIN).to_be_bytes().into_iter().chain(digits.trim_end_matches('0').bytes());
+            bytes.extend(magnitude.chain([0]).map(|byte| byte ^ mask));
+        }
+        bytes.extend((scale as u16).to_be_bytes());
+        Ok(bytes)
+    }
+
+    /// Reads the result of [`Self::encode`].
+    pub fn decode(bytes: &[u8]) -> Result {
+        decoded(bytes).ok_or(NumericError::Malformed)
+    }
+
+    /// The part of an encoded number that is the same for equal numbers, such as 1.0 and 1.00.
+    pub fn key(bytes: &[u8]) -> &[u8] {
+        &bytes[..bytes.len().saturating_sub(2)]
+    }
+}
+
+fn decoded(bytes: &[u8]) -> Option<Numeric> {
+    let (key, scale) = bytes.split_last_chunk()?;
+    let scale = i32::from(u16::from_be_bytes(*scale));
+    let (mask, magnitude) = match key {
+        [MINUS_INFINITY] => return Some(Infinite(-1)),
+        [INFINITY] => return Some(Infinite(1)),
+        [NOT_A_NUMBER] => return Some(NaN),
+        [ZERO] => return Some(Numeric::new(0, scale)),
+        [NEGATIVE, magnitude @ .., 0xff] => (0xff, magnitude),
+        [POSITIVE, magnitude @ .., 0] => (0, magnitude),
+        _ => return None,
+    };
+    let (whole, digits) = magnitude.split_first_chunk()?;
+    let whole = i32::from_be_bytes(whole.map(|byte| byte ^ mask)) ^ i32::MIN;
+    let zeros =
+        whole.checked_add(scale)?.checked_sub(digits.len() as i32).filter(|zeros| *zeros >= 0 && whole <= WHOLE_MAX)?;
+    let digits = integer(digits.iter().map(|byte| byte ^ mask))?;
+    let digits = if zeros == 0 { digits } else { digits * unit(zeros) };
+    Some(Finite(if mask == 0 { digits } else { -digits }, scale))
+}
+
+/// `None` unless there are ASCII digits and nothing else.
+fn integer(mut digits: impl Iterator<Item = u8> + Clone) -> Option<BigInt> {
+    if !digits.clone().all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    digits.clone().next()?;
+    let all = digits.clone();
+    let small = digits.try_fold(0_u64, |sum, digit| sum.checked_mul(10)?.checked_add((digit - b'0').into()));
+    small.map(BigInt::from).or_else(|| BigInt::parse_bytes(&all.collect::<Vec<_>>(), 10))
+}
+
+impl FromStr for Numeric {
+    type Err = NumericError;
+
+    fn from_str(text: &str) -> Result {
+        let invalid = || NumericError::Syntax(text.to_owned());
+        let signed = text.trim_ascii();
+        let sign = if signed.starts_with('-') { -1 } else { 1 };
+        let unsigned = signed.strip_prefix(['+', '-']).unwrap_or(signed);
+        if signed.eq_ignore_ascii_case("nan") {
+            return Ok(NaN);
+        }
+        if unsigned.eq_ignore_ascii_case("infinity") || unsigned.eq_ignore_ascii_case("inf") {
+            return Ok(Infinite(sign));
+        }
+        let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+        let exponent = i64::from(exponent.parse::<i32>().map_err(|_| invalid())?);
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let scale = fraction.len() as i64 - exponent;
+        if scale > SCALE_MAX.into() || whole.len() as i64 + exponent > WHOLE_MAX.into() {
+            return Err(NumericError::Overflow);
+        }
+        Ok(Self::new(integer(whole.bytes().chain(fraction.bytes())).ok_or_else(invalid)? * sign, scale as i32))
+    }
+}
+
+impl fmt::Display for Numeric {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sign = if self.sign() < 0 { "-" } else { "" };
+        match self {
+            NaN => f.write_str("NaN"),
+            Infinite(_) => write!(f, "{sign}Infinity"),
+            Finite(digits, 0) => write!(f, "{digits}"),
+            Finite(digits, scale) => {
+                let (digits, scale) = (digits.magnitude().to_string(), *scale as usize);
+                let digits = "0".repeat((scale + 1).saturating_sub(digits.len())) + &digits;
+                let (whole, fraction) = digits.split_at(digits.len() - scale);
+                write!(f, "{sign}{whole}.{fraction}")
+            }
+        }
+    }
+}

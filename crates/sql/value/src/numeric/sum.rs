@@ -1,0 +1,93 @@
+//! A sum from which values can be removed. Its scale is the largest among the remaining values, so it keeps one total for
+//! each scale.
+
+use num_bigint::BigInt;
+
+use super::Numeric;
+
+/// The classes of the values that have no scale.
+const NOT_A_NUMBER: i32 = -2;
+const INFINITY: i32 = -1;
+const MINUS_INFINITY: i32 = -3;
+
+/// The default is the sum of no values.
+#[derive(Clone, Debug, Default)]
+pub struct NumericSum(Vec<Part>);
+
+#[derive(Clone, Debug)]
+struct Part {
+    /// A scale, or one of the constants above.
+    class: i32,
+    count: i64,
+    total: BigInt,
+}
+
+impl NumericSum {
+    /// Adds `value` `weight` times. A negative weight removes it.
+    pub fn add(&mut self, value: &Numeric, weight: i64) {
+        match value {
+            Numeric::Finite(digits, scale) => self.change(*scale, weight, &(digits * weight)),
+            Numeric::Infinite(sign) => {
+                self.change(if *sign < 0 { MINUS_INFINITY } else { INFINITY }, weight, &BigInt::ZERO)
+            }
+            Numeric::NaN => self.change(NOT_A_NUMBER, weight, &BigInt::ZERO),
+        }
+    }
+
+    pub fn merge(&mut self, other: &Self) {
+        other.0.iter().for_each(|part| self.change(part.class, part.count, &part.total));
+    }
+
+    fn change(&mut self, class: i32, count: i64, total: &BigInt) {
+        match self.0.iter_mut().find(|part| part.class == class) {
+            Some(part) => {
+                part.count += count;
+                part.total += total;
+            }
+            None => self.0.push(Part { class, count, total: total.clone() }),
+        }
+        self.0.retain(|part| part.count != 0 || part.total != BigInt::ZERO);
+    }
+
+    /// `None` if there are no values.
+    pub fn value(&self) -> Option<Numeric> {
+        let totals = self.0.iter().map(|part| match part.class {
+            NOT_A_NUMBER => Numeric::NaN,
+            INFINITY => Numeric::Infinite(1),
+            MINUS_INFINITY => Numeric::Infinite(-1),
+            scale => Numeric::Finite(part.total.clone(), scale),
+        });
+        totals.reduce(|sum, total| sum.plus(&total))
+    }
+
+    /// The approximate size in memory.
+    pub fn bytes(&self) -> usize {
+        self.0.iter().map(|part| size_of::<Part>() + part.total.bits() as usize / 8).sum()
+    }
+
+    /// Appends the number of parts, and for each its class, count, length and total, all little-endian.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.extend((self.0.len() as u16).to_le_bytes());
+        for part in &self.0 {
+            let total = part.total.to_signed_bytes_le();
+            out.extend((part.class as i16).to_le_bytes());
+            out.extend(part.count.to_le_bytes());
+            out.extend((total.len() as u32).to_le_bytes());
+            out.extend(total);
+        }
+    }
+
+    /// Takes the result of [`Self::encode`] from the start of `bytes`. `None` if it is malformed.
+    pub fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+            bytes.split_off(..N)?.try_into().ok()
+        }
+        let parts = (0..u16::from_le_bytes(take(bytes)?)).map(|_| {
+            let (class, count) = (i16::from_le_bytes(take(bytes)?).into(), i64::from_le_bytes(take(bytes)?));
+            let length = u32::from_le_bytes(take(bytes)?) as usize;
+            let total = BigInt::from_signed_bytes_le(bytes.split_off(..length)?);
+            (class >= MINUS_INFINITY).then_some(Part { class, count, total })
+        });
+        parts.collect::<Option<_>>().map(Self)
+    }
+}

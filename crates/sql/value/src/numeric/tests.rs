@@ -1,0 +1,50 @@
+//! The stored forms. The query crate compares arithmetic with PostgreSQL.
+
+use super::{Numeric, NumericSum};
+
+const ASCENDING: &str = "-Infinity -1000 -10.5 -10 -1.01 -1.00 -0.001 0.00 0.001 0.1 1 1.01 9 10.0 \
+                         123456789012345678901234567890123456789012.5 Infinity NaN";
+
+fn number(text: &str) -> Numeric {
+    text.parse().expect(text)
+}
+
+fn encoded(text: &str) -> Vec<u8> {
+    number(text).encode().expect(text)
+}
+
+#[test]
+fn the_encoding_keeps_the_text_and_the_order() {
+    for text in ASCENDING.split(' ') {
+        assert_eq!(Numeric::decode(&encoded(text)).expect(text).to_string(), text);
+    }
+    assert!(ASCENDING.split(' ').map(encoded).is_sorted());
+    assert_eq!(Numeric::key(&encoded("-1.50")), Numeric::key(&encoded("-15e-1")));
+}
+
+#[test]
+fn damaged_encodings_do_not_panic() {
+    let whole = encoded("-10.50");
+    for at in 0..whole.len() {
+        assert!(Numeric::decode(&whole[..at]).is_err());
+        for byte in [0, 0x7f, 0x80, 0xff] {
+            let mut damaged = whole.clone();
+            damaged[at] = byte;
+            assert!(damaged == whole || Numeric::decode(&damaged) != Numeric::decode(&whole));
+        }
+    }
+}
+
+#[test]
+fn a_sum_forgets_the_scale_of_a_removed_value() {
+    let mut sum = NumericSum::default();
+    for (text, weight, expected) in
+        [("1.5", 2, "3.0"), ("0.125", 1, "3.125"), ("NaN", 1, "NaN"), ("NaN", -1, "3.125"), ("0.125", -1, "3.0")]
+    {
+        sum.add(&number(text), weight);
+        let mut bytes = Vec::new();
+        sum.encode(&mut bytes);
+        sum = NumericSum::decode(&mut &bytes[..]).expect("a sum");
+        assert_eq!(sum.value(), Some(number(expected)));
+    }
+}
