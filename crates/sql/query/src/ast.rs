@@ -40,28 +40,13 @@ pub fn parse_query(text: &str) -> Result<Query, SqlError> {
     }
 }
 
-/// The parser would read `12abc` as `12 AS abc`, and ignore the precision in `INTERVAL(2) '…'`.
+/// The parser would read `12abc` as `12 AS abc`.
 fn refuse_misread(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
-    for (at, first) in tokens.iter().enumerate() {
-        let mut rest = tokens[at + 1..].iter().map(|next| &next.token);
-        match &first.token {
-            Token::Number(number, _) => {
-                if let Some(Token::Word(word)) = rest.next()
-                    && word.quote_style.is_none()
-                {
-                    return Err(SqlError::syntax(format!(
-                        "trailing junk after numeric literal at or near \"{number}{word}\""
-                    )));
-                }
-            }
-            Token::Word(word) if word.value.eq_ignore_ascii_case("interval") => {
-                let next: Vec<_> = rest.filter(|next| !matches!(next, Token::Whitespace(_))).take(4).collect();
-                if let [Token::LParen, places, Token::RParen, text @ Token::SingleQuotedString(_)] = next[..] {
-                    return Err(SqlError::unsupported("a precision before the text of an interval is not supported")
-                        .with_hint(format!("write {text}::interval({places})")));
-                }
-            }
-            _ => {}
+    for pair in tokens.windows(2) {
+        if let (Token::Number(number, _), Token::Word(word)) = (&pair[0].token, &pair[1].token)
+            && word.quote_style.is_none()
+        {
+            return Err(SqlError::syntax(format!("trailing junk after numeric literal at or near \"{number}{word}\"")));
         }
     }
     Ok(())

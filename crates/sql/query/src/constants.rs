@@ -7,13 +7,11 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, cast};
 use datafusion::optimizer::AnalyzerRule;
 use daybook_types::uuid_of_text;
-use daybook_value::Json;
 
 use crate::arithmetic::rewrite;
-use crate::rewrite::with_seconds;
 use crate::types::PG_TYPE_KEY;
 
-/// Runs before type coercion. Time, uuid and JSON literals are normalized.
+/// Runs before type coercion. Boolean and uuid literals are normalized.
 #[derive(Debug)]
 pub(crate) struct PostgresConstants;
 
@@ -71,10 +69,6 @@ pub(crate) fn beside_booleans(parts: &mut [&mut Expr], schema: &DFSchema) -> boo
 
 /// Normalizes `text` to the representation of the field's type.
 fn written_as(text: &str, field: &Field) -> Option<String> {
-    match (field.data_type(), field.metadata().get(PG_TYPE_KEY).map(String::as_str)) {
-        (DataType::Timestamp(..), _) => Some(with_seconds(text)),
-        (_, Some("uuid")) => uuid_of_text(text).map(|uuid| uuid.to_string()),
-        (_, Some("jsonb")) => Json::parse(text).map(|value| value.to_string()),
-        _ => None,
-    }
+    field.metadata().get(PG_TYPE_KEY).filter(|kind| *kind == "uuid")?;
+    uuid_of_text(text).map(|uuid| uuid.to_string())
 }

@@ -16,9 +16,9 @@ use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlT
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query, Statement};
 
 use crate::constants::PostgresConstants;
-use crate::infinite_times::InfiniteTimes;
 use crate::provider::Provider;
 use crate::subquery_order::{self, Destination};
+use crate::time_casts::TimeCasts;
 use crate::types::PostgresTypes;
 use crate::{
     Names, QuerySettings, SqlError, aggregates, ast, correlated_subqueries, except_intersect, functions, in_subqueries,
@@ -227,11 +227,12 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     let mut rules = Analyzer::new().rules;
     rules.insert(0, Arc::new(PostgresConstants));
     rules.push(Arc::new(functions::PostgresConversions));
-    rules.push(Arc::new(InfiniteTimes));
-    let state = SessionStateBuilder::new().with_config(config).with_runtime_env(runtime).with_default_features();
+    rules.push(Arc::new(TimeCasts));
+    let mut state = SessionStateBuilder::new().with_config(config).with_runtime_env(runtime).with_default_features();
+    let operators = operators::Operators { session_zone: settings.time_zone.clone() };
+    state.expr_planners().get_or_insert_default().insert(0, Arc::new(operators));
     let mut state = state.with_analyzer_rules(rules).with_optimizer_rules(stable_types::optimizer_rules()).build();
     functions::register(&mut state, settings);
     aggregates::register(&mut state);
-    operators::register(&mut state);
     state
 }

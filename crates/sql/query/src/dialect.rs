@@ -2,11 +2,13 @@
 
 use std::any::TypeId;
 
-use datafusion::sql::sqlparser::ast::{Expr, UnaryOperator};
+use datafusion::sql::sqlparser::ast::{CastKind, Expr, UnaryOperator};
 use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
+
+use crate::rewrite::call;
 
 /// Arguments cannot be named by expressions, as in `f('a' : 1)`. To detect that form the parser reads each argument
 /// twice, which takes exponential time for nested calls.
@@ -29,17 +31,27 @@ impl Dialect for Postgres {
 
     /// `-2 ^ 2` is 4: a sign has higher precedence than all operators except casts and subscripts.
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
-        if parser.peek_token_ref().token != Token::Minus {
-            return None;
-        }
+        let (op, precedence) = match parser.peek_token_ref().token {
+            Token::Minus => (UnaryOperator::Minus, Precedence::AtTz),
+            // These have a lower precedence than `+`.
+            Token::AtSign => (UnaryOperator::PGAbs, Precedence::PgOther),
+            Token::PGSquareRoot => (UnaryOperator::PGSquareRoot, Precedence::PgOther),
+            Token::PGCubeRoot => (UnaryOperator::PGCubeRoot, Precedence::PgOther),
+            Token::Tilde => (UnaryOperator::BitwiseNot, Precedence::PgOther),
+            _ => return missing_prefix(parser).transpose(),
+        };
         parser.next_token();
-        let operand = parser.parse_subexpr(self.prec_value(Precedence::AtTz));
-        Some(operand.map(|operand| Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(operand) }))
+        let operand = parser.parse_subexpr(self.prec_value(precedence));
+        Some(operand.map(|operand| Expr::UnaryOp { op, expr: Box::new(operand) }))
     }
 
     /// `a IS DISTINCT FROM b AND c` ends before the AND.
     fn parse_infix(&self, parser: &mut Parser<'_>, expr: &Expr, precedence: u8) -> Option<Result<Expr, ParserError>> {
-        use Keyword::{DISTINCT, FROM, IS, NOT};
+        use Keyword::{BETWEEN, DISTINCT, FROM, IS, NOT, SYMMETRIC};
+        let negated = parser.parse_keywords(&[NOT, BETWEEN, SYMMETRIC]);
+        if negated || parser.parse_keywords(&[BETWEEN, SYMMETRIC]) {
+            return Some(parser.parse_between(expr.clone(), negated).map(|test| call("between_symmetric", vec![test])));
+        }
         let comparison = if parser.parse_keywords(&[IS, DISTINCT, FROM]) {
             Expr::IsDistinctFrom
         } else if parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]) {
@@ -99,4 +111,37 @@ impl Dialect for Postgres {
         supports_create_table_like_parenthesized supports_select_wildcard_with_alias supports_comma_separated_trim
         supports_xml_expressions supports_comment_optimizer_hint
     }
+}
+
+/// Reads `VARIADIC x`, `TRIM(BOTH FROM x)`, `INTERVAL(2) '…'`, `name '…'` and `jsonpath '…'`.
+fn missing_prefix(parser: &mut Parser<'_>) -> Result<Option<Expr>, ParserError> {
+    let token = |at: usize| &parser.peek_nth_token_ref(at).token;
+    let word = |at: usize| match token(at) {
+        Token::Word(word) if word.quote_style.is_none() => word.value.to_lowercase(),
+        _ => String::new(),
+    };
+    let is_string = |at: usize| matches!(token(at), Token::SingleQuotedString(_));
+    let first = word(0);
+    if matches!(&*first, "name" | "jsonpath") && is_string(1)
+        || first == "interval" && *token(3) == Token::RParen && is_string(4)
+    {
+        let (data_type, expr) = (parser.parse_data_type()?, Box::new(Expr::Value(parser.parse_value()?)));
+        return Ok(Some(Expr::Cast { kind: CastKind::Cast, expr, data_type, format: None, array: false }));
+    }
+    if first == "trim"
+        && *token(1) == Token::LParen
+        && word(3) == "from"
+        && let Some((_, function)) = [("both", "btrim"), ("leading", "ltrim"), ("trailing", "rtrim")]
+            .into_iter()
+            .find(|(side, _)| word(2) == *side)
+    {
+        (0..4).for_each(|_| parser.advance_token());
+        let arguments = parser.parse_comma_separated(Parser::parse_expr)?;
+        return parser.expect_token(&Token::RParen).map(|_| Some(call(function, arguments)));
+    }
+    if first == "variadic" {
+        parser.advance_token();
+        return Ok(Some(call("variadic", vec![parser.parse_expr()?])));
+    }
+    Ok(None)
 }

@@ -5,9 +5,7 @@ mod conversions;
 mod corrected;
 mod expand_array;
 mod input;
-mod interval_input;
 mod json;
-mod json_operators;
 mod keys;
 mod labeled;
 mod lengths;
@@ -16,9 +14,12 @@ mod numbers;
 mod numeric;
 mod optional;
 mod ordered_sets;
+mod overloads;
+mod patterns;
 mod regexp;
 mod session;
 mod session_window;
+mod strings;
 mod text;
 mod time;
 mod to_char;
@@ -44,8 +45,8 @@ use crate::{QuerySettings, SqlError};
 
 pub(crate) use checked::checked_operator;
 pub(crate) use conversions::{PostgresConversions, converted};
+pub(crate) use expand_array::rectangular;
 pub use input::bytea_of_text;
-pub(crate) use interval_input::interval_of_text;
 pub(crate) use keys::{
     chosen_by_key, comparison_key, float_of_sortable, has_key, has_sort_key, interval_of_sortable, representative,
     sort_key, sortable_float, sortable_interval,
@@ -55,10 +56,11 @@ pub(crate) use number_casts::{number_cast, numeric_failure, numerics_of};
 pub(crate) use numbers::round_to_even;
 pub(crate) use numeric::{numeric_call, sum_of_array};
 pub(crate) use optional::optional;
+pub(crate) use overloads::{Type, bind, function as overloaded, parameters};
 pub use session::VERSION;
 #[cfg(test)]
 pub(crate) use text::texts;
-pub(crate) use time::{DIVIDED, TIMES, difference};
+pub(crate) use time::time_input_error;
 
 pub(crate) fn register(state: &mut SessionState, settings: &QuerySettings) {
     let all = [
@@ -67,8 +69,6 @@ pub(crate) fn register(state: &mut SessionState, settings: &QuerySettings) {
         regexp::functions(),
         expand_array::functions(),
         input::functions(),
-        json::functions(),
-        json_operators::functions(),
         labeled::functions(),
         lengths::functions(),
         numbers::functions(),
@@ -77,8 +77,7 @@ pub(crate) fn register(state: &mut SessionState, settings: &QuerySettings) {
         session::functions(settings),
         text::functions(),
         time::functions(&settings.time_zone),
-        to_char::functions(),
-        to_timestamp::functions(&settings.time_zone),
+        overloads::functions(&settings.time_zone),
         tumble_hop::functions(),
     ];
     for function in all.into_iter().flatten() {

@@ -21,8 +21,13 @@ pub fn revised_functions(plan: &LogicalPlan) -> BTreeSet<String> {
         if let Expr::ScalarFunction(call) = expr
             && is_revised(call, node)
         {
-            // `regexp_match` has been revised twice.
-            names.insert(call.name().replace("regexp_", "longest_regexp_"));
+            // These have been revised twice.
+            names.insert(
+                call.name()
+                    .replace("regexp_", "longest_regexp_")
+                    .replace("to_char", "to_char2")
+                    .replace("timezone", "timezone2"),
+            );
         }
         Ok(TreeNodeRecursion::Continue)
     });
@@ -50,11 +55,13 @@ fn is_revised(call: &ScalarFunction, node: &LogicalPlan) -> bool {
             may_be(0, |template| template.contains('L'))
                 || (1..call.args.len()).any(|at| has(at, |kind| !kind.is_string() && !kind.is_integer()))
         }
-        "jsonb_get_path" | "jsonb_get_path_text" => has(1, |kind| kind.is_nested()),
-        "timezone" => {
-            may_be(0, |zone| zone.starts_with(['+', '-'])) || has(1, |kind| !matches!(kind, DataType::Timestamp(..)))
+        "jsonb_get_path" | "jsonb_get_path_text" => {
+            has(1, |kind| kind.is_nested())
+                || may_be(1, |path| path.contains(['"', '\\']) || path.to_lowercase().contains("null"))
         }
-        "to_char" => may_be(1, |pattern| ["TZ", "tz", "\\"].iter().any(|part| pattern.contains(part))),
+        "jsonb_get" | "jsonb_get_text" => may_be(1, |key| matches!(key, "0" | "-1")),
+        "jsonb_contains" => may_be(1, |part| part.bytes().filter(u8::is_ascii_digit).count() > f64::DIGITS as usize),
+        "timezone" | "to_char" | "date_bin" => true,
         _ => false,
     }
 }

@@ -1,5 +1,6 @@
 //! Rewrites a query's syntax tree before planning to give it PostgreSQL's semantics.
 
+mod arguments;
 mod arrays;
 mod cast_labels;
 mod casts;
@@ -10,11 +11,13 @@ mod named_windows;
 mod numbers;
 mod parameters;
 mod patterns;
+mod quantified;
 mod result_names;
 mod rows;
 mod scopes;
 mod subqueries;
 mod synonyms;
+mod times;
 
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
@@ -28,7 +31,7 @@ use datafusion::sql::sqlparser::ast::{
 use crate::walk_ast::{EachRelation, Pass, walk};
 use crate::{SqlError, operator_chains};
 pub(crate) use cast_labels::label_casts;
-pub(crate) use literals::{array_elements, with_seconds};
+pub(crate) use literals::array_elements;
 pub use parameters::cast_parameters;
 pub use result_names::{column_names, output_name};
 pub(crate) use scopes::resolve_names;
@@ -130,6 +133,7 @@ impl Pass for Rewriter {
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         subqueries::exists_with_offset(expr);
+        synonyms::prefix_operator(expr);
         self.typed += usize::from(is_typed(expr));
         if self.typed > TYPED_MAX {
             let message = format!("casts and arrays are nested more than {TYPED_MAX} levels deep");
@@ -140,7 +144,13 @@ impl Pass for Rewriter {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         self.typed -= usize::from(is_typed(expr));
-        if let Err(error) = rows::by_columns(expr) {
+        if self.typed == 0 && matches!(expr, Expr::Array(array) if array.elem.is_empty()) {
+            let error = SqlError::new("42P18", "cannot determine the type of an empty array");
+            return ControlFlow::Break(error.with_hint("add a cast, as in ARRAY[]::integer[]"));
+        }
+        if let Err(error) =
+            quantified::by_elements(expr).and_then(|()| rows::by_columns(expr)).and_then(|()| times::rewrite(expr))
+        {
             return ControlFlow::Break(error);
         }
         match expr {
@@ -149,20 +159,9 @@ impl Pass for Rewriter {
                     return ControlFlow::Break(error);
                 }
             }
-            Expr::Extract { .. } => synonyms::extract(expr),
-            Expr::Interval(interval) => {
-                if let Err(error) = literals::interval_literal(interval) {
-                    return ControlFlow::Break(error);
-                }
-            }
             // Without parentheses, DataFusion negates only the first field of an interval.
             Expr::UnaryOp { expr: inner, .. } if matches!(**inner, Expr::Interval(_)) => {
                 **inner = Expr::Nested(inner.clone())
-            }
-            Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } if literals::string(right).is_some() => {
-                if let Err(error) = literals::any_as_list(expr) {
-                    return ControlFlow::Break(error);
-                }
             }
             Expr::AtTimeZone { timestamp, time_zone } => {
                 let arguments = vec![(**time_zone).clone(), (**timestamp).clone()];
@@ -170,10 +169,16 @@ impl Pass for Rewriter {
             }
             Expr::Function(function) => {
                 unqualify(&mut function.name);
+                if let Err(error) = arguments::positional(function) {
+                    return ControlFlow::Break(error);
+                }
                 if let Some(query) = subqueries::as_array(function) {
                     *expr = Expr::Subquery(Box::new(query));
                 } else if let Some(other) = synonyms::function(function) {
                     *expr = other;
+                }
+                if let Err(error) = casts::of_call(expr) {
+                    return ControlFlow::Break(error);
                 }
             }
             Expr::CompoundIdentifier(parts) => {

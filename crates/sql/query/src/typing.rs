@@ -8,11 +8,13 @@ mod aggregates;
 mod calls;
 mod expressions;
 mod grouping;
+mod json;
 mod lists;
 mod numbers;
 mod padded;
 mod sets;
 mod stand_in;
+mod times;
 
 use std::sync::Arc;
 
@@ -101,6 +103,7 @@ impl Typing {
                 order_keys(&mut sort.expr, &schema);
                 Ok(LogicalPlan::Sort(sort))
             }
+            LogicalPlan::Unnest(_) => json::unnested(node.recompute_schema()?),
             node => node.recompute_schema(),
         }
     }
@@ -146,7 +149,9 @@ impl Typing {
             && let Some((_, own)) =
                 self.outer.iter().rev().find_map(|schema| schema.qualified_field_from_column(column).ok())
         {
-            *field = Arc::new(field.as_ref().clone().with_data_type(own.data_type().clone()));
+            *field = Arc::new(
+                field.as_ref().clone().with_data_type(own.data_type().clone()).with_metadata(own.metadata().clone()),
+            );
         }
     }
 
@@ -165,7 +170,8 @@ impl Typing {
                 self.subquery(subquery)?;
                 self.outer.pop();
             }
-            expressions::typed(padded::operands(part, schema)?, schema).map(lists::hidden).map(Transformed::yes)
+            let part = json::operators(padded::operands(part, schema)?, schema)?;
+            json::annotated(expressions::typed(part, schema)?, schema).map(lists::hidden).map(Transformed::yes)
         })?;
         Ok(typed.data)
     }

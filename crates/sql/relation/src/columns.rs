@@ -10,11 +10,10 @@ use datafusion::arrow::array::{
     TimestampMicrosecondBuilder, UInt32Array,
 };
 use datafusion::arrow::buffer::{OffsetBuffer, ScalarBuffer};
-use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
 use datafusion::arrow::compute::take;
 use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalMonthDayNano, IntervalUnit, TimeUnit};
 use datafusion::arrow::error::ArrowError;
-use daybook_types::{interval_in_words, uuid_of_text};
+use daybook_types::uuid_of_text;
 use daybook_value::write_json_string;
 use daybook_value::{NUMERIC, Numeric};
 
@@ -457,9 +456,9 @@ fn quoted(text: &str) -> String {
 
 /// Parses an interval in ISO 8601 or PostgreSQL format.
 fn interval(text: &str) -> Option<IntervalMonthDayNano> {
-    let parts = value::iso_interval(text).or_else(|| value::postgres_interval(text));
+    let parts = value::iso_interval(text);
     let parsed = parts.map(|(months, days, nanos)| IntervalMonthDayNano::new(months, days, nanos));
-    parsed.or_else(|| parse_interval_month_day_nano(&interval_in_words(text)).ok())
+    parsed.or_else(|| daybook_value::interval_of_text(text, "second").ok())
 }
 
 fn float(cell: &Cell<'_>) -> Option<f64> {

@@ -254,28 +254,6 @@ pub(crate) fn iso_interval(text: &str) -> Option<(i32, i32, i64)> {
     Some((i32::try_from(sign * months).ok()?, i32::try_from(sign * days).ok()?, sign * nanos))
 }
 
-/// Months, days and nanoseconds of an interval as PostgreSQL writes it: `1 year 2 mons -3 days +04:05:06.5`.
-pub(crate) fn postgres_interval(text: &str) -> Option<(i32, i32, i64)> {
-    let (mut months, mut days, mut words) = (0_i32, 0_i32, text.split(' '));
-    while let Some(word) = words.next() {
-        let Some(unit) = words.next() else {
-            let (sign, clock) = word.strip_prefix('-').map_or((1, word), |clock| (-1, clock));
-            let (hours, rest) = clock.split_once(':')?;
-            let micros =
-                i128::from(hours.parse::<u32>().ok()?) * 3_600_000_000 + i128::from(time(&format!("00:{rest}"))?);
-            return Some((months, days, i64::try_from(sign * micros * 1000).ok()?));
-        };
-        let number: i32 = word.parse().ok()?;
-        match unit {
-            "year" | "years" => months = months.checked_add(number.checked_mul(12)?)?,
-            "mon" | "mons" => months = months.checked_add(number)?,
-            "day" | "days" => days = days.checked_add(number)?,
-            _ => return None,
-        }
-    }
-    Some((months, days, 0))
-}
-
 /// Microseconds of a number of milliseconds, which may have a fraction.
 pub(crate) fn millis(text: &str) -> Option<i64> {
     let (is_negative, digits) = Digits::read(text)?.at_scale(3)?;

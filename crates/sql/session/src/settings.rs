@@ -329,6 +329,10 @@ fn zone(text: &str) -> Option<String> {
             .contains(&hours)
             .then(|| format!("{}{:02}:00", if hours < 0 { '-' } else { '+' }, hours.abs()));
     }
+    // PostgreSQL reads `+02:00` as west of Greenwich, and Arrow as east.
+    if text.starts_with(['+', '-']) && text.contains(|digit| matches!(digit, '1'..='9')) {
+        return None;
+    }
     if text.parse::<Tz>().is_ok() {
         return Some(text.to_owned());
     }

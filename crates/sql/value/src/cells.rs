@@ -184,7 +184,10 @@ fn nested(array: &ArrayRef) -> Result<Cells, EncodeError> {
             let array = array.as_struct().clone();
             let parts = fields.iter().zip(array.columns());
             let parts = parts.map(|(field, part)| Ok((field.name().clone(), Cells::of(field, part)?)));
-            let parts = parts.collect::<Result<Vec<_>, EncodeError>>()?;
+            let mut parts = parts.collect::<Result<Vec<_>, EncodeError>>()?;
+            if is_record(array.data_type()) {
+                parts.iter_mut().zip(1..).for_each(|((name, _), at)| *name = format!("f{at}"));
+            }
             Ok(Cells::Struct(array, parts))
         }
         DataType::Map(entries, _) => {

@@ -1,4 +1,4 @@
-//! Errors of writing a value.
+//! Errors of reading and writing a value.
 
 use arrow::error::ArrowError;
 use thiserror::Error;
@@ -20,4 +20,36 @@ pub enum EncodeError {
     RowTooLarge,
     #[error("cannot encode the type of a column: {0}")]
     Arrow(#[from] ArrowError),
+}
+
+/// Why a text is not a date, a time or an interval.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+pub enum TimeError {
+    #[error("invalid input syntax")]
+    Syntax,
+    #[error("field value out of range")]
+    Field,
+    #[error("value out of range")]
+    Range,
+    #[error("field value out of range")]
+    Interval,
+    #[error("time zone displacement out of range")]
+    Offset,
+    #[error("time zone not recognized")]
+    Zone,
+    #[error("use now() or current_date instead of this input")]
+    Relative,
+}
+
+impl TimeError {
+    pub fn sqlstate(self) -> &'static str {
+        match self {
+            Self::Syntax => "22007",
+            Self::Field | Self::Range => "22008",
+            Self::Interval => "22015",
+            Self::Offset => "22009",
+            Self::Zone => "22023",
+            Self::Relative => "0A000",
+        }
+    }
 }

@@ -39,6 +39,34 @@ impl<'a> Json<'a> {
         (parser.at == text.len()).then_some(value)
     }
 
+    /// The keys and the unchanged texts of an object's or array's members, in their written order. The keys of an array are
+    /// empty. Returns `None` for any other text.
+    pub fn members(text: &'a str) -> Option<Vec<(Cow<'a, str>, &'a str)>> {
+        let mut parser = Parser { text, at: 0, depth: 1, unescape: |string| serde_json::from_str(string).ok() };
+        let [_, end] = [*b"{}", *b"[]"].into_iter().find(|[start, _]| parser.accept(*start))?;
+        let mut members = Vec::new();
+        while !parser.accept(end) {
+            (members.is_empty() || parser.accept(b',')).then(|| parser.space())?;
+            let key = if end == b'}' { parser.string().filter(|_| parser.accept(b':'))? } else { Cow::default() };
+            let start = parser.at;
+            parser.value()?;
+            members.push((key, text[start..parser.at].trim_start()));
+        }
+        Some(members)
+    }
+
+    /// The sign, the position of the point, and the digits without leading and trailing zeros. Equal numbers have equal parts.
+    pub fn significant_digits(number: &str) -> (i8, i64, String) {
+        let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+        let places = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+        let digits: String = mantissa.chars().filter(char::is_ascii_digit).skip_while(|digit| *digit == '0').collect();
+        if digits.is_empty() {
+            return (0, 0, digits);
+        }
+        let point = (exponent.parse().unwrap_or(0.0_f64) as i64).saturating_add(digits.len() as i64 - places as i64);
+        (if number.starts_with('-') { -1 } else { 1 }, point, digits.trim_end_matches('0').to_owned())
+    }
+
     pub fn object(mut fields: Vec<(Cow<'a, str>, Json<'a>)>) -> Self {
         fields.reverse();
         fields.sort_by(|(a, _), (b, _)| key_order(a, b));
@@ -158,7 +186,7 @@ impl<'a> Json<'a> {
 
     fn equals(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Number(a), Self::Number(b)) => a == b || a.parse::<f64>().ok() == b.parse::<f64>().ok(),
+            (Self::Number(a), Self::Number(b)) => a == b || Self::significant_digits(a) == Self::significant_digits(b),
             (own, other) => own == other,
         }
     }

@@ -1,4 +1,4 @@
-//! SQL values in PostgreSQL's formats: the calendar, text and binary output, jsonb text, and rows as JSON.
+//! SQL values in PostgreSQL's formats: the calendar, input of times, text and binary output, jsonb text, and rows as JSON.
 //!
 //! An Arrow column is converted once into [`Cells`] and then written cell by cell. This crate does not depend on DataFusion,
 //! sessions or the log.
@@ -10,22 +10,28 @@ mod cells;
 mod datetime;
 mod error;
 mod interval;
+mod interval_input;
 mod jsonb;
 mod number;
 mod numeric;
 mod pg_type;
 mod row_json;
 mod text;
+mod time_input;
+mod time_tokens;
 mod time_zone;
 
 pub use binary::{put_counted, put_sized, write_binary};
 pub use cells::Cells;
 pub use datetime::{days_of_pg, micros_of_pg};
-pub use error::EncodeError;
+pub use error::{EncodeError, TimeError};
+pub use interval_input::{Unit, interval_of_text};
 pub use jsonb::{Json, write_json_string};
 pub use number::decimal_text;
 pub use numeric::{NUMERIC, Numeric, NumericError, NumericSum, Rounding};
 pub use pg_type::{PG_TYPE_KEY, data_type_of, type_modifier, type_of_field, type_size};
 pub use row_json::{JsonRows, JsonStyle, write_json};
 pub use text::{uuid_text, write_text};
+pub use time_input::{date_of_text, time_of_text, timestamp_of_text};
+pub use time_tokens::take;
 pub use time_zone::Zone;

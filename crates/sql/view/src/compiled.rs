@@ -78,6 +78,8 @@ impl Compiled {
         let mut revised: String = daybook_query::revised_functions(&self.plan).into_iter().collect();
         // Earlier releases stored -0 as 0, so the retraction of a computed -0 would not find its row.
         revised.extend(plan.contains(":Float").then_some("-0"));
+        // Earlier releases read fractions such as `1.5 weeks` differently.
+        revised.extend((plan.contains(":Interval") && inputs.concat().contains("Interval")).then_some("interval"));
         format!(
             "{version}{revised}\n{}\n{}\n{plan}\n{}",
             daybook_query::VERSION,

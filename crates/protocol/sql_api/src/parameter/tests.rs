@@ -17,16 +17,12 @@ fn texts_are_read_as_postgresql_reads_them() {
     let bytes = |input| text(&Type::BYTEA, input, &DataType::Binary).unwrap();
     assert_eq!(bytes("\\x00ff"), ScalarValue::Binary(Some(vec![0, 255])));
     assert_eq!(bytes("a\\\\b\\001"), ScalarValue::Binary(Some(b"a\\b\x01".to_vec())));
-    for (pg_type, input) in [
-        (Type::BOOL, "maybe"),
-        (Type::INT4, "x"),
-        (Type::INT2, "40000"),
-        (Type::UUID, "12"),
-        (Type::JSONB, "{"),
-        (Type::DATE, "soon"),
-    ] {
+    for (pg_type, input) in
+        [(Type::BOOL, "maybe"), (Type::INT4, "x"), (Type::INT2, "40000"), (Type::UUID, "12"), (Type::JSONB, "{")]
+    {
         assert_eq!(text(&pg_type, input, &DataType::Utf8).unwrap_err().sqlstate, "22P02", "{input}");
     }
+    assert_eq!(text(&Type::DATE, "soon", &DataType::Utf8).unwrap_err().sqlstate, "22007");
 }
 
 #[test]

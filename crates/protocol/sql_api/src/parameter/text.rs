@@ -2,19 +2,19 @@
 
 use std::str::FromStr;
 
-use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_session::{SqlError, bytea_of_text};
 use daybook_types::uuid_of_text;
-use daybook_value::data_type_of;
+use daybook_value::{TimeError, Zone, date_of_text, interval_of_text, time_of_text, timestamp_of_text};
 use postgres_types::{Kind, Type};
 
 use super::array::array_of_text;
 use super::decimal::parse_decimal;
-use super::{invalid_text, unsupported};
+use super::invalid_text;
 
 pub(super) fn decode(pg_type: &Type, text: &str, time_zone: &str) -> Result<ScalarValue, SqlError> {
     let invalid = || invalid_text(pg_type, text);
+    let not_time = |error: TimeError| SqlError { sqlstate: error.sqlstate(), ..invalid() };
     Ok(match *pg_type {
         Type::BOOL => ScalarValue::Boolean(Some(parse_bool(text).ok_or_else(invalid)?)),
         Type::INT2 => ScalarValue::Int16(Some(number(pg_type, text)?)),
@@ -29,10 +29,18 @@ pub(super) fn decode(pg_type: &Type, text: &str, time_zone: &str) -> Result<Scal
             serde_json::from_str::<serde::de::IgnoredAny>(text).map_err(|_| invalid())?;
             ScalarValue::Utf8(Some(text.to_owned()))
         }
-        Type::DATE | Type::TIME | Type::TIMESTAMP | Type::TIMESTAMPTZ | Type::INTERVAL => {
-            let data_type = data_type_of(pg_type, time_zone).ok_or_else(|| unsupported(pg_type))?;
-            moment(text.trim(), &data_type).ok_or_else(invalid)?
+        Type::DATE => ScalarValue::Date32(Some(
+            date_of_text(text).map_err(not_time)?.clamp(i32::MIN.into(), i32::MAX.into()) as i32,
+        )),
+        Type::TIME => ScalarValue::Time64Microsecond(Some(time_of_text(text).map_err(not_time)?)),
+        Type::TIMESTAMP | Type::TIMESTAMPTZ => {
+            let zone = (*pg_type == Type::TIMESTAMPTZ).then_some(time_zone);
+            ScalarValue::TimestampMicrosecond(
+                Some(timestamp_of_text(text, zone.map(Zone::named)).map_err(not_time)?),
+                zone.map(Into::into),
+            )
         }
+        Type::INTERVAL => ScalarValue::IntervalMonthDayNano(Some(interval_of_text(text, "second").map_err(not_time)?)),
         _ => match pg_type.kind() {
             Kind::Array(element) => array_of_text(pg_type, element, text, time_zone)?,
             // Names and types with no engine equivalent are passed as text.
@@ -50,24 +58,5 @@ fn parse_bool(text: &str) -> Option<bool> {
         "t" | "tr" | "tru" | "true" | "y" | "ye" | "yes" | "on" | "1" => Some(true),
         "f" | "fa" | "fal" | "fals" | "false" | "n" | "no" | "of" | "off" | "0" => Some(false),
         _ => None,
-    }
-}
-
-fn moment(text: &str, data_type: &DataType) -> Option<ScalarValue> {
-    let end = match text.to_ascii_lowercase().as_str() {
-        "infinity" => Some((i32::MAX, i64::MAX)),
-        "-infinity" => Some((i32::MIN, i64::MIN)),
-        _ => None,
-    };
-    match (end, data_type) {
-        (Some((days, _)), DataType::Date32) => Some(ScalarValue::Date32(Some(days))),
-        (Some((_, micros)), DataType::Timestamp(_, zone)) => {
-            Some(ScalarValue::TimestampMicrosecond(Some(micros), zone.clone()))
-        }
-        (Some(_), _) => None,
-        (None, _) => {
-            let text = ScalarValue::Utf8(Some(text.to_owned()));
-            text.cast_to(data_type).ok().filter(|value| !value.is_null())
-        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, ListBuilder, StringBuilder};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, ListBuilder, StringBuilder};
 use datafusion::arrow::compute::{CastOptions, cast, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::config::ConfigOptions;
@@ -15,7 +15,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 
 use super::text::outputs;
-use super::{Function, corrected, failure, interval_of_text, json, numbers, time};
+use super::{Function, Type, corrected, failure, numbers};
 use crate::arithmetic::rewrite;
 use crate::provider::external;
 use crate::rewrite::array_elements;
@@ -28,7 +28,10 @@ static CONVERT: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
         |args, _| {
             Ok(Arc::new(Field::new("value", args.arg_fields[1].data_type().clone(), args.arg_fields[0].is_nullable())))
         },
-        |args, _| Ok(ColumnarValue::Array(convert(&args.args[0].to_array(args.number_rows)?, args.return_type())?)),
+        |args, _| {
+            let zone = args.config_options.execution.time_zone.as_deref().unwrap_or("UTC");
+            Ok(ColumnarValue::Array(convert(&args.args[0].to_array(args.number_rows)?, args.return_type(), zone)?))
+        },
     )
     .build()
 });
@@ -70,12 +73,19 @@ fn differs(from: &DataType, to: &DataType) -> bool {
     match (from, to) {
         (DataType::List(from), DataType::List(to)) => {
             let (from, to) = (from.data_type(), to.data_type());
-            differs(from, to) || (from.is_floating() || from.is_decimal()) && to.is_integer()
+            differs(from, to)
+                || to.is_temporal() && from != to
+                || (from.is_floating() || from.is_decimal()) && to.is_integer()
         }
-        (_, DataType::List(_) | DataType::Interval(_)) => from.is_string(),
-        (DataType::List(_) | DataType::Timestamp(..) | DataType::Time64(_) | DataType::Interval(_), _) => {
-            to.is_string()
-        }
+        (_, DataType::List(_)) => from.is_string(),
+        (
+            DataType::List(_)
+            | DataType::Date32
+            | DataType::Timestamp(..)
+            | DataType::Time64(_)
+            | DataType::Interval(_),
+            _,
+        ) => to.is_string(),
         _ => from.is_floating() && to.is_string(),
     }
 }
@@ -98,15 +108,6 @@ fn function(call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
             let differs = *item == DataType::Boolean || !item.is_nested() && differs(item, &DataType::Utf8);
             converted(value, &DataType::new_list(DataType::Utf8, true)).filter(|_| differs)
         }),
-        ("jsonb_build_object" | "jsonb_build_array" | "to_jsonb", _) => {
-            with(&|value| json::marked_again(value, schema))
-        }
-        ("date_part", [Expr::Literal(unit, _), value]) if unit.to_string().eq_ignore_ascii_case("epoch") => {
-            // A difference of timestamps has no months.
-            let is_difference = matches!(value, Expr::ScalarFunction(call) if call.func == time::difference());
-            (!is_difference && matches!(value.get_type(schema).ok()?, DataType::Interval(_)))
-                .then(|| time::interval_epoch().call(vec![value.clone()]))
-        }
         // Operators are planned as calls that bypass the registered functions.
         (name, _) => Some(corrected::FUNCTIONS.iter().find(|own| own.name() == name)?.call(call.args.clone())),
     }
@@ -127,27 +128,22 @@ fn refuse_float_overflow(value: &Expr, to: &DataType) -> Result<()> {
     Ok(())
 }
 
-fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
+pub(super) fn convert(values: &ArrayRef, to: &DataType, zone: &str) -> Result<ArrayRef> {
     let values: ArrayRef = match (values.data_type(), to) {
         (DataType::List(from), DataType::List(item)) => {
             if from.data_type().is_nested() != item.data_type().is_nested() {
                 return Err(failure("0A000", "the type in a cast of an array must have one [] for each dimension"));
             }
-            super::number_casts::map_elements(values, item, &|values| convert(values, item.data_type()))?
+            super::number_casts::map_elements(values, item, &|values| convert(values, item.data_type(), zone))?
         }
         (_, DataType::List(_)) => {
             let mut lists = ListBuilder::new(StringBuilder::new());
             for text in cast(values, &DataType::Utf8)?.as_string::<i32>() {
                 lists.append_option(text.map(array_elements).transpose().map_err(external)?);
             }
-            return convert(&(Arc::new(lists.finish()) as ArrayRef), to);
+            return convert(&(Arc::new(lists.finish()) as ArrayRef), to, zone);
         }
-        (_, DataType::Interval(_)) => {
-            let texts = cast(values, &DataType::Utf8)?;
-            let read =
-                |text: Option<&str>| text.map(|text| interval_of_text(text, "second").map_err(external)).transpose();
-            Arc::new(texts.as_string::<i32>().iter().map(read).collect::<Result<IntervalMonthDayNanoArray>>()?)
-        }
+        (from, _) if to.is_temporal() => Type::of(from).convert(values, &Type::of(to), zone)?,
         _ if to.is_string() => Arc::new(outputs(values)?),
         _ => numbers::rounded(values)?,
     };

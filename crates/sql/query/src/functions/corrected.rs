@@ -16,7 +16,7 @@ use datafusion::logical_expr::{
 };
 
 use super::failure;
-use super::json_operators::texts_of;
+use super::text::texts_of;
 
 /// Characters per line of base64 (RFC 2045).
 const BASE64_LINE: usize = 76;
@@ -40,7 +40,7 @@ fn correction(name: &str) -> Option<Correction> {
         "array_remove_all" => array_remove,
         "decode" => decode,
         "encode" => encode,
-        "chr" | "make_date" => positive,
+        "chr" => positive,
         "ln" | "log" | "log10" | "exp" | "power" | "asin" | "acos" | "acosh" | "atanh" => in_domain,
         _ => return None,
     })
@@ -205,7 +205,7 @@ fn decode(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<ArrayRef> {
     original(inner, args)
 }
 
-/// There is no character 0 and no year 0, and DataFusion counts earlier years differently.
+/// There is no character 0.
 fn positive(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
     match doubles(&args.args[0].to_array(args.number_rows)?)?.into_iter().flatten().find(|number| *number <= 0.0) {
         Some(number) => {

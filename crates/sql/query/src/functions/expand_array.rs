@@ -7,7 +7,7 @@ use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Fields};
 use datafusion::common::Result;
-use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
 
 use super::Function;
 
@@ -24,6 +24,36 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         Function::new("array_upper", any_two.clone(), number, |args, _| bounds(&args, |length| length)).build(),
         Function::new("array_lower", any_two, number, |args, _| bounds(&args, |_| 1)).build(),
     ]
+}
+
+/// Returns an array of arrays unchanged, or fails if those are NULL, empty or of different lengths.
+pub(crate) fn rectangular(arrays: Expr) -> Expr {
+    let check: super::Call = |args, _| {
+        for rows in args.args[0].to_array(1)?.as_list_opt::<i32>().into_iter().flat_map(ListArray::iter).flatten() {
+            let mut lengths: Vec<_> = rows
+                .as_list_opt::<i32>()
+                .into_iter()
+                .flat_map(ListArray::iter)
+                .map(|row| row.map_or(0, |row| row.len()))
+                .collect();
+            lengths.dedup();
+            if lengths.len() > 1 || lengths.contains(&0) {
+                return Err(super::failure(
+                    "2202E",
+                    "array_agg needs arrays of one length that are not NULL or empty; use jsonb_agg",
+                ));
+            }
+        }
+        Ok(args.args[0].clone())
+    };
+    Function::new(
+        "rectangular",
+        Signature::any(1, Volatility::Immutable),
+        |args, _| Ok(Arc::clone(&args.arg_fields[0])),
+        check,
+    )
+    .build()
+    .call(vec![arrays])
 }
 
 /// An element and its subscript, starting at 1.

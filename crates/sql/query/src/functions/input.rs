@@ -9,7 +9,7 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sig
 use daybook_types::uuid_of_text;
 
 use super::Function;
-use super::json_operators::texts_of;
+use super::text::texts_of;
 use crate::types::uuid_field;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {

@@ -9,8 +9,8 @@ use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
 
 use super::Function;
-use super::json_operators::texts_of;
 use super::text::text_field;
+use super::text::texts_of;
 
 /// The field metadata key that holds the length of a `char(n)`.
 pub(crate) const PADDED_KEY: &str = "padded_length";

@@ -13,10 +13,11 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::Result;
 use datafusion::logical_expr::{ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
 
-use super::json_operators::texts_of;
 use super::text::text_field;
+use super::text::texts_of;
 use super::{Function, failure};
-use matcher::{Groups, Pattern};
+use matcher::Groups;
+pub(super) use matcher::Pattern;
 
 /// The maximum size of the texts that `regexp_replace` returns for a batch of rows.
 const REPLACED_BYTES_MAX: usize = 256 * 1024 * 1024;

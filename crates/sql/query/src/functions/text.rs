@@ -13,7 +13,6 @@ use daybook_value::{Cells, Zone, write_text};
 
 use super::Function;
 use super::json::time_zone;
-use super::json_operators::texts_of;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let text = Function::new(
@@ -42,13 +41,6 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         )
         .build(),
         Function::new(
-            "format",
-            Signature::variadic_any(Volatility::Immutable),
-            |_, _| Ok(text_field()),
-            |args, _| format_texts(&args),
-        )
-        .build(),
-        Function::new(
             "parse_ident",
             Signature::string(1, Volatility::Immutable),
             |_, _| Ok(Arc::new(Field::new_list("parts", Field::new_list_field(DataType::Utf8, true), true))),
@@ -64,11 +56,15 @@ pub(super) fn text_field() -> FieldRef {
     Arc::new(Field::new("text", DataType::Utf8, true))
 }
 
+pub(super) fn texts_of(args: &ScalarFunctionArgs, at: usize) -> Result<StringArray> {
+    Ok(cast(&args.args[at].to_array(args.number_rows)?, &DataType::Utf8)?.as_string::<i32>().clone())
+}
+
 fn over_text(name: &'static str, call: super::Call) -> Arc<ScalarUDF> {
     Function::new(name, Signature::string(1, Volatility::Immutable), |_, _| Ok(text_field()), call).build()
 }
 
-fn quote_ident(text: &str) -> String {
+pub(super) fn quote_ident(text: &str) -> String {
     let plain = |(at, c): (usize, char)| c == '_' || c.is_ascii_lowercase() || (at > 0 && c.is_ascii_digit());
     if !text.is_empty() && text.chars().enumerate().all(plain) {
         text.to_owned()
@@ -123,49 +119,9 @@ fn like_escape(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(rewritten)))
 }
 
-fn quote_literal(text: &str) -> String {
+pub(super) fn quote_literal(text: &str) -> String {
     let prefix = if text.contains('\\') { "E" } else { "" };
     format!("{prefix}'{}'", text.replace('\'', "''").replace('\\', "\\\\"))
-}
-
-/// `format('%s of %I', …)`.
-fn format_texts(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let arrays =
-        args.args.iter().map(|value| outputs(&value.to_array(args.number_rows)?)).collect::<Result<Vec<_>>>()?;
-    let Some((templates, values)) = arrays.split_first() else { return exec_err!("format requires a format string") };
-    let value = |at: usize, row: usize| values.get(at).map(|values| (!values.is_null(row)).then(|| values.value(row)));
-    let written = templates.iter().enumerate().map(|(row, template)| {
-        let Some(template) = template else { return Ok(None) };
-        let (mut out, mut rest, mut next) = (String::new(), template, 0);
-        while let Some((before, after)) = rest.split_once('%') {
-            out.push_str(before);
-            let digits = after.bytes().take_while(u8::is_ascii_digit).count();
-            // `%2$s` is the second value.
-            let (at, after) = match (after[..digits].parse::<usize>(), after[digits..].strip_prefix('$')) {
-                (Ok(number @ 1..), Some(after)) => (number - 1, after),
-                _ => (next, after),
-            };
-            let Some(kind) = after.chars().next() else { return exec_err!("unterminated format() type specifier") };
-            rest = &after[kind.len_utf8()..];
-            if kind == '%' {
-                out.push('%');
-                continue;
-            }
-            next = at + 1;
-            let Some(value) = value(at, row) else { return exec_err!("too few arguments for format()") };
-            match (kind, value) {
-                ('s', value) => out.push_str(value.unwrap_or_default()),
-                ('I', Some(value)) => out.push_str(&quote_ident(value)),
-                ('L', value) => out.push_str(&value.map_or_else(|| "NULL".to_owned(), quote_literal)),
-                ('I', None) => return exec_err!("null values cannot be formatted as an SQL identifier"),
-                _ => return exec_err!("unrecognized format() type specifier \"{kind}\""),
-            }
-        }
-        out.push_str(rest);
-        Ok(Some(out))
-    });
-    let written: StringArray = written.collect::<Result<Vec<_>>>()?.into();
-    Ok(ColumnarValue::Array(Arc::new(written)))
 }
 
 fn each_text(args: &ScalarFunctionArgs, change: fn(&str) -> String) -> Result<ColumnarValue> {

@@ -1,269 +1,214 @@
-//! Time zone conversion and time differences with PostgreSQL's semantics.
+//! Dates, times and intervals: casts, constructors and time zones.
+//!
+//! Every result is checked against the range of its type, so that a finite value never becomes an infinity.
+
+mod arithmetic;
+mod fields;
 
 use std::sync::Arc;
 
-use chrono::{DateTime, Datelike, LocalResult, NaiveDateTime, TimeDelta, TimeZone, Utc};
-use datafusion::arrow::array::timezone::Tz;
-use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, Float64Array, Int64Array, IntervalMonthDayNanoArray, StringArray,
-    TimestampMicrosecondArray,
+use datafusion::arrow::datatypes::{DataType, Field, IntervalMonthDayNano, TimeUnit};
+use datafusion::common::{ScalarValue, exec_err};
+use datafusion::logical_expr::{Expr, ScalarUDF, Signature, Volatility};
+use daybook_value::calendar::{
+    DATES, DAY_MICROS, HOUR_MICROS, MINUTE_MICROS, SECOND_MICROS, TIMESTAMPS, clock_micros, days_of_date,
 };
-use datafusion::arrow::compute::{CastOptions, cast, cast_with_options};
-use datafusion::arrow::datatypes::{
-    DataType, Field, FieldRef, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
-    TimeUnit, TimestampMicrosecondType,
-};
-use datafusion::common::{Result, ScalarValue, exec_datafusion_err, exec_err, plan_err};
-use datafusion::logical_expr::{
-    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, Signature, Volatility,
-};
+use daybook_value::{TimeError, Zone, date_of_text, interval_of_text, time_of_text, timestamp_of_text};
 
-use super::text::texts;
-use super::{Call, Function};
-use crate::rewrite::with_seconds;
+use super::Function;
+use super::overloads::{Answer, Datum, Row, Table};
+use crate::SqlError;
 
-/// The function that implements timestamp subtraction.
-const TIMESTAMP_DIFFERENCE: &str = "daybook_difference";
+/// 2000-01-01. PostgreSQL rounds the distance of a timestamp from this time.
+const ORIGIN_MICROS: i64 = 946_684_800 * SECOND_MICROS;
 
-/// The functions that multiply and divide an interval by a number.
-pub(crate) const TIMES: &str = "interval_times";
-pub(crate) const DIVIDED: &str = "interval_divided";
+pub(super) const TABLES: [Table; 4] = [CASTS, CONSTRUCTORS, arithmetic::TABLE, fields::TABLE];
 
-const DAY_MICROS: i64 = 86_400_000_000;
-/// Days per month when PostgreSQL converts a fractional month.
-const MONTH_DAYS: f64 = 30.0;
+const CASTS: Table = &[
+    ("date(text) date", |row| input(row, date_of_text)),
+    ("time(text) time", |row| input(row, time_of_text)),
+    ("timestamp(text) timestamp", |row| input(row, |text| timestamp_of_text(text, None))),
+    ("timestamptz(text) timestamptz", |row| input(row, |text| timestamp_of_text(text, Some(row.zone)))),
+    ("interval(text) interval", |row| input(row, |text| interval_of_text(text, "second"))),
+    ("date(date) date; timestamptz(timestamptz) timestamptz", |row| Ok(row.int(0).into())),
+    ("date(timestamp) date; date(timestamptz) date", |row| {
+        Ok(finite(row.int(0)).map_or(row.int(0), |time| row.zone_of(0).local(time).div_euclid(DAY_MICROS)).into())
+    }),
+    ("time(timestamp) time; time(timestamptz) time", |row| {
+        Ok(finite(row.int(0)).map(|time| row.zone_of(0).local(time).rem_euclid(DAY_MICROS)).into())
+    }),
+    ("time(interval) time", |row| Ok(Span::of(row, 0).micros.rem_euclid(DAY_MICROS).into())),
+    ("interval(time) interval", |row| interval(0, 0, row.int(0))),
+    ("timestamp(date) timestamp", |row| moved(row.int(0), midnight)),
+    ("timestamp(timestamptz) timestamp", |row| moved(row.int(0), |time| row.zone.local(time))),
+    ("timestamptz(date) timestamptz", |row| moved(row.int(0), |days| row.zone.instant(midnight(days)))),
+    ("timestamptz(timestamp) timestamptz", |row| moved(row.int(0), |time| row.zone.instant(time))),
+    ("timezone(text, timestamptz) timestamp", |row| shifted(row, zone(row.text(0))?, Zone::local)),
+    ("timezone(text, timestamp) timestamptz", |row| shifted(row, zone(row.text(0))?, Zone::instant)),
+    ("timezone(interval, timestamptz) timestamp", |row| shifted(row, offset(Span::of(row, 0))?, Zone::local)),
+    ("timezone(interval, timestamp) timestamptz", |row| shifted(row, offset(Span::of(row, 0))?, Zone::instant)),
+    // The precision in `x::timestamp(2)`.
+    ("round_seconds(timestamp, int) timestamp; round_seconds(timestamptz, int) timestamptz", |row| {
+        moved(row.int(0), |time| rounded(time.saturating_sub(ORIGIN_MICROS), row.int(1)).saturating_add(ORIGIN_MICROS))
+    }),
+    ("round_seconds(time, int) time", |row| Ok(rounded(row.int(0), row.int(1)).into())),
+    ("round_seconds(interval, int) interval", |row| {
+        let Span { months, days, micros } = Span::of(row, 0);
+        interval(months, days, rounded(micros, row.int(1)))
+    }),
+    ("isfinite(date) bool; isfinite(timestamp) bool; isfinite(timestamptz) bool", |row| {
+        Ok(finite(row.int(0)).is_some().into())
+    }),
+    ("isfinite(interval) bool", |_| Ok(true.into())),
+];
+
+const CONSTRUCTORS: Table = &[
+    ("make_date(year int, month int, day int) date", |row| date(made_date(row)?)),
+    ("make_time(hour int, min int, sec float8) time", |row| Ok(made_time(row, 0)?.into())),
+    ("make_timestamp(year int, month int, mday int, hour int, min int, sec float8) timestamp", |row| {
+        made(row, Zone::UTC)
+    }),
+    ("make_timestamptz(int, int, int, int, int, float8) timestamptz", |row| made(row, row.zone)),
+    ("make_timestamptz(int, int, int, int, int, float8, text) timestamptz", |row| match row.text(6) {
+        name if name.starts_with(char::is_alphabetic) => made(row, zone(name)?),
+        offset => made(row, Zone::of_iso_offset(offset).ok_or_else(|| unknown_zone(offset))?),
+    }),
+    (
+        "make_interval(years int = 0, months int = 0, weeks int = 0, days int = 0, hours int = 0, mins int = 0, \
+      secs float8 = 0) interval",
+        |row| {
+            let micros =
+                (row.int(4) * HOUR_MICROS + row.int(5) * MINUTE_MICROS).saturating_add(micros_of(row.float(6)));
+            interval(row.int(0) * 12 + row.int(1), row.int(2) * 7 + row.int(3), micros)
+        },
+    ),
+    ("timestamptz(date, time) timestamptz", |row| {
+        moved(row.int(0), |days| row.zone.instant(midnight(days).saturating_add(row.int(1))))
+    }),
+    ("to_timestamp_by_epoch(float8) timestamptz", |row| match row.float(0) {
+        seconds if seconds.is_infinite() => Ok((seconds as i64).into()),
+        seconds => timestamp(micros_of(seconds - (ORIGIN_MICROS / SECOND_MICROS) as f64).saturating_add(ORIGIN_MICROS)),
+    }),
+];
+
+/// An interval, with room for intermediate results.
+#[derive(Clone, Copy)]
+pub(super) struct Span {
+    pub months: i64,
+    pub days: i64,
+    pub micros: i64,
+}
+
+impl Span {
+    pub fn of(row: &Row<'_>, at: usize) -> Self {
+        let value = row.interval(at);
+        Self { months: value.months.into(), days: value.days.into(), micros: value.nanoseconds / 1000 }
+    }
+
+    fn negated(self) -> Self {
+        Self { months: -self.months, days: -self.days, micros: -self.micros }
+    }
+
+    /// In microseconds, with 30 days in a month.
+    fn length(self) -> i128 {
+        i128::from(self.months * 30 + self.days) * i128::from(DAY_MICROS) + i128::from(self.micros)
+    }
+}
+
+/// Converts the error of reading `text` as the type `name`.
+pub(crate) fn time_input_error(error: TimeError, name: &str, text: &str) -> SqlError {
+    SqlError::new(error.sqlstate(), format!("{error} for type {name}: \"{text:.80}\""))
+}
+
+fn input<T: Into<Datum>>(row: &Row<'_>, read: impl Fn(&str) -> Result<T, TimeError>) -> Answer {
+    read(row.text(0)).map(Into::into).map_err(|error| time_input_error(error, row.name, row.text(0)))
+}
+
+pub(super) fn finite(time: i64) -> Option<i64> {
+    (time != i64::MIN && time != i64::MAX).then_some(time)
+}
+
+pub(super) fn midnight(days: i64) -> i64 {
+    days.saturating_mul(DAY_MICROS)
+}
+
+/// Computes a timestamp from a finite value. An infinity is unchanged.
+fn moved(time: i64, change: impl FnOnce(i64) -> i64) -> Answer {
+    finite(time).map_or(Ok(time.into()), |time| timestamp(change(time)))
+}
+
+fn shifted(row: &Row<'_>, zone: Zone, shift: fn(Zone, i64) -> i64) -> Answer {
+    moved(row.int(1), |time| shift(zone, time))
+}
+
+pub(super) fn timestamp(micros: i64) -> Answer {
+    TIMESTAMPS.contains(&micros).then(|| micros.into()).ok_or_else(|| out_of_range("timestamp"))
+}
+
+pub(super) fn date(days: i64) -> Answer {
+    DATES.contains(&days).then(|| days.into()).ok_or_else(|| out_of_range("date"))
+}
+
+fn interval(months: i64, days: i64, micros: i64) -> Answer {
+    match (months.try_into(), days.try_into(), micros.checked_mul(1000)) {
+        (Ok(months), Ok(days), Some(nanos)) => Ok(IntervalMonthDayNano::new(months, days, nanos).into()),
+        _ => Err(out_of_range("interval")),
+    }
+}
+
+fn out_of_range(what: &str) -> SqlError {
+    SqlError::new("22008", format!("{what} out of range"))
+}
+
+fn zone(name: &str) -> Answer<Zone> {
+    Zone::of_text(name).ok_or_else(|| unknown_zone(name))
+}
+
+fn unknown_zone(name: &str) -> SqlError {
+    SqlError::invalid_parameter(format!("time zone \"{name:.80}\" not recognized"))
+        .with_hint("use a name such as Europe/Berlin")
+}
+
+fn offset(span: Span) -> Answer<Zone> {
+    if span.months != 0 || span.days != 0 {
+        return Err(SqlError::invalid_parameter("an interval that is a time zone must not include months or days"));
+    }
+    Ok(Zone::fixed(span.micros / SECOND_MICROS))
+}
+
+/// Rounds ties away from zero.
+fn rounded(micros: i64, places: i64) -> i64 {
+    let unit = 10_i64.pow(6 - places.clamp(0, 6) as u32);
+    micros.saturating_add(micros.signum() * (unit / 2)) / unit * unit
+}
+
+/// Saturates. NaN is out of every range.
+fn micros_of(seconds: f64) -> i64 {
+    if seconds.is_nan() { i64::MAX } else { (seconds * 1e6).round_ties_even() as i64 }
+}
+
+fn made_date(row: &Row<'_>) -> Answer<i64> {
+    let [year, month, day] = [0, 1, 2].map(|at| row.int(at));
+    days_of_date(year, month, day).ok_or_else(|| out_of_range(&format!("date {year}-{month:02}-{day:02}")))
+}
+
+fn made_time(row: &Row<'_>, at: usize) -> Answer<i64> {
+    let (hour, minute, second) = (row.int(at), row.int(at + 1), row.float(at + 2));
+    let micros = clock_micros(hour, minute, micros_of(second)).filter(|_| micros_of(second) <= MINUTE_MICROS);
+    micros.ok_or_else(|| out_of_range(&format!("time {hour}:{minute:02}:{second:02}")))
+}
+
+fn made(row: &Row<'_>, zone: Zone) -> Answer {
+    timestamp(zone.instant(midnight(made_date(row)?).saturating_add(made_time(row, 3)?)))
+}
 
 pub(super) fn functions(session_zone: &str) -> Vec<Arc<ScalarUDF>> {
-    vec![
-        Function::new("timezone", Signature::any(2, Volatility::Immutable), zone_field, at_zone)
-            .with_setting(session_zone)
-            .build(),
-        difference(),
-        Function::new(
-            "round_seconds",
-            Signature::any(2, Volatility::Immutable),
-            |args, _| Ok(Arc::clone(&args.arg_fields[0])),
-            |args, _| round_seconds(&args),
-        )
-        .build(),
-        Function::new(
-            "age",
-            Signature::any(2, Volatility::Immutable),
-            |_, _| Ok(Arc::new(Field::new("age", DataType::Interval(IntervalUnit::MonthDayNano), true))),
-            |args, _| age(&args),
-        )
-        .build(),
-        scaled(TIMES, |args, _| scale(&args, |value, factor| value * factor)),
-        scaled(DIVIDED, |args, _| scale(&args, |value, factor| value / factor)),
-        now("clock_timestamp", session_zone, &["statement_timestamp", "transaction_timestamp"]),
-    ]
+    let names = ["now", "current_timestamp", "clock_timestamp", "statement_timestamp", "transaction_timestamp"];
+    names.into_iter().map(|name| now(name, session_zone)).collect()
 }
 
-/// The precision in `x::timestamp(2)`, `x::time(2)` and `x::interval(2)`.
-fn round_seconds(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let ColumnarValue::Scalar(ScalarValue::Int64(Some(places @ 0..=6))) = args.args[1] else {
-        return exec_err!("the precision of a time must be a constant from 0 to 6");
-    };
-    let unit = 10_i128.pow(6 - places as u32);
-    let round = |value: i64, origin: i128, unit: i128| {
-        let distance = i128::from(value) - origin;
-        let rounded = i64::try_from((distance + distance.signum() * (unit / 2)) / unit * unit + origin);
-        if value == i64::MAX || value == i64::MIN { value } else { rounded.unwrap_or(value) }
-    };
-    let times = args.args[0].to_array(args.number_rows)?;
-    if let Some(intervals) = times.as_primitive_opt::<IntervalMonthDayNanoType>() {
-        let rounded: IntervalMonthDayNanoArray = intervals
-            .unary(|value| IntervalMonthDayNano { nanoseconds: round(value.nanoseconds, 0, unit * 1000), ..value });
-        return Ok(ColumnarValue::Array(Arc::new(rounded)));
-    }
-    // PostgreSQL rounds ties of timestamps away from 2000-01-01.
-    let origin = if let DataType::Timestamp(..) = times.data_type() { 946_684_800_000_000 } else { 0 };
-    let rounded: Int64Array =
-        cast(&times, &DataType::Int64)?.as_primitive::<Int64Type>().unary(|value| round(value, origin, unit));
-    Ok(ColumnarValue::Array(cast(&rounded, times.data_type())?))
-}
-
-/// `extract(epoch FROM interval)`, in which a year has 365.25 days.
-pub(super) fn interval_epoch() -> Arc<ScalarUDF> {
-    let returns: super::Returns =
-        |args, _| Ok(Arc::new(Field::new("epoch", DataType::Float64, args.arg_fields[0].is_nullable())));
-    Function::new("interval_epoch", Signature::any(1, Volatility::Immutable), returns, |args, _| {
-        let intervals =
-            cast(&args.args[0].to_array(args.number_rows)?, &DataType::Interval(IntervalUnit::MonthDayNano))?;
-        let seconds: Float64Array = intervals.as_primitive::<IntervalMonthDayNanoType>().unary(|value| {
-            let days = f64::from(value.months / 12) * 365.25 + f64::from(value.months % 12) * MONTH_DAYS;
-            (days + f64::from(value.days)) * 86_400.0 + value.nanoseconds as f64 / 1e9
-        });
-        Ok(ColumnarValue::Array(Arc::new(seconds)))
-    })
-    .build()
-}
-
-/// `a - b` of timestamps: days and the time that is left.
-pub(crate) fn difference() -> Arc<ScalarUDF> {
-    Function::new(
-        TIMESTAMP_DIFFERENCE,
-        Signature::any(2, Volatility::Immutable),
-        |_, _| Ok(Arc::new(Field::new("interval", DataType::Interval(IntervalUnit::MonthDayNano), true))),
-        |args, _| subtract(&args),
-    )
-    .build()
-}
-
-fn subtract(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let side = |at: usize| -> Result<ArrayRef> {
-        let array = args.args[at].to_array(args.number_rows)?;
-        let zone = match array.data_type() {
-            DataType::Timestamp(_, zone) => zone.clone(),
-            _ => None,
-        };
-        Ok(cast(&array, &DataType::Timestamp(TimeUnit::Microsecond, zone))?)
-    };
-    let (left, right) = (side(0)?, side(1)?);
-    let (left, right) =
-        (left.as_primitive::<TimestampMicrosecondType>(), right.as_primitive::<TimestampMicrosecondType>());
-    let intervals = left.iter().zip(right.iter()).map(|pair| match pair {
-        (Some(left), Some(right)) => {
-            let micros = left.checked_sub(right).ok_or_else(|| exec_datafusion_err!("interval overflow"))?;
-            let days = i32::try_from(micros / DAY_MICROS).map_err(|_| exec_datafusion_err!("interval overflow"))?;
-            Ok(Some(IntervalMonthDayNano::new(0, days, micros % DAY_MICROS * 1000)))
-        }
-        _ => Ok(None),
-    });
-    let intervals: IntervalMonthDayNanoArray = intervals.collect::<Result<Vec<_>>>()?.into();
-    Ok(ColumnarValue::Array(Arc::new(intervals)))
-}
-
-/// Years, months and days between two times, as a calendar counts them.
-fn age(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let side = |at: usize| -> Result<ArrayRef> {
-        Ok(cast(&args.args[at].to_array(args.number_rows)?, &DataType::Timestamp(TimeUnit::Microsecond, None))?)
-    };
-    let (ends, starts) = (side(0)?, side(1)?);
-    let ends = ends.as_primitive::<TimestampMicrosecondType>();
-    let pairs = ends.iter().zip(starts.as_primitive::<TimestampMicrosecondType>());
-    let ages: IntervalMonthDayNanoArray = pairs
-        .map(|pair| {
-            let (end, start) = (DateTime::from_timestamp_micros(pair.0?)?, DateTime::from_timestamp_micros(pair.1?)?);
-            let (from, to, sign) = if start <= end { (start, end, 1) } else { (end, start, -1) };
-            let months_of = |time: &DateTime<Utc>| time.year() * 12 + time.month0() as i32;
-            let mut months = months_of(&to) - months_of(&from);
-            let mut days = to.day() as i32 - from.day() as i32;
-            let mut time = to.time() - from.time();
-            if time < TimeDelta::zero() {
-                (days, time) = (days - 1, time + TimeDelta::days(1));
-            }
-            if days < 0 {
-                (months, days) = (months - 1, days + i32::from(from.num_days_in_month()));
-            }
-            let micros = time.num_microseconds()?;
-            Some(IntervalMonthDayNano::new(sign * months, sign * days, i64::from(sign) * micros * 1000))
-        })
-        .collect();
-    Ok(ColumnarValue::Array(Arc::new(ages)))
-}
-
-fn scaled(name: &'static str, call: Call) -> Arc<ScalarUDF> {
-    const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
-    let signature = Signature::exact(vec![INTERVAL, DataType::Float64], Volatility::Immutable);
-    Function::new(name, signature, |_, _| Ok(Arc::new(Field::new("interval", INTERVAL, true))), call).build()
-}
-
-/// A fractional month is converted to days, and a fractional day to time.
-fn scale(args: &ScalarFunctionArgs, scale: impl Fn(f64, f64) -> f64) -> Result<ColumnarValue> {
-    let intervals = args.args[0].to_array(args.number_rows)?;
-    let factors = args.args[1].to_array(args.number_rows)?;
-    let intervals = intervals.as_primitive::<IntervalMonthDayNanoType>();
-    let scaled = intervals.iter().zip(factors.as_primitive::<Float64Type>()).map(|pair| {
-        let (Some(interval), Some(factor)) = pair else { return Ok(None) };
-        let months = scale(interval.months.into(), factor);
-        let days = scale(interval.days.into(), factor) + round_micros(months.fract() * MONTH_DAYS);
-        let micros = scale(interval.nanoseconds as f64 / 1000.0, factor) + (days.fract() * DAY_MICROS as f64).round();
-        let fits = months.abs() <= f64::from(i32::MAX) && days.abs() <= f64::from(i32::MAX) && micros.abs() < 9e15;
-        if !fits {
-            return exec_err!("interval overflow");
-        }
-        Ok(Some(IntervalMonthDayNano::new(months as i32, days as i32, micros.round() as i64 * 1000)))
-    });
-    let scaled: IntervalMonthDayNanoArray = scaled.collect::<Result<Vec<_>>>()?.into();
-    Ok(ColumnarValue::Array(Arc::new(scaled)))
-}
-
-/// Rounds to six decimal places to remove floating-point error.
-fn round_micros(value: f64) -> f64 {
-    (value * 1e6).round() / 1e6
-}
-
-/// `time AT TIME ZONE zone`: an instant as the zone's local time, or a local time of the zone as an instant.
-/// A date or a text is first converted to an instant in the session's zone.
-fn zone_field(args: &ReturnFieldArgs<'_>, session_zone: &str) -> Result<FieldRef> {
-    let zone = match args.arg_fields[1].data_type() {
-        DataType::Timestamp(_, Some(_)) | DataType::Date32 | DataType::Utf8 => None,
-        DataType::Timestamp(_, None) => Some(session_zone.into()),
-        other => return plan_err!("AT TIME ZONE needs a timestamp, not {other}"),
-    };
-    Ok(Arc::new(Field::new("timezone", DataType::Timestamp(TimeUnit::Microsecond, zone), true)))
-}
-
-fn at_zone(args: ScalarFunctionArgs, session_zone: &str) -> Result<ColumnarValue> {
-    let zone = match &args.args[0] {
-        ColumnarValue::Scalar(ScalarValue::Utf8(Some(zone))) => zone.clone(),
-        ColumnarValue::Scalar(value) if value.is_null() => {
-            return Ok(ColumnarValue::Scalar(ScalarValue::try_new_null(args.return_field.data_type())?));
-        }
-        _ => return exec_err!("the zone of AT TIME ZONE must be a string constant"),
-    };
-    // An offset has the sign of POSIX: positive is west of Greenwich.
-    let iso = match zone.split_at_checked(1) {
-        Some(("+", offset)) => format!("-{offset}"),
-        Some(("-", offset)) => format!("+{offset}"),
-        _ => zone.clone(),
-    };
-    let zone: Tz = iso.parse().map_err(|_| exec_datafusion_err!("time zone \"{zone}\" is not known"))?;
-    let times = args.args[1].to_array(args.number_rows)?;
-    let (times, is_instant) = match times.data_type() {
-        DataType::Timestamp(_, Some(old)) => {
-            (cast(&times, &DataType::Timestamp(TimeUnit::Microsecond, Some(Arc::clone(old))))?, true)
-        }
-        DataType::Timestamp(..) => (cast(&times, &DataType::Timestamp(TimeUnit::Microsecond, None))?, false),
-        _ => {
-            let texts: StringArray = texts(&times)?.iter().map(|text| text.map(with_seconds)).collect();
-            let instants = DataType::Timestamp(TimeUnit::Microsecond, Some(session_zone.into()));
-            (cast_with_options(&texts, &instants, &CastOptions { safe: false, ..CastOptions::default() })?, true)
-        }
-    };
-    let times = times.as_primitive::<TimestampMicrosecondType>();
-    let shifted = times.iter().map(|micros| match micros {
-        None => Ok(None),
-        Some(micros) => {
-            let time = DateTime::from_timestamp_micros(micros)
-                .ok_or_else(|| exec_datafusion_err!("the timestamp {micros} is out of range"))?
-                .naive_utc();
-            let moved = if is_instant { zone.from_utc_datetime(&time).naive_local() } else { instant(zone, time) };
-            Ok(Some(moved.and_utc().timestamp_micros()))
-        }
-    });
-    let shifted: TimestampMicrosecondArray = shifted.collect::<Result<Vec<_>>>()?.into();
-    let shifted = if is_instant { shifted } else { shifted.with_timezone(session_zone) };
-    Ok(ColumnarValue::Array(Arc::new(shifted)))
-}
-
-/// The instant of a local time: the later offset where clocks went back, and moved forward by the gap where they went forward.
-pub(super) fn instant(zone: Tz, local: NaiveDateTime) -> NaiveDateTime {
-    match zone.from_local_datetime(&local) {
-        LocalResult::Single(time) => time.naive_utc(),
-        LocalResult::Ambiguous(_, later) => later.naive_utc(),
-        LocalResult::None => {
-            // The offset that held a day before is the one PostgreSQL reads the skipped hour with.
-            let before = zone.from_utc_datetime(&(local - TimeDelta::days(1)));
-            let offset = before.naive_local() - before.naive_utc();
-            local - offset
-        }
-    }
-}
-
-/// Aliases of `now()`, which reads the statement's start.
-fn now(name: &'static str, session_zone: &str, aliases: &[&str]) -> Arc<ScalarUDF> {
+/// The time at which the statement started.
+fn now(name: &'static str, session_zone: &str) -> Arc<ScalarUDF> {
     Function::new(
         name,
         Signature::nullary(Volatility::Stable),
@@ -273,7 +218,6 @@ fn now(name: &'static str, session_zone: &str, aliases: &[&str]) -> Arc<ScalarUD
         },
         |_, _| exec_err!("the current time is only available while a statement is planned"),
     )
-    .aliased(aliases)
     .with_setting(session_zone)
     .simplified(|_, info| {
         let now = info.query_execution_start_time().map(|time| time.timestamp_micros());

@@ -1,6 +1,8 @@
 //! Makes casts to integers round, and casts to text use PostgreSQL's output format.
 
-use datafusion::sql::sqlparser::ast::{Array, CastKind, CharacterLength, DataType, Expr, Parens, Value, ValueWithSpan};
+use datafusion::sql::sqlparser::ast::{
+    Array, ArrayElemTypeDef, CastKind, CharacterLength, DataType, Expr, Parens, Value, ValueWithSpan,
+};
 
 use super::call;
 use crate::SqlError;
@@ -11,39 +13,40 @@ pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
         && let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) = &**inner
     {
         **inner = Expr::Array(Array { elem: super::literals::array(text)?, named: true });
-        return Ok(());
     }
-    let places = match type_of(expr) {
-        Some(DataType::Interval { fields: Some(fields), .. }) => {
-            return Err(SqlError::unsupported(format!("a cast to INTERVAL {fields} is not supported"))
-                .with_hint("cast to INTERVAL"));
-        }
-        Some(
-            DataType::Timestamp(places, _) | DataType::Time(places, _) | DataType::Interval { precision: places, .. },
-        ) => places,
-        _ => None,
-    };
-    if let Expr::Cast { data_type: DataType::Interval { precision, .. }, .. } = expr {
-        *precision = None;
+    if let Expr::Cast { data_type: DataType::Array(ArrayElemTypeDef::SquareBracket(item, _)), .. } = &*expr
+        && matches!(**item, DataType::JSON | DataType::JSONB)
+    {
+        *expr = call(&format!("{item}_items").to_lowercase(), vec![expr.clone()]);
     }
-    if let Expr::TypedString(typed) = expr {
-        super::literals::literal(&typed.data_type, &mut typed.value.value);
-        if let Some(function) = input(&typed.data_type) {
-            *expr = call(function, vec![Expr::Value(typed.value.clone())]);
-        }
+    if let Expr::TypedString(typed) = expr
+        && let Some(function) = input(&typed.data_type)
+    {
+        *expr = call(function, vec![Expr::Value(typed.value.clone())]);
     }
     rewrite(expr);
-    if let Some(places @ 0..6) = places {
-        *expr = call("round_seconds", vec![expr.clone(), Expr::value(Value::Number(places.to_string(), false))]);
-    }
     Ok(())
+}
+
+/// `float8(x)` is `x::float8`.
+pub(super) fn of_call(expr: &mut Expr) -> Result<(), SqlError> {
+    let Expr::Function(function) = expr else { return Ok(()) };
+    let data_type = match super::result_names::last(&function.name).as_deref() {
+        Some("float4") => DataType::Real,
+        Some("float8") => DataType::DoublePrecision,
+        Some("int2") => DataType::SmallInt(None),
+        Some("int4") => DataType::Int(None),
+        Some("int8") => DataType::BigInt(None),
+        Some("text") => DataType::Text,
+        _ => return Ok(()),
+    };
+    let Ok([value]) = <[&mut Expr; 1]>::try_from(super::arguments::values(function)) else { return Ok(()) };
+    *expr = super::synonyms::cast(value.clone(), data_type);
+    checked(expr)
 }
 
 fn rewrite(expr: &mut Expr) {
     let Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr: inner, data_type, .. } = expr else { return };
-    if let Expr::Value(value) = &mut **inner {
-        super::literals::literal(data_type, &mut value.value);
-    }
     // Parse directly as a double, without converting to decimal first.
     if is_double(data_type)
         && let Expr::Value(value) = &mut **inner

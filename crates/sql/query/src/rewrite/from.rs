@@ -5,7 +5,7 @@ use datafusion::sql::sqlparser::ast::{
     TableFactor, TableFunctionArgs, UnaryOperator, Value,
 };
 
-use super::{call, casts, synonyms};
+use super::{call, synonyms};
 use crate::ast::parse_query;
 
 /// Functions that return a list here but a set of rows in PostgreSQL.
@@ -18,6 +18,7 @@ const ROW_FUNCTIONS: &[&str] = &[
     "jsonb_array_elements_text",
     "json_array_elements_text",
     "jsonb_object_keys",
+    "jsonb_path_query",
     "json_object_keys",
     "regexp_matches",
     "regexp_split_to_table",
@@ -134,19 +135,18 @@ fn unnest(factor: &mut TableFactor) {
 /// Returns a set-returning function's name, one list per column, and the column names.
 fn lists_of(name: &ObjectName, args: &[FunctionArg]) -> Option<(String, Vec<Expr>, &'static [&'static str])> {
     let own = name.0.last()?.as_ident()?.value.to_lowercase();
-    let arguments = args.iter().filter_map(|argument| match argument {
+    let arguments = args.iter().map(|argument| match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.clone()),
         _ => None,
     });
-    let arguments: Vec<_> = arguments.collect();
+    let arguments: Vec<_> = arguments.collect::<Option<_>>()?;
     let list = |function: &str| call(function, arguments.clone());
     let (lists, names): (_, &[&str]) = match &*own {
         // With constant numeric arguments it is already a table function.
         "generate_series" if arguments.iter().all(is_number) => return None,
-        "generate_series" => (vec![call(&own, series(arguments))], &[]),
-        "jsonb_each" | "json_each" => (vec![list("jsonb_object_keys"), list("jsonb_object_values")], &["key", "value"]),
-        "jsonb_each_text" | "json_each_text" => {
-            (vec![list("jsonb_object_keys"), list("jsonb_object_values_text")], &["key", "value"])
+        "jsonb_each" | "json_each" | "jsonb_each_text" | "json_each_text" => {
+            let keys = own.trim_end_matches("_text").replace("each", "object_keys");
+            (vec![list(&keys), list(&own.replace("each", "object_values"))], &["key", "value"])
         }
         _ if !is_row_function(name) => return None,
         _ if own.contains("_array_elements") => (vec![list(&own)], &["value"]),
@@ -163,21 +163,6 @@ fn is_number(expr: &Expr) -> bool {
     }
 }
 
-/// Casts the string arguments of a series to the first argument's type and to an interval: `generate_series(date '…',
-/// '…', '1 day')`.
-fn series(mut arguments: Vec<Expr>) -> Vec<Expr> {
-    let is_text =
-        |expr: &Expr| matches!(expr, Expr::Value(value) if matches!(value.value, Value::SingleQuotedString(_)));
-    let first = arguments.first().and_then(casts::type_of);
-    let types = [None, first, Some(DataType::Interval { fields: None, precision: None })];
-    for (argument, data_type) in arguments.iter_mut().zip(types) {
-        if let Some(data_type) = data_type.filter(|_| is_text(argument)) {
-            *argument = synonyms::cast(argument.clone(), data_type);
-        }
-    }
-    arguments
-}
-
 /// `jsonb_to_recordset(x) AS t(a int, …)`: a row for each object of an array, and `jsonb_to_record` for one.
 fn records(factor: &TableFactor) -> Option<TableFactor> {
     let (TableFactor::Table { name, args: Some(TableFunctionArgs { args, .. }), alias: Some(alias), .. }
@@ -187,16 +172,23 @@ fn records(factor: &TableFactor) -> Option<TableFactor> {
     };
     let own = name.0.last()?.as_ident()?.value.to_lowercase();
     let [FunctionArg::Unnamed(FunctionArgExpr::Expr(json))] = &args[..] else { return None };
-    let source = match &*own {
-        "jsonb_to_recordset" | "json_to_recordset" => format!("jsonb_array_elements({json}) AS daybook_record"),
-        "jsonb_to_record" | "json_to_record" => format!("(SELECT {json}) AS daybook_record (daybook_record)"),
+    let source = match own.split_once('_')? {
+        (kind @ ("json" | "jsonb"), "to_recordset") => format!("{kind}_array_elements({json}) AS daybook_record"),
+        (kind @ ("json" | "jsonb"), "to_record") => {
+            format!("(SELECT {kind}_in({json})) AS daybook_record (daybook_record)")
+        }
         _ => return None,
     };
     let columns = alias.columns.iter().map(|column| {
         let (name, data_type) = (&column.name, column.data_type.as_ref()?);
-        let arrow = if matches!(data_type, DataType::JSON | DataType::JSONB) { "->" } else { "->>" };
-        let key = Value::SingleQuotedString(name.value.clone());
-        Some(format!("CAST(daybook_record.daybook_record {arrow} {key} AS {data_type}) AS {name}"))
+
+        let key = Value::SingleQuotedString(super::result_names::folded(name));
+        let record = "json_record(daybook_record.daybook_record)";
+        let value = match data_type {
+            DataType::JSON | DataType::JSONB => format!("nullif(({record} -> {key})::text, 'null')"),
+            _ => format!("{record} ->> {key}"),
+        };
+        Some(format!("CAST({value} AS {data_type}) AS {name}"))
     });
     let columns = columns.collect::<Option<Vec<_>>>()?.join(", ");
     let subquery = parse_query(&format!("SELECT {columns} FROM {source}")).ok()?;

@@ -1,30 +1,11 @@
-//! Time, interval and array literals that PostgreSQL accepts but Arrow does not.
+//! String constants and array literals.
 
-use datafusion::arrow::compute::kernels::cast_utils::{
-    IntervalParseConfig, IntervalUnit, parse_interval_month_day_nano, parse_interval_month_day_nano_config,
-};
-use datafusion::arrow::datatypes::IntervalMonthDayNano;
-use datafusion::sql::sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr, Interval, Value, ValueWithSpan};
+use datafusion::sql::sqlparser::ast::{Expr, Value, ValueWithSpan};
 
 use crate::SqlError;
-use crate::functions::interval_of_text;
 
-/// Rewrites the text of a literal that is cast to `data_type`.
-pub(super) fn literal(data_type: &DataType, value: &mut Value) {
-    let Value::SingleQuotedString(text) = value else { return };
-    match data_type {
-        DataType::Timestamp(..) | DataType::TimestampNtz(_) => *text = with_seconds(text),
-        DataType::Custom(name, _) if name.to_string().eq_ignore_ascii_case("timestamptz") => *text = with_seconds(text),
-        // Arrow evaluates the arguments of table functions, so it must read the text correctly.
-        DataType::Interval { .. } => {
-            if let Ok(value) = interval_of_text(text, "second")
-                && parse_interval_month_day_nano(text).ok() != Some(value)
-            {
-                *text = in_whole_units(value);
-            }
-        }
-        _ => {}
-    }
+pub(super) fn text(text: &str) -> Expr {
+    Expr::value(Value::SingleQuotedString(text.to_owned()))
 }
 
 /// The text of a string constant.
@@ -36,25 +17,6 @@ pub(super) fn string(expr: &Expr) -> Option<&str> {
         }) => Some(text),
         _ => None,
     }
-}
-
-/// `x = ANY('{a,b}')` as `x IN ('a', 'b')`, where the elements take the type of `x`. Likewise for `<> ALL`.
-pub(super) fn any_as_list(expr: &mut Expr) -> Result<(), SqlError> {
-    let negated = matches!(expr, Expr::AllOp { .. });
-    let (Expr::AnyOp { left, compare_op, right, .. } | Expr::AllOp { left, compare_op, right }) = &*expr else {
-        return Ok(());
-    };
-    let Some(list) = string(right).map(array).transpose()? else { return Ok(()) };
-    if *compare_op != if negated { BinaryOperator::NotEq } else { BinaryOperator::Eq } {
-        return Err(SqlError::unsupported("only = ANY and <> ALL accept an array literal without a type")
-            .with_hint("add a cast, as in '{1,2}'::int[]"));
-    }
-    *expr = if list.is_empty() {
-        Expr::value(Value::Boolean(negated))
-    } else {
-        Expr::InList { expr: left.clone(), list, negated }
-    };
-    Ok(())
 }
 
 /// `{1,2}`, the text of an array, as `'1', '2'`.
@@ -100,41 +62,3 @@ pub(crate) fn array_elements(text: &str) -> Result<Vec<Option<String>>, SqlError
     }
     Ok(items)
 }
-
-/// Rewrites `INTERVAL '…'` unless Arrow already reads it correctly.
-pub(super) fn interval_literal(interval: &mut Interval) -> Result<(), SqlError> {
-    let Some(text) = string(&interval.value) else { return Ok(()) };
-    // DataFusion refuses MINUTE TO SECOND, in which 1:30 has another meaning.
-    if interval.leading_field == Some(DateTimeField::Minute) && interval.last_field.is_some() {
-        return Ok(());
-    }
-    let field = interval.last_field.as_ref().or(interval.leading_field.as_ref()).map(ToString::to_string);
-    let value = interval_of_text(text, field.as_deref().unwrap_or("second"))?;
-    let original = field.map_or_else(|| text.to_owned(), |field| format!("{text} {field}"));
-    let by_arrow = parse_interval_month_day_nano_config(&original, IntervalParseConfig::new(IntervalUnit::Second));
-    if interval.last_field.is_some() || by_arrow.ok() != Some(value) {
-        *interval.value = Expr::value(Value::SingleQuotedString(in_whole_units(value)));
-        (interval.leading_field, interval.last_field) = (None, None);
-    }
-    Ok(())
-}
-
-fn in_whole_units(value: IntervalMonthDayNano) -> String {
-    format!("{} months {} days {} microseconds", value.months, value.days, value.nanoseconds / 1000)
-}
-
-/// Adds the missing seconds to a time such as `2024-05-06 07:08`.
-pub fn with_seconds(text: &str) -> String {
-    let trimmed = text.trim();
-    let Some(time) = trimmed.find([' ', 'T']).map(|at| at + 1) else { return text.to_owned() };
-    let clock = &trimmed[time..];
-    let end = clock.find(|c: char| !c.is_ascii_digit() && c != ':').unwrap_or(clock.len());
-    if clock[..end].matches(':').count() == 1 && !clock[..end].ends_with(':') {
-        format!("{}{}:00{}", &trimmed[..time], &clock[..end], &clock[end..])
-    } else {
-        text.to_owned()
-    }
-}
-
-#[cfg(test)]
-mod tests;

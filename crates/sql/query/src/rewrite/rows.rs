@@ -19,18 +19,19 @@ pub(super) fn by_columns(expr: &mut Expr) -> Result<(), SqlError> {
         Expr::InList { expr, .. } => vec![expr],
         _ => vec![],
     };
-    let mut parts = 0;
-    for mut row in repeated.into_iter().filter_map(|row| columns(row)) {
-        let _ = walk(&mut row, &mut EachExpr(&mut |_| parts += 1));
-    }
-    if parts > REPEATED_PARTS_MAX {
-        return Err(SqlError::new(
-            "54001",
-            format!("a row comparison has more than {REPEATED_PARTS_MAX} subexpressions"),
-        ));
-    }
+    check_repeatable(repeated.into_iter().filter_map(|row| columns(row)).flatten().collect())?;
     if let Some(condition) = condition(expr) {
         *expr = nested(condition);
+    }
+    Ok(())
+}
+
+/// Fails if the values are too large to be copied.
+pub(super) fn check_repeatable(mut values: Vec<Expr>) -> Result<(), SqlError> {
+    let mut parts = 0;
+    let _ = walk(&mut values, &mut EachExpr(&mut |_| parts += 1));
+    if parts > REPEATED_PARTS_MAX {
+        return Err(SqlError::new("54001", format!("a comparison has more than {REPEATED_PARTS_MAX} subexpressions")));
     }
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! Translates names and syntax that differ between PostgreSQL and DataFusion.
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
-    FunctionArgumentList, FunctionArguments, Ident, LimitClause, ObjectNamePart, Query, TimezoneInfo, UnaryOperator,
-    Value,
+    BinaryOperator, CastKind, DataType, ExactNumberInfo, Expr, Function, FunctionArg, FunctionArgExpr,
+    FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident, LimitClause, ObjectNamePart, Query,
+    TimezoneInfo, UnaryOperator, Value,
 };
 
 use super::call;
@@ -33,7 +33,7 @@ pub(super) fn function(function: &mut Function) -> Option<Expr> {
         return Some(cast(call("now", vec![]), DataType::Timestamp(None, TimezoneInfo::None)));
     }
     if let "jsonb_agg" | "json_agg" | "jsonb_object_agg" | "json_object_agg" = &*own {
-        return gathered(function, own.contains("object"));
+        return gathered(function, &own);
     }
     if let "mode" | "percentile_disc" | "percentile_cont" = &*own {
         return ordered_set(function, &own);
@@ -44,9 +44,9 @@ pub(super) fn function(function: &mut Function) -> Option<Expr> {
             let operand = |expr: &Expr| Box::new(Expr::Nested(Box::new(expr.clone())));
             Some(Expr::BinaryOp { left: operand(a), op: BinaryOperator::Modulo, right: operand(b) })
         }
-        ("date", [FunctionArg::Unnamed(FunctionArgExpr::Expr(time))]) => {
-            let time = std::mem::replace(time, Expr::value(Value::Null));
-            Some(cast(time, DataType::Date))
+        ("generate_series", [_, _, FunctionArg::Unnamed(FunctionArgExpr::Expr(step))]) if is_interval(step) => {
+            function.name = vec![Ident::new("time_series")].into();
+            None
         }
         ("age", [FunctionArg::Unnamed(FunctionArgExpr::Expr(since))]) => {
             let today = cast(call("now", vec![]), DataType::Date);
@@ -62,22 +62,53 @@ pub(super) fn function(function: &mut Function) -> Option<Expr> {
     }
 }
 
+fn is_interval(step: &Expr) -> bool {
+    match step {
+        Expr::Nested(inner) | Expr::UnaryOp { expr: inner, .. } => is_interval(inner),
+        Expr::BinaryOp { left, right, .. } => is_interval(left) || is_interval(right),
+        Expr::Interval(_) | Expr::Cast { data_type: DataType::Interval { .. }, .. } => true,
+        _ => string(step).is_some(),
+    }
+}
+
+/// `@`, `|/`, `||/` and `~`.
+pub(super) fn prefix_operator(expr: &mut Expr) {
+    let Expr::UnaryOp { op, expr: value } = &*expr else { return };
+    let double = || vec![cast((**value).clone(), DataType::DoublePrecision)];
+    *expr = match op {
+        UnaryOperator::PGAbs => call("abs", vec![(**value).clone()]),
+        UnaryOperator::PGSquareRoot => call("sqrt", double()),
+        UnaryOperator::PGCubeRoot => call("cbrt", double()),
+        UnaryOperator::BitwiseNot => {
+            let all_bits = cast(super::literals::text("-1"), DataType::SmallInt(None));
+            super::rows::binary((**value).clone(), BinaryOperator::PGBitwiseXor, all_bits)
+        }
+        _ => return,
+    };
+}
+
 fn with_two_arguments(name: &str, first: &Expr, second: &Expr) -> Option<Expr> {
     match name {
         // Stored views can have the patterns of strftime, which DataFusion's functions read.
         "to_timestamp" | "to_date" if !string(second).is_some_and(|pattern| pattern.contains('%')) => {
             Some(call(&format!("{name}_by_pattern"), vec![first.clone(), second.clone()]))
         }
+        "encode" | "decode" if string(second) == Some("escape") => {
+            Some(call(&format!("{name}_escape"), vec![first.clone()]))
+        }
         "encode" if string(first).is_some() => {
             Some(call(name, vec![call("bytea_in", vec![first.clone()]), second.clone()]))
         }
-        "date_part" => Some(cast(with_fraction(string(first)?, second)?, DataType::DoublePrecision)),
+        "to_number" => Some(cast(
+            call("to_number_text", vec![first.clone(), second.clone()]),
+            DataType::Numeric(ExactNumberInfo::None),
+        )),
         _ => None,
     }
 }
 
 /// `jsonb_agg(x ORDER BY y)` as `jsonb_of_items(array_agg(to_jsonb(x) ORDER BY y))`, and an object's entries likewise.
-fn gathered(function: &Function, is_object: bool) -> Option<Expr> {
+fn gathered(function: &Function, name: &str) -> Option<Expr> {
     let mut gather = function.clone();
     let FunctionArguments::List(list) = &mut gather.args else { return None };
     let values = list.args.iter().map(|argument| match argument {
@@ -85,8 +116,12 @@ fn gathered(function: &Function, is_object: bool) -> Option<Expr> {
         _ => None,
     });
     let values = values.collect::<Option<Vec<_>>>()?;
-    let (each, whole) =
-        if is_object { ("jsonb_build_array", "jsonb_of_entries") } else { ("to_jsonb", "jsonb_of_items") };
+    let (each, whole) = match name {
+        "json_agg" => ("json_item", "json_of_items"),
+        "jsonb_agg" => ("to_jsonb", "jsonb_of_items"),
+        "json_object_agg" => ("json_entry", "json_of_entries"),
+        _ => ("json_entry", "jsonb_of_entries"),
+    };
     list.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(call(each, values)))];
     gather.name = vec![Ident::new("array_agg")].into();
     Some(call(whole, vec![Expr::Function(gather)]))
@@ -144,27 +179,4 @@ pub(super) fn fetch_first(query: &mut Query) {
         Some(LimitClause::LimitOffset { limit, .. }) => *limit = rows,
         limit => *limit = Some(LimitClause::LimitOffset { limit: rows, offset: None, limit_by: vec![] }),
     }
-}
-
-pub(super) fn extract(expr: &mut Expr) {
-    if let Expr::Extract { field, expr: time, .. } = expr
-        && let Some(part) = with_fraction(&field.to_string(), time)
-    {
-        *expr = part;
-    }
-}
-
-/// The seconds and milliseconds of a time have a fraction.
-fn with_fraction(field: &str, time: &Expr) -> Option<Expr> {
-    let factor = match field.to_lowercase().trim_matches('\'') {
-        "second" | "seconds" => "0.000001",
-        "millisecond" | "milliseconds" => "0.001",
-        _ => return None,
-    };
-    let unit = Expr::value(Value::SingleQuotedString("microsecond".to_owned()));
-    Some(Expr::BinaryOp {
-        left: Box::new(call("date_part", vec![unit, time.clone()])),
-        op: BinaryOperator::Multiply,
-        right: Box::new(Expr::value(Value::Number(factor.to_owned(), false))),
-    })
 }

@@ -279,7 +279,7 @@ fn an_array_of_no_rows_is_empty() {
 
 #[test]
 fn json_is_gathered_and_spread() {
-    let gathered = "SELECT jsonb_agg(a ORDER BY a DESC) FILTER (WHERE a > 0), json_object_agg(b, a) FILTER (WHERE b IS NOT NULL), jsonb_agg(a) FILTER (WHERE a > 5) FROM t";
+    let gathered = "SELECT jsonb_agg(a ORDER BY a DESC) FILTER (WHERE a > 0), jsonb_object_agg(b, a) FILTER (WHERE b IS NOT NULL), jsonb_agg(a) FILTER (WHERE a > 5) FROM t";
     assert_eq!(rows(gathered), ["[2, 1]|{\"x\": 1, \"z\": null}|NULL"]);
     let spread = "SELECT item->>'k', item.value->>'k' FROM jsonb_array_elements('[{\"k\": 1}, {\"k\": 2}]') AS item";
     assert_eq!(rows(spread), ["1|1", "2|2"]);

@@ -1,4 +1,4 @@
-//! Functions and casts, compared with the answers of PostgreSQL 15 in `functions.txt` and `typing.txt`.
+//! Functions and casts, compared with the answers of PostgreSQL 15 in the text files beside this one.
 
 use super::{context, rows_in};
 use crate::revised_functions;
@@ -7,10 +7,11 @@ use crate::revised_functions;
 fn functions_and_casts_give_the_answers_of_postgresql() {
     let context = context("Europe/Berlin");
     let mut wrong = Vec::new();
-    for line in [include_str!("functions.txt"), include_str!("typing.txt")]
-        .into_iter()
-        .flat_map(str::lines)
-        .filter(|line| !line.starts_with('#'))
+    for line in
+        [include_str!("functions.txt"), include_str!("typing.txt"), include_str!("times.txt"), include_str!("json.txt")]
+            .into_iter()
+            .flat_map(str::lines)
+            .filter(|line| !line.starts_with('#'))
     {
         let (select, want) = line.split_once(" => ").expect("a query and its answer");
         let answer = rows_in(&context, &format!("SELECT {select}"));
@@ -26,14 +27,12 @@ fn functions_and_casts_give_the_answers_of_postgresql() {
 fn calls_that_would_give_another_answer_are_refused() {
     let context = context("Europe/Berlin");
     for (select, sqlstate) in [
-        ("to_date('2005527', 'IYYYIWID')", "0A000"),
+        ("to_date('21', 'CC')", "0A000"),
         ("ARRAY[['a'], ['b']]::text[]", "0A000"),
-        ("'1 day 2 hours'::interval day", "0A000"),
-        ("to_char(to_timestamp(0), 'TZ')", "0A000"),
-        (r#"to_char(1, '"a\"b"9')"#, "0A000"),
-        ("5 > ANY('{10,4}')", "0A000"),
-        ("make_date(-44, 3, 15)", "22023"),
-        ("interval(1) '1.26 s'", "0A000"),
+        ("extract(year FROM date 'infinity')", "0A000"),
+        ("now() > 'today'", "0A000"),
+        ("generate_series(timestamp '2024-01-01', 'infinity', '1 day') LIMIT 1", "54000"),
+        ("jsonb_path_query('{}', '$.keyvalue()')", "0A000"),
         ("chr(0)", "22023"),
     ] {
         let answer = rows_in(&context, &format!("SELECT {select}"));
@@ -52,7 +51,7 @@ fn only_calls_with_changed_results_are_revised() {
     let revised = |select: &str| revised_functions(&context.optimized(&format!("SELECT {select} FROM t")).unwrap());
     for (changed, unchanged) in [
         ("encode(b::bytea, 'base64')", "encode(b::bytea, 'hex')"),
-        ("b::date AT TIME ZONE 'UTC'", "b::timestamp AT TIME ZONE 'UTC'"),
+        ("b::date AT TIME ZONE 'UTC'", "a"),
         ("array_remove(ARRAY[a], NULL)", "array_remove(ARRAY[a], 1)"),
         ("'x' = ANY(string_to_array(b, ','))", "a = ANY(ARRAY[1, 2])"),
         ("max(a::float8::text)", "a::text AS regexp_match"),

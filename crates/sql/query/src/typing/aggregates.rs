@@ -15,12 +15,12 @@ use datafusion::logical_expr::{AggregateUDF, Expr, WindowFrameBound, WindowFrame
 use daybook_value::NUMERIC;
 
 use super::expressions::{key, operands, order_keys};
-use super::named;
 use super::numbers::{Class, class, convert, decimal, digits, narrowed, type_of, unify};
+use super::{json, named};
 use crate::aggregates::{NUMERIC_SUM, accurate, spread};
 use crate::functions::{
-    checked_operator, failure, float_of_sortable, has_sort_key, interval_of_sortable, number_cast, numeric_call,
-    sortable_float, sortable_interval, sum_of_array,
+    Type, checked_operator, failure, float_of_sortable, has_sort_key, interval_of_sortable, number_cast, numeric_call,
+    rectangular, sortable_float, sortable_interval, sum_of_array,
 };
 
 /// A sum has this many more digits than its argument.
@@ -64,7 +64,15 @@ impl<'a> Calls<'a> {
         };
         let value = args.first().cloned().map(narrowed).unwrap_or_default();
         let kind = type_of(&value, schema);
+        let given = Type::of_expr(&value, schema);
         match (name.as_str(), class(&kind)) {
+            ("array_agg", _) if given.is_json() => {
+                return Ok(json::with_type(self.part(call, column), &Type::Array(given.into())));
+            }
+            ("array_agg", _) if matches!(given, Type::Array(_)) => return Ok(rectangular(self.part(call, column))),
+            ("min" | "lag" | "lead" | "first_value" | "last_value" | "nth_value", _) if given.is_json() => {
+                return Ok(json::with_type(self.part(call, column), &given));
+            }
             ("sum", Some(Class::Integer | Class::Exact)) => return self.sum(&call, value, is_distinct, column),
             ("sum" | "avg", Some(Class::Real | Class::Double)) => {
                 // This gives the NaN that results from opposite infinities the sign of all other NaNs.
@@ -194,8 +202,8 @@ fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
         && params
             .order_by
             .iter()
-            .map(|order| type_of(&order.expr, schema))
-            .any(|kind| has_sort_key(&kind) && !kind.is_floating())
+            .map(|order| (type_of(&order.expr, schema), json::is_jsonb(&order.expr, schema)))
+            .any(|(kind, is_jsonb)| is_jsonb || has_sort_key(&kind) && !kind.is_floating())
     {
         if !bounds.iter().all(|bound| bound.is_unbounded() || **bound == WindowFrameBound::CurrentRow) {
             return Err(failure(

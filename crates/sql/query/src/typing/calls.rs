@@ -73,6 +73,13 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
         "generate_series" if widest == Some(Class::Exact) => {
             return Err(failure("0A000", "generate_series does not accept fractions; multiply a series of integers"));
         }
+        "generate_series" if kinds.iter().any(DataType::is_temporal) => {
+            let zone = kinds.iter().find_map(|kind| {
+                if let DataType::Timestamp(_, zone) = kind { Some(zone.as_deref().unwrap_or("UTC")) } else { None }
+            });
+            let zone = zone.ok_or_else(|| failure("0A000", "this series needs timestamps as bounds; add a cast"))?;
+            return Ok(Some(crate::functions::overloaded("time_series", zone).call(take(args))));
+        }
         "length" if widest.is_some() => {
             return Err(failure("42883", "length does not accept a number; cast it to text"));
         }

@@ -16,9 +16,11 @@ use super::numbers::{
     Class, Operand, class, common, convert, convert_all, decimal, digits, for_operator, needs_own_cast, number_types,
     type_of, unify,
 };
-use super::{STAND_IN, calls, columns, element, with_element};
+use super::{STAND_IN, calls, columns, element, json, times, with_element};
 use crate::constants::is_comparison;
-use crate::functions::{checked_operator, converted, failure, has_sort_key, numeric_call, sort_key};
+use crate::functions::{
+    checked_operator, converted, failure, has_key, has_sort_key, numeric_call, overloaded, sort_key,
+};
 
 /// The operands of `expr` already have their final types.
 pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
@@ -46,6 +48,7 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
         }
         Expr::Negative(value) => match type_of(value, schema) {
             kind if kind == NUMERIC => return numeric_call("negate", vec![take(&mut **value)]),
+            DataType::Interval(_) => return Ok(overloaded("operator-", "UTC").call(vec![lit("0"), take(value)])),
             kind if kind.is_integer() => return arithmetic(lit(0_i16), Operator::Minus, take(value), schema),
             kind if kind.is_floating() => {
                 return arithmetic(cast(lit(-1), kind), Operator::Multiply, take(value), schema);
@@ -102,6 +105,8 @@ pub(super) fn operands<'a>(values: impl IntoIterator<Item = &'a mut Expr>, schem
 
 /// Replaces the operands of a comparison by values whose order in Arrow is their order in PostgreSQL.
 pub(super) fn comparable(operands: &mut [Operand<'_>]) -> Result<()> {
+    times::unify(operands)?;
+    json::comparable(operands)?;
     if let Some(kinds) = number_types(operands)? {
         // The optimizer and the scans recognize comparisons of plain columns.
         let to = for_operator(&kinds);
@@ -130,6 +135,8 @@ pub(super) fn keyed_type(operands: &[Operand<'_>]) -> Option<DataType> {
 pub(super) fn key(value: &mut Expr, schema: &DFSchema) {
     if has_sort_key(&type_of(value, schema)) {
         *value = sort_key(take(value));
+    } else if json::is_jsonb(value, schema) {
+        *value = json::key(take(value));
     }
 }
 
@@ -141,6 +148,10 @@ pub(super) fn order_keys(order: &mut Vec<SortExpr>, schema: &DFSchema) {
             order.push(next);
         }
     }
+}
+
+pub(super) fn needs_key(value: &Expr, schema: &DFSchema) -> bool {
+    has_key(&type_of(value, schema)) || json::is_jsonb(value, schema)
 }
 
 fn with_subquery(value: &mut Expr, subquery: &mut Subquery, schema: &DFSchema) -> Result<()> {

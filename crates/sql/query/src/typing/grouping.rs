@@ -13,10 +13,10 @@ use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, LogicalPlanBuilder, Window};
 
 use super::aggregates::Calls;
-use super::expressions::key;
-use super::numbers::{narrowed, type_of};
-use super::{columns, named, project};
-use crate::functions::{comparison_key, has_key, representative};
+use super::expressions::{key, needs_key};
+use super::numbers::narrowed;
+use super::{columns, json, named, project};
+use crate::functions::{comparison_key, representative};
 
 pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let names = node.schema.columns();
@@ -31,10 +31,11 @@ pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let mut representatives = Vec::new();
     for (at, (group, name)) in node.group_expr.iter_mut().zip(group_names).enumerate().filter(|_| !has_sets) {
         let value = narrowed(take(group));
-        *group = if has_key(&type_of(&value, &schema)) {
+        *group = if needs_key(&value, &schema) {
             representatives
                 .push((at, calls.value(min(value.clone()), &Column::from_name(format!("daybook_first{at}")))?));
-            comparison_key(value).alias(format!("daybook_group{at}"))
+            let key = if json::is_jsonb(&value, &schema) { json::key(value) } else { comparison_key(value) };
+            key.alias(format!("daybook_group{at}"))
         } else {
             named((value, name.clone()))
         };
@@ -67,7 +68,7 @@ pub(super) fn window(node: Window) -> Result<LogicalPlan> {
 }
 
 pub(super) fn distinct(input: Arc<LogicalPlan>) -> Result<LogicalPlan> {
-    if input.schema().fields().iter().any(|field| has_key(field.data_type())) {
+    if columns(&input).iter().any(|value| needs_key(value, input.schema())) {
         return aggregate(Aggregate::try_new(Arc::clone(&input), columns(&input), vec![])?);
     }
     Ok(LogicalPlan::Distinct(Distinct::All(input)))
@@ -79,7 +80,7 @@ fn precompute_sets(node: &mut Aggregate) -> Result<()> {
     let members: Vec<_> = sets.distinct_expr().into_iter().cloned().collect();
     for member in members {
         let column = match &member {
-            _ if has_key(&type_of(&member, node.input.schema())) => merged(&mut node.input, &member, &[])?,
+            _ if needs_key(&member, node.input.schema()) => merged(&mut node.input, &member, &[])?,
             Expr::Column(_) => continue,
             _ => {
                 let name = next_name(&node.input);
@@ -106,7 +107,7 @@ fn merge_distinct_arguments(node: &mut Aggregate, has_sets: bool) -> Result<()> 
         if let Expr::AggregateFunction(call) = call
             && call.params.distinct
             && let [value] = &mut call.params.args[..]
-            && has_key(&type_of(value, node.input.schema()))
+            && needs_key(value, node.input.schema())
         {
             if call.func.name() == "count" {
                 key(value, node.input.schema());

@@ -137,6 +137,7 @@ pub(super) fn for_operator(kinds: &[DataType]) -> DataType {
 
 /// Gives the alternatives of one value, such as the results of a CASE, the same type if they are numbers.
 pub(super) fn unify(operands: &mut [Operand<'_>]) -> Result<()> {
+    super::times::unify(operands)?;
     number_types(operands)?.map_or(Ok(()), |kinds| convert_all(operands, &common(&kinds, true)))
 }
 

@@ -10,7 +10,7 @@ use daybook_value::NUMERIC;
 
 use super::expressions::operands;
 use super::numbers::{Class, class, convert, is_untyped, type_of, unify};
-use super::{Typing, columns, element, padded, project, with_element};
+use super::{Typing, columns, element, json, padded, project, with_element};
 use crate::functions::failure;
 use crate::rewrite::OPTIONAL;
 
@@ -29,6 +29,7 @@ pub(super) fn union(union: &Union) -> Result<LogicalPlan> {
             }
             column.push((&mut row[at], &**input.schema()));
         }
+        json::unify(&mut column);
         padded::check_alike(column.iter().map(|(value, schema)| (&**value, *schema)))?;
         unify(&mut column)?;
     }
@@ -55,7 +56,9 @@ impl Typing {
             let mut column = operands(values.iter_mut().map(|row| &mut row[at]), &empty);
             unify(&mut column)?;
             let mut kinds = column.iter().map(|(value, _)| type_of(value, &empty));
-            let kind = kinds.find(|kind| class(element(kind)).is_some()).unwrap_or_else(|| field.data_type().clone());
+            let kind = kinds
+                .find(|kind| kind.is_temporal() || class(element(kind)).is_some())
+                .unwrap_or_else(|| field.data_type().clone());
             for (value, _) in column {
                 *value = convert(take(value), &kind, &empty)?;
             }
@@ -111,7 +114,7 @@ impl Typing {
     }
 }
 
-/// Removes the planner's conversion to a common number type. The query's own casts are inside a call of [`OPTIONAL`].
+/// Removes the planner's conversion to a common number or time type. The query's own casts are inside a call of [`OPTIONAL`].
 fn as_written(value: Expr, schema: &DFSchema) -> Expr {
     let is_number = |kind: &DataType| class(element(kind)).is_some();
     let value = match value {
@@ -121,6 +124,7 @@ fn as_written(value: Expr, schema: &DFSchema) -> Expr {
         {
             *own.expr
         }
+        Expr::Cast(own) if own.field.data_type().is_temporal() && type_of(&own.expr, schema).is_temporal() => *own.expr,
         Expr::Literal(own, _) if own.is_null() && is_number(&own.data_type()) => lit(ScalarValue::Null),
         value => value,
     };

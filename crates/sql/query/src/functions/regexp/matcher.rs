@@ -20,7 +20,7 @@ const STEPS_MAX: usize = 20_000_000;
 pub(super) type Groups = Vec<Option<(usize, usize)>>;
 type Positions = BTreeSet<usize>;
 
-pub(super) struct Pattern {
+pub(crate) struct Pattern {
     root: Node,
     /// Each is compiled when it is first needed.
     atoms: Vec<(String, OnceLock<Option<Regex>>)>,

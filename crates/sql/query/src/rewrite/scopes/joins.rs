@@ -12,8 +12,10 @@ use datafusion::sql::sqlparser::ast::{
 use super::{ColumnNames, InputColumn, Origin, Resolver, Scope, folded, last, quoted, renamed, unknown_columns};
 use crate::SqlError;
 use crate::ast::parse_query;
-use crate::rewrite::call;
+use crate::rewrite::arguments::rows_as_json;
+use crate::rewrite::literals::text;
 use crate::rewrite::rows::{binary, combined};
+use crate::rewrite::{call, output_name};
 use crate::walk_ast::visit_own_expressions;
 
 /// A column that is NULL only where an outer join has no row of its relation.
@@ -33,7 +35,7 @@ impl Resolver<'_> {
             let joined = self.joined(table, &mut scope)?;
             scope.append(joined);
         }
-        scope.needs_expansion |= count_present_rows(select, order)?;
+        scope.needs_expansion |= count_present_rows(select, order, &scope)?;
         Ok(scope)
     }
 
@@ -184,8 +186,9 @@ fn take(scope: &mut Scope, name: &str, side: &str) -> Result<InputColumn, SqlErr
     }
 }
 
-/// Makes `count(b.*)` skip the rows in which an outer join has no row of `b`. Returns whether a column was added for that.
-fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr]) -> Result<bool, SqlError> {
+/// Makes `count(b.*)` skip the rows in which an outer join has no row of `b`, and `to_json(b)` return NULL for them.
+/// Returns whether a column was added for that.
+fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr], scope: &Scope) -> Result<bool, SqlError> {
     let mut optional = Vec::new();
     for table in &mut select.from {
         optional_factors(table, false, &mut optional);
@@ -193,6 +196,17 @@ fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr]) -> Result<
     let names: Vec<_> = optional.iter().map(|factor| name_of(factor)?.0.last().map(folded)).collect();
     let mut counted = HashSet::new();
     let mut count = |expr: &mut Expr| {
+        rows_as_json(expr, &mut |table| {
+            let columns = scope.relation(table).filter(|_| !scope.is_partial && !scope.has(table))?.as_ref()?;
+            let column = |name: &str| Expr::CompoundIdentifier(vec![quoted(table), quoted(name)]);
+            let row =
+                call("json_of_row", columns.iter().flat_map(|name| [text(output_name(name)), column(name)]).collect());
+            if !names.iter().flatten().any(|name| name == table) {
+                return Some(row);
+            }
+            counted.insert(table.to_owned());
+            Some(call("json_if_present", vec![row, column(PRESENT)]))
+        });
         if let Expr::Function(function) = expr
             && let FunctionArguments::List(list) = &mut function.args
             && let [FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(table))] = &list.args[..]

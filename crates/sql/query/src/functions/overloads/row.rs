@@ -1,0 +1,202 @@
+//! The arguments and the result of a function in one row.
+//!
+//! Dates are days, and times and timestamps are microseconds. The infinities of both are `i64::MIN` and `i64::MAX`.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{
+    Array, ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int64Array,
+    IntervalMonthDayNanoArray, ListArray, StringArray, TimestampMicrosecondArray,
+};
+use datafusion::arrow::buffer::OffsetBuffer;
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::datatypes::{DataType, Field, IntervalMonthDayNano};
+use datafusion::common::{Result, exec_datafusion_err};
+use daybook_value::{Cells, Zone};
+
+pub(super) struct Column {
+    cells: Cells,
+    is_constant: bool,
+}
+
+impl Column {
+    pub fn of(values: &ArrayRef) -> Result<Self> {
+        Ok(Self { cells: cells(values)?, is_constant: values.len() == 1 })
+    }
+}
+
+pub(super) fn cells(values: &ArrayRef) -> Result<Cells> {
+    Cells::of(&Field::new("", values.data_type().clone(), true), values)
+        .map_err(|error| exec_datafusion_err!("{error}"))
+}
+
+/// The accessors take the position of an argument, and panic if the signature gives it another type.
+pub(crate) struct Row<'a> {
+    /// The name of the function.
+    pub name: &'a str,
+    /// The zone of the session.
+    pub zone: Zone,
+    pub(super) columns: &'a [Column],
+    pub(super) index: usize,
+}
+
+macro_rules! accessors {
+    ($($name:ident: $variant:ident -> $type:ty,)*) => {
+        $(pub fn $name(&self, at: usize) -> $type {
+            let (Cells::$variant(values), row) = self.cell(at) else { self.mismatch(at) };
+            values.value(row)
+        })*
+    };
+}
+
+impl<'a> Row<'a> {
+    accessors! {
+        flag: Bool -> bool,
+        float: Float8 -> f64,
+        text: Text -> &'a str,
+        bytes: Bytea -> &'a [u8],
+        interval: Interval -> IntervalMonthDayNano,
+    }
+
+    /// An integer, a date, a time or a timestamp.
+    pub fn int(&self, at: usize) -> i64 {
+        match self.cell(at) {
+            (Cells::Int4(values), row) => values.value(row).into(),
+            (Cells::Time(values), row) => values.value(row),
+            (Cells::Timestamp(values) | Cells::TimestampTz(values), row) => values.value(row),
+            (Cells::Date(values), row) => match values.value(row) {
+                i32::MIN => i64::MIN,
+                i32::MAX => i64::MAX,
+                days => days.into(),
+            },
+            _ => self.mismatch(at),
+        }
+    }
+
+    /// The elements of an array, or else all arguments from this one on.
+    pub fn texts(&self, at: usize) -> Vec<Option<&'a str>> {
+        if at < self.columns.len()
+            && let (Cells::Array(lists, items, _), row) = self.cell(at)
+            && let Cells::Text(items) | Cells::Json(items) | Cells::Jsonb(items) = &**items
+        {
+            let range = lists.value_offsets()[row] as usize..lists.value_offsets()[row + 1] as usize;
+            return range
+                .filter(|_| lists.is_valid(row))
+                .map(|at| items.is_valid(at).then(|| items.value(at)))
+                .collect();
+        }
+        (at..self.columns.len()).map(|at| (!self.is_null(at)).then(|| self.text(at))).collect()
+    }
+
+    /// The session's zone for a `timestamptz`, and UTC for other types, whose values are local times.
+    pub fn zone_of(&self, at: usize) -> Zone {
+        if let Cells::TimestampTz(_) = self.cell(at).0 { self.zone } else { Zone::UTC }
+    }
+
+    pub fn is_null(&self, at: usize) -> bool {
+        let (cells, row) = self.cell(at);
+        cells.is_null(row)
+    }
+
+    pub fn cell(&self, at: usize) -> (&'a Cells, usize) {
+        let column = &self.columns[at];
+        (&column.cells, if column.is_constant { 0 } else { self.index })
+    }
+
+    fn mismatch(&self, at: usize) -> ! {
+        unreachable!("{} reads argument {at} as a type that its signature does not declare", self.name)
+    }
+}
+
+macro_rules! datum {
+    ($($variant:ident($type:ty),)*) => {
+        /// The result in one row.
+        pub(crate) enum Datum {
+            Null,
+            $($variant($type),)*
+        }
+
+        $(impl From<$type> for Datum {
+            fn from(value: $type) -> Self {
+                Self::$variant(value)
+            }
+        })*
+    };
+}
+
+datum! {
+    Bool(bool),
+    Int(i64),
+    Float(f64),
+    Decimal(i128),
+    Text(String),
+    Bytes(Vec<u8>),
+    Interval(IntervalMonthDayNano),
+    Array(Vec<Datum>),
+}
+
+impl Datum {
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Text(text) => text.len(),
+                Self::Bytes(bytes) => bytes.len(),
+                Self::Array(items) => items.iter().map(Self::bytes).sum(),
+                _ => 0,
+            }
+    }
+}
+
+impl From<&str> for Datum {
+    fn from(text: &str) -> Self {
+        Self::Text(text.to_owned())
+    }
+}
+
+impl<T: Into<Datum>> From<Option<T>> for Datum {
+    fn from(value: Option<T>) -> Self {
+        value.map_or(Self::Null, Into::into)
+    }
+}
+
+impl<T: Into<Datum>> FromIterator<T> for Datum {
+    fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
+        Self::Array(items.into_iter().map(Into::into).collect())
+    }
+}
+
+pub(super) fn array(results: Vec<Datum>, data_type: &DataType) -> Result<ArrayRef> {
+    macro_rules! each {
+        ($variant:ident) => {
+            results.into_iter().map(|result| match result {
+                Datum::$variant(value) => Some(value),
+                Datum::Null => None,
+                _ => unreachable!("a function returned another type than {data_type}"),
+            })
+        };
+    }
+    Ok(match data_type {
+        DataType::Boolean => Arc::new(each!(Bool).collect::<BooleanArray>()),
+        DataType::Float64 => Arc::new(each!(Float).collect::<Float64Array>()),
+        DataType::Decimal128(..) => {
+            Arc::new(each!(Decimal).collect::<Decimal128Array>().with_data_type(data_type.clone()))
+        }
+        DataType::Utf8 => Arc::new(each!(Text).collect::<StringArray>()),
+        DataType::Binary => Arc::new(each!(Bytes).collect::<BinaryArray>()),
+        DataType::Interval(_) => Arc::new(each!(Interval).collect::<IntervalMonthDayNanoArray>()),
+        DataType::Timestamp(_, zone) => {
+            Arc::new(each!(Int).collect::<TimestampMicrosecondArray>().with_timezone_opt(zone.clone()))
+        }
+        DataType::Date32 => Arc::new(
+            each!(Int).map(|days| Some(days?.clamp(i32::MIN.into(), i32::MAX.into()) as i32)).collect::<Date32Array>(),
+        ),
+        DataType::List(item) => {
+            let lists: Vec<_> = each!(Array).collect();
+            let offsets = OffsetBuffer::from_lengths(lists.iter().map(|list| list.as_ref().map_or(0, Vec::len)));
+            let nulls = lists.iter().map(Option::is_some).collect();
+            let items = array(lists.into_iter().flatten().flatten().collect(), item.data_type())?;
+            Arc::new(ListArray::try_new(Arc::clone(item), offsets, items, Some(nulls))?)
+        }
+        _ => cast(&each!(Int).collect::<Int64Array>(), data_type)?,
+    })
+}

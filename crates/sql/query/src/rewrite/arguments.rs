@@ -1,0 +1,107 @@
+//! Named, default and `VARIADIC` arguments, and rows as arguments of JSON functions.
+
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
+};
+
+use super::literals::text;
+use super::result_names::{folded, last};
+use super::{call, rows};
+use crate::SqlError;
+use crate::functions::parameters;
+
+/// The functions that convert their arguments to JSON.
+const TO_JSON: [&str; 9] = [
+    "to_json",
+    "to_jsonb",
+    "row_to_json",
+    "json_item",
+    "json_entry",
+    "json_build_array",
+    "jsonb_build_array",
+    "json_build_object",
+    "jsonb_build_object",
+];
+
+/// Leaves only positional arguments. The parser reads `VARIADIC x` as `variadic(x)`.
+pub(super) fn positional(function: &mut Function) -> Result<(), SqlError> {
+    let Some(name) = last(&function.name) else { return Ok(()) };
+    let final_value = values(function).pop();
+    if let Some(value) = final_value
+        && let Expr::Function(inner) = value
+        && last(&inner.name).as_deref() == Some("variadic")
+        && let Some(array) = values(inner).pop().cloned()
+    {
+        *value = array;
+        let name =
+            if name.contains("_extract_path") { name.replace("extract", "get") } else { format!("variadic_{name}") };
+        function.name = vec![Ident::new(name)].into();
+        return Ok(());
+    }
+    let labeled = parameters(&name).filter(|all| all.iter().all(|each| !each.label.is_empty()));
+    let (Some(parameters), FunctionArguments::List(list)) = (labeled, &mut function.args) else { return Ok(()) };
+    let invalid = || {
+        let labels: Vec<_> = parameters.iter().map(|each| each.label).collect();
+        SqlError::new("42883", format!("the arguments do not match {name}({})", labels.join(", ")))
+    };
+    let place = |label: &Ident| parameters.iter().position(|each| each.label == folded(label));
+    let mut given = vec![None; parameters.len()];
+    for (at, argument) in list.args.drain(..).enumerate() {
+        let (at, value) = match argument {
+            FunctionArg::Named { name, arg, .. } => (place(&name), arg),
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::BinaryOp {
+                left,
+                op: BinaryOperator::Assignment,
+                right,
+            })) => {
+                (if let Expr::Identifier(label) = &*left { place(label) } else { None }, FunctionArgExpr::Expr(*right))
+            }
+            FunctionArg::Unnamed(value) => (Some(at), value),
+            FunctionArg::ExprNamed { .. } => return Err(invalid()),
+        };
+        let slot: Option<&mut Option<_>> = at.and_then(|at| given.get_mut(at));
+        *slot.filter(|slot| slot.is_none()).ok_or_else(invalid)? = Some(value);
+    }
+    for (value, parameter) in given.into_iter().zip(parameters) {
+        let value = value.or_else(|| parameter.default.map(text).map(FunctionArgExpr::Expr));
+        list.args.push(FunctionArg::Unnamed(value.ok_or_else(invalid)?));
+    }
+    Ok(())
+}
+
+pub(super) fn values(function: &mut Function) -> Vec<&mut Expr> {
+    let all = if let FunctionArguments::List(list) = &mut function.args { &mut list.args[..] } else { &mut [] };
+    let values = all.iter_mut().filter_map(|each| {
+        if let FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) = each { Some(value) } else { None }
+    });
+    values.collect()
+}
+
+/// Converts the rows among the arguments of a JSON function. `relation` converts the name of a relation in FROM.
+pub(super) fn rows_as_json(expr: &mut Expr, relation: &mut dyn FnMut(&str) -> Option<Expr>) {
+    let Expr::Function(function) = expr else { return };
+    let Some(name) = last(&function.name).filter(|name| TO_JSON.contains(&&**name)) else { return };
+    let FunctionArguments::List(list) = &mut function.args else { return };
+    for argument in &mut list.args {
+        let row = match &*argument {
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(table))) => relation(&folded(table)),
+            FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(table)) => {
+                last(table).and_then(|table| relation(&table))
+            }
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => constructed(value),
+            _ => None,
+        };
+        if let Some(row) = row {
+            *argument = FunctionArg::Unnamed(FunctionArgExpr::Expr(row));
+            function.name = vec![Ident::new(name.replace("json_item", "json_row_item"))].into();
+        }
+    }
+}
+
+fn constructed(row: &Expr) -> Option<Expr> {
+    let columns = rows::columns(row)?.into_iter().zip(1..);
+    Some(call(
+        "json_of_row",
+        columns.flat_map(|(value, at)| [text(&format!("f{at}")), constructed(&value).unwrap_or(value)]).collect(),
+    ))
+}

@@ -1,0 +1,163 @@
+//! Tells `json` and `jsonb` from text. They differ only in an annotation of the field, which DataFusion often loses.
+
+use std::mem::take;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, lit, when};
+use daybook_value::NUMERIC;
+
+use super::numbers::{Operand, convert};
+use super::{columns, project};
+use crate::functions::{Type, bind, failure, overloaded};
+
+const GETTERS: [&str; 4] = ["json_get", "json_get_text", "json_get_path", "json_get_path_text"];
+
+/// Chooses the operators and casts whose meaning depends on the annotation.
+pub(super) fn operators(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    let kind = |value: &Expr| Type::of_expr(value, schema);
+    match &mut expr {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::StringConcat, right }) => {
+            let typed: Vec<_> = [&**left, &**right].into_iter().filter(|side| !is_open(side)).map(kind).collect();
+            if !typed.is_empty() && typed.iter().all(|kind| *kind == Type::Jsonb) {
+                return Ok(call("jsonb_concat", vec![take(left), take(right)]));
+            }
+        }
+        Expr::Cast(cast) if kind(&cast.expr) == Type::Jsonb => match cast.field.data_type() {
+            DataType::Boolean => *cast.expr = call("jsonb_scalar", vec![take(&mut cast.expr), lit("boolean")]),
+            to if to.is_numeric() => {
+                *cast.expr = convert(call("jsonb_scalar", vec![take(&mut cast.expr), lit("number")]), &NUMERIC, schema)?
+            }
+            _ => {}
+        },
+        Expr::ScalarFunction(own) => match (own.func.name(), &own.args[..]) {
+            (name, [value, _]) if name.starts_with("jsonb_get") && kind(value) == Type::Json => {
+                let getter = GETTERS.into_iter().find(|getter| getter["json".len()..] == name["jsonb".len()..]);
+                own.func = Arc::new(overloaded(getter.unwrap_or_default(), "UTC"));
+            }
+            ("jsonb_delete" | "jsonb_subscript" | "jsonb_path_match", [value, ..])
+                if !is_open(value) && kind(value) != Type::Jsonb =>
+            {
+                return Err(failure(
+                    "42883",
+                    format!("-, @@ and subscripts do not accept {}; add a cast", kind(value)),
+                ));
+            }
+            ("nullif", [value, other]) if kind(value) == Type::Jsonb => {
+                let is_equal = key(value.clone()).eq(key(other.clone()));
+                return when(is_equal.is_not_true(), value.clone()).end();
+            }
+            ("array_has" | "array_position" | "array_positions", [_, value, ..]) if kind(value).is_json() => {
+                return Err(failure("0A000", "an array cannot be searched for JSON; use IN"));
+            }
+            ("greatest" | "least", values) if values.iter().any(|value| kind(value).is_json()) => {
+                return Err(failure("0A000", "greatest and least do not accept JSON; use CASE"));
+            }
+            _ => {}
+        },
+        Expr::AggregateFunction(own)
+            if matches!(own.func.name(), "min" | "max")
+                && own.params.args.iter().any(|value| kind(value).is_json()) =>
+        {
+            return Err(failure("42883", "min and max do not accept JSON; cast the result of ->>"));
+        }
+        _ => {}
+    }
+    Ok(expr)
+}
+
+/// Annotates a choice among JSON values, and fixes the signature of a call.
+pub(super) fn annotated(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    if let Expr::ScalarFunction(call) = &mut expr {
+        bind(call, schema)?;
+    }
+    let kind = |value: &Expr| Type::of_expr(value, schema);
+    let kinds: Vec<_> = match &expr {
+        Expr::Case(case) => {
+            case.when_then_expr.iter().map(|(_, then)| then).chain(&case.else_expr).map(|value| kind(value)).collect()
+        }
+        Expr::ScalarFunction(call) if call.name() == "make_array" => {
+            call.args.iter().map(|item| Type::Array(kind(item).into())).collect()
+        }
+        Expr::ScalarFunction(call) if call.name() == "coalesce" => call.args.iter().map(kind).collect(),
+        Expr::ScalarFunction(call) if call.name() == "array_element" => match call.args.first().map(kind) {
+            Some(Type::Array(item)) => vec![*item],
+            _ => vec![],
+        },
+        _ => vec![],
+    };
+    Ok(
+        match kinds
+            .into_iter()
+            .find(|kind: &Type| if let Type::Array(item) = kind { item.is_json() } else { kind.is_json() })
+        {
+            Some(kind) => with_type(expr, &kind),
+            None => expr,
+        },
+    )
+}
+
+/// Gives a text, or an array of texts, the annotation of `kind` if that has one.
+pub(super) fn with_type(value: Expr, kind: &Type) -> Expr {
+    match kind {
+        Type::Json => call("json_in", vec![value]),
+        Type::Jsonb => call("jsonb_in", vec![value]),
+        Type::Array(item) if **item == Type::Json => call("json_items", vec![value]),
+        Type::Array(item) if **item == Type::Jsonb => call("jsonb_items", vec![value]),
+        _ => value,
+    }
+}
+
+/// A column of a UNION keeps its annotation only if all branches have it.
+pub(super) fn unify(operands: &mut [Operand<'_>]) {
+    let Some(kind) = operands.iter().map(|(value, schema)| Type::of_expr(value, schema)).find(Type::is_json) else {
+        return;
+    };
+    for (value, _) in operands.iter_mut().filter(|(value, schema)| Type::of_expr(value, schema) != kind) {
+        **value = with_type(take(*value), &kind);
+    }
+}
+
+/// Annotates the elements that an unnest takes from arrays of JSON.
+pub(super) fn unnested(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let LogicalPlan::Unnest(unnest) = &plan else { return Ok(plan) };
+    let (mut values, names) = (columns(&plan), Arc::clone(plan.schema()));
+    for (at, list) in &unnest.list_type_columns {
+        if let Type::Array(item) = Type::of_field(unnest.input.schema().field(*at))
+            && item.is_json()
+        {
+            let value = &mut values[names.index_of_column(&list.output_column)?];
+            *value = with_type(take(value), &item);
+        }
+    }
+    if values == columns(&plan) { Ok(plan) } else { project(Arc::new(plan), values, names.columns()) }
+}
+
+pub(super) fn is_jsonb(value: &Expr, schema: &DFSchema) -> bool {
+    Type::of_expr(value, schema) == Type::Jsonb
+}
+
+/// Replaces the operands of a comparison with `jsonb` by their keys.
+pub(super) fn comparable(operands: &mut [Operand<'_>]) -> Result<()> {
+    match operands.iter().map(|(value, schema)| Type::of_expr(value, schema)).filter(Type::is_json).min() {
+        Some(Type::Json) => return Err(failure("42883", "json values cannot be compared; cast them to jsonb")),
+        Some(_) => operands.iter_mut().for_each(|(value, _)| **value = key(take(*value))),
+        None => {}
+    }
+    Ok(())
+}
+
+pub(super) fn key(value: Expr) -> Expr {
+    call("jsonb_order", vec![value])
+}
+
+/// Whether the value takes its type from its context.
+fn is_open(value: &Expr) -> bool {
+    matches!(value, Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, _) | Expr::Placeholder(_))
+}
+
+/// For functions that do not depend on the time zone.
+fn call(name: &'static str, arguments: Vec<Expr>) -> Expr {
+    overloaded(name, "UTC").call(arguments)
+}
