@@ -37,7 +37,6 @@ pub(super) fn of_call(expr: &mut Expr) -> Result<(), SqlError> {
         Some("int2") => DataType::SmallInt(None),
         Some("int4") => DataType::Int(None),
         Some("int8") => DataType::BigInt(None),
-        Some("text") => DataType::Text,
         _ => return Ok(()),
     };
     let Ok([value]) = <[&mut Expr; 1]>::try_from(super::arguments::values(function)) else { return Ok(()) };

@@ -33,6 +33,7 @@ fn calls_that_would_give_another_answer_are_refused() {
         ("now() > 'today'", "0A000"),
         ("generate_series(timestamp '2024-01-01', 'infinity', '1 day') LIMIT 1", "54000"),
         ("jsonb_path_query('{}', '$.keyvalue()')", "0A000"),
+        ("to_json(r) FROM t AS r(x, y, z)", "42703"),
         ("chr(0)", "22023"),
     ] {
         let answer = rows_in(&context, &format!("SELECT {select}"));

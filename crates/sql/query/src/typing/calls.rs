@@ -46,6 +46,8 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
             unify(&mut operands(args, schema))?
         }
         "greatest" | "least" | "nullif" => return choice(call, schema).map(Some),
+        // The session infers the type of the parameter in `x = ANY($1)` from this call, and plans again.
+        "array_has" if matches!(&args[..], [Expr::Placeholder(array), _] if array.field.is_none()) => {}
         "array_has" | "array_has_all" | "array_has_any" | "array_position" | "array_positions" => {
             let mut compared = operands(args.iter_mut().take(2), schema);
             unify(&mut compared)?;

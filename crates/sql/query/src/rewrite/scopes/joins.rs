@@ -189,6 +189,14 @@ fn take(scope: &mut Scope, name: &str, side: &str) -> Result<InputColumn, SqlErr
 /// Makes `count(b.*)` skip the rows in which an outer join has no row of `b`, and `to_json(b)` return NULL for them.
 /// Returns whether a column was added for that.
 fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr], scope: &Scope) -> Result<bool, SqlError> {
+    // The row of a table has its own column names, but the scope only knows those of its alias.
+    let mut all = Vec::new();
+    select.from.iter_mut().for_each(|table| optional_factors(table, true, &mut all));
+    let aliases = all.into_iter().filter_map(|factor| match factor {
+        TableFactor::Table { alias: Some(alias), .. } if !alias.columns.is_empty() => Some(folded(&alias.name)),
+        _ => None,
+    });
+    let renamed: HashSet<_> = aliases.collect();
     let mut optional = Vec::new();
     for table in &mut select.from {
         optional_factors(table, false, &mut optional);
@@ -197,7 +205,10 @@ fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr], scope: &Sc
     let mut counted = HashSet::new();
     let mut count = |expr: &mut Expr| {
         rows_as_json(expr, &mut |table| {
-            let columns = scope.relation(table).filter(|_| !scope.is_partial && !scope.has(table))?.as_ref()?;
+            let columns = scope
+                .relation(table)
+                .filter(|_| !scope.is_partial && !scope.has(table) && !renamed.contains(table))?
+                .as_ref()?;
             let column = |name: &str| Expr::CompoundIdentifier(vec![quoted(table), quoted(name)]);
             let row =
                 call("json_of_row", columns.iter().flat_map(|name| [text(output_name(name)), column(name)]).collect());
