@@ -82,8 +82,9 @@ def umadb_api_key(server):
     for each in [None, "wrong", key]:
         raises(umadb.AuthenticationError, lambda: connect(each).append(events, umadb.AppendCondition(query)))
     server.daybook("acl", "allow", user, "read", "--category", "$all")
-    connect(key).append(events, umadb.AppendCondition(query))
-    equal(1, len(list(connect(key).read(query))), "events")
+    db = connect(key)
+    db.append(events, umadb.AppendCondition(query))
+    equal(1, len(list(db.read(query))), "events")
 
 
 @scenario

@@ -153,7 +153,7 @@ def check(server, what, need, ask):
 @scenario
 def every_http_route(server):
     server.json("admin", "POST", "/streams/routes-1", EVENTS, 201)
-    server.daybook("sql", "-c", "CREATE MATERIALIZED VIEW routes_view AS SELECT count(*) AS n FROM routes")
+    server.daybook("sql", "-c", "CREATE MATERIALIZED VIEW routes_view AS SELECT count(*) AS n FROM events('routes')")
     server.daybook("acl", "allow", user_with(server, ()), "describe", "--view", "routes_view")
     VALUES["id"] = server.json("admin", "POST", "/tokens", {"user": server.user(), "lifetime_seconds": 600})["id"]
     sources = [path for layer in ["protocol", "app"] for path in (CRATES / layer).glob("*/src/**/*.rs")]
