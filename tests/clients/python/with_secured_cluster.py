@@ -139,7 +139,7 @@ def failover_and_snapshot(cluster):
     cluster.members.append(joined)
     that("install the snapshot" in cluster.log.read_text(), "the new member pulled a snapshot")
     for member in [survivor, joined]:
-        equal([900_002] * 8, [len(event.data) for event in member.kurrent(user).get_stream("order-1")], "events")
+        equal(["x" * 900_000] * 8, [member.json(user, "GET", f"/streams/order-1/{version}") for version in range(8)], "events")
         equal([401, 403], [member.request(each, "GET", "/streams/other-1").status for each in [None, user]], "refusals")
 
 
