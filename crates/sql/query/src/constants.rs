@@ -8,8 +8,8 @@ use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, Logical
 use datafusion::optimizer::AnalyzerRule;
 use daybook_types::uuid_of_text;
 
-use crate::arithmetic::rewrite;
 use crate::types::PG_TYPE_KEY;
+use crate::walk_plan::rewrite;
 
 /// Runs before type coercion. Boolean and uuid literals are normalized.
 #[derive(Debug)]

@@ -282,7 +282,10 @@ fn is_plain(plan: &LogicalPlan) -> bool {
     };
     let is_equality = |part: &&Expr| match part {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
-            left.contains_outer() != right.contains_outer()
+            let is_key = |own: &Expr, outer: &Expr| {
+                matches!(own, Expr::Column(_)) && outer.contains_outer() && !outer.any_column_refs()
+            };
+            is_key(left, right) || is_key(right, left)
         }
         part => !part.contains_outer(),
     };

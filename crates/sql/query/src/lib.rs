@@ -5,7 +5,6 @@
 //! ones.
 
 mod aggregates;
-mod arithmetic;
 mod as_of;
 mod ast;
 mod constants;

@@ -195,7 +195,6 @@ impl Pass for Rewriter {
                 plain_operator(op);
                 synonyms::negative_index(op, right);
             }
-            Expr::InList { .. } => synonyms::not_in_null(expr),
             Expr::InSubquery { .. } => subqueries::row_in(expr),
             Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
                 let is_other = |escape: &mut ValueWithSpan| escape.value != Value::SingleQuotedString("\\".to_owned());

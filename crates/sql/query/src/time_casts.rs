@@ -7,8 +7,8 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::optimizer::AnalyzerRule;
 
-use crate::arithmetic::rewrite;
 use crate::functions::{Type, failure, overloaded};
+use crate::walk_plan::rewrite;
 
 /// Runs after type coercion, which adds the implicit casts.
 #[derive(Debug)]

@@ -3,8 +3,10 @@
 //! DataFusion's traversals are generic over the closure, so each call compiles another copy for all kinds of nodes. These functions
 //! take `dyn` closures and are compiled once. Each returns the first error of its closure.
 
-use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 
 type Transform<'a, T> = &'a mut dyn FnMut(T) -> Result<Transformed<T>>;
@@ -27,4 +29,28 @@ pub fn visit_plan_expressions(
 /// Transforms every subexpression of `expr`, children before parents.
 pub(crate) fn transform_expr(expr: Expr, transform: Transform<'_, Expr>) -> Result<Transformed<Expr>> {
     expr.transform_up(transform)
+}
+
+/// Rewrites all subexpressions while preserving names. `change` receives the input schema.
+pub(crate) fn rewrite(
+    plan: LogicalPlan,
+    change: &dyn Fn(Expr, &DFSchema) -> Result<Transformed<Expr>>,
+) -> Result<LogicalPlan> {
+    let rewritten = transform_plan(plan, &mut |node| {
+        let mut schema = merge_schema(&node.inputs());
+        if let LogicalPlan::TableScan(scan) = &node {
+            schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);
+        }
+        let names = NamePreserver::new(&node);
+        let node = node.map_expressions(|expr| {
+            // Grouping set expressions are matched by equality, so they must not change.
+            if matches!(expr, Expr::GroupingSet(_)) {
+                return Ok(Transformed::no(expr));
+            }
+            let name = names.save(&expr);
+            Ok(transform_expr(expr, &mut |part| change(part, &schema))?.update_data(|expr| name.restore(expr)))
+        })?;
+        node.map_data(LogicalPlan::recompute_schema)
+    })?;
+    Ok(rewritten.data)
 }

@@ -16,9 +16,9 @@ use datafusion::optimizer::AnalyzerRule;
 
 use super::text::outputs;
 use super::{Function, Type, corrected, failure, numbers};
-use crate::arithmetic::rewrite;
 use crate::provider::external;
 use crate::rewrite::array_elements;
+use crate::walk_plan::rewrite;
 
 /// Converts its first argument to the type of the second. Text has the type's output format, so true becomes `t`.
 static CONVERT: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {

@@ -162,15 +162,6 @@ pub(super) fn negative_index(op: &mut BinaryOperator, right: &mut Expr) {
     *right = Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(index) };
 }
 
-/// Rewrites `x NOT IN (a, NULL)` as `x NOT IN (a, NULL) AND NULL`, because the optimizer loses the NULL when it combines lists.
-pub(super) fn not_in_null(expr: &mut Expr) {
-    let null = Expr::value(Value::Null);
-    if matches!(&*expr, Expr::InList { list, negated: true, .. } if list.contains(&null)) {
-        let test = std::mem::replace(expr, null.clone());
-        *expr = Expr::Nested(Box::new(super::rows::binary(test, BinaryOperator::And, cast(null, DataType::Boolean))));
-    }
-}
-
 /// `FETCH FIRST n ROWS ONLY` is `LIMIT n`.
 pub(super) fn fetch_first(query: &mut Query) {
     let Some(fetch) = query.fetch.take_if(|fetch| !fetch.with_ties && !fetch.percent) else { return };

@@ -148,6 +148,11 @@ impl<'a> Calls<'a> {
     }
 
     fn part(&mut self, call: Expr, column: &Column) -> Expr {
+        // The optimizer would move a repeated window call into a projection, which cannot compute it.
+        let is_same = |part: &&Expr| **part == call || matches!(part, Expr::Alias(alias) if *alias.expr == call);
+        if let Some((relation, name)) = self.parts.iter().find(is_same).map(Expr::qualified_name) {
+            return Expr::Column(Column::new(relation, name));
+        }
         self.parts.push(named((call, column.clone())));
         Expr::Column(column.clone())
     }

@@ -88,7 +88,7 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
         // The cast around this call rounds exact numbers itself.
         "daybook_round" if widest.is_none_or(|class| class < Class::Real) => return Ok(args.pop()),
         "percentile_cont_of" => convert_all(&mut operands(args, schema), &Float64)?,
-        "abs" if kinds == [NUMERIC] => return numeric_call(name, take(args)).map(Some),
+        "abs" if common(&kinds, true) == NUMERIC => return numeric_call(name, take(args)).map(Some),
         "abs" => unify(&mut operands(args, schema))?,
         "gcd" | "lcm" | "div" | "scale" | "min_scale" | "trim_scale" | "factorial" => {
             return exact_only(name, take(args), schema).map(Some);
