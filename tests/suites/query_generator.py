@@ -280,6 +280,8 @@ class Generator:
         rest = f"{select_list(items)} FROM {table} ORDER BY {key}{self.direction()}, {scope[0][0]}"
         text = f"SELECT DISTINCT ON ({key}) {rest}" if self.chance(0.4) else f"SELECT {rest} LIMIT {self.rng.randint(0, 6)} OFFSET {self.pick([0, 0, 2])}"
         text, scope = self.derived(text, [kind for _, kind in items])
+        if self.chance(0.3):
+            text, scope = self.derived(f"SELECT * FROM {text} ORDER BY 1, 2 LIMIT 2 OFFSET {self.pick([0, 1])}", [kind for _, kind in items])
         return scope, f"FROM {text}"
 
     def select(self, depth):

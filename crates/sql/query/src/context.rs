@@ -22,7 +22,7 @@ use crate::time_casts::TimeCasts;
 use crate::types::PostgresTypes;
 use crate::{
     Names, QuerySettings, SqlError, aggregates, ast, correlated_subqueries, except_intersect, functions, in_subqueries,
-    operators, rewrite, stable_types, to_sql_error, typing, volatility,
+    operators, optimizer, rewrite, to_sql_error, typing, volatility,
 };
 
 /// Functions and types that a context has besides its own.
@@ -170,7 +170,8 @@ impl QueryContext {
 
     /// The physical plan of an optimized one.
     pub async fn physical(&self, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        self.state.query_planner().create_physical_plan(optimized, &*self.state).await.map_err(to_sql_error)
+        let plan = crate::offsets::protect(optimized.clone()).map_err(to_sql_error)?.data;
+        self.state.query_planner().create_physical_plan(&plan, &*self.state).await.map_err(to_sql_error)
     }
 
     /// Returns the unoptimized plan of a SELECT whose result depends only on its inputs. Refuses, by name, functions
@@ -231,7 +232,7 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     let mut state = SessionStateBuilder::new().with_config(config).with_runtime_env(runtime).with_default_features();
     let operators = operators::Operators { session_zone: settings.time_zone.clone() };
     state.expr_planners().get_or_insert_default().insert(0, Arc::new(operators));
-    let mut state = state.with_analyzer_rules(rules).with_optimizer_rules(stable_types::optimizer_rules()).build();
+    let mut state = state.with_analyzer_rules(rules).with_optimizer_rules(optimizer::optimizer_rules()).build();
     functions::register(&mut state, settings);
     aggregates::register(&mut state);
     state

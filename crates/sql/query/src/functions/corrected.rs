@@ -36,6 +36,7 @@ fn correction(name: &str) -> Option<Correction> {
         "array_has_all" | "array_has_any" => array_contains,
         "array_element" | "array_slice" | "lpad" | "rpad" => not_negative,
         "signum" => sign,
+        "trunc" => truncate,
         "array_length" => array_length,
         "array_remove_all" => array_remove,
         "decode" => decode,
@@ -146,6 +147,14 @@ fn not_negative(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<Array
         *value = ColumnarValue::Array(Arc::new(numbers));
     }
     original(inner, args)
+}
+
+/// Zero keeps its sign.
+fn truncate(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    match args.args[0].to_array(args.number_rows)?.as_primitive_opt::<Float64Type>() {
+        Some(values) if args.args.len() == 1 => Ok(Arc::new(values.unary::<_, Float64Type>(f64::trunc))),
+        _ => original(inner, args),
+    }
 }
 
 /// The sign of NaN is 0.

@@ -194,6 +194,8 @@ fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
     }
     let frame = &mut params.window_frame;
     let bounds = [&frame.start_bound, &frame.end_bound];
+    let has_distance = frame.units == WindowFrameUnits::Range
+        && !bounds.iter().all(|bound| bound.is_unbounded() || **bound == WindowFrameBound::CurrentRow);
     if frame.units == WindowFrameUnits::Rows
         && params.order_by.is_empty()
         && !bounds.iter().all(|bound| bound.is_unbounded())
@@ -210,7 +212,7 @@ fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
             .map(|order| (type_of(&order.expr, schema), json::is_jsonb(&order.expr, schema)))
             .any(|(kind, is_jsonb)| is_jsonb || has_sort_key(&kind) && !kind.is_floating())
     {
-        if !bounds.iter().all(|bound| bound.is_unbounded() || **bound == WindowFrameBound::CurrentRow) {
+        if has_distance {
             return Err(failure(
                 "0A000",
                 "RANGE with an offset is not supported for this type; cast the sort key to numeric(p,s)",
@@ -218,6 +220,13 @@ fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
         }
         // The same rows, without arithmetic on the key.
         frame.units = WindowFrameUnits::Groups;
+    }
+    if has_distance
+        && let [order] = &mut params.order_by[..]
+        && type_of(&order.expr, schema).is_integer()
+    {
+        // A bound that overflows would include the rows whose key is NULL.
+        order.expr = cast(order.expr.clone(), decimal(38, 0));
     }
     order_keys(&mut params.order_by, schema);
     params.partition_by.iter_mut().for_each(|value| key(value, schema));
