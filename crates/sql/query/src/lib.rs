@@ -11,6 +11,7 @@ mod constants;
 mod context;
 mod correlated_subqueries;
 mod create_view;
+mod dependencies;
 mod dialect;
 mod except_intersect;
 mod functions;

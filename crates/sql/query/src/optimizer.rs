@@ -8,6 +8,7 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 
+use crate::dependencies::WholeKeysOnly;
 use crate::guarded_calls::GuardedCalls;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
@@ -20,6 +21,10 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
             "single_distinct_aggregation_to_group_by" => {
                 rules.push(Arc::new(GuardedCalls));
                 rules.push(Arc::new(Restricted { rule, skips: has_narrow_sum }));
+            }
+            "replace_distinct_aggregate" | "eliminate_join" | "eliminate_duplicated_expr" | "optimize_projections" => {
+                rules.push(Arc::new(WholeKeysOnly));
+                rules.push(rule);
             }
             _ => rules.push(rule),
         }

@@ -19,7 +19,10 @@ use super::{columns, json, named, project};
 use crate::functions::{comparison_key, representative};
 
 pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
-    let names = node.schema.columns();
+    let mut names = node.schema.columns();
+    if node.group_expr.pop_if(|key| crate::dependencies::is_extra_key(key)).is_some() {
+        names.remove(node.group_expr.len());
+    }
     let (group_names, call_names) = names.split_at(names.len() - node.aggr_expr.len());
     let has_sets = matches!(node.group_expr[..], [Expr::GroupingSet(_)]);
     if has_sets {

@@ -1,0 +1,76 @@
+//! Removes wrong functional dependencies.
+//!
+//! If `k` is a key of one side of a join, DataFusion takes it for a key of `GROUP BY k, x` over that join. The planner
+//! then adds columns to an outer `GROUP BY k`, and the optimizer removes `x` from outer groupings and sorts.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, FunctionalDependencies, Result};
+use datafusion::logical_expr::{Expr, LogicalPlan, lit};
+use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
+use datafusion::sql::sqlparser::ast::{self, GroupByExpr, Query, Select, Value};
+
+use crate::SqlError;
+use crate::walk_ast::{Pass, walk};
+use crate::walk_plan::transform_plan;
+
+const EXTRA_KEY: &str = "daybook_extra_key";
+
+/// Appends a constant to each GROUP BY. No select list has it, so the planner finds no key in the result.
+pub(crate) fn hide_from_planner(query: &mut Query) {
+    let _ = walk(query, &mut ExtraKeys);
+}
+
+/// The typing pass removes the constant again.
+pub(crate) fn is_extra_key(key: &Expr) -> bool {
+    *key == lit(EXTRA_KEY)
+}
+
+struct ExtraKeys;
+
+impl Pass for ExtraKeys {
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
+        let is_set = |key: &ast::Expr| {
+            matches!(key, ast::Expr::Rollup(_) | ast::Expr::Cube(_) | ast::Expr::GroupingSets(_) | ast::Expr::Tuple(_))
+        };
+        if let GroupByExpr::Expressions(keys, _) = &mut select.group_by
+            && !keys.is_empty()
+            && !keys.iter().any(is_set)
+        {
+            keys.push(ast::Expr::value(Value::SingleQuotedString(EXTRA_KEY.to_owned())));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Must run before each rule that reads dependencies, because rebuilding an aggregate derives them again.
+#[derive(Debug)]
+pub(crate) struct WholeKeysOnly;
+
+impl OptimizerRule for WholeKeysOnly {
+    fn name(&self) -> &str {
+        "whole_keys_only"
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        let mut is_changed = false;
+        transform_plan(plan, &mut |node| {
+            let mut node = if is_changed { node.recompute_schema()? } else { node };
+            if let LogicalPlan::Aggregate(own) = &mut node
+                && own
+                    .schema
+                    .functional_dependencies()
+                    .iter()
+                    .any(|key| key.source_indices.len() < own.group_expr.len())
+            {
+                own.schema = Arc::new(
+                    DFSchema::clone(&own.schema).with_functional_dependencies(FunctionalDependencies::empty())?,
+                );
+                is_changed = true;
+            }
+            Ok(Transformed::new_transformed(node, is_changed))
+        })
+    }
+}
