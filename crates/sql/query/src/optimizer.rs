@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
-use datafusion::common::Result;
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
+use datafusion::common::{JoinType, NullEquality, Result};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 
@@ -17,6 +17,8 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
     let mut rules: Vec<Rule> = Vec::new();
     for rule in Optimizer::new().rules {
         match rule.name() {
+            "eliminate_cross_join" => rules.push(Arc::new(Restricted { rule, skips: has_inner_join_of_nulls })),
+            "extract_equijoin_predicate" => rules.push(Arc::new(Restricted { rule, skips: joins_nulls })),
             "push_down_filter" => rules.push(Arc::new(Restricted { rule, skips: filters_a_total })),
             "single_distinct_aggregation_to_group_by" => {
                 rules.push(Arc::new(GuardedCalls));
@@ -30,6 +32,24 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
         }
     }
     rules
+}
+
+/// A join treats NULL alike in all its keys, so one on IS NOT DISTINCT FROM must not get further keys.
+fn joins_nulls(plan: &LogicalPlan) -> bool {
+    matches!(plan, LogicalPlan::Join(join) if join.null_equality == NullEquality::NullEqualsNull)
+}
+
+/// Reordering inner joins would give all of them the same treatment of NULL.
+fn has_inner_join_of_nulls(plan: &LogicalPlan) -> bool {
+    let search = plan.apply_with_subqueries(|node| {
+        Ok(match node {
+            LogicalPlan::Join(join) if join.join_type == JoinType::Inner && joins_nulls(node) => {
+                TreeNodeRecursion::Stop
+            }
+            _ => TreeNodeRecursion::Continue,
+        })
+    });
+    matches!(search, Ok(TreeNodeRecursion::Stop))
 }
 
 /// A total has a row even without input, so not even a condition without columns can be moved below it.

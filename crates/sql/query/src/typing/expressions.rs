@@ -89,7 +89,11 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
             let (tests, results): (Vec<_>, Vec<_>) =
                 own.when_then_expr.iter_mut().map(|(when, then)| (&mut **when, &mut **then)).unzip();
             if let Some(value) = own.expr.as_deref_mut() {
-                comparable(&mut operands(once(value).chain(tests), schema))?;
+                let mut all = operands(once(value).chain(tests), schema);
+                comparable(&mut all)?;
+                all.into_iter()
+                    .filter(|(value, _)| type_of(value, schema).is_floating())
+                    .for_each(|(value, _)| key(value, schema));
             }
             unify(&mut operands(results.into_iter().chain(own.else_expr.as_deref_mut()), schema))?;
         }
