@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, Result};
+use datafusion::functions_aggregate::count::count_all;
 use datafusion::functions_aggregate::min_max::{min, min_udaf};
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, LogicalPlanBuilder, Window};
@@ -45,8 +46,14 @@ pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     }
     let results = node.aggr_expr.into_iter().zip(call_names).map(|(call, name)| calls.value(call, name));
     let results = results.collect::<Result<Vec<_>>>()?;
+    let rows = has_sets.then(|| calls.value(count_all(), &Column::from_name("daybook_rows"))).transpose()?;
     let plan = LogicalPlan::Aggregate(Aggregate::try_new(node.input, node.group_expr, calls.parts)?);
     let mut values: Vec<_> = columns(&plan).into_iter().take(group_names.len()).chain(results).collect();
+    // DataFusion assumes that a constant or sorted key remains so, although totals add NULLs, and omits sorts by it.
+    // It assumes nothing about a value that depends on an aggregate.
+    if let Some(rows) = rows {
+        values[..group_names.len()].iter_mut().for_each(|key| *key = representative(rows.clone(), take(key)));
+    }
     for (at, first) in representatives {
         values[at] = representative(take(&mut values[at]), first);
     }
