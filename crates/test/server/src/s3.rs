@@ -70,7 +70,7 @@ impl S3Server {
             command.arg(format!("-{name}.port={}", ports[0])).arg(format!("-{name}.port.grpc={}", ports[1]));
         }
         command.env_clear().env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
-        // By default, the first write waits for seven volumes, which takes 15 seconds after a start.
+        // One volume instead of seven. In any case, SeaweedFS delays writes for 15 seconds after its start.
         command.env("WEED_MASTER_VOLUME_GROWTH_COPY_1", "1");
         command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.current_dir(&self.dir).stdout(Stdio::piped()).stderr(Stdio::piped());
