@@ -205,12 +205,11 @@ impl Client {
     }
 }
 
+/// A socket, and its channel binding data if it uses TLS.
+type BoundSocket = (Box<dyn Socket>, Option<Vec<u8>>);
+
 /// Starts TLS if it is configured. Also returns the data for channel binding.
-fn encrypt(
-    mut tcp: TcpStream,
-    address: &str,
-    tls: Option<ClientTls>,
-) -> anyhow::Result<(Box<dyn Socket>, Option<Vec<u8>>)> {
+fn encrypt(mut tcp: TcpStream, address: &str, tls: Option<ClientTls>) -> anyhow::Result<BoundSocket> {
     let Some(tls) = tls else { return Ok((Box::new(tcp), None)) };
     let (mut request, mut answer) = (BytesMut::new(), [0]);
     frontend::ssl_request(&mut request);
