@@ -42,10 +42,10 @@ impl Journal {
         self.entries.lock().values().filter_map(|(_, entry)| Some(entry.as_ref()?.time)).collect()
     }
 
-    /// The state that replaying all entries into an empty one gives.
-    pub fn replay(&self) -> Digest {
+    /// The state that replaying the entries up to `last` into an empty one gives. A service may add more at any time.
+    pub fn replay(&self, last: Lsn) -> Digest {
         let mut state = ShardState::empty();
-        for (lsn, (term, entry)) in self.entries.lock().iter() {
+        for (lsn, (term, entry)) in self.entries.lock().range(..=last) {
             let at = EntryId { term: *term, lsn: *lsn };
             match entry {
                 Some(entry) => drop(state.apply(at, entry).expect("a state without files reads none")),

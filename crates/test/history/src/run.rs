@@ -99,7 +99,7 @@ impl Running {
     /// Checks all invariants while the shard is idle.
     pub fn check(&self, journal: &Journal, acknowledged: &Acknowledged) {
         let live = self.derived.state.lock().digest();
-        assert_eq!(live, journal.replay(), "replaying the log gives another state:\n{live}");
+        assert_eq!(live, journal.replay(live.lsn()), "replaying the log gives another state:\n{live}");
         let stored = self.read_everything();
         self.check_streams(&stored);
         for ((partition, offset), content) in &acknowledged.appends {

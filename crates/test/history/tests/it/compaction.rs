@@ -193,7 +193,7 @@ impl Log {
             files.verify(|_| {}).unwrap();
         }
         let live = self.running.derived.state.lock().digest();
-        assert_eq!(live, self.machine.journal.replay(), "replaying the log gives another state");
+        assert_eq!(live, self.machine.journal.replay(live.lsn()), "replaying the log gives another state");
     }
 
     /// Checks that each key appears once in the compacted range.
