@@ -21,7 +21,7 @@ except ImportError:
     os.execv(clients.SQL_PYTHON, [clients.SQL_PYTHON, "-B", *sys.argv])
 
 sys.path.append(str(clients.ROOT / "bench"))
-from events.servers import Postgres, end_all
+from harness.servers import Postgres, end_all
 
 STATEMENT_SECONDS_MAX = 10
 FLOAT4, FLOAT8, JSON = 700, 701, 114

@@ -1,5 +1,6 @@
 """Starts, loads and stops Daybook and the servers that it is compared with."""
 
+import atexit
 import json
 import os
 import pathlib
@@ -13,14 +14,17 @@ import subprocess
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
+BROKER = ROOT / "bench" / "kafka" / "broker"
 EVENT_BYTES = 256
 PROGRAM_SECONDS_MAX = 1200
 RUNNING = []
+# The versions of the peers, by name.
+VERSIONS = {"Kafka": re.search(r"<kafka.version>(.*?)<", BROKER.with_name("pom.xml").read_text())[1]}
 
 
-def run(*words, **more):
+def run(*words, stdin=subprocess.DEVNULL, **more):
     words = [str(word) for word in words]
-    ran = subprocess.run(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+    ran = subprocess.run(words, stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
                          timeout=PROGRAM_SECONDS_MAX, **more)
     if ran.returncode != 0:
         raise RuntimeError(f"{' '.join(words)}: {ran.stderr.strip() or ran.stdout.strip()}")
@@ -79,42 +83,74 @@ def drop_page_cache(options):
         print(f"  the page cache can't be dropped here ({error}): the cold results use a warm cache", flush=True)
 
 
-def peer(options, name, make, measure):
-    """Measures a peer if it is selected and installed."""
-    if not options.peers:
-        return
+def memory_mb(pid, peak=False):
+    """Resident memory."""
+    return int(re.search(rf"Vm{'HWM' if peak else 'RSS'}:\s+(\d+) kB", pathlib.Path(f"/proc/{pid}/status").read_text())[1]) * 1024 / 1e6
+
+
+def processor_s(pid):
+    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def retry(action):
+    """Repeats `action` until it does not raise RuntimeError, for up to 30 seconds."""
+    limit = time.monotonic() + 30
+    while True:
+        try:
+            return action()
+        except RuntimeError:
+            if time.monotonic() > limit:
+                raise
+            time.sleep(0.1)
+
+
+def peer(options, system, *arguments):
+    """Returns a list with the started peer, or an empty list if it is not selected or not installed."""
     try:
-        server = make()
+        return [system(*arguments)] if options.peers else []
     except FileNotFoundError as missing:
-        print(f"  {name}: skipped, {missing}", flush=True)
-        return
-    try:
-        measure(server)
-    finally:
-        server.stop()
+        print(f"  skipped: {missing}", flush=True)
+        return []
 
 
-class Daybook:
-    def __init__(self, options, data):
-        self.options, self.data = options, data
+class Endpoint:
+    """Runs `daybook` commands against the Kafka protocol. A subclass provides `options` and `bootstrap`."""
+
+    # The arguments that connect and sign in, and those that make a new topic fsync every write.
+    flags = durable = ()
+
+    def command(self, *words, **more):
+        return run(self.options.bin, "--bootstrap", self.bootstrap, *self.flags, *words, **more)
+
+    def bench(self, *words):
+        return json.loads(self.command("--json", "bench", *words))
+
+    def create_topic(self, name, partitions, *words):
+        self.command("topic", "create", name, "--partitions", partitions, *words)
+        # Kafka's brokers may learn of a topic a moment after it was created.
+        retry(lambda: self.command("topic", "describe", name))
+
+
+class Daybook(Endpoint):
+    name = "Daybook"
+
+    def __init__(self, options, data, *settings, program=None):
+        self.options, self.data, self.settings, self.program = options, data, settings, program or options.bin
         self.start()
 
     def start(self):
-        words = [self.options.bin, "serve", "--data", self.data, "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0"]
-        if self.knows("--sql", "serve"):
-            words += ["--sql", "127.0.0.1:0"]
-        begin = time.monotonic()
-        self.process = start(words, stdout=subprocess.PIPE, text=True)
+        words = [self.program, "serve", "--data", self.data, *(f"--{name}=127.0.0.1:0" for name in ("kafka", "http", "sql"))]
+        log, begin = pathlib.Path(f"{self.data}.log"), time.monotonic()
+        with log.open("ab") as errors:
+            self.process = start([*words, *(f"--set={setting}" for setting in self.settings)], stdout=subprocess.PIPE, stderr=errors, text=True)
         ready = self.process.stdout.readline()
         self.start_ms = (time.monotonic() - begin) * 1000
         if not ready.startswith("daybook ready "):
-            raise RuntimeError(f"Daybook did not start on {self.data}")
-        fields = dict(word.split("=", 1) for word in ready.split() if "=" in word)
-        self.kafka, self.http, self.sql = fields["kafka"], fields["http"], fields.get("sql")
-
-    def knows(self, flag, *command):
-        """Older programs can be measured too."""
-        return flag in run(self.options.bin, *command, "--help")
+            raise RuntimeError(f"Daybook did not start: {log.read_text()[-2000:]}")
+        fields = dict(re.findall(r"(\w+)=(\S+)", ready))
+        self.pid, self.bootstrap, self.http, self.sql = self.process.pid, fields["kafka"], fields["http"], fields["sql"]
+        self.url = f"postgresql://bench@{self.sql}/daybook"
 
     def stop(self):
         end(self.process)
@@ -122,25 +158,40 @@ class Daybook:
     def kill(self):
         end(self.process, signal.SIGKILL)
 
-    def memory(self):
-        """Current and peak resident memory, in MB."""
-        status = pathlib.Path(f"/proc/{self.process.pid}/status").read_text()
-        return [int(re.search(rf"{name}:\s+(\d+) kB", status).group(1)) * 1024 / 1e6 for name in ("VmRSS", "VmHWM")]
+    def append(self, writers, seconds, *more):
+        """Events per second."""
+        return self.bench("events", "--event-bytes", EVENT_BYTES, "append", "--writers", writers, "--seconds", seconds,
+                          "--warmup-seconds", seconds / 4, *more)["records_per_second"]
 
-    def bench(self, *words):
-        words = [self.options.bin, "--bootstrap", self.kafka, "--json", "bench", "events", "--pid", self.process.pid, *words]
-        return json.loads(run(*words))
 
-    def append(self, writers, events=1, connections=None):
-        span = ["--seconds", self.options.seconds, "--warmup-seconds", self.options.warmup]
-        shared = [] if connections is None else ["--connections", connections]
-        return self.bench("--event-bytes", EVENT_BYTES, "append", "--writers", writers, "--events", events, *shared, *span)
+class Kafka(Endpoint):
+    """One broker. It runs until `stop` or the end of the script."""
+
+    name, durable = "Kafka", ("--config", "flush.messages=1")
+    # By default, the files of a deleted topic remain for a minute, and would be written during later measurements.
+    PROMPT_DELETION = ("log.segment.delete.delay.ms=200", "log.initial.task.delay.ms=1000")
+
+    def __init__(self, options, data, *settings):
+        self.options, self.data, self.settings = options, data, (*self.PROMPT_DELETION, *settings)
+        run(BROKER, "install")
+        atexit.register(self.stop)
+        self.start()
+
+    def start(self):
+        begin = time.monotonic()
+        ready = run(BROKER, "start", "--data", self.data, "--port", 0, *(word for setting in self.settings for word in ("--set", setting)))
+        self.start_ms = (time.monotonic() - begin) * 1000
+        self.bootstrap, self.pid = re.search(r"kafka=(\S+) pid=(\d+)", ready).groups()
+
+    def stop(self):
+        run(BROKER, "stop", "--data", self.data)
 
 
 class Postgres:
     """A temporary cluster. If this script runs as root, the cluster runs as `postgres`, because PostgreSQL refuses
     root."""
 
+    name = "PostgreSQL"
     COLUMNS = ("position bigint generated always as identity primary key, stream text not null,"
                " version int not null, id uuid not null, type text not null, data bytea not null")
 
@@ -165,14 +216,7 @@ class Postgres:
             words += ["-c", setting]
         self.process = start(words, stderr=open(f"{self.data}.log", "ab"), cwd="/", **self.as_user)
         wait_for(self.port, self.process, "PostgreSQL")
-        limit = time.monotonic() + 30
-        while True:
-            try:
-                return self.sql("select 1")
-            except RuntimeError:
-                if time.monotonic() > limit:
-                    raise
-                time.sleep(0.1)
+        VERSIONS[self.name] = retry(lambda: self.sql("show server_version")).split()[0]
 
     def stop(self):
         end(self.process, signal.SIGINT)
@@ -188,7 +232,7 @@ class Postgres:
         path.write_text(script)
         path.chmod(0o644)
         out = self.do("pgbench", "-h", "127.0.0.1", "-p", self.port, "-U", self.user, "-n", "-M", "prepared", "-f", path,
-                      "-c", clients, "-j", min(clients, 2), "-T", seconds, "-D", "v=0", "-D", f"run={time.time_ns()}", *more, "postgres")
+                      "-c", clients, "-j", min(clients, 2), "-T", max(1, int(seconds)), "-D", "v=0", "-D", f"run={time.time_ns()}", *more, "postgres")
         return float(re.search(r"tps = ([\d.]+)", out).group(1))
 
     def latencies_ms(self, script, seconds):
@@ -204,18 +248,21 @@ class Postgres:
         data = "\\x" + "ab" * EVENT_BYTES
         script = (f"insert into events (stream, version, id, type, data) values ('bench-' || :run || '-' || :client_id, :v,"
                   f" gen_random_uuid(), 'measured', '{data}');\n\\set v :v + 1\n")
-        return self.pgbench(script, clients, max(1, int(seconds)))
+        return self.pgbench(script, clients, seconds)
 
 
 class Redis:
+    name = "Redis"
+
     def __init__(self, data):
         if not shutil.which("redis-server") or not shutil.which("redis-benchmark"):
             raise FileNotFoundError("Redis is not installed")
         os.makedirs(data)
         self.port = free_port()
         self.process = start(["redis-server", "--port", self.port, "--bind", "127.0.0.1", "--dir", data, "--appendonly", "yes",
-                              "--appendfsync", "always", "--save", ""])
+                              "--appendfsync", "always", "--save", "", "--auto-aof-rewrite-percentage", 0])
         wait_for(self.port, self.process, "Redis")
+        VERSIONS[self.name] = re.search(r"v=(\S+)", run("redis-server", "--version"))[1]
 
     def append(self, clients, seconds):
         def measure(count):
@@ -226,11 +273,10 @@ class Redis:
         rate = measure(1000 * min(clients, 8))
         return measure(max(1000, int(rate * seconds)))
 
-    def stop(self):
-        end(self.process)
-
 
 class Umadb:
+    name = "UmaDB"
+
     def __init__(self, data):
         program = os.environ.get("UMADB") or shutil.which("umadb")
         if not program:
@@ -240,20 +286,3 @@ class Umadb:
         self.process = start([program, "--listen", f"127.0.0.1:{self.port}", "--db-path", f"{data}/uma.db"])
         wait_for(self.port, self.process, "UmaDB")
         self.http = f"127.0.0.1:{self.port}"
-
-    def stop(self):
-        end(self.process)
-
-
-class UmadbLoad:
-    """A client of UmaDB's protocol, which both UmaDB and Daybook support."""
-
-    def __init__(self):
-        self.program = pathlib.Path(os.environ.get("UMADB_LOAD", ROOT / "target" / "umadb-load" / "release" / "umadb-load"))
-        if not self.program.exists():
-            raise FileNotFoundError(f"its client {self.program} is not built (bench/README.md says how)")
-
-    def append(self, options, server, writers, connections):
-        words = [f"http://{server.http}", "--writers", writers, "--connections", connections, "--event-bytes", EVENT_BYTES,
-                 "--seconds", options.seconds, "--warmup-seconds", options.warmup]
-        return json.loads(run(self.program, *words))
