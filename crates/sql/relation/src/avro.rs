@@ -1,14 +1,15 @@
-//! Converts Avro's binary encoding to JSON, from which columns are then read.
+//! Reads values in Avro's binary encoding.
 //!
-//! The table's schema is used as the writer schema. Fields are found by name, and logical types become strings that
-//! columns can parse. A five-byte schema registry prefix is skipped if present.
+//! The table's schema is used as the writer schema. Fields are found by name.
+//! A five-byte schema registry prefix is skipped if present.
 
+mod read;
 mod schema;
-mod write;
 
 use daybook_text::SqlError;
 use schema::Schema;
-use write::Writer;
+
+use crate::extract::{Extractor, Target};
 
 /// A zero byte and a four-byte schema id.
 const REGISTRY_PREFIX_BYTES: usize = 5;
@@ -25,17 +26,20 @@ impl Avro {
         Ok(Self { schema })
     }
 
-    /// Converts the value to JSON. The error describes the mismatch with the schema.
-    pub fn to_json(&self, value: &[u8]) -> Result<String, String> {
+    /// The error describes the mismatch with the schema.
+    pub fn read(&self, value: &[u8], to: Target<'_>, out: &mut Extractor<'_>) -> Result<(), String> {
         if value.first() == Some(&0)
             && let Some(rest) = value.get(REGISTRY_PREFIX_BYTES..)
-            && let Ok(text) = Writer::write(&self.schema, rest)
         {
-            return Ok(text);
+            match read::value(&self.schema, rest, to, out) {
+                Ok(()) => return Ok(()),
+                Err(_) => out.restart(),
+            }
         }
-        Writer::write(&self.schema, value).map_err(|what| format!("the value does not match the Avro schema: {what}"))
+        read::value(&self.schema, value, to, out)
+            .map_err(|what| format!("the value does not match the Avro schema: {what}"))
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

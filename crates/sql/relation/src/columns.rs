@@ -18,6 +18,7 @@ use daybook_value::write_json_string;
 use daybook_value::{NUMERIC, Numeric};
 
 use crate::json::{self, Kind, Slot};
+use crate::typed::Typed;
 use crate::value;
 
 /// Maximum characters of an invalid value shown in an error.
@@ -39,6 +40,7 @@ pub(crate) enum Cell<'a> {
     Millis(i64),
     /// Microseconds since 1970, or of the day.
     Micros(i64),
+    Typed(Typed),
 }
 
 /// Why a value doesn't fit its column, without the column's name.
@@ -55,6 +57,15 @@ impl<'a> Cell<'a> {
             Kind::Plain => Self::Text(Cow::Borrowed(slot.of(text))),
             Kind::Escaped => Self::Text(Cow::Owned(json::unescaped(slot.of(text)))),
             Kind::Object | Kind::Array => Self::Nested(text, slot),
+            Kind::Typed(value) => Self::Typed(value),
+        }
+    }
+
+    pub fn whole_number(&self) -> Option<i64> {
+        match self {
+            Self::Number(digits) => digits.parse().ok(),
+            Self::Typed(Typed::Integer(number)) => Some(*number),
+            _ => None,
         }
     }
 
@@ -71,6 +82,7 @@ impl<'a> Cell<'a> {
             Self::Number(digits) => (*digits).into(),
             Self::Text(text) => text.as_ref().into(),
             Self::Nested(text, slot) => slot.of(text).into(),
+            Self::Typed(value) => value.to_string().into(),
             Self::Bytes(bytes) => std::str::from_utf8(bytes).ok()?.into(),
             Self::Integer(number) | Self::Millis(number) | Self::Micros(number) => number.to_string().into(),
         })
@@ -175,6 +187,7 @@ impl Builder {
     /// Like [`Self::push`], for a value of a change event, which must equal the value in its database.
     pub fn push_captured(&mut self, cell: &Cell<'_>) -> Result<(), Mismatch> {
         let pushed = match (&mut *self, cell) {
+            (_, Cell::Typed(value)) => return self.push_typed(*value, Self::push_captured),
             // A JSON value is encoded as a string.
             (Self::Json(builder), Cell::Text(text)) if json::whole(text).is_some() => {
                 builder.append_value(text);
@@ -209,11 +222,67 @@ impl Builder {
             self.push_null();
             return Ok(());
         }
+        if let Cell::Typed(value) = cell {
+            return self.push_typed(*value, Self::push);
+        }
         let pushed = self.try_push(cell);
         if pushed.is_err() {
             self.push_null();
         }
         pushed
+    }
+
+    /// A shortcut for [`Self::push`] with the most frequent valid values. Returns false if it appended nothing.
+    #[inline]
+    pub fn push_directly(&mut self, text: &str, slot: &Slot) -> bool {
+        let pushed = match (self, slot.kind) {
+            (Self::Int64(builder), Kind::Number) => slot.of(text).parse().ok().map(|value| builder.append_value(value)),
+            (Self::Int32(builder), Kind::Number) => slot.of(text).parse().ok().map(|value| builder.append_value(value)),
+            (Self::Text(builder), Kind::Plain) => {
+                Some(slot.of(text)).filter(|text| !text.as_bytes().contains(&0)).map(|text| builder.append_value(text))
+            }
+            (Self::Timestamp(builder, has_zone), Kind::Plain) => {
+                micros_of_text(slot.of(text), *has_zone).map(|micros| builder.append_value(micros))
+            }
+            (builder, Kind::Typed(value)) => builder.push_same_type(value),
+            _ => None,
+        };
+        pushed.is_some()
+    }
+
+    /// Uses `push` with the text of a value that needs a conversion.
+    fn push_typed(
+        &mut self,
+        value: Typed,
+        push: fn(&mut Self, &Cell<'_>) -> Result<(), Mismatch>,
+    ) -> Result<(), Mismatch> {
+        if self.push_same_type(value).is_some() {
+            return Ok(());
+        }
+        let text = value.to_string();
+        push(self, &if value.is_number() { Cell::Number(&text) } else { Cell::Text(Cow::Borrowed(&text)) })
+    }
+
+    fn push_same_type(&mut self, value: Typed) -> Option<()> {
+        match (self, value) {
+            _ if !value.is_usual() => return None,
+            (Self::Int16(builder), Typed::Integer(value)) => builder.append_value(value.try_into().ok()?),
+            (Self::Int32(builder), Typed::Integer(value)) => builder.append_value(value.try_into().ok()?),
+            (Self::Int64(builder), Typed::Integer(value)) => builder.append_value(value),
+            (Self::Float32(builder), Typed::Float(value)) => builder.append_value(value),
+            (Self::Float64(builder), Typed::Double(value)) => builder.append_value(value),
+            (Self::Decimal128(builder, precision, places), Typed::Decimal { digits, scale })
+                if *places == scale && digits.unsigned_abs().checked_ilog10() < Some(u32::from(*precision)) =>
+            {
+                builder.append_value(digits.into());
+            }
+            (Self::Date(builder), Typed::Date(days)) => builder.append_value(days.try_into().ok()?),
+            (Self::Time(builder), Typed::Time(micros)) => builder.append_value(micros),
+            (Self::Timestamp(builder, _), Typed::Timestamp { micros, .. }) => builder.append_value(micros),
+            (Self::Timestamp(builder, _), Typed::Integer(millis)) => builder.append_value(millis.checked_mul(1000)?),
+            _ => return None,
+        }
+        Some(())
     }
 
     fn try_push(&mut self, cell: &Cell<'_>) -> Result<(), Mismatch> {
@@ -471,10 +540,12 @@ fn micros(cell: &Cell<'_>, has_zone: bool) -> Option<i64> {
         Cell::Millis(millis) => millis.checked_mul(1000),
         Cell::Integer(millis) => millis.checked_mul(1000),
         Cell::Number(digits) => value::millis(digits),
-        _ => {
-            let text = cell.words()?;
-            let (shown, zone) = value::timestamp(&text)?;
-            if has_zone { shown.checked_sub(zone.unwrap_or(0)) } else { Some(shown) }
-        }
+        _ => micros_of_text(&cell.words()?, has_zone),
     }
+}
+
+#[inline]
+fn micros_of_text(text: &str, has_zone: bool) -> Option<i64> {
+    let (shown, zone) = value::timestamp(text)?;
+    if has_zone { shown.checked_sub(zone.unwrap_or(0)) } else { Some(shown) }
 }

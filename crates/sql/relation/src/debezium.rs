@@ -66,8 +66,10 @@ impl Debezium {
             }
         }
         add(JsonPath::field("op"), 2 * columns + OPERATION);
-        add(JsonPath::field("before"), 2 * columns + BEFORE);
-        add(JsonPath::field("after"), 2 * columns + AFTER);
+        for (row, slot) in [(JsonPath::field("before"), BEFORE), (JsonPath::field("after"), AFTER)] {
+            wanted.add_kind(&row.below("payload"), 2 * columns + slot);
+            wanted.add_kind(&row, 2 * columns + slot);
+        }
         wanted.add(&JsonPath::field("schema"), 2 * columns + SCHEMA);
         let field = |paths: &&[JsonPath]| match &paths.first()?.steps[..] {
             [Step::Field(name)] => Some(name.clone()),
@@ -136,10 +138,8 @@ impl Debezium {
             (Semantic::VariableDecimal, Cell::Nested(..)) => {
                 variable_decimal(slot.of(text)).map(|text| Cell::Text(text.into()))
             }
-            (Semantic::Micros, Cell::Number(digits)) => digits.parse().ok().map(Cell::Micros),
-            (Semantic::Nanos, Cell::Number(digits)) => {
-                digits.parse::<i64>().ok().map(|nanos| Cell::Micros(nanos.div_euclid(1000)))
-            }
+            (Semantic::Micros, _) => plain.whole_number().map(Cell::Micros),
+            (Semantic::Nanos, _) => plain.whole_number().map(|nanos| Cell::Micros(nanos.div_euclid(1000))),
             _ => None,
         };
         converted.unwrap_or(plain)

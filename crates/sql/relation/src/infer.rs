@@ -205,7 +205,7 @@ impl FieldType {
                     _ => Self::Text,
                 }
             }
-            Kind::Number | Kind::Plain | Kind::Escaped => Self::Text,
+            Kind::Number | Kind::Plain | Kind::Escaped | Kind::Typed(_) => Self::Text,
         }
     }
 

@@ -6,6 +6,7 @@
 use daybook_value::Json;
 
 use crate::path::{JsonPath, Step};
+use crate::typed::Typed;
 
 /// Maximum nesting depth, to prevent stack overflow.
 const DEPTH_MAX: usize = 128;
@@ -14,6 +15,8 @@ const DEPTH_MAX: usize = 128;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct WantedPaths {
     slots: Vec<usize>,
+    /// Whether one of `slots` needs the text of an object or array, and not only its kind.
+    pub needs_text: bool,
     fields: Vec<(String, WantedPaths)>,
     elements: Vec<(usize, WantedPaths)>,
 }
@@ -26,14 +29,14 @@ impl WantedPaths {
 }
 
 /// The kind and byte range of the value found at a path. The range of a string excludes its quotes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Slot {
     pub kind: Kind,
     pub start: usize,
     pub end: usize,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) enum Kind {
     #[default]
     Missing,
@@ -47,6 +50,8 @@ pub(crate) enum Kind {
     Escaped,
     Object,
     Array,
+    /// A value of a binary format. Its range is empty.
+    Typed(Typed),
 }
 
 /// The byte at which the text stops being valid JSON.
@@ -57,6 +62,11 @@ pub(crate) struct InvalidJson {
 
 impl WantedPaths {
     pub fn add(&mut self, path: &JsonPath, slot: usize) {
+        self.add_kind(path, slot).needs_text = true;
+    }
+
+    /// Adds a slot of which only the kind is used. Returns the paths that begin with `path`.
+    pub fn add_kind(&mut self, path: &JsonPath, slot: usize) -> &mut Self {
         let mut at = self;
         for step in &path.steps {
             at = match step {
@@ -65,25 +75,60 @@ impl WantedPaths {
             };
         }
         at.slots.push(slot);
+        at
     }
 
     /// The paths below a field of an object. A name that matches no path exactly can match one in another case, unless
     /// the object has the exact name too: that is either in `exact` already, or overwrites the slots later.
-    fn field(&self, name: &[u8], exact: &mut FieldSet) -> Option<&Self> {
-        if let Some(index) = self.fields.iter().position(|(field, _)| field.as_bytes() == name) {
-            exact.insert(index);
-            return Some(&self.fields[index].1);
+    #[inline]
+    pub fn field(&self, name: &[u8], exact: &mut FieldSet) -> Option<&Self> {
+        match self.fields.get(exact.next) {
+            Some((field, below)) if is_same_name(field.as_bytes(), name) => {
+                exact.insert(exact.next);
+                Some(below)
+            }
+            _ => self.search(name, exact),
         }
-        let index = self.fields.iter().position(|(field, _)| eq_ignore_case(field, name))?;
-        (!exact.contains(index)).then(|| &self.fields[index].1)
     }
 
-    fn element(&self, index: usize) -> Option<&Self> {
+    fn search(&self, name: &[u8], exact: &mut FieldSet) -> Option<&Self> {
+        let mut similar = None;
+        for (index, (field, below)) in self.fields.iter().enumerate() {
+            if is_same_name(field.as_bytes(), name) {
+                exact.insert(index);
+                return Some(below);
+            }
+            if similar.is_none() && eq_ignore_case(field, name) {
+                similar = Some(index);
+            }
+        }
+        similar.filter(|index| !exact.contains(*index)).map(|index| &self.fields[index].1)
+    }
+
+    pub fn element(&self, index: usize) -> Option<&Self> {
         self.elements.iter().find(|(element, _)| *element == index).map(|(_, wanted)| wanted)
     }
 
+    #[inline]
+    pub fn has_paths_below(&self) -> bool {
+        !self.fields.is_empty() || !self.elements.is_empty()
+    }
+
+    #[inline]
+    pub fn fill(&self, slots: &mut [Slot], slot: Slot) {
+        self.slots.iter().for_each(|at| slots[*at] = slot);
+    }
+
+    /// Removes what an earlier field with the same name contained.
+    #[inline]
+    pub fn clear_below(&self, slots: &mut [Slot]) {
+        if self.has_paths_below() {
+            self.clear(slots);
+        }
+    }
+
     fn clear(&self, slots: &mut [Slot]) {
-        self.slots.iter().for_each(|slot| slots[*slot] = Slot::default());
+        self.fill(slots, Slot::default());
         self.fields.iter().for_each(|(_, below)| below.clear(slots));
         self.elements.iter().for_each(|(_, below)| below.clear(slots));
     }
@@ -91,22 +136,42 @@ impl WantedPaths {
 
 /// Indexes into [`WantedPaths::fields`], as bits. Only very wide tables need an allocation.
 #[derive(Default)]
-struct FieldSet {
-    first: u128,
+pub(crate) struct FieldSet {
+    first: u64,
     more: Vec<usize>,
+    /// The index after the last one inserted. Fields usually have the order of the columns.
+    next: usize,
 }
 
 impl FieldSet {
+    #[inline]
     fn insert(&mut self, index: usize) {
-        if index < u128::BITS as usize { self.first |= 1 << index } else { self.more.push(index) }
+        self.next = index + 1;
+        if index < u64::BITS as usize { self.first |= 1 << index } else { self.more.push(index) }
     }
 
     fn contains(&self, index: usize) -> bool {
-        if index < u128::BITS as usize { self.first & (1 << index) != 0 } else { self.more.contains(&index) }
+        if index < u64::BITS as usize { self.first & (1 << index) != 0 } else { self.more.contains(&index) }
     }
 }
 
+/// Names are short, so a call of `memcmp` would take longer than the comparison.
+#[inline]
+fn is_same_name(a: &[u8], b: &[u8]) -> bool {
+    fn ends<const N: usize>(a: &[u8], b: &[u8]) -> bool {
+        a.first_chunk::<N>() == b.first_chunk::<N>() && a.last_chunk::<N>() == b.last_chunk::<N>()
+    }
+    a.len() == b.len()
+        && match a.len() {
+            2..4 => ends::<2>(a, b),
+            4..=8 => ends::<4>(a, b),
+            9..=16 => ends::<8>(a, b),
+            _ => a == b,
+        }
+}
+
 /// Whether two names of the same length in bytes differ only in case.
+#[inline]
 pub(crate) fn eq_ignore_case(field: &str, name: &[u8]) -> bool {
     field.len() == name.len()
         && (field.as_bytes().eq_ignore_ascii_case(name)
@@ -123,6 +188,7 @@ fn child<K: PartialEq>(children: &mut Vec<(K, WantedPaths)>, key: K) -> &mut Wan
 }
 
 impl Slot {
+    #[inline]
     pub fn of<'t>(&self, text: &'t str) -> &'t str {
         &text[self.start..self.end]
     }
@@ -131,7 +197,12 @@ impl Slot {
 /// Reads `text`, one JSON value, and fills the slots. Where an object names a field twice, the last one counts.
 pub(crate) fn scan(text: &str, wanted: &WantedPaths, slots: &mut [Slot]) -> Result<(), InvalidJson> {
     slots.fill(Slot::default());
-    let mut scanner = Scanner { bytes: text.as_bytes(), at: 0, depth: 0 };
+    scan_from(text, 0, wanted, slots)
+}
+
+/// Like [`scan`], for the end of `text` from the byte `at`. The slots of other paths are unchanged.
+pub(crate) fn scan_from(text: &str, at: usize, wanted: &WantedPaths, slots: &mut [Slot]) -> Result<(), InvalidJson> {
+    let mut scanner = Scanner { bytes: text.as_bytes(), at, depth: 0 };
     scanner.blank();
     scanner.value(Some(wanted), slots)?;
     scanner.blank();
@@ -240,6 +311,27 @@ fn unicode(text: &str) -> (char, usize) {
     (char::REPLACEMENT_CHARACTER, 6)
 }
 
+/// The position of the first quote, backslash or control character from `at`, or the end. Tests eight bytes at once.
+#[inline(always)]
+fn plain_end(bytes: &[u8], mut at: usize) -> usize {
+    const EACH: u64 = u64::from_le_bytes([1; 8]);
+    // Sets the high bit of the first byte below `limit`, and of no byte before that one.
+    let below = |word: u64, limit: u64| word.wrapping_sub(EACH * limit) & !word & (EACH << 7);
+    while let Some(word) = bytes.get(at..).and_then(<[u8]>::first_chunk::<8>) {
+        let word = u64::from_le_bytes(*word);
+        let equal = |byte: u8| below(word ^ (EACH * u64::from(byte)), 1);
+        let found = below(word, 0x20) | equal(b'"') | equal(b'\\');
+        if found != 0 {
+            return at + found.trailing_zeros() as usize / 8;
+        }
+        at += 8;
+    }
+    while bytes.get(at).is_some_and(|byte| !matches!(byte, ..0x20 | b'"' | b'\\')) {
+        at += 1;
+    }
+    at
+}
+
 struct Scanner<'t> {
     bytes: &'t [u8],
     at: usize,
@@ -247,6 +339,7 @@ struct Scanner<'t> {
 }
 
 impl Scanner<'_> {
+    #[inline(always)]
     fn value(&mut self, wanted: Option<&WantedPaths>, slots: &mut [Slot]) -> Result<(), InvalidJson> {
         let mut start = self.at;
         let mut end = None;
@@ -265,8 +358,7 @@ impl Scanner<'_> {
             _ => return Err(self.fault()),
         };
         if let Some(wanted) = wanted {
-            let slot = Slot { kind, start, end: end.unwrap_or(self.at) };
-            wanted.slots.iter().for_each(|at| slots[*at] = slot);
+            wanted.fill(slots, Slot { kind, start, end: end.unwrap_or(self.at) });
         }
         Ok(())
     }
@@ -306,7 +398,7 @@ impl Scanner<'_> {
             self.expect(b':')?;
             self.blank();
             if let Some(below) = below {
-                below.clear(slots);
+                below.clear_below(slots);
             }
             self.value(below, slots)?;
             self.blank();
@@ -336,17 +428,21 @@ impl Scanner<'_> {
     }
 
     /// Skips a string. Returns true if it has no escapes.
+    #[inline(always)]
     fn string(&mut self) -> Result<bool, InvalidJson> {
-        self.at += 1;
-        let mut is_plain = true;
+        self.at = plain_end(self.bytes, self.at + 1);
+        if self.take(b'"') { Ok(true) } else { self.escaped_string().map(|()| false) }
+    }
+
+    /// Skips the rest of a string from its first escape.
+    fn escaped_string(&mut self) -> Result<(), InvalidJson> {
         loop {
             match self.peek() {
                 Some(b'"') => {
                     self.at += 1;
-                    return Ok(is_plain);
+                    return Ok(());
                 }
                 Some(b'\\') => {
-                    is_plain = false;
                     self.at += 1;
                     match self.peek() {
                         Some(b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't') => self.at += 1,
@@ -360,12 +456,13 @@ impl Scanner<'_> {
                         _ => return Err(self.fault()),
                     }
                 }
-                Some(0x20..) => self.at += 1,
+                Some(0x20..) => self.at = plain_end(self.bytes, self.at),
                 _ => return Err(self.fault()),
             }
         }
     }
 
+    #[inline(always)]
     fn number(&mut self) -> Result<(), InvalidJson> {
         self.take(b'-');
         if !self.take(b'0') {
@@ -381,6 +478,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
+    #[inline(always)]
     fn digits(&mut self) -> Result<(), InvalidJson> {
         let start = self.at;
         while self.peek().is_some_and(|byte| byte.is_ascii_digit()) {
@@ -397,22 +495,28 @@ impl Scanner<'_> {
         Ok(())
     }
 
+    #[inline(always)]
     fn blank(&mut self) {
         while matches!(self.peek(), Some(b' ' | b'\t' | b'\n' | b'\r')) {
             self.at += 1;
         }
     }
 
+    #[inline(always)]
     fn expect(&mut self, byte: u8) -> Result<(), InvalidJson> {
         if self.take(byte) { Ok(()) } else { Err(self.fault()) }
     }
 
+    #[inline(always)]
     fn take(&mut self, byte: u8) -> bool {
-        let found = self.peek() == Some(byte);
-        self.at += usize::from(found);
-        found
+        if self.peek() != Some(byte) {
+            return false;
+        }
+        self.at += 1;
+        true
     }
 
+    #[inline(always)]
     fn peek(&self) -> Option<u8> {
         self.bytes.get(self.at).copied()
     }

@@ -1,4 +1,4 @@
-//! A record's value as text that columns are read from.
+//! Reads a record's value in the format of its table.
 
 use std::borrow::Cow;
 
@@ -7,6 +7,8 @@ use daybook_text::SqlError;
 use crate::avro::Avro;
 use crate::columns::Mismatch;
 use crate::definition::Format;
+use crate::extract::{Extractor, Target};
+use crate::json::{self, Slot, WantedPaths};
 use crate::protobuf::Protobuf;
 
 #[derive(Debug)]
@@ -32,17 +34,54 @@ impl Payload {
         matches!(self, Self::Whole)
     }
 
+    /// Fills the slots, and returns the text that they refer to; `None` if the value is taken whole.
+    #[inline]
+    pub fn extract<'r>(
+        &self,
+        value: &'r [u8],
+        wanted: &WantedPaths,
+        slots: &mut [Slot],
+    ) -> Result<Option<Cow<'r, str>>, Mismatch> {
+        let (text, is_object) = if let Self::Json = self {
+            let text = utf8(value)?;
+            json::scan(text, wanted, slots)
+                .map_err(|fault| format!("the value is not valid JSON at byte {}", fault.at))?;
+            (text.into(), value.trim_ascii_start().first() == Some(&b'{'))
+        } else {
+            let Some(read) = self.read_binary(value, Target::Slots(wanted), slots)? else { return Ok(None) };
+            (read.text.into(), read.is_object)
+        };
+        if wanted.is_of_object() && !is_object {
+            return Err("the value is JSON, but not an object".to_owned());
+        }
+        Ok(Some(text))
+    }
+
     /// The value as JSON; `None` if it is taken whole.
     pub fn to_json<'r>(&self, value: &'r [u8]) -> Result<Option<Cow<'r, str>>, Mismatch> {
         match self {
-            Self::Whole => Ok(None),
-            Self::Avro(avro) => avro.to_json(value).map(|text| Some(Cow::Owned(text))),
-            Self::Protobuf(protobuf) => protobuf.to_json(value).map(|text| Some(Cow::Owned(text))),
-            Self::Json => {
-                let text = std::str::from_utf8(value)
-                    .map_err(|error| format!("the value is not valid UTF-8 at byte {}", error.valid_up_to()))?;
-                Ok(Some(Cow::Borrowed(text)))
-            }
+            Self::Json => Ok(Some(utf8(value)?.into())),
+            _ => Ok(self.read_binary(value, Target::Json, &mut [])?.map(|read| read.text.into())),
         }
     }
+
+    fn read_binary<'s>(
+        &self,
+        value: &[u8],
+        to: Target<'_>,
+        slots: &'s mut [Slot],
+    ) -> Result<Option<Extractor<'s>>, Mismatch> {
+        let mut out = Extractor::new(slots, value.len());
+        match self {
+            Self::Avro(avro) => avro.read(value, to, &mut out)?,
+            Self::Protobuf(protobuf) => protobuf.read(value, to, &mut out)?,
+            Self::Json | Self::Whole => return Ok(None),
+        }
+        Ok(Some(out))
+    }
+}
+
+#[inline]
+fn utf8(value: &[u8]) -> Result<&str, Mismatch> {
+    std::str::from_utf8(value).map_err(|error| format!("the value is not valid UTF-8 at byte {}", error.valid_up_to()))
 }

@@ -1,17 +1,19 @@
-//! Converts the Protocol Buffers binary encoding to JSON, from which columns are then read.
+//! Reads values in the binary encoding of Protocol Buffers.
 //!
 //! Field names come from the `.proto` text. A value may have a schema registry prefix: a zero byte, a four-byte schema
 //! id and the message's index in its file.
 
 mod parse;
+mod read;
 mod schema;
 mod tokens;
 mod wire;
-mod write;
 
 use daybook_text::SqlError;
 use schema::{MessageId, Schema};
 use wire::Wire;
+
+use crate::extract::{Extractor, Target};
 
 /// A zero byte and a four-byte schema id.
 const REGISTRY_PREFIX_BYTES: usize = 5;
@@ -33,11 +35,11 @@ impl Protobuf {
         Ok(Self { schema, message })
     }
 
-    /// Converts the value to JSON. The error describes the mismatch with the schema.
-    pub fn to_json(&self, value: &[u8]) -> Result<String, String> {
+    /// The error describes the mismatch with the schema.
+    pub fn read(&self, value: &[u8], to: Target<'_>, out: &mut Extractor<'_>) -> Result<(), String> {
         // No message begins with a byte 0: no field has the number 0.
         let bytes = if value.first() == Some(&0) { without_prefix(value).unwrap_or(value) } else { value };
-        write::message(&self.schema, self.message, bytes)
+        read::message(&self.schema, self.message, bytes, to, out)
             .map_err(|what| format!("the value does not match the Protobuf message: {what}"))
     }
 }
@@ -52,4 +54,4 @@ fn without_prefix(value: &[u8]) -> Option<&[u8]> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

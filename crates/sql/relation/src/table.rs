@@ -288,17 +288,10 @@ impl TableDecoder {
         columns.filter(|(_, column)| is_unchanged(column)).map(|(index, _)| index).collect()
     }
 
-    /// Converts the value to JSON and scans it. Returns `None` if the value is missing or the format is unstructured.
+    /// Fills the slots of the value. Returns `None` if the value is missing or the format is unstructured.
     fn read_value<'r>(&mut self, record: &'r Record) -> Result<Option<Cow<'r, str>>, Mismatch> {
-        self.value_slots.fill(Slot::default());
         let Some(value) = &record.value else { return Ok(None) };
-        let Some(text) = self.payload.to_json(value)? else { return Ok(None) };
-        json::scan(&text, &self.value, &mut self.value_slots)
-            .map_err(|fault| format!("the value is not valid JSON at byte {}", fault.at))?;
-        if self.value.is_of_object() && !text.trim_start().starts_with('{') {
-            return Err("the value is JSON, but not an object".to_owned());
-        }
-        Ok(Some(text))
+        self.payload.extract(value, &self.value, &mut self.value_slots)
     }
 
     fn read_key(&mut self, record: &Record) -> Result<(), Mismatch> {
@@ -363,6 +356,7 @@ impl TableDecoder {
                     (Some(text), Some(slot)) => match typed {
                         Some(_) if Debezium::is_unchanged(text, *slot) => Cell::Null,
                         Some(debezium) => debezium.cell(*index, text, *slot),
+                        None if column.builder.push_directly(text, slot) => continue,
                         None => Cell::of(text, *slot),
                     },
                     _ => Cell::Null,

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-mod decoding;
+pub mod decoding;
 mod keys;
 mod log;
 mod parsing;

@@ -95,12 +95,15 @@ pub(crate) fn integer(text: &str) -> Option<i64> {
 }
 
 pub(crate) fn float(text: &str) -> Option<f64> {
+    // A value too large for a float is invalid, not infinity.
+    if let Some(value) = text.parse().ok().filter(|value: &f64| value.is_finite()) {
+        return Some(value);
+    }
     match text.to_ascii_lowercase().as_str() {
         "nan" => Some(f64::NAN),
         "infinity" | "inf" => Some(f64::INFINITY),
         "-infinity" | "-inf" => Some(f64::NEG_INFINITY),
-        // A value too large for a float is invalid, not infinity.
-        _ => text.parse().ok().filter(|value: &f64| value.is_finite()),
+        _ => None,
     }
 }
 
@@ -256,6 +259,9 @@ pub(crate) fn iso_interval(text: &str) -> Option<(i32, i32, i64)> {
 
 /// Microseconds of a number of milliseconds, which may have a fraction.
 pub(crate) fn millis(text: &str) -> Option<i64> {
+    if let Ok(millis) = text.parse::<i64>() {
+        return millis.checked_mul(1000);
+    }
     let (is_negative, digits) = Digits::read(text)?.at_scale(3)?;
     let value = digits.iter().try_fold(0_i64, |value, digit| value.checked_mul(10)?.checked_add((*digit).into()))?;
     Some(if is_negative { -value } else { value })
@@ -320,12 +326,14 @@ struct TimeReader<'t> {
 }
 
 impl<'t> TimeReader<'t> {
+    #[inline(always)]
     fn new(text: &'t str) -> Self {
-        let text = text.trim();
+        let text = if matches!(text.as_bytes(), [b'0'..=b'9', .., b'0'..=b'Z']) { text } else { text.trim() };
         let without_era = text.strip_suffix(" BC");
         Self { bytes: without_era.unwrap_or(text).as_bytes(), at: 0, is_bc: without_era.is_some() }
     }
 
+    #[inline(always)]
     fn date(&mut self) -> Option<i64> {
         let year = self.digits(4, 7).filter(|year| (1..=YEAR_MAX).contains(year))?;
         let year = if self.is_bc { 1 - year } else { year };
@@ -337,10 +345,12 @@ impl<'t> TimeReader<'t> {
             .then(|| days_since_1970(year, month, day))
     }
 
+    #[inline(always)]
     fn separator(&mut self) -> Option<()> {
         self.take(b'T').or_else(|| self.take(b't')).or_else(|| self.take(b' '))
     }
 
+    #[inline(always)]
     fn time(&mut self) -> Option<i64> {
         let hour = self.digits(2, 2)?;
         self.take(b':')?;
@@ -374,18 +384,18 @@ impl<'t> TimeReader<'t> {
     }
 
     /// Microseconds; further digits are rounded.
+    #[inline(always)]
     fn fraction(&mut self) -> Option<i64> {
         let start = self.at;
+        let micros = self.digits(1, 6)? * [100_000, 10_000, 1000, 100, 10, 1][self.at - start - 1];
+        let rounds_up = matches!(self.bytes.get(self.at), Some(b'5'..=b'9'));
         while self.bytes.get(self.at).is_some_and(u8::is_ascii_digit) {
             self.at += 1;
         }
-        let digits = &self.bytes[start..self.at];
-        let kept = digits.iter().chain(std::iter::repeat(&b'0')).take(6);
-        let micros = kept.fold(0, |value, digit| value * 10 + i64::from(digit - b'0'));
-        let rounds_up = digits.get(6).is_some_and(|digit| *digit >= b'5');
-        (!digits.is_empty()).then_some(micros + i64::from(rounds_up))
+        Some(micros + i64::from(rounds_up))
     }
 
+    #[inline(always)]
     fn digits(&mut self, min: usize, max: usize) -> Option<i64> {
         let mut value = 0;
         let mut count = 0;
@@ -397,10 +407,9 @@ impl<'t> TimeReader<'t> {
         (count >= min).then_some(value)
     }
 
+    #[inline(always)]
     fn take(&mut self, byte: u8) -> Option<()> {
-        let found = self.bytes.get(self.at) == Some(&byte);
-        self.at += usize::from(found);
-        found.then_some(())
+        (self.bytes.get(self.at) == Some(&byte)).then(|| self.at += 1)
     }
 
     fn is_at_end(&self) -> bool {

@@ -3,6 +3,14 @@
 use proptest::prelude::*;
 
 use super::Avro;
+use crate::extract::{Extractor, Target};
+
+impl Avro {
+    fn to_json(&self, value: &[u8]) -> Result<String, String> {
+        let mut out = Extractor::new(&mut [], value.len());
+        self.read(value, Target::Json, &mut out).map(|()| out.text)
+    }
+}
 
 /// A number as Avro writes it.
 fn long(value: i64) -> Vec<u8> {
@@ -20,7 +28,7 @@ fn text(value: &str) -> Vec<u8> {
     [long(value.len() as i64), value.as_bytes().to_vec()].concat()
 }
 
-const SCHEMA: &str = r#"{"type": "record", "name": "Order", "namespace": "shop", "fields": [
+pub const SCHEMA: &str = r#"{"type": "record", "name": "Order", "namespace": "shop", "fields": [
     {"name": "id", "type": "long"},
     {"name": "customer", "type": ["null", "string"]},
     {"name": "amount", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
@@ -35,7 +43,7 @@ const SCHEMA: &str = r#"{"type": "record", "name": "Order", "namespace": "shop",
     {"name": "next", "type": ["null", "Order"]}
 ]}"#;
 
-fn order() -> Vec<u8> {
+pub fn order() -> Vec<u8> {
     [
         long(-7),
         long(1),

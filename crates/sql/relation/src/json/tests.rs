@@ -128,3 +128,26 @@ proptest! {
         prop_assert_eq!(normalised(&normal, whole(&normal).expect("it is JSON")), normal);
     }
 }
+
+#[test]
+fn a_string_ends_at_any_position_in_a_word() {
+    for byte in 0..=u8::MAX {
+        for (at, filler) in (0..20).zip([b' ', b'#', b']', 0x80, 0xff].into_iter().cycle()) {
+            let mut bytes = [filler; 20];
+            bytes[at] = byte;
+            let ends = byte < 0x20 || byte == b'"' || byte == b'\\';
+            assert_eq!(super::plain_end(&bytes, 0), if ends { at } else { 20 });
+        }
+    }
+}
+
+#[test]
+fn every_byte_of_a_name_is_compared() {
+    for length in 0..20 {
+        let name = vec![b'a'; length];
+        assert!(super::is_same_name(&name, &name));
+        for at in 0..length {
+            assert!(!super::is_same_name(&name, &[&name[..at], b"b", &name[at + 1..]].concat()));
+        }
+    }
+}

@@ -3,8 +3,16 @@
 use proptest::prelude::*;
 
 use super::Protobuf;
+use crate::extract::{Extractor, Target};
 
-const SCHEMA: &str = r#"
+impl Protobuf {
+    fn to_json(&self, value: &[u8]) -> Result<String, String> {
+        let mut out = Extractor::new(&mut [], value.len());
+        self.read(value, Target::Json, &mut out).map(|()| out.text)
+    }
+}
+
+pub const SCHEMA: &str = r#"
     // What the shop sends.
     syntax = "proto3";
     package shop.v1;
@@ -34,7 +42,7 @@ const SCHEMA: &str = r#"
     service Shop { rpc Get(Order) returns (Other) { option x = 1; } }
 "#;
 
-fn order() -> Vec<u8> {
+pub fn order() -> Vec<u8> {
     let mut out = Vec::new();
     out.extend([0x08, 0xf9, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01]); // id: -7
     out.extend([0x12, 0x01, b'a']); // customer

@@ -23,6 +23,7 @@ impl<'a> Wire<'a> {
     }
 
     /// The next field's number and value, or `None` at the end.
+    #[inline]
     pub fn field(&mut self) -> Result<Option<(u32, Raw<'a>)>, String> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -42,6 +43,7 @@ impl<'a> Wire<'a> {
         Ok(Some((number, raw)))
     }
 
+    #[inline]
     pub fn varint(&mut self) -> Result<u64, String> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
@@ -54,10 +56,12 @@ impl<'a> Wire<'a> {
         Err("a number is too long".to_owned())
     }
 
+    #[inline]
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], String> {
         Ok(self.take(N)?.try_into().expect("the length was checked"))
     }
 
+    #[inline]
     fn take(&mut self, length: usize) -> Result<&'a [u8], String> {
         let (taken, rest) = self.rest.split_at_checked(length).ok_or("unexpected end of data")?;
         self.rest = rest;
