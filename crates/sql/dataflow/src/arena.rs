@@ -1,12 +1,14 @@
 //! Many short byte strings in one allocation.
 
-#[derive(Default)]
-pub(crate) struct Arena {
+/// A list of byte strings that can only grow.
+#[derive(Debug, Default)]
+pub struct Arena {
     bytes: Vec<u8>,
     ends: Vec<usize>,
 }
 
 impl Arena {
+    #[inline]
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         self.ends.push(self.bytes.len());
@@ -16,6 +18,11 @@ impl Arena {
         self.ends.len()
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.ends.is_empty()
+    }
+
+    #[inline]
     pub fn get(&self, index: usize) -> &[u8] {
         let start = if index == 0 { 0 } else { self.ends[index - 1] };
         &self.bytes[start..self.ends[index]]

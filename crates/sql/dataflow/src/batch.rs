@@ -47,7 +47,7 @@ impl ZBatch {
     }
 
     /// All rows of `parts` under `schema`.
-    pub(crate) fn concat(schema: &SchemaRef, mut parts: Vec<Self>) -> Result<Self, ArrowError> {
+    pub fn concat(schema: &SchemaRef, mut parts: Vec<Self>) -> Result<Self, ArrowError> {
         parts.retain(|part| !part.is_empty());
         match parts.len() {
             0 => Ok(Self::empty(Arc::clone(schema))),
@@ -77,11 +77,17 @@ impl ZBatch {
             return Ok(self);
         }
         let encoded = codec.encode(self.rows.columns())?;
+        Ok(self.merge_equal(|index| encoded.row(index))?.0)
+    }
+
+    /// Merges the rows for which `encoded` gives equal bytes, and drops those whose weights sum to zero. Also returns the
+    /// index that each remaining row had, unless all remain.
+    pub fn merge_equal<'a>(self, encoded: impl Fn(usize) -> &'a [u8]) -> Result<(Self, Option<Vec<u32>>), ArrowError> {
         // For each distinct row: its first index and its total weight.
         let mut sums: HashMap<&[u8], usize> = HashMap::with_capacity(self.len());
         let mut kept: Vec<(u32, i64)> = Vec::with_capacity(self.len());
         for (index, weight) in self.weights.iter().enumerate() {
-            let at = *sums.entry(encoded.row(index)).or_insert_with(|| {
+            let at = *sums.entry(encoded(index)).or_insert_with(|| {
                 kept.push((index as u32, 0));
                 kept.len() - 1
             });
@@ -89,10 +95,10 @@ impl ZBatch {
         }
         kept.retain(|(_, weight)| *weight != 0);
         if kept.len() == self.len() {
-            return Ok(self);
+            return Ok((self, None));
         }
-        let (indices, weights) = kept.into_iter().unzip();
-        self.take(indices, weights)
+        let (indices, weights): (Vec<_>, _) = kept.into_iter().unzip();
+        Ok((self.take(indices.clone(), weights)?, Some(indices)))
     }
 }
 

@@ -54,8 +54,7 @@ impl RowCodec {
     pub fn decode<'a>(&self, rows: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<ArrayRef>, ArrowError> {
         let Some(converter) = &self.converter else { return Ok(Vec::new()) };
         let parser = converter.parser();
-        // The rows borrow from the parser.
-        let rows: Vec<_> = rows.into_iter().map(|row| parser.parse(row)).collect();
+        let rows = rows.into_iter().map(|row| parser.parse(row));
         Ok(converter.convert_rows(rows)?.into_iter().map(clear_beneath_nulls).collect())
     }
 }
@@ -106,6 +105,7 @@ pub(crate) struct Encoded {
 }
 
 impl Encoded {
+    #[inline]
     pub fn row(&self, index: usize) -> &[u8] {
         self.rows.as_ref().map_or(&[], |rows| rows.row(index).data())
     }

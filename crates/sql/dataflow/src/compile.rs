@@ -45,6 +45,8 @@ pub(crate) struct Node {
     pub schema: SchemaRef,
     /// Columns that identify a row of its output.
     pub key: Option<Vec<usize>>,
+    /// Whether its output has no retractions.
+    pub append_only: bool,
     pub name: &'static str,
     pub detail: String,
 }
@@ -242,8 +244,9 @@ impl Compiler<'_> {
         key: Option<Vec<usize>>,
         about: NodeDescription,
     ) -> usize {
+        let append_only = !operator.retracts() && inputs.iter().all(|input| self.nodes[*input].append_only);
         let operator = NodeOperator::Other(Box::new(operator));
-        self.nodes.push(Node { operator, inputs, schema, key, name: about.name, detail: about.detail });
+        self.nodes.push(Node { operator, inputs, schema, key, append_only, name: about.name, detail: about.detail });
         self.nodes.len() - 1
     }
 

@@ -15,6 +15,8 @@ pub struct Source {
     pub id: SourceId,
     /// Whether the source provides [`Input::Keyed`] rather than [`Input::Changes`].
     pub keyed: bool,
+    /// Whether the source never retracts a row.
+    pub append_only: bool,
     /// Columns of the table that identify a row, where that is known.
     pub key: Option<Vec<usize>>,
 }

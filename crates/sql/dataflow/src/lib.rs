@@ -25,6 +25,7 @@ mod varint;
 #[cfg(test)]
 mod tests;
 
+pub use arena::Arena;
 pub use batch::ZBatch;
 pub use codec::with_one_zero;
 pub use dataflow::{Dataflow, OperatorStatus, compile};

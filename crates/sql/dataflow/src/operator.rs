@@ -19,6 +19,11 @@ pub(crate) trait Operator: Send {
     /// Returns the change to the output. `first` marks the first step, before which the output is empty.
     fn step(&mut self, inputs: &[&ZBatch], first: bool) -> Result<ZBatch, DataflowError>;
 
+    /// Whether insertions into the inputs can cause a retraction in the output.
+    fn retracts(&self) -> bool {
+        true
+    }
+
     fn states(&self) -> Vec<&dyn State> {
         Vec::new()
     }

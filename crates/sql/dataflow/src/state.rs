@@ -12,7 +12,7 @@ use hashbrown::hash_map::EntryRef;
 pub(crate) use group::Group;
 pub(crate) use keyed::{LastRow, RowVersion};
 
-use crate::DataflowError;
+use crate::{Arena, DataflowError};
 
 /// The approximate memory overhead per key, excluding the key and entry bytes.
 const SLOT_BYTES: usize = 64;
@@ -87,7 +87,7 @@ pub(crate) struct Cache<E> {
     /// Whether every entry of the table is also in memory.
     complete: bool,
     /// Keys whose slots are dirty.
-    dirty: Vec<Box<[u8]>>,
+    dirty: Arena,
     size: Size,
 }
 
@@ -101,7 +101,7 @@ impl<E: Entry> Cache<E> {
     /// `fresh`: the table is known to be empty.
     pub fn new(table: Option<Table>, fresh: bool) -> Self {
         let complete = fresh || table.is_none();
-        Self { slots: HashMap::new(), table, complete, dirty: Vec::new(), size: Size::default() }
+        Self { slots: HashMap::new(), table, complete, dirty: Arena::default(), size: Size::default() }
     }
 
     /// Returns the entry for a key, or `None` if it is neither in memory nor in the table.
@@ -131,7 +131,7 @@ impl<E: Entry> Cache<E> {
         if stored {
             self.size.dirty_bytes += bytes_now.abs_diff(bytes) + if was_dirty { 0 } else { key.len() + SLOT_BYTES };
             if !was_dirty {
-                self.dirty.push(key.into());
+                self.dirty.push(key);
             }
         } else if empty {
             self.forget(key);
@@ -191,14 +191,14 @@ impl<E: Entry> State for Cache<E> {
 
     fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), StateError> {
         let Some(table) = self.table.clone() else { return Ok(()) };
-        for key in std::mem::take(&mut self.dirty) {
-            let slot = self.slots.get_mut(&*key).expect("a dirty slot isn't dropped");
+        for key in std::mem::take(&mut self.dirty).iter() {
+            let slot = self.slots.get_mut(key).expect("a dirty slot isn't dropped");
             let bytes = slot.entry.bytes();
-            slot.entry.save(&table, &key, batch)?;
+            slot.entry.save(&table, key, batch)?;
             slot.dirty = false;
             self.size.bytes = self.size.bytes + slot.entry.bytes() - bytes;
             if slot.entry.is_empty() {
-                self.forget(&key);
+                self.forget(key);
             }
         }
         self.size.dirty_bytes = 0;

@@ -61,7 +61,7 @@ impl Compiled {
             let relation = Input::of(scan)?;
             let id = self.inputs.iter().position(|input| input.id() == relation.id())?;
             let key = relation.key_columns().filter(|_| relation.is_keyed()).map(<[usize]>::to_vec);
-            Some(Source { id: SourceId(id), keyed: relation.is_keyed(), key })
+            Some(Source { id: SourceId(id), keyed: relation.is_keyed(), append_only: !relation.is_keyed(), key })
         };
         compile(&self.plan, self.context.state(), &source, tables)
     }

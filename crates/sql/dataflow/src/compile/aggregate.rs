@@ -44,7 +44,9 @@ impl Compiler<'_> {
             .map(|call| self.call(call, schema, &mut extremes))
             .collect::<Result<Vec<_>, CompileError>>()?;
         let groups = self.cache("groups")?;
-        let operator = AggregateOperator { keys, key_codec, calls, output: Arc::clone(&output), groups, extremes };
+        let append_only = self.nodes[input].append_only;
+        let operator =
+            AggregateOperator { keys, key_codec, calls, output: Arc::clone(&output), groups, extremes, append_only };
         let name = if aggregate.aggr_expr.is_empty() { "Distinct" } else { "Aggregate" };
         Ok(self.add(operator, vec![input], output, key, NodeDescription::new(name, detail)))
     }

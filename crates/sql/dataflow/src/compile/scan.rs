@@ -61,6 +61,7 @@ impl Compiler<'_> {
             inputs: Vec::new(),
             schema,
             key,
+            append_only: source.append_only,
             name: if source.keyed { "LastRows" } else { "Source" },
             detail: scan.table_name.to_string(),
         });

@@ -1,5 +1,5 @@
-//! Retractable aggregates. Counts and sums add and subtract; min and max keep all values sorted. The output retracts
-//! the old row and inserts the new row of each changed group.
+//! Retractable aggregates. Counts and sums add and subtract; min and max keep all values sorted, unless none can be
+//! retracted. The output retracts the old row and inserts the new row of each changed group.
 
 mod call;
 mod column;
@@ -15,7 +15,7 @@ use super::Operator;
 use super::project::evaluate;
 use crate::arena::Arena;
 use crate::codec::{RowCodec, batch_of};
-use crate::state::{Cache, State};
+use crate::state::{Cache, Group, State};
 use crate::{DataflowError, ZBatch};
 
 pub(crate) use call::{Call, Extreme, Kind};
@@ -31,6 +31,8 @@ pub(crate) struct Aggregate {
     pub groups: Cache<Totals>,
     /// Values of calls that keep them.
     pub extremes: Vec<Extreme>,
+    /// Whether the input has no retractions.
+    pub append_only: bool,
 }
 
 impl Operator for Aggregate {
@@ -105,16 +107,27 @@ impl Aggregate {
         })?;
         for (call, values) in self.calls.iter().zip(&changes.values) {
             if let (Kind::Extreme { at, .. } | Kind::CountDistinct { at }, Some(values)) = (&call.kind, values) {
-                self.extremes[*at].values.update(key, |kept| {
-                    for index in &changes.members[group] {
-                        if values.counts[*index] != 0 {
-                            kept.add(values.rows.row(*index), values.counts[*index]);
-                        }
-                    }
+                let counted = changes.members(group).filter(|index| values.counts[*index] != 0);
+                let row = |index| values.rows.row(index);
+                self.extremes[*at].values.update(key, |kept| match call.kind {
+                    Kind::Extreme { greatest, .. } if self.append_only => keep_best(kept, counted.map(row), greatest),
+                    _ => counted.for_each(|index| kept.add(row(index), values.counts[index])),
                 })?;
             }
         }
         Ok(())
+    }
+}
+
+/// Replaces the greatest or least value of `kept` if one of `values` is better.
+fn keep_best<'a>(kept: &mut Group, values: impl Iterator<Item = &'a [u8]>, greatest: bool) {
+    let (best, before) = if greatest { (values.max(), kept.last()) } else { (values.min(), kept.first()) };
+    let Some(best) = best else { return };
+    if before.is_none_or(|before| if greatest { best > before } else { best < before }) {
+        if let Some(before) = before.map(<[u8]>::to_vec) {
+            kept.change(&before, |counts| counts.weight = 0);
+        }
+        kept.add(best, 1);
     }
 }
 
@@ -127,8 +140,9 @@ struct Changes {
     sums: Vec<Vec<Sum>>,
     /// By call, for those that keep values.
     values: Vec<Option<call::Values>>,
-    /// The rows of each group, if some call keeps values.
-    members: Vec<Vec<usize>>,
+    /// If some call keeps values: the first row of each group, and for each row the next one of its group.
+    first_member: Vec<Option<u32>>,
+    next_member: Vec<Option<u32>>,
 }
 
 impl Changes {
@@ -144,7 +158,7 @@ impl Changes {
                 keys.len() as u32 - 1
             }));
         }
-        if aggregate.keys.is_empty() && keys.len() == 0 {
+        if aggregate.keys.is_empty() && keys.is_empty() {
             keys.push(&[]);
         }
         let mut rows = vec![0i64; keys.len()];
@@ -156,11 +170,18 @@ impl Changes {
             sums.push(call.sums(input, &of_row, keys.len())?);
             values.push(call.values(input, &aggregate.extremes)?);
         }
-        let mut members = Vec::new();
+        let (mut first_member, mut next_member) = (Vec::new(), Vec::new());
         if values.iter().any(Option::is_some) {
-            members.resize(keys.len(), Vec::new());
-            of_row.iter().enumerate().for_each(|(index, group)| members[*group as usize].push(index));
+            (first_member, next_member) = (vec![None; keys.len()], vec![None; input.len()]);
+            for (index, group) in of_row.iter().enumerate().rev() {
+                next_member[index] = first_member[*group as usize].replace(index as u32);
+            }
         }
-        Ok(Self { keys, rows, sums, values, members })
+        Ok(Self { keys, rows, sums, values, first_member, next_member })
+    }
+
+    fn members(&self, group: usize) -> impl Iterator<Item = usize> {
+        std::iter::successors(self.first_member[group], |index| self.next_member[*index as usize])
+            .map(|index| index as usize)
     }
 }

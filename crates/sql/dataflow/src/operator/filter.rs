@@ -20,6 +20,10 @@ impl Operator for Filter {
         let holds = self.predicate.evaluate(&input.rows)?.into_array(input.len())?;
         keep(input, as_boolean_array(&holds)?)
     }
+
+    fn retracts(&self) -> bool {
+        false
+    }
 }
 
 /// Keeps the rows where `holds` is true, treating null as false.

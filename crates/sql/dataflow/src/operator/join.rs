@@ -80,6 +80,10 @@ impl Operator for Join {
         Ok(ZBatch::concat(&self.output, parts)?)
     }
 
+    fn retracts(&self) -> bool {
+        self.left.keep != SideOutput::Nothing || self.right.keep != SideOutput::Nothing
+    }
+
     fn states(&self) -> Vec<&dyn State> {
         vec![&self.left.rows, &self.right.rows]
     }

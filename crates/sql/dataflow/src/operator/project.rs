@@ -21,6 +21,10 @@ impl Operator for Project {
         let rows = batch_of(&self.schema, evaluate(&self.expressions, input)?, input.len())?;
         Ok(ZBatch { rows, weights: input.weights.clone() })
     }
+
+    fn retracts(&self) -> bool {
+        false
+    }
 }
 
 /// The values of `expressions` over the rows of `input`.

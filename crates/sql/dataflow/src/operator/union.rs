@@ -13,4 +13,8 @@ impl Operator for Union {
     fn step(&mut self, inputs: &[&ZBatch], _first: bool) -> Result<ZBatch, DataflowError> {
         Ok(ZBatch::concat(&self.schema, inputs.iter().copied().cloned().collect())?)
     }
+
+    fn retracts(&self) -> bool {
+        false
+    }
 }

@@ -90,6 +90,8 @@ impl Group {
                 let at = rows.binary_search_by(|(other, _)| (**other).cmp(row));
                 let at = at.unwrap_or_else(|at| {
                     self.bytes += row.len() + ROW_BYTES;
+                    // Most groups have one row, and a vector would begin with space for four.
+                    rows.reserve_exact(usize::from(rows.is_empty()));
                     rows.insert(at, (row.into(), RowCounts::default()));
                     at
                 });

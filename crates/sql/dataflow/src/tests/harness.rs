@@ -23,6 +23,9 @@ use crate::{
 
 pub(super) const TABLES: [&str; 2] = ["a", "b"];
 
+/// The key in the metadata of a schema that marks a table without deletions.
+pub(super) const APPEND_ONLY: &str = "append_only";
+
 /// A row of the tables' schema.
 pub(super) type Row = Vec<ScalarValue>;
 
@@ -334,7 +337,12 @@ fn make(
     let plan = optimize_for_maintenance(plan, &context.state())?;
     let source = |scan: &TableScan| {
         let at = TABLES.iter().position(|name| *name == scan.table_name.table())?;
-        Some(Source { id: SourceId(at), keyed: keyed[at], key: None })
+        Some(Source {
+            id: SourceId(at),
+            keyed: keyed[at],
+            append_only: schemas[at].metadata().contains_key(APPEND_ONLY),
+            key: None,
+        })
     };
     let state = match tables {
         Some(tables) => StateTables::stored(tables).with_memory_bytes_max(memory.unwrap_or(usize::MAX)),

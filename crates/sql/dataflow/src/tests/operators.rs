@@ -1,8 +1,10 @@
 //! One query for each operator, which operators it becomes, and what is refused.
 
+use std::collections::HashMap;
+
 use datafusion::logical_expr::TableScan;
 
-use super::harness::{Harness, TABLES, batch, context, row, schema};
+use super::harness::{APPEND_ONLY, Harness, TABLES, batch, context, row, schema};
 use crate::{CompileError, Source, SourceId, StateTables, compile, optimize_for_maintenance};
 
 /// The operators of a query, without its sources.
@@ -119,7 +121,7 @@ fn refusal(sql: &str) -> String {
     let plan = runtime.block_on(context.state().create_logical_plan(sql)).expect("a plan");
     let source = |scan: &TableScan| {
         let at = TABLES.iter().position(|name| *name == scan.table_name.table())?;
-        Some(Source { id: SourceId(at), keyed: false, key: None })
+        Some(Source { id: SourceId(at), keyed: false, append_only: false, key: None })
     };
     let compiled = optimize_for_maintenance(plan, &context.state())
         .and_then(|plan| compile(&plan, &context.state(), &source, StateTables::in_memory()));
@@ -147,7 +149,7 @@ fn state_of_another_query_is_not_taken_for_ones_own() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         let plan = runtime.block_on(context.state().create_logical_plan(sql)).expect("a plan");
         let plan = optimize_for_maintenance(plan, &context.state()).expect("a plan");
-        let source = |_: &TableScan| Some(Source { id: SourceId(0), keyed: false, key: None });
+        let source = |_: &TableScan| Some(Source { id: SourceId(0), keyed: false, append_only: false, key: None });
         compile(&plan, &context.state(), &source, StateTables::stored(tables.clone()))
     };
     let mut dataflow = make("SELECT k, count(*) FROM a GROUP BY k").expect("compiles");
@@ -158,4 +160,33 @@ fn state_of_another_query_is_not_taken_for_ones_own() {
     assert!(make("SELECT k, count(*) FROM a GROUP BY k").is_ok());
     let other = make("SELECT k, sum(n) FROM a GROUP BY k");
     assert!(matches!(other, Err(CompileError::StateOfAnotherPlan)));
+}
+
+fn append_only(sql: &str) -> Harness {
+    let marked = (*schema(true)).clone().with_metadata(HashMap::from([(APPEND_ONLY.to_owned(), String::new())]));
+    Harness::build(sql, [marked.clone().into(), marked.into()], [false; 2], Some(usize::MAX)).unwrap()
+}
+
+#[test]
+fn min_and_max_keep_one_value_if_none_can_be_retracted() {
+    // The group, and one value for each call.
+    for (from, has_three_rows) in [
+        ("a WHERE id >= 0", true),
+        ("(SELECT a.n FROM a JOIN b ON a.id = b.id UNION ALL SELECT n FROM b)", true),
+        ("(SELECT coalesce(b.n, a.id + 100) AS n FROM a LEFT JOIN b ON a.id = b.id)", false),
+        ("(SELECT sum(n) AS n FROM a GROUP BY k)", false),
+    ] {
+        let mut harness = append_only(&format!("SELECT min(n), max(n) FROM {from}"));
+        for (id, n) in [None, Some(5), Some(9), Some(9), Some(-7), Some(2)].into_iter().enumerate() {
+            for table in 0..2 {
+                harness.insert(table, row(id as i64, Some(id as i32 % 2), None, n)).step();
+            }
+            if id == 2 {
+                harness.reopen();
+            }
+        }
+        harness.check();
+        let aggregate = harness.dataflow().operators().into_iter().find(|operator| operator.name == "Aggregate");
+        assert_eq!(aggregate.unwrap().state_rows == 3, has_three_rows, "{from}");
+    }
 }

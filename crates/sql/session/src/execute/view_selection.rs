@@ -38,7 +38,12 @@ impl Selection {
         let view = views.pop()??;
         let plan = optimize_for_maintenance(plan.ok()?.data, context.state()).ok()?;
         let source = |scan: &TableScan| {
-            (view_of(scan)?.name() == view.name()).then_some(Source { id: SourceId(0), keyed: false, key: None })
+            (view_of(scan)?.name() == view.name()).then_some(Source {
+                id: SourceId(0),
+                keyed: false,
+                append_only: false,
+                key: None,
+            })
         };
         let dataflow = compile(&plan, context.state(), &source, StateTables::in_memory()).ok()?;
         let operators = dataflow.operators();
