@@ -1,15 +1,19 @@
 //! A view's recent changes, used for reads at earlier LSNs and for subscriptions.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use datafusion::arrow::error::ArrowError;
 use daybook_dataflow::ZBatch;
 use daybook_types::{Lsn, TimestampMs};
 
 use crate::Retain;
+use crate::row_codec::{EncodedRows, RowCodec};
 
 /// The approximate memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
+/// The limit for the encoded rows that are kept until the next checkpoint.
+const ENCODED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The changes of one step.
 #[derive(Clone, Debug)]
@@ -35,6 +39,9 @@ pub(crate) struct Window {
     stored: VecDeque<Lsn>,
     /// The size of the changes added since the last checkpoint, including any already removed.
     dirty_bytes: usize,
+    /// The encoded rows of the changes since the last checkpoint, as far as they fit.
+    encoded: BTreeMap<Lsn, Arc<EncodedRows>>,
+    encoded_bytes: usize,
 }
 
 /// Why an earlier LSN is unavailable.
@@ -50,7 +57,16 @@ impl Window {
         let oldest = changes.first().map_or(lsn, |first| first.after);
         let bytes = changes.iter().map(|change| bytes_of(change)).sum();
         let stored = changes.iter().map(|change| change.lsn).collect();
-        Self { oldest, changes: changes.into(), bytes, retain, stored, dirty_bytes: 0 }
+        Self {
+            oldest,
+            changes: changes.into(),
+            bytes,
+            retain,
+            stored,
+            dirty_bytes: 0,
+            encoded: BTreeMap::new(),
+            encoded_bytes: 0,
+        }
     }
 
     /// Changes that are not on disk yet.
@@ -68,7 +84,23 @@ impl Window {
     /// Records that new changes were written and expired ones were deleted.
     pub fn committed(&mut self) {
         self.stored = self.changes.iter().map(|change| change.lsn).collect();
-        self.dirty_bytes = 0;
+        (self.dirty_bytes, self.encoded, self.encoded_bytes) = Default::default();
+    }
+
+    /// Keeps the encoded rows of the change at `lsn` for the next checkpoint, and for reads at an earlier LSN.
+    pub fn cache_encoded(&mut self, lsn: Lsn, rows: &Arc<EncodedRows>) {
+        self.encoded_bytes += rows.bytes();
+        // Two changes with the same LSN could not be distinguished.
+        if self.changes.back().is_some_and(|last| last.lsn >= lsn) || self.encoded_bytes > ENCODED_BYTES_MAX {
+            self.encoded.remove(&lsn);
+        } else {
+            self.encoded.insert(lsn, Arc::clone(rows));
+        }
+    }
+
+    /// The encoded rows of one of the window's changes.
+    pub fn encoded(&self, change: &Change, codec: &RowCodec) -> Result<Arc<EncodedRows>, ArrowError> {
+        self.encoded.get(&change.lsn).cloned().map_or_else(|| codec.encode(&change.batch.rows).map(Arc::new), Ok)
     }
 
     pub fn dirty_bytes(&self) -> usize {
@@ -82,7 +114,7 @@ impl Window {
     /// Discards the history before `lsn`.
     pub fn restart(&mut self, lsn: Lsn) {
         self.changes.clear();
-        (self.bytes, self.dirty_bytes) = (0, 0);
+        (self.bytes, self.dirty_bytes, self.encoded, self.encoded_bytes) = Default::default();
         self.oldest = lsn;
     }
 

@@ -15,13 +15,13 @@ use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_command::{AppendBatch, AppendRefusal, Appended, CreateTopic, ProposeError, TopicRefusal};
-use daybook_dataflow::ZBatch;
 use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, partition_of_key, records};
 use daybook_shards::ShardHandle;
 use daybook_types::{Lsn, Offset, PartitionId, Term, TimestampMs, TopicId, TopicName};
 use daybook_value::{JsonRows, JsonStyle};
 
 use crate::position::Position;
+use crate::row_codec::EncodedChanges;
 use crate::runner::{RunError, Runner};
 use crate::step::{Goal, Live, cannot_encode, state_failed};
 
@@ -189,9 +189,9 @@ impl Live<'_> {
     }
 
     /// Writes what a step changed, if the view has a topic.
-    pub fn emit(&mut self, changes: &ZBatch, is_exact: bool) -> Result<(), RunError> {
+    pub fn emit(&mut self, changes: &EncodedChanges, is_exact: bool) -> Result<(), RunError> {
         let writer = self.changelog.as_ref().and_then(|changelog| changelog.writer.as_ref());
-        let Some(&Writer { topic, .. }) = writer.filter(|_| !changes.is_empty()) else { return Ok(()) };
+        let Some(&Writer { topic, .. }) = writer.filter(|_| !changes.batch.is_empty()) else { return Ok(()) };
         let rows = self.last_rows(changes)?;
         let changelog = self.changelog.as_mut().expect("it was there above");
         changelog.emitted += 1;
@@ -233,16 +233,16 @@ impl Live<'_> {
     }
 
     /// The current row of each key that `changes` affect.
-    fn last_rows(&self, changes: &ZBatch) -> Result<Vec<LastRow>, RunError> {
+    fn last_rows(&self, changes: &EncodedChanges) -> Result<Vec<LastRow>, RunError> {
         let codec = &self.codec;
         let all: Vec<usize> = (0..codec.schema().fields().len()).collect();
-        let encoded = codec.encode(&changes.rows).map_err(cannot_encode)?;
+        let EncodedChanges { batch: changes, rows: encoded } = changes;
         let json =
             |columns: &[usize]| JsonRows::new(&changes.rows, columns, JsonStyle::Changelog).map_err(cannot_encode);
         let (keys, values) = (json(codec.key_columns().unwrap_or(&all))?, json(&all)?);
         let kept = self.runner.shared.kept.read();
         let kept = kept.as_ref().expect("the view is open while it is followed");
-        let mut rows: BTreeMap<Vec<u8>, LastRow> = BTreeMap::new();
+        let mut rows: BTreeMap<_, LastRow> = BTreeMap::new();
         for (index, weight) in changes.weights.iter().enumerate() {
             let place = encoded.place(index);
             let is_last = *weight > 0 || !rows.contains_key(&place);

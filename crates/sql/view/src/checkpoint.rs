@@ -18,7 +18,7 @@ use crate::compiled::{output_schema, refused};
 use crate::position::Position;
 use crate::rejected::RejectedRecords;
 use crate::result::ResultRows;
-use crate::row_codec::RowCodec;
+use crate::row_codec::{EncodedRows, RowCodec};
 use crate::runner::{RunError, Runner};
 use crate::shared::Published;
 use crate::step::{InputRelation, Live, cannot_encode, relation_failed, state_failed};
@@ -199,7 +199,8 @@ impl<'a> Live<'a> {
             batch.remove(table, &lsn.0.to_be_bytes()).map_err(state_failed)?;
         }
         for change in kept.window.not_stored() {
-            let value = encode_change(change, &self.codec).map_err(cannot_encode)?;
+            let rows = kept.window.encoded(change, &self.codec).map_err(cannot_encode)?;
+            let value = encode_change(change, &rows);
             batch.put(table, &change.lsn.0.to_be_bytes(), value).map_err(state_failed)?;
         }
         Ok(())
@@ -369,8 +370,7 @@ fn decode_topics(mut bytes: Bytes) -> Option<BTreeMap<TopicId, String>> {
     Some(topics)
 }
 
-fn encode_change(change: &Change, codec: &RowCodec) -> Result<Vec<u8>, datafusion::arrow::error::ArrowError> {
-    let rows = codec.encode(&change.batch.rows)?;
+fn encode_change(change: &Change, rows: &EncodedRows) -> Vec<u8> {
     let mut out = BytesMut::new();
     out.put_u64(change.lsn.0);
     out.put_i64(change.time.0);
@@ -381,7 +381,7 @@ fn encode_change(change: &Change, codec: &RowCodec) -> Result<Vec<u8>, datafusio
         out.put_u32(rows.row(index).len() as u32);
         out.put_slice(rows.row(index));
     }
-    Ok(out.into())
+    out.into()
 }
 
 fn decode_change(mut bytes: Bytes, codec: &RowCodec) -> Option<Change> {

@@ -50,6 +50,11 @@ impl ViewHandle {
         self.shared.lsn.subscribe()
     }
 
+    /// The latest readable LSN.
+    pub fn latest(&self) -> Lsn {
+        *self.shared.lsn.borrow()
+    }
+
     /// Waits up to `wait_max` until the view is readable at `lsn`. Fails immediately if the view is stalled.
     pub async fn wait(&self, lsn: Lsn, wait_max: Duration) -> Result<(), SnapshotError> {
         let mut seen = self.lsn();

@@ -3,8 +3,12 @@
 //! Rows are stored under storage keys, called places (see `RowCodec`). Changes since the last checkpoint are in memory.
 //! Other rows stay in memory while they fit, and are otherwise read from the table on demand.
 
+use std::borrow::Cow;
+
+use daybook_dataflow::Arena;
 use daybook_kv::{Table, TablesBatch, TablesError};
 use hashbrown::HashMap;
+use hashbrown::hash_map::EntryRef;
 
 use crate::row_codec::EncodedRows;
 
@@ -28,7 +32,7 @@ pub(crate) struct ResultRows {
     /// The size that all entries would have in memory.
     total_bytes: u64,
     /// The storage keys of dirty entries.
-    dirty: Vec<Box<[u8]>>,
+    dirty: Arena,
     dirty_bytes: usize,
     bytes_max: usize,
 }
@@ -49,7 +53,7 @@ impl ResultRows {
             count,
             bytes: 0,
             total_bytes: stored_bytes,
-            dirty: Vec::new(),
+            dirty: Arena::default(),
             dirty_bytes: 0,
             bytes_max,
         };
@@ -93,11 +97,11 @@ impl ResultRows {
     }
 
     /// The rows under a storage key.
-    pub fn get(&self, place: &[u8]) -> Result<Rows, TablesError> {
+    pub fn get(&self, place: &[u8]) -> Result<Cow<'_, Rows>, TablesError> {
         match self.entries.get(place) {
-            Some(entry) => Ok(entry.rows.clone()),
-            None if self.is_complete => Ok(Rows::new()),
-            None => self.stored(place),
+            Some(entry) => Ok(Cow::Borrowed(&entry.rows)),
+            None if self.is_complete => Ok(Cow::default()),
+            None => stored(&self.table, place).map(Cow::Owned),
         }
     }
 
@@ -143,23 +147,25 @@ impl ResultRows {
             self.bytes = 0;
             return;
         }
-        for place in dirty {
-            let Some(entry) = self.entries.get_mut(&place) else { continue };
+        for place in dirty.iter() {
+            let Some(entry) = self.entries.get_mut(place) else { continue };
             entry.is_dirty = false;
             if entry.rows.is_empty() && self.is_complete {
-                self.bytes -= bytes_of(&place, &entry.rows);
-                self.entries.remove(&place);
+                self.bytes -= bytes_of(place, &entry.rows);
+                self.entries.remove(place);
             }
         }
     }
 
     fn add(&mut self, place: &[u8], row: &[u8], weight: i64) -> Result<(), TablesError> {
-        if !self.entries.contains_key(place) {
-            let rows = if self.is_complete { Rows::new() } else { self.stored(place)? };
-            self.bytes += bytes_of(place, &rows);
-            self.entries.insert(place.into(), Entry { rows, is_dirty: false });
-        }
-        let entry = self.entries.get_mut(place).expect("it was put there if it was missing");
+        let entry = match self.entries.entry_ref(place) {
+            EntryRef::Occupied(entry) => entry.into_mut(),
+            EntryRef::Vacant(entry) => {
+                let rows = if self.is_complete { Rows::with_capacity(1) } else { stored(&self.table, place)? };
+                self.bytes += bytes_of(place, &rows);
+                entry.insert(Entry { rows, is_dirty: false })
+            }
+        };
         let (before, was_empty) = (bytes_of(place, &entry.rows), entry.rows.is_empty());
         match entry.rows.iter().position(|(known, _)| **known == *row) {
             Some(at) => {
@@ -176,15 +182,15 @@ impl ResultRows {
         self.total_bytes = (self.total_bytes + come as u64).saturating_sub(gone as u64);
         if !entry.is_dirty {
             entry.is_dirty = true;
-            self.dirty.push(place.into());
+            self.dirty.push(place);
             self.dirty_bytes += after;
         }
         Ok(())
     }
+}
 
-    fn stored(&self, place: &[u8]) -> Result<Rows, TablesError> {
-        Ok(self.table.get(place)?.map(|value| decode_rows(place, &value)).unwrap_or_default())
-    }
+fn stored(table: &Table, place: &[u8]) -> Result<Rows, TablesError> {
+    Ok(table.get(place)?.map(|value| decode_rows(place, &value)).unwrap_or_default())
 }
 
 fn bytes_of(place: &[u8], rows: &Rows) -> usize {

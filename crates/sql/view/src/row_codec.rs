@@ -1,12 +1,13 @@
 //! Rows of a result as bytes: equal bytes are equal rows.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, Rows, SortField};
-use daybook_dataflow::with_one_zero;
+use daybook_dataflow::{ZBatch, with_one_zero};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// A longer storage key is truncated and gets a hash of the full value.
@@ -28,9 +29,18 @@ struct Key {
 }
 
 /// Encoded rows and their storage keys.
+#[derive(Debug)]
 pub(crate) struct EncodedRows {
     rows: Option<Rows>,
     keys: Option<Option<Rows>>,
+    /// If rows were merged after encoding, the indexes of those that remain.
+    remaining: Option<Vec<u32>>,
+}
+
+/// Changes to a result. They are encoded once, for the result, the changelog topic and the checkpoint.
+pub(crate) struct EncodedChanges {
+    pub batch: ZBatch,
+    pub rows: Arc<EncodedRows>,
 }
 
 impl RowCodec {
@@ -59,7 +69,18 @@ impl RowCodec {
             }
             None => None,
         };
-        Ok(EncodedRows { rows, keys })
+        Ok(EncodedRows { rows, keys, remaining: None })
+    }
+
+    /// Combines consolidated changes into one, which has this codec's schema.
+    pub fn combine(&self, parts: Vec<ZBatch>) -> Result<EncodedChanges, ArrowError> {
+        let has_several = parts.len() > 1;
+        let mut batch = ZBatch::concat(&self.schema, parts)?;
+        let mut rows = self.encode(&batch.rows)?;
+        if has_several {
+            (batch, rows.remaining) = batch.merge_equal(|index| rows.row(index))?;
+        }
+        Ok(EncodedChanges { batch, rows: Arc::new(rows) })
     }
 
     /// The storage key for these values, one per key column. Returns `None` if the result has no key.
@@ -67,7 +88,7 @@ impl RowCodec {
         let key = self.key.as_ref()?;
         let Some(converter) = &key.converter else { return Some(Ok(Vec::new())) };
         let values: Vec<ArrayRef> = values.iter().map(with_one_zero).collect();
-        Some(converter.convert_columns(&values).map(|rows| place_of(rows.row(0).data())))
+        Some(converter.convert_columns(&values).map(|rows| place_of(rows.row(0).data()).into_owned()))
     }
 
     pub fn key_columns(&self) -> Option<&[usize]> {
@@ -88,27 +109,36 @@ impl RowCodec {
 
 impl EncodedRows {
     pub fn row(&self, index: usize) -> &[u8] {
-        self.rows.as_ref().map_or(&[], |rows| rows.row(index).data())
+        self.rows.as_ref().map_or(&[], |rows| rows.row(self.encoded_at(index)).data())
     }
 
     /// The row's storage key. Rows with different storage keys are different.
-    pub fn place(&self, index: usize) -> Vec<u8> {
+    pub fn place(&self, index: usize) -> Cow<'_, [u8]> {
         match &self.keys {
-            Some(Some(keys)) => place_of(keys.row(index).data()),
-            Some(None) => Vec::new(),
+            Some(Some(keys)) => place_of(keys.row(self.encoded_at(index)).data()),
+            Some(None) => Cow::default(),
             None => place_of(self.row(index)),
         }
+    }
+
+    /// The size in memory.
+    pub fn bytes(&self) -> usize {
+        self.rows.iter().chain(self.keys.iter().flatten()).map(Rows::size).sum()
+    }
+
+    fn encoded_at(&self, index: usize) -> usize {
+        self.remaining.as_ref().map_or(index, |remaining| remaining[index] as usize)
     }
 }
 
 /// Shortens `identity` to fit in a table key.
-fn place_of(identity: &[u8]) -> Vec<u8> {
+fn place_of(identity: &[u8]) -> Cow<'_, [u8]> {
     if identity.len() <= PLACE_BYTES_MAX {
-        return identity.to_vec();
+        return identity.into();
     }
     let mut place = identity[..PLACE_BYTES_MAX].to_vec();
     place.extend_from_slice(&xxh3_128(identity).to_be_bytes());
-    place
+    place.into()
 }
 
 fn converter(fields: Vec<SortField>) -> Result<Option<RowConverter>, ArrowError> {

@@ -65,6 +65,9 @@ impl Shared {
         let Some(place) = self.place(&kept.codec, key)? else { return Ok(None) };
         let mut pieces = Pieces { later: self.later(kept, at, Some(&place))?, ..Pieces::new() };
         let rows = kept.result.get(&place).map_err(|error| self.unreadable(error))?;
+        if let ([(row, 1)], true) = (&rows[..], pieces.later.is_empty()) {
+            return Ok(Some(vec![kept.codec.decode([&**row]).map_err(|error| self.unreadable(error))?]));
+        }
         rows.iter().for_each(|(row, weight)| pieces.push(row, *weight));
         let batches = pieces.batches(&kept.codec).collect::<Result<Vec<_>, _>>();
         batches.map(Some).map_err(|error| self.unreadable(error))
@@ -91,7 +94,7 @@ impl Shared {
     fn later(&self, kept: &Published, at: Lsn, place: Option<&[u8]>) -> Result<HashMap<Box<[u8]>, i64>, SnapshotError> {
         let mut later: HashMap<Box<[u8]>, i64> = HashMap::new();
         for change in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
-            let rows = kept.codec.encode(&change.batch.rows).map_err(|error| self.unreadable(error))?;
+            let rows = kept.window.encoded(change, &kept.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {
                 if place.is_none_or(|place| rows.place(index) == place) {
                     *later.entry_ref(rows.row(index)).or_default() += weight;

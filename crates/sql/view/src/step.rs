@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
-use datafusion::arrow::error::ArrowError;
 use daybook_catalog::Catalog;
 use daybook_dataflow::{Dataflow, DataflowError, Input, KeyedChange, SourceId, ZBatch};
 use daybook_kv::{Tables, TablesError};
@@ -229,8 +227,7 @@ impl Live<'_> {
         self.has_stepped = true;
         if !changes.is_empty() {
             step.changes_bytes += changes.rows.get_array_memory_size();
-            let rows = with_schema(&changes.rows, &self.codec).map_err(cannot_encode)?;
-            step.changes.push(ZBatch { rows, weights: changes.weights });
+            step.changes.push(changes);
         }
         Ok(())
     }
@@ -241,22 +238,23 @@ impl Live<'_> {
         let (before, lsn) = (self.position.lsn, goal.cut.lsn.max(self.position.lsn));
         self.position.lsn = lsn;
         self.position.time = goal.cut.time;
-        let batch = concat(step.changes, &self.codec).map_err(cannot_encode)?;
+        let changes = self.codec.combine(step.changes).map_err(cannot_encode)?;
         let was_exact = std::mem::replace(&mut self.is_exact, true);
         self.was_exact = true;
-        if !batch.is_empty() || !was_exact {
+        if !changes.batch.is_empty() || !was_exact {
             self.is_dirty = true;
         }
+        let batch = changes.batch.clone();
         let change = Arc::new(Change { lsn, time: goal.cut.time, after: before, skips_lsns: goal.skips_lsns, batch });
         {
             let mut kept = self.runner.shared.kept.write();
             let kept = kept.as_mut().expect("the view is open while it is followed");
-            let rows = kept.codec.encode(&change.batch.rows).map_err(cannot_encode)?;
-            kept.result.apply(&rows, &change.batch.weights).map_err(state_failed)?;
+            kept.result.apply(&changes.rows, &change.batch.weights).map_err(state_failed)?;
             if !was_exact {
                 kept.window.restart(lsn);
             } else if !change.batch.is_empty() || goal.skips_lsns {
-                kept.window.push(Arc::clone(&change));
+                kept.window.cache_encoded(lsn, &changes.rows);
+                kept.window.push(change);
             }
             (kept.lsn, kept.is_exact) = (lsn, true);
         }
@@ -266,13 +264,13 @@ impl Live<'_> {
             self.tick();
         }
         self.runner.shared.lsn.send_replace(lsn);
-        self.emit(&change.batch, true)?;
+        self.emit(&changes, true)?;
         self.changelog.as_mut().map_or(Ok(()), |changelog| changelog.delete_stale_keys(self.runner, &self.position))
     }
 
     /// Applies part of a step. The view is unreadable until the step completes.
     fn publish_part(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
-        let batch = concat(std::mem::take(&mut step.changes), &self.codec).map_err(cannot_encode)?;
+        let changes = self.codec.combine(std::mem::take(&mut step.changes)).map_err(cannot_encode)?;
         step.changes_bytes = 0;
         self.is_exact = false;
         self.is_dirty = true;
@@ -282,8 +280,7 @@ impl Live<'_> {
         {
             let mut kept = self.runner.shared.kept.write();
             let kept = kept.as_mut().expect("the view is open while it is followed");
-            let rows = kept.codec.encode(&batch.rows).map_err(cannot_encode)?;
-            kept.result.apply(&rows, &batch.weights).map_err(state_failed)?;
+            kept.result.apply(&changes.rows, &changes.batch.weights).map_err(state_failed)?;
             kept.window.restart(goal.cut.lsn);
             kept.is_exact = false;
         }
@@ -291,7 +288,7 @@ impl Live<'_> {
         if self.ticked.elapsed() >= TICK {
             self.tick();
         }
-        self.emit(&batch, false)
+        self.emit(&changes, false)
     }
 
     /// Publishes `lsn` when the inputs have no new records up to it.
@@ -403,32 +400,6 @@ fn reject(runner: &Runner, relation: &Relation, decoded: &Decoded) {
             reason: record.reason.clone(),
             value: record.value.clone(),
         });
-    }
-}
-
-/// The same rows under the view's own names.
-fn with_schema(rows: &RecordBatch, codec: &RowCodec) -> Result<RecordBatch, ArrowError> {
-    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-    RecordBatch::try_new_with_options(Arc::clone(codec.schema()), rows.columns().to_vec(), &options)
-}
-
-/// Merges changes into one batch without duplicate rows.
-pub(crate) fn concat(mut changes: Vec<ZBatch>, codec: &RowCodec) -> Result<ZBatch, ArrowError> {
-    match changes.len() {
-        0 => Ok(ZBatch::empty(Arc::clone(codec.schema()))),
-        1 => Ok(changes.remove(0)),
-        _ => {
-            let mut sums: hashbrown::HashMap<Box<[u8]>, i64> = hashbrown::HashMap::new();
-            for change in &changes {
-                let rows = codec.encode(&change.rows)?;
-                for (index, weight) in change.weights.iter().enumerate() {
-                    *sums.entry_ref(rows.row(index)).or_default() += weight;
-                }
-            }
-            sums.retain(|_, weight| *weight != 0);
-            let rows = codec.decode(sums.keys().map(|row| &row[..]))?;
-            Ok(ZBatch { rows, weights: sums.values().copied().collect() })
-        }
     }
 }
 

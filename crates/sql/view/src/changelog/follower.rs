@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use daybook_dataflow::ZBatch;
 
 use crate::runner::RunError;
-use crate::step::{Live, cannot_encode, concat};
+use crate::step::{Live, cannot_encode};
 
 /// How long a checkpoint waits for the leader to write the topic up to the view's position, and how often it looks.
 const WAIT_MAX: Duration = Duration::from_millis(200);
@@ -29,7 +29,7 @@ impl Live<'_> {
                 "its changelog topic lacks changes that the view no longer retains".to_owned(),
             ));
         };
-        self.emit(&concat(unwritten, &self.codec).map_err(cannot_encode)?, true)?;
+        self.emit(&self.codec.combine(unwritten).map_err(cannot_encode)?, true)?;
         self.resume_changelog()
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{Int64Array, RecordBatch, StringArray};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use daybook_dataflow::ZBatch;
 use daybook_kv::{Tables, TablesBatch, TablesOptions};
 
 use crate::result::ResultRows;
@@ -73,5 +74,18 @@ fn memory_changes_nothing() {
             }
             assert_eq!(kept[0].1, kept[1].1, "both know how much there is");
         }
+    }
+}
+
+#[test]
+fn combined_changes_keep_the_encoding_of_the_remaining_rows() {
+    let codec = RowCodec::new(schema(), Some(vec![0])).unwrap();
+    let rows = |ids: [i64; 2]| batch(&ids.map(|id| (id, id.to_string())));
+    let part = |ids, weights: [i64; 2]| ZBatch { rows: rows(ids), weights: weights.into() };
+    let combined = codec.combine(vec![part([1, 2], [1, 1]), part([1, 3], [-1, 1]), part([2, 3], [1, 2])]).unwrap();
+    assert_eq!((combined.batch.rows, combined.batch.weights), (rows([2, 3]), vec![2, 3]));
+    let expected = codec.encode(&rows([2, 3])).unwrap();
+    for at in 0..2 {
+        assert_eq!((combined.rows.row(at), combined.rows.place(at)), (expected.row(at), expected.place(at)));
     }
 }
