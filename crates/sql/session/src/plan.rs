@@ -16,6 +16,7 @@ use daybook_query::{
 use daybook_shards::Definitions;
 
 use crate::catalog::pg::{fill, nothing};
+use crate::key_lookup::KeyLookup;
 use crate::names::{SessionNames, Uses};
 use crate::output;
 use crate::statement::{Kind, QueryStatement};
@@ -36,6 +37,8 @@ pub(crate) struct Planned {
     pub uses: Uses,
     /// Whether the plan can be reused.
     pub keep: bool,
+    /// Replaces the plan if the query reads one key of a view.
+    pub lookup: Option<KeyLookup>,
 }
 
 /// Plans by statement.
@@ -150,7 +153,8 @@ pub(crate) fn plan(
             (context.optimize(&plan)?, output::schema(plan.schema().as_arrow()))
         }
     };
-    Ok(Planned { plan, schema, parameters, uses, keep })
+    let lookup = KeyLookup::compile(&plan, &parameters, context.state());
+    Ok(Planned { plan, schema, parameters, uses, keep, lookup })
 }
 
 /// The planned columns with their final types, after coercion across all branches.

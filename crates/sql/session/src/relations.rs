@@ -129,7 +129,7 @@ pub(crate) struct ViewScan {
 
 impl ViewScan {
     /// Looks up the rows if the filters specify the full key.
-    pub fn lookup(&self, filters: &[Expr]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
+    fn lookup(&self, filters: &[Expr]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
         self.key(filters).map_or(Ok(None), |key| self.view.lookup(self.at.lsn(), &key))
     }
 

@@ -8,7 +8,8 @@ use datafusion::scalar::ScalarValue;
 use daybook_query::{SqlError, to_sql_error};
 use futures::TryStreamExt;
 
-use crate::plan::{bind, plan};
+use super::query::Positioned;
+use crate::plan::plan;
 use crate::session::Session;
 use crate::statement::{Kind, QueryStatement};
 use crate::{Answer, RowsTag, output};
@@ -50,33 +51,27 @@ impl Session {
         let planned = plan(&context, &names, query, &[])?;
         // A plan shows the sizes of its inputs.
         self.privileges.authorize_reads(&planned.uses.view_inputs)?;
-        let bound = if analyze { bind(&planned, parameters)? } else { planned.plan.clone() };
         let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
         let mut text = Vec::new();
         if verbose {
             text.extend(planned.plan.display_indent_schema().to_string().lines().map(str::to_owned));
         }
         let started = std::time::Instant::now();
-        let physical = self.physical(&context, &planned, &bound, wanted).await?;
+        let (rows, shown) = match self.position(&context, &planned, parameters, wanted).await? {
+            Positioned::Found(rows) => (rows.num_rows(), "KeyLookup".to_owned()),
+            Positioned::Plan(physical) if analyze => {
+                let rows = execute_stream(Arc::clone(&physical), context.task())
+                    .map_err(to_sql_error)?
+                    .try_fold(0, |rows, batch| async move { Ok(rows + batch.num_rows()) })
+                    .await
+                    .map_err(to_sql_error)?;
+                (rows, DisplayableExecutionPlan::with_metrics(&*physical).indent(verbose).to_string())
+            }
+            Positioned::Plan(physical) => (0, DisplayableExecutionPlan::new(&*physical).indent(verbose).to_string()),
+        };
+        text.extend(shown.lines().map(str::to_owned));
         if analyze {
-            let rows: usize = execute_stream(Arc::clone(&physical), context.task())
-                .map_err(to_sql_error)?
-                .try_fold(0, |rows, batch| async move { Ok(rows + batch.num_rows()) })
-                .await
-                .map_err(to_sql_error)?;
-            let elapsed = started.elapsed();
-            text.extend(
-                DisplayableExecutionPlan::with_metrics(&*physical)
-                    .indent(verbose)
-                    .to_string()
-                    .lines()
-                    .map(str::to_owned),
-            );
-            text.push(format!("{rows} rows in {:.3} ms", elapsed.as_secs_f64() * 1000.0));
-        } else {
-            text.extend(
-                DisplayableExecutionPlan::new(&*physical).indent(verbose).to_string().lines().map(str::to_owned),
-            );
+            text.push(format!("{rows} rows in {:.3} ms", started.elapsed().as_secs_f64() * 1000.0));
         }
         let lsn = self.last_lsn.map_or_else(String::new, |lsn| lsn.to_string());
         text.push(format!("as of LSN {lsn}"));

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit};
-use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::execution::SendableRecordBatchStream;
-use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::scalar::ScalarValue;
 use daybook_query::{AsOf, QueryContext, SqlError, to_sql_error};
@@ -14,13 +13,14 @@ use daybook_shards::Cut;
 use daybook_types::{Lsn, TimestampMs};
 use futures::TryStreamExt;
 
+use crate::key_lookup::KeyLookup;
 use crate::plan::{Planned, bind, plan};
 use crate::position::{RequestedPosition, WaitLimit, find, reach, token_lsn};
 use crate::relations::{NOT_YET, PASSED};
 use crate::session::Session;
 use crate::statement::{CopyOut, Kind, QueryStatement};
 use crate::statement_timeout::limit_planning;
-use crate::{Answer, RowsTag, TransactionState, key_lookup, omitted_records, output};
+use crate::{Answer, RowsTag, TransactionState, omitted_records, output};
 
 /// The pause between attempts to find a position at which all views are readable.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -30,6 +30,13 @@ const GONE: &str = "22023";
 
 /// A schema and a stream of rows.
 pub(crate) type Rows = (SchemaRef, SendableRecordBatchStream);
+
+/// A query whose position is chosen.
+pub(super) enum Positioned {
+    /// The result of a lookup by key.
+    Found(RecordBatch),
+    Plan(Arc<dyn ExecutionPlan>),
+}
 
 impl Session {
     pub(super) async fn select(
@@ -84,47 +91,64 @@ impl Session {
         let given: Vec<_> =
             parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect();
         let mut planned = self.planned(kind, query, &given)?;
-        let context = self.context();
         let wanted = self.wanted(query.as_of.as_ref(), parameters).await?;
+        if let Some(rows) = self.look_up_now(&planned, parameters, wanted) {
+            self.report_rejected(&planned);
+            return Ok(output::one(rows));
+        }
+        let context = self.context();
         let timeout = self.settings.statement_timeout();
-        let mut physical = self.physical_in_time(&context, &planned, parameters, wanted).await;
-        if physical.as_ref().is_err_and(|error| error.sqlstate == GONE) && self.settings.rebuild() {
+        let mut query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
+        if query_at.as_ref().is_err_and(|error| error.sqlstate == GONE) && self.settings.rebuild() {
             let names = Arc::new(self.names().rebuilt());
             planned = Arc::new(plan(&context, &names, query, &given)?);
-            physical = self.physical_in_time(&context, &planned, parameters, wanted).await;
+            query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
         }
-        let rows = execute_stream(physical?, context.task()).map_err(to_sql_error)?;
+        let rows = match query_at? {
+            Positioned::Found(rows) => output::one(rows).1,
+            Positioned::Plan(physical) => execute_stream(physical, context.task()).map_err(to_sql_error)?,
+        };
         let rows = self.privileges.redact_rows(rows, &planned.uses.view_inputs);
+        self.report_rejected(&planned);
+        let rows = omitted_records::after_rows(rows, self.at.take_reports(), &self.at.notices, &self.privileges);
+        Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout)))
+    }
+
+    /// The result of a lookup by key that neither has to wait nor needs a cut of the log.
+    fn look_up_now(
+        &mut self,
+        planned: &Planned,
+        parameters: &[ScalarValue],
+        wanted: RequestedPosition,
+    ) -> Option<RecordBatch> {
+        let lookup = planned.lookup.as_ref().filter(|_| self.transaction.state == TransactionState::Idle)?;
+        let lsn = lookup.view.latest();
+        match wanted {
+            RequestedPosition::AtLeast(min) if (min..=self.shared.shard.applied()).contains(&lsn) => {}
+            RequestedPosition::Available => {}
+            _ => return None,
+        }
+        let rows = output::convert(&planned.schema, &lookup.rows(lsn, parameters)?).ok()?;
+        self.last_lsn = Some(lsn);
+        Some(rows)
+    }
+
+    fn report_rejected(&self, planned: &Planned) {
         for (name, view) in &planned.uses.views {
             if let Some(summary) = view.rejected_summary() {
                 self.at.notices.push(omitted_records::of_view(Some(name), &summary, &self.privileges));
             }
         }
-        let rows = omitted_records::after_rows(rows, self.at.take_reports(), &self.at.notices, &self.privileges);
-        Ok((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, timeout)))
     }
 
-    async fn physical_in_time(
+    /// Prepares the query for a position where everything it reads can be read.
+    pub(super) async fn position(
         &mut self,
         context: &QueryContext,
         planned: &Planned,
         parameters: &[ScalarValue],
         wanted: RequestedPosition,
-    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        let bound = bind(planned, parameters)?;
-        let timeout = self.settings.statement_timeout();
-        let physical = self.physical(context, planned, &bound, wanted);
-        limit_planning(physical, timeout).await
-    }
-
-    /// The physical plan at a position where everything it reads can be read.
-    pub(super) async fn physical(
-        &mut self,
-        context: &QueryContext,
-        planned: &Planned,
-        bound: &LogicalPlan,
-        wanted: RequestedPosition,
-    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+    ) -> Result<Positioned, SqlError> {
         let notices = self.notices();
         let wait_limit = WaitLimit::new(self.settings.wait(), &notices);
         let snapshot = self
@@ -143,24 +167,16 @@ impl Session {
                 None => find(&self.shared.shard, &planned.uses, wanted, wait_limit, attempt).await?,
             };
             self.at.set(cut.clone());
-            let physical = match key_lookup::rows(bound, context.state()) {
-                Some(rows) => {
-                    let schema = rows.schema();
-                    Ok(MemorySourceConfig::try_new_exec(&[vec![rows]], schema, None).map_err(to_sql_error)?
-                        as Arc<dyn ExecutionPlan>)
-                }
-                None => context.physical(bound).await,
-            };
-            match physical {
+            match positioned(context, planned, parameters, cut.lsn).await {
                 Err(error) if matches!(error.sqlstate, NOT_YET | PASSED) => {
                     if is_fixed || wait_limit.is_over() {
                         return Err(final_error(error));
                     }
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                physical => {
+                result => {
                     self.has_read(&cut);
-                    return physical;
+                    return result;
                 }
             }
         }
@@ -244,6 +260,24 @@ impl Session {
             .map(|column| ScalarValue::try_from_array(column, 0))
             .collect::<Result<_, _>>()
             .map_err(to_sql_error)
+    }
+}
+
+/// `lsn` must be the position of the session's scans.
+async fn positioned(
+    context: &QueryContext,
+    planned: &Planned,
+    parameters: &[ScalarValue],
+    lsn: Lsn,
+) -> Result<Positioned, SqlError> {
+    if let Some(rows) = planned.lookup.as_ref().and_then(|lookup| lookup.rows(lsn, parameters)) {
+        return Ok(Positioned::Found(rows));
+    }
+    let bound = bind(planned, parameters)?;
+    // A lookup with parameters outside its key can only be compiled with their values.
+    match KeyLookup::compile(&bound, &[], context.state()).and_then(|lookup| lookup.rows(lsn, &[])) {
+        Some(rows) => Ok(Positioned::Found(rows)),
+        None => context.physical(&bound).await.map(Positioned::Plan),
     }
 }
 

@@ -6,6 +6,7 @@ mod catalog;
 mod cursors;
 mod definitions;
 mod harness;
+mod key_lookups;
 mod positions;
 mod privileges;
 mod queries;

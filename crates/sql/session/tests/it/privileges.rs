@@ -164,6 +164,18 @@ async fn notices_and_errors_do_not_quote_the_inputs_of_a_view() {
 }
 
 #[tokio::test]
+async fn a_revocation_reaches_prepared_lookups() {
+    let (node, _, mut admin) = secured().await;
+    admin.done("GRANT SELECT ON spend TO bob").await;
+    let mut bob = user(&node, "bob");
+    bob.done("PREPARE p AS SELECT n FROM spend WHERE customer = $1").await;
+    assert_eq!(bob.rows("EXECUTE p('bob'); EXECUTE p('ann')").await, ["2"]);
+    // The query waits until the view is up to date, so that the lookup does not have to.
+    admin.rows("REVOKE SELECT ON spend FROM bob; SELECT n FROM spend").await;
+    assert_eq!(bob.error("EXECUTE p('ann')").await.sqlstate, "42501");
+}
+
+#[tokio::test]
 async fn a_revocation_reaches_cached_plans_and_subscriptions() {
     let (node, topic, mut admin) = secured().await;
     admin.done("GRANT ALL ON spend TO bob").await;
