@@ -147,7 +147,10 @@ where
                         return self.report_settings();
                     }
                 };
-                if portal.prepared.schema.as_ref().map(types) != Some(types(&schema)) {
+                let described = portal.prepared.schema.as_ref();
+                if !described
+                    .is_some_and(|described| Arc::ptr_eq(described, &schema) || types(described) == types(&schema))
+                {
                     return Err(SqlError::unsupported("cached plan must not change result type")
                         .with_hint("Prepare the statement again.")
                         .into());

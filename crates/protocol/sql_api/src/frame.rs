@@ -11,6 +11,8 @@ use crate::termination::End;
 const HEAD_BYTES: usize = 5;
 /// Bytes read ahead while a statement runs, to detect a disconnect.
 const AHEAD_BYTES_MAX: usize = 64 * 1024;
+/// The free space for a read, so that the messages of a short statement arrive in one system call.
+const READ_BYTES_MIN: usize = 2048;
 /// An empty buffer larger than this is freed.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
@@ -81,6 +83,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
         if self.buffer.is_empty() && self.buffer.capacity() > KEPT_BYTES_MAX {
             self.buffer = BytesMut::new();
         }
+        self.buffer.reserve(READ_BYTES_MIN);
         match self.socket.read_buf(&mut self.buffer).await? {
             0 => Err(End::Left),
             _ => Ok(()),

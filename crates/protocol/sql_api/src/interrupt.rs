@@ -1,7 +1,8 @@
 //! Interrupts a waiting statement when the client cancels, disconnects or stops reading, or the node stops.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::panic::AssertUnwindSafe;
+use std::task::Poll;
 use std::time::Duration;
 
 use daybook_session::{Notices, SqlError};
@@ -43,11 +44,18 @@ impl<R: AsyncRead + Unpin> Guard<R> {
     /// Waits for the engine, without a timeout.
     pub async fn run<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
         let Self { input, cancelled, stopping, .. } = self;
+        let mut work = std::pin::pin!(AssertUnwindSafe(work).catch_unwind());
+        // Most work is done without waiting. Registering for the signals would take longer than that.
+        let is_interrupted = cancelled.has_changed().unwrap_or(false) || *stopping.borrow();
+        if !is_interrupted && let Poll::Ready(done) = poll_fn(|context| Poll::Ready(work.as_mut().poll(context))).await
+        {
+            return done.map_err(|_| End::Panicked.into());
+        }
         tokio::select! {
             biased;
             Ok(()) = cancelled.changed() => Err(canceled().into()),
             _ = stopping.wait_for(|stopping| *stopping) => Err(End::Stopping.into()),
-            done = AssertUnwindSafe(work).catch_unwind() => done.map_err(|_| End::Panicked.into()),
+            done = work => done.map_err(|_| End::Panicked.into()),
             end = input.gone() => Err(end.into()),
         }
     }
