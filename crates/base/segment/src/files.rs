@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use daybook_types::{Offset, PartitionId};
 use daybook_world::{Disk, DiskError, DiskFile};
@@ -40,6 +40,8 @@ pub struct PartitionFiles {
     pub(crate) pending: Mutex<Option<Box<UnpublishedAppends>>>,
     /// Lock order: `pending`, then this, then `visible`.
     pub(crate) rewrites: Mutex<Rewrites>,
+    /// Changes only while `visible` is locked for writing.
+    rewrite_count: AtomicU64,
     pub(crate) removed: AtomicBool,
     pub(crate) tiered: Mutex<TieredOffsets>,
 }
@@ -89,6 +91,7 @@ impl PartitionFiles {
             visible: RwLock::new(ends.segments.iter().copied().map(Segment::new).collect()),
             pending: Mutex::default(),
             rewrites: Mutex::new(Rewrites::new(ends.compacted_to)),
+            rewrite_count: AtomicU64::new(0),
             removed: AtomicBool::new(false),
             tiered: Mutex::default(),
         }
@@ -102,6 +105,12 @@ impl PartitionFiles {
     /// trimmed.
     pub fn next_offset(&self) -> Option<Offset> {
         self.visible.read().last().map(|segment| segment.ends.next_offset)
+    }
+
+    /// How often rewritten segments were published since the store was opened. No record that is read after this call
+    /// has been rewritten for as long as the count stays the same.
+    pub fn rewrite_count(&self) -> u64 {
+        self.rewrite_count.load(Ordering::Acquire)
     }
 
     /// The first offset of the first segment.
@@ -142,6 +151,9 @@ impl PartitionFiles {
         let mut rewrites = self.rewrites.lock();
         let mut visible = self.visible.write();
         let replaced = rewrites.publish(&mut visible);
+        if !replaced.is_empty() {
+            self.rewrite_count.fetch_add(1, Ordering::Release);
+        }
         for ends in pending.take().into_iter().flat_map(|pending| pending.segments) {
             match visible.last_mut() {
                 Some(last) if last.ends.name() == ends.name() => last.grow(ends),

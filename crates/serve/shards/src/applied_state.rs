@@ -102,6 +102,11 @@ impl ShardHandle {
         }))
     }
 
+    /// Increases whenever compaction or a scavenge replaces segments of the partition on this member.
+    pub fn rewrite_count(&self, id: PartitionId) -> u64 {
+        self.files.get(id).map_or(0, |files| files.rewrite_count())
+    }
+
     /// The partition's shared state, for services that maintain its files.
     pub fn log(&self, id: PartitionId) -> Option<Arc<PartitionLog>> {
         self.derived.log(id)
