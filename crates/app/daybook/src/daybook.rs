@@ -9,6 +9,7 @@ use daybook_event_store::{
     AllFrom, Append, AppendError, Appended, Delete, Direction, EventStore, Filter, FollowFrom, IndexBuilder, Page,
     ReadError, ScavengeService, StreamFrom, StreamInfo, StreamName, StreamPage, Subscription, Target,
 };
+use daybook_kv::BlockCache;
 use daybook_shard::{ClusterOptions, DiskSpace, Shard, ShardControl, StartMode, Storage};
 use daybook_shards::{Services, ShardHandle, Shards};
 use daybook_snapshot::Pins;
@@ -36,6 +37,7 @@ const CHECKPOINT_INTERVAL: usize = 1000;
 pub struct Daybook {
     store: EventStore,
     wal: Weak<Wal>,
+    block_cache: BlockCache,
     /// `None` once shutdown has begun.
     running: Option<Running>,
 }
@@ -119,6 +121,7 @@ impl Daybook {
         let mode = if data.incarnation == 0 { StartMode::Found } else { StartMode::Join };
         let cluster = ClusterOptions { incarnation: data.incarnation, mode, ..cluster };
         let storage_options = options.storage();
+        let block_cache = storage_options.kv.cache.clone();
         let tiered_disk = tier.as_ref().map(|tier| Arc::clone(&tier.disk));
         let disk = tiered_disk.clone();
         let opening = tokio::task::spawn_blocking(move || {
@@ -137,6 +140,7 @@ impl Daybook {
         let (data, mut storage, state) =
             opening.await.map_err(|error| OpenError::OpenInterrupted { cause: error.to_string() })??;
         storage.archived = tier.as_ref().map(|tier| tier.archived.clone()).unwrap_or_default();
+        storage.files.limit_index_cache(options.budget().segment_index_bytes);
         let wal = Arc::downgrade(&storage.wal);
         let pins = Pins::new(&data.path.join(Storage::shard_dir(SHARD)), &storage.kv).with_tier(tiered_disk);
         let handle = ShardHandle::read_only(SHARD, state.derived(), Arc::clone(&storage.files));
@@ -161,7 +165,7 @@ impl Daybook {
         let mut services = Services::new(store.shard().clone());
         services.add(IndexBuilder);
         services.add(ScavengeService(store.clone()));
-        Ok(Self { store, wal, running: Some(Running { services, shard, pins, data }) })
+        Ok(Self { store, wal, block_cache, running: Some(Running { services, shard, pins, data }) })
     }
 
     /// Appends atomically to one or more streams, or events without a stream, optionally with a condition. Returns when
@@ -401,6 +405,11 @@ impl Daybook {
     /// The write-ahead log, for reading committed entries. It is closed when the shard stops.
     pub fn wal(&self) -> Weak<Wal> {
         self.wal.clone()
+    }
+
+    /// The cache of the index store, for other stores of this process to share.
+    pub fn block_cache(&self) -> BlockCache {
+        self.block_cache.clone()
     }
 
     /// The shards, for protocols and services that work beside the event store.

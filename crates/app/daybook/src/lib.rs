@@ -34,6 +34,7 @@
 //!
 //! See `examples/embedded.rs` for a longer example with an invariant and a subscription.
 
+mod cache_budget;
 mod data_dir;
 mod daybook;
 mod error;

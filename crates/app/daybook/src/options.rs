@@ -3,10 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use daybook_kv::BlockCache;
 use daybook_shard::{ArchivedLog, ShardOptions, StorageOptions};
 use daybook_types::{NodeId, RulesVersion};
 use daybook_wal::SyncPolicy;
 use daybook_world::Disk;
+
+use crate::cache_budget::CacheBudget;
 
 /// The defaults are those of the server.
 ///
@@ -29,7 +32,10 @@ pub struct Options {
     pub wal_segment_bytes: u64,
     /// Maximum bytes of accepted but unanswered appends; further appends wait.
     pub in_flight_bytes_max: usize,
-    /// Bytes of log between checkpoints; roughly the maximum that is replayed at startup.
+    /// Memory for all caches together: recent records, events and index blocks. At least 16 MiB is used.
+    pub cache_bytes_max: u64,
+    /// Bytes of log between checkpoints; roughly the maximum that is replayed at startup. At most a fifth of
+    /// `cache_bytes_max` takes effect.
     pub checkpoint_wal_bytes: u64,
     /// Age at which a checkpoint is taken if anything was written.
     pub checkpoint_interval: Duration,
@@ -57,7 +63,8 @@ impl Default for Options {
             sync: SyncPolicy::Always,
             wal_segment_bytes: 64 * MIB,
             in_flight_bytes_max: 64 * MIB as usize,
-            checkpoint_wal_bytes: 64 * MIB,
+            cache_bytes_max: 240 * MIB,
+            checkpoint_wal_bytes: 48 * MIB,
             checkpoint_interval: Duration::from_secs(60),
             default_partitions: 1,
         }
@@ -71,7 +78,12 @@ impl Options {
             sync: self.sync,
             ..daybook_wal::Options::default()
         };
-        StorageOptions { wal, kv: daybook_kv::Options::default() }
+        let cache = BlockCache::new(self.budget().block_bytes);
+        StorageOptions { wal, kv: daybook_kv::Options { cache, ..daybook_kv::Options::default() } }
+    }
+
+    pub(crate) fn budget(&self) -> CacheBudget {
+        CacheBudget::of(self.cache_bytes_max.max(16 * MIB))
     }
 
     pub(crate) fn shard(&self) -> ShardOptions {
@@ -79,13 +91,14 @@ impl Options {
             node: NodeId(self.node_id),
             shard: crate::SHARD,
             in_flight_bytes_max: self.in_flight_bytes_max,
-            checkpoint_wal_bytes: self.checkpoint_wal_bytes,
+            // During a checkpoint, the tails can grow to three times this size.
+            checkpoint_wal_bytes: self.checkpoint_wal_bytes.min(self.budget().tail_bytes / 3),
             checkpoint_interval: self.checkpoint_interval,
         }
     }
 
     pub(crate) fn store(&self) -> daybook_event_store::Options {
         let default_partitions = i32::try_from(self.default_partitions).unwrap_or(i32::MAX);
-        daybook_event_store::Options { default_partitions }
+        daybook_event_store::Options { default_partitions, cache_bytes_max: self.budget().event_bytes }
     }
 }

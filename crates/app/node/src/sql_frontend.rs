@@ -142,6 +142,7 @@ fn view_options(settings: &Settings, member: &LocalMember) -> ViewOptions {
     ViewOptions {
         memory_bytes_max: sql.view_memory_bytes_max.0 as usize,
         checkpoint_interval: Duration::from_millis(sql.view_checkpoint_interval_ms),
+        block_cache: member.engine().block_cache(),
         other_members: Some(member.view_fetcher()),
         ..ViewOptions::default()
     }

@@ -213,6 +213,12 @@ settings! {
         subscribers_max: u32 = "1000" in 1 ..= 100000;
     }
 
+    /// Memory use; see docs/operations.md.
+    memory: MemorySettings {
+        /// Memory for all caches together: recent records, events, and blocks of indexes and of view state.
+        cache_bytes_max: ByteSize = "240MiB" in 16777216 ..= 1099511627776;
+    }
+
     /// A shard: one totally ordered log and the state derived from it.
     shard: ShardSettings {
         /// Maximum bytes of commands per shard that wait to be applied; at this limit the listeners stop reading.
@@ -230,8 +236,9 @@ settings! {
 
     /// Checkpoints make the derived state durable, so that older log entries can be removed.
     checkpoint: CheckpointSettings {
-        /// Bytes of log between checkpoints; roughly the maximum that is replayed at startup.
-        wal_bytes: ByteSize = "64MiB" in 1048576 ..= 68719476736;
+        /// Bytes of log between checkpoints; roughly the maximum that is replayed at startup. At most a fifth of
+        /// memory.cache_bytes_max takes effect.
+        wal_bytes: ByteSize = "48MiB" in 1048576 ..= 68719476736;
         /// Milliseconds after which a checkpoint is taken if anything was written.
         interval_ms: u64 = "60000" in 100 ..= 86400000;
     }

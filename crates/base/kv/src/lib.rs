@@ -11,12 +11,14 @@
 //! The store uses the real file system, not `daybook_world::Disk`, since its engine brings its own files.
 //! Simulations use [`Store::in_memory`].
 
+mod block_cache;
 mod error;
 mod keyspace;
 mod memory;
 mod store;
 mod tables;
 
+pub use block_cache::BlockCache;
 pub use error::KvError;
 pub use keyspace::Space;
 pub use store::{KEY_BYTES_MAX, Op, Options, Store, VALUE_BYTES_MAX};

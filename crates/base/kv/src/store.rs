@@ -8,6 +8,7 @@ use bytes::Bytes;
 use fjall::config::PartitioningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable as _};
 
+use crate::block_cache::BlockCache;
 use crate::memory::Memory;
 use crate::{KvError, Space};
 
@@ -27,10 +28,9 @@ const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const FILES_OPEN_MAX: usize = 64;
 
 /// How much memory a store takes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Options {
-    /// Size of the block cache.
-    pub cache_bytes: u64,
+    pub cache: BlockCache,
     /// Writes gathered in memory before they go to a table. Fixed when the store is made.
     pub memtable_bytes_max: u64,
     /// The same for the stream index.
@@ -40,7 +40,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            cache_bytes: 16 * 1024 * 1024,
+            cache: BlockCache::default(),
             memtable_bytes_max: 4 * 1024 * 1024,
             events_memtable_bytes_max: 16 * 1024 * 1024,
         }
@@ -206,12 +206,12 @@ impl fmt::Debug for Store {
 }
 
 fn open(dir: &Path, options: Options) -> fjall::Result<(Database, Keyspace, Keyspace)> {
-    let database = Database::builder(dir)
-        .cache_size(options.cache_bytes)
+    let config = Database::builder(dir)
         .worker_threads(WORKERS)
         .max_journaling_size(JOURNAL_BYTES_MAX)
         .max_cached_files(Some(FILES_OPEN_MAX))
-        .open()?;
+        .into_config();
+    let database = options.cache.open(config)?;
     let keys = database.keyspace(KEYSPACE, || keyspace_options(options.memtable_bytes_max))?;
     let events = database.keyspace(EVENTS_KEYSPACE, || keyspace_options(options.events_memtable_bytes_max))?;
     Ok((database, keys, events))

@@ -15,6 +15,7 @@ use daybook_types::FaultKind;
 use fjall::{Database, Keyspace, PersistMode, Readable as _};
 use thiserror::Error;
 
+use crate::block_cache::BlockCache;
 use crate::store::keyspace_options;
 
 /// Maximum key length: the engine stores key lengths in 16 bits, and two bytes are the table number.
@@ -61,17 +62,16 @@ impl TablesError {
 }
 
 /// How much memory the tables of one directory take.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct TablesOptions {
-    /// Size of the block cache.
-    pub cache_bytes: u64,
+    pub cache: BlockCache,
     /// Writes gathered in memory before they go to a file.
     pub memtable_bytes_max: u64,
 }
 
 impl Default for TablesOptions {
     fn default() -> Self {
-        Self { cache_bytes: 16 * 1024 * 1024, memtable_bytes_max: 16 * 1024 * 1024 }
+        Self { cache: BlockCache::default(), memtable_bytes_max: 16 * 1024 * 1024 }
     }
 }
 
@@ -270,12 +270,12 @@ impl TablesBatch {
 }
 
 fn open(dir: &Path, options: TablesOptions) -> fjall::Result<(Database, Keyspace)> {
-    let database = Database::builder(dir)
-        .cache_size(options.cache_bytes)
+    let config = Database::builder(dir)
         .worker_threads(WORKERS)
         .max_journaling_size(JOURNAL_BYTES_MAX)
         .max_cached_files(Some(FILES_OPEN_MAX))
-        .open()?;
+        .into_config();
+    let database = options.cache.open(config)?;
     let create = || keyspace_options(options.memtable_bytes_max);
     let keyspace = database.keyspace(KEYSPACE, create)?;
     Ok((database, keyspace))

@@ -17,7 +17,7 @@ use crate::open_file_cache::Key;
 pub(crate) const ENTRY_BYTES: usize = 24;
 /// Entries read at once: 4 KiB.
 const BLOCK_ENTRIES: u64 = 170;
-/// Blocks of all segments of a shard that stay in memory: 8 MiB.
+/// Blocks of all segments of a shard that stay in memory, unless another limit is set: 8 MiB.
 const BLOCKS_MAX: usize = 2048;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +91,12 @@ impl Heads {
 pub(crate) struct Blocks(Cache<(Key, u64), Block>);
 
 type Block = Arc<[[u8; ENTRY_BYTES]]>;
+
+impl Blocks {
+    pub(crate) fn limit(&self, bytes_max: u64) {
+        self.0.set_capacity(bytes_max / (BLOCK_ENTRIES * ENTRY_BYTES as u64));
+    }
+}
 
 impl Default for Blocks {
     fn default() -> Self {

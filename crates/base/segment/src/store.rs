@@ -39,6 +39,11 @@ impl PartitionStore {
         Ok(Self { shared, partitions: RwLock::default() })
     }
 
+    /// Sets the memory for cached blocks of the segments' indexes.
+    pub fn limit_index_cache(&self, bytes_max: u64) {
+        self.shared.index_blocks.limit(bytes_max);
+    }
+
     /// Restores the files of `id` to the `ends` of the last checkpoint: truncates longer files and removes unlisted
     /// ones. Fails if data is missing. The index must also have its recorded length, although reads could work without
     /// it.

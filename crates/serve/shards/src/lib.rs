@@ -26,7 +26,7 @@ pub use daybook_apply::Digest;
 pub use daybook_catalog::Members;
 pub use daybook_consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};
 pub use daybook_definition::{Definition, DefinitionKind, Definitions, Progress};
-pub use daybook_event_stream::{EventLocation, Located, Order, Stream, StreamId, StreamIndex};
+pub use daybook_event_stream::{EventLocation, InMemory, Located, Order, StoreEpoch, Stream, StreamId, StreamIndex};
 pub use daybook_partition::{AbortedTransaction, PartitionCut, ProducerWindow};
 pub use daybook_segment::FileSlice;
 pub use daybook_transaction::{Open, Phase, Transactional, Transactions};

@@ -15,7 +15,6 @@ use daybook_event::{IllegalStreamName, NewEvent, StreamName, StreamSettings, hea
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
 use daybook_types::{Lsn, PartitionId, Position, StreamVersion, TimestampMs, TopicId, TopicName};
 use thiserror::Error;
-use uuid::Uuid;
 
 use crate::authorize::EventScope;
 use crate::store::EventStore;
@@ -219,7 +218,7 @@ impl EventStore {
     /// Deletes a stream. The result has the position of the event that records the deletion.
     pub async fn delete(&self, delete: Delete) -> Result<Appended, AppendError> {
         let Delete { stream, expected, kind } = delete;
-        let id = Uuid::new_v4().to_string();
+        let id = new_event_id();
         match kind {
             DeleteKind::Tombstone => {
                 let payloads = [(Some(&stream), Payload::Tombstone { id })];
@@ -455,7 +454,7 @@ fn check(append: &mut Append) -> Result<(), AppendError> {
 fn check_events(events: &mut [NewEvent]) -> Result<(), AppendError> {
     for event in &mut *events {
         if event.id.is_empty() {
-            event.id = Uuid::new_v4().to_string();
+            event.id = new_event_id();
         }
         if let Some((name, _)) = event.headers.iter().find(|(name, _)| header::is_reserved(name)) {
             return Err(AppendError::ReservedHeader { name: name.clone() });
@@ -511,6 +510,11 @@ fn gather(
             Ok(EventBatch { partition, batch: batch.build().map_err(too_large)? })
         })
         .collect()
+}
+
+/// A random UUID. The generator of the thread is used, because `Uuid::new_v4` makes a system call.
+pub fn new_event_id() -> String {
+    uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
 }
 
 pub(crate) fn now() -> TimestampMs {

@@ -7,17 +7,19 @@
 
 mod append;
 mod authorize;
+mod cache;
 mod condition;
 mod filter;
 mod indexer;
 mod read;
+mod read_stream;
 mod scavenge;
 mod store;
 mod subscribe;
 
 pub use append::{
     APPEND_BYTES_MAX, Append, AppendError, Appended, Condition, Conflict, Delete, DeleteKind, Expected, PendingAppend,
-    Query, QueryItem, StreamAppend, StreamAppended, StreamState,
+    Query, QueryItem, StreamAppend, StreamAppended, StreamState, new_event_id,
 };
 pub use authorize::EventScope;
 pub use daybook_command::ProposeError;

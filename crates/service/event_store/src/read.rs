@@ -1,16 +1,16 @@
-//! Read streams and `$all`.
+//! The results of reads, reading `$all`, and listing streams.
 
 use bytes::Bytes;
 use daybook_auth::{Denied, Operation};
 use daybook_event::{Event, StreamName, StreamSettings};
 use daybook_kv::KvError;
 use daybook_record::Record;
-use daybook_shards::{EventLocation, Located, Order, RecordPicker, Stream, StreamId};
-use daybook_types::{FaultKind, Lsn, Offset, PartitionId, Position, StreamVersion, TimestampMs, TopicId};
+use daybook_shards::{Located, Order, RecordPicker};
+use daybook_types::{FaultKind, Lsn, Offset, PartitionId, Position, StreamVersion, TimestampMs};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::append::{StreamState, now};
+use crate::append::StreamState;
 use crate::authorize::{EventScope, OTHER_STREAMS_TOPIC};
 use crate::filter::Filter;
 use crate::store::EventStore;
@@ -93,15 +93,6 @@ pub struct StreamInfo {
     pub settings: StreamSettings,
 }
 
-/// A stream in the index.
-pub(crate) struct LookedUp {
-    /// `None` if the category has no topic.
-    pub topic: Option<TopicId>,
-    /// `None`: nothing was ever written to it.
-    pub id: Option<StreamId>,
-    pub info: StreamInfo,
-}
-
 #[derive(Debug, Error)]
 pub enum ReadError {
     #[error("stream {stream} does not exist")]
@@ -134,31 +125,11 @@ impl ReadError {
 }
 
 /// Bytes of events in a page; a page has at least one event.
-const PAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub(crate) const PAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Events looked up in the index at a time.
 const BLOCK: usize = 512;
 
 impl EventStore {
-    /// Reads up to `max` events of a stream.
-    pub async fn read_stream(
-        &self,
-        stream: &StreamName,
-        from: StreamFrom,
-        direction: Direction,
-        max: usize,
-    ) -> Result<StreamPage, ReadError> {
-        self.authorize(Operation::Read, EventScope::Stream(stream))?;
-        let name = stream.clone();
-        self.run(self.is_hot(stream), move |store| store.read_stream_now(&name, from, direction, max)).await
-    }
-
-    /// Returns the state of a stream without reading it. The state is `None` if it was never written.
-    pub async fn stream_info(&self, stream: &StreamName) -> Result<StreamInfo, ReadError> {
-        self.authorize(Operation::Describe, EventScope::Stream(stream))?;
-        let name = stream.clone();
-        self.run(self.is_hot(stream), move |store| Ok(store.look_up(&name)?.info)).await
-    }
-
     /// Reads up to `max` events of all streams that pass the filter, scanning at most `look_max` events. Events that the caller
     /// may not read are skipped.
     pub async fn read_all(
@@ -211,7 +182,7 @@ impl EventStore {
     }
 
     /// Runs a read inline if it needs no disk access, otherwise on a blocking thread.
-    async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         is_hot: bool,
         read: impl FnOnce(&Self) -> Result<T, ReadError> + Send + 'static,
@@ -224,157 +195,6 @@ impl EventStore {
             Ok(result) => result,
             Err(error) => Err(ReadError::Index { cause: format!("the read was interrupted: {error}") }),
         }
-    }
-
-    fn is_hot(&self, stream: &StreamName) -> bool {
-        let catalog = self.shard.catalog();
-        let topic = catalog.topic(self.topic_of(stream).as_str());
-        topic.is_none_or(|topic| self.shard.streams().is_in_memory(topic.id, stream.as_str().as_bytes()))
-    }
-
-    pub(crate) fn look_up(&self, name: &StreamName) -> Result<LookedUp, ReadError> {
-        let catalog = self.shard.catalog();
-        let topic = catalog.topic(self.topic_of(name).as_str()).map(|topic| topic.id);
-        let stream = match topic {
-            Some(topic) => self.shard.streams().stream(topic, name.as_str().as_bytes())?,
-            None => None,
-        };
-        let info = self.info(topic, name.clone(), stream.as_ref())?;
-        Ok(LookedUp { topic, id: stream.map(|stream| stream.id), info })
-    }
-
-    fn info(&self, topic: Option<TopicId>, name: StreamName, stream: Option<&Stream>) -> Result<StreamInfo, ReadError> {
-        let first_version = match (topic, stream) {
-            (Some(topic), Some(stream)) => self.first_kept(topic, &name, stream)?,
-            _ => StreamVersion(0),
-        };
-        Ok(StreamInfo {
-            name,
-            state: stream.map_or(StreamState::None, |stream| stream.actual().into()),
-            first_version,
-            next_version: stream.map_or(StreamVersion(0), |stream| stream.next),
-            last_position: stream.and_then(|stream| stream.last).map(|place| place.position),
-            settings: stream.map_or(StreamSettings::default(), |stream| stream.settings),
-        })
-    }
-
-    /// The first version of the stream whose record still exists. Topic retention does not update the index.
-    fn first_kept(&self, topic: TopicId, name: &StreamName, stream: &Stream) -> Result<StreamVersion, ReadError> {
-        let start_of = |place: &EventLocation| {
-            let partition = self.shard.partition(PartitionId { topic, index: place.partition });
-            partition.map_or(Offset(0), |partition| partition.start_offset)
-        };
-        let first = stream.first();
-        if stream.last.as_ref().is_none_or(|last| start_of(last) == Offset(0)) {
-            return Ok(first);
-        }
-        let is_gone = |version: StreamVersion| -> Result<bool, ReadError> {
-            let places = self.shard.streams().places_of_known(
-                topic,
-                name.as_str().as_bytes(),
-                stream.id,
-                version,
-                version.next(),
-            )?;
-            Ok(places.first().is_some_and(|(_, place)| place.offset < start_of(place)))
-        };
-        if first >= stream.next || !is_gone(first)? {
-            return Ok(first);
-        }
-        // Invariant: version `gone` is removed; version `kept` exists or is the end.
-        let (mut gone, mut kept) = (first.0, stream.next.0);
-        while kept - gone > 1 {
-            let middle = gone + (kept - gone) / 2;
-            if is_gone(StreamVersion(middle))? {
-                gone = middle;
-            } else {
-                kept = middle;
-            }
-        }
-        Ok(StreamVersion(kept))
-    }
-
-    /// Why a stream isn't in the index.
-    fn missing(&self, topic: Option<TopicId>, stream: StreamName) -> ReadError {
-        let topic = topic.and_then(|topic| self.shard.streams().topic(topic));
-        if topic.is_none_or(|topic| topic.is_ready()) {
-            return ReadError::NoStream { stream };
-        }
-        ReadError::Indexing { topic: self.topic_of(&stream).to_string(), stream }
-    }
-
-    fn read_stream_now(
-        &self,
-        name: &StreamName,
-        from: StreamFrom,
-        direction: Direction,
-        max: usize,
-    ) -> Result<StreamPage, ReadError> {
-        let LookedUp { topic, id, info } = self.look_up(name)?;
-        let stream = || name.clone();
-        match info.state {
-            StreamState::None => return Err(self.missing(topic, stream())),
-            StreamState::SoftDeleted(_) => return Err(ReadError::SoftDeleted { stream: stream() }),
-            StreamState::Tombstoned => return Err(ReadError::Tombstoned { stream: stream() }),
-            StreamState::At(_) => {}
-        }
-        let (topic, id) = topic.zip(id).ok_or_else(|| ReadError::NoStream { stream: stream() })?;
-        let (first, end) = (info.first_version.0, info.next_version.0);
-        let max = max as u64;
-        // Half-open, whatever the direction.
-        let (low, high) = match direction {
-            Direction::Forwards => {
-                let low = match from {
-                    StreamFrom::Start => first,
-                    StreamFrom::End => end,
-                    StreamFrom::Version(version) => version.0.clamp(first, end),
-                };
-                (low, low.saturating_add(max).min(end))
-            }
-            Direction::Backwards => {
-                let high = match from {
-                    StreamFrom::Start => first.saturating_add(1).min(end),
-                    StreamFrom::End => end,
-                    StreamFrom::Version(version) => version.0.saturating_add(1).clamp(first, end),
-                };
-                (high.saturating_sub(max).max(first), high)
-            }
-        };
-        let mut places = self.shard.streams().places_of_known(
-            topic,
-            name.as_str().as_bytes(),
-            id,
-            StreamVersion(low),
-            StreamVersion(high),
-        )?;
-        if direction == Direction::Backwards {
-            places.reverse();
-        }
-        let oldest = info.settings.oldest_kept(now()).map(|time| time.0);
-        let mut picker = RecordPicker::new(&self.shard);
-        let mut events = Vec::with_capacity(places.len());
-        let mut bytes = 0;
-        let mut reached = None;
-        for (version, place) in places {
-            if bytes > PAGE_BYTES_MAX {
-                reached = Some(version);
-                break;
-            }
-            let partition = PartitionId { topic, index: place.partition };
-            let Some(record) = picker.pick(partition, place.offset)? else { continue };
-            if oldest.is_some_and(|oldest| record.timestamp.0 < oldest) {
-                continue;
-            }
-            let recorded = recorded(record, Some(version), place.position, partition);
-            bytes += recorded.bytes();
-            events.push(recorded);
-        }
-        let next = match (reached, direction) {
-            (Some(version), _) => Some(version),
-            (None, Direction::Forwards) => (high < end).then_some(StreamVersion(high)),
-            (None, Direction::Backwards) => (low > first).then(|| StreamVersion(low - 1)),
-        };
-        Ok(StreamPage { events, next, info })
     }
 
     fn read_all_now(
@@ -503,7 +323,8 @@ impl EventStore {
                     };
                     let is_wanted = name.described().is_none() && category.is_none_or(|category| name.is_in(category));
                     if is_wanted && stream.next > StreamVersion(0) && self.may_list(topic.name.as_str(), Some(&name)) {
-                        found.push(self.info(Some(topic.id), name, Some(stream))?);
+                        let first = self.first_kept(topic.id, &name, stream)?;
+                        found.push(StreamInfo::of(name, Some(stream), first));
                         of_topic += 1;
                     }
                 }
@@ -531,7 +352,12 @@ impl From<KvError> for ReadError {
     }
 }
 
-fn recorded(record: Record, version: Option<StreamVersion>, position: Position, partition: PartitionId) -> Recorded {
+pub(crate) fn recorded(
+    record: Record,
+    version: Option<StreamVersion>,
+    position: Position,
+    partition: PartitionId,
+) -> Recorded {
     let event = Event::of(record);
     let offset = event.offset;
     // A Kafka producer may use keys that are not valid stream names.

@@ -7,6 +7,7 @@ use daybook_event::StreamName;
 use daybook_shards::ShardHandle;
 use daybook_types::TopicName;
 
+use crate::cache::StreamCache;
 use crate::scavenge::Scavenger;
 
 /// The event store of one shard. Clones are cheap.
@@ -15,6 +16,7 @@ pub struct EventStore {
     pub(crate) shard: ShardHandle,
     pub(crate) options: Options,
     pub(crate) scavenger: Arc<Scavenger>,
+    pub(crate) cache: Arc<StreamCache>,
     pub(crate) caller: Option<Identity>,
 }
 
@@ -22,17 +24,20 @@ pub struct EventStore {
 pub struct Options {
     /// Partitions of an event topic that is made by an append.
     pub default_partitions: i32,
+    /// Memory for the streams and events that were read recently.
+    pub cache_bytes_max: u64,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { default_partitions: 1 }
+        Self { default_partitions: 1, cache_bytes_max: 16 * 1024 * 1024 }
     }
 }
 
 impl EventStore {
     pub fn new(shard: ShardHandle, options: Options) -> Self {
-        Self { shard, options, scavenger: Arc::default(), caller: None }
+        let cache = Arc::new(StreamCache::new(options.cache_bytes_max));
+        Self { shard, options, scavenger: Arc::default(), cache, caller: None }
     }
 
     /// The same store, writing through another handle of its shard. A service passes its fenced handle.

@@ -222,7 +222,8 @@ impl<'a> Live<'a> {
 fn open_tables(runner: &Runner) -> Result<Tables, RunError> {
     let make = std::fs::create_dir_all(&runner.dir);
     make.map_err(|error| RunError::Blocked(format!("can't create {}: {error}", runner.dir.display())))?;
-    Tables::open(&runner.dir, TablesOptions::default()).map_err(|error| match error {
+    let options = TablesOptions { cache: runner.options.block_cache.clone(), ..TablesOptions::default() };
+    Tables::open(&runner.dir, options).map_err(|error| match error {
         TablesError::Locked { .. } => RunError::Reopen(error.to_string()),
         error => RunError::Rebuild(error.to_string()),
     })

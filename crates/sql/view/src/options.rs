@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use daybook_kv::BlockCache;
 use daybook_world::{Clock, RealClock};
 
 use crate::{OtherMembers, Retain};
@@ -13,6 +14,8 @@ pub struct ViewOptions {
     /// The memory limit for a view's operators, above which stored state is evicted. The result has a separate limit of
     /// the same size.
     pub memory_bytes_max: usize,
+    /// Caches the stored state of all views.
+    pub block_cache: BlockCache,
     /// A view's state is made durable this often if it changed.
     pub checkpoint_interval: Duration,
     /// The size of uncommitted state that triggers an immediate checkpoint.
@@ -39,6 +42,7 @@ impl Default for ViewOptions {
     fn default() -> Self {
         Self {
             memory_bytes_max: 256 * 1024 * 1024,
+            block_cache: BlockCache::default(),
             checkpoint_interval: Duration::from_secs(10),
             dirty_bytes_max: 64 * 1024 * 1024,
             live_dirty_bytes_max: 1024 * 1024,

@@ -30,6 +30,19 @@ impl Located {
     }
 }
 
+/// A stream, as far as it is known since the last checkpoint.
+#[derive(Clone, Debug)]
+pub enum InMemory {
+    /// Memory has the locations of the versions from `from` on.
+    Changed { stream: Stream, from: StreamVersion },
+    /// The stream is in the index store, or does not exist.
+    Unchanged(StoreEpoch),
+}
+
+/// If a stream is [`InMemory::Unchanged`] twice with the same epoch, it did not change in between.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreEpoch(TopicNumber, Position);
+
 /// Shared between apply, which writes, and readers.
 #[derive(Debug)]
 pub struct StreamIndex {
@@ -106,10 +119,13 @@ impl StreamIndex {
         self.topics.read().all().map(|(id, topic)| (id, topic.clone())).collect()
     }
 
-    /// Whether the stream changed recently enough that its end can be read without disk access.
-    pub fn is_in_memory(&self, topic: TopicId, name: &[u8]) -> bool {
-        let Some(number) = self.topics.read().get(topic).map(|topic| topic.number) else { return true };
-        self.memory.read().latest(number, name).is_some()
+    /// What is known about a stream without reading the index store. `None` if the topic has no index.
+    pub fn in_memory(&self, topic: TopicId, name: &[u8]) -> Option<InMemory> {
+        let number = self.topics.read().get(topic)?.number;
+        let memory = self.memory.read();
+        let mut changes = memory.generations().filter_map(|generation| generation.touched(number, name));
+        let Some(oldest) = changes.next() else { return Some(InMemory::Unchanged(StoreEpoch(number, memory.from()))) };
+        Some(InMemory::Changed { stream: changes.next_back().unwrap_or(oldest).stream.clone(), from: oldest.from })
     }
 
     /// Position of the first event that memory has.

@@ -18,7 +18,7 @@ mod streams;
 mod topics;
 
 pub use decide::IDEMPOTENCE_WINDOW;
-pub use index::{Located, StreamIndex};
+pub use index::{InMemory, Located, StoreEpoch, StreamIndex};
 pub use lookup::{Order, ReadLimit};
 pub use stored::{EventLocation, Stream, StreamId};
 pub use streams::{BatchToIndex, Decided, Decision, EventStreams, FrozenIndex, RestoreError};

@@ -1,6 +1,7 @@
 //! The engine inside another program: opened, closed, dropped, opened again.
 #![allow(clippy::unwrap_used)]
 
+mod caches;
 mod conditions;
 mod uuid_streams;
 

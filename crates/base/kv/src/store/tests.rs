@@ -169,7 +169,7 @@ fn a_torn_batch_is_absent_from_all_spaces() {
 fn damage_is_never_a_panic_or_a_wrong_value() {
     let dir = TempDir::new().unwrap();
     let options = Options { memtable_bytes_max: 1_000, ..Options::default() };
-    let store = Store::open(dir.path(), options).unwrap();
+    let store = Store::open(dir.path(), options.clone()).unwrap();
     let value = |key: u32| Bytes::from(format!("value of {key}").repeat(20));
     for key in 0..60_u32 {
         store
@@ -201,7 +201,7 @@ fn damage_is_never_a_panic_or_a_wrong_value() {
             fs::remove_dir_all(copy.path()).unwrap();
             copy_tree(dir.path(), copy.path());
             fs::write(copy.path().join(file.strip_prefix(dir.path()).unwrap()), damaged).unwrap();
-            let Ok(store) = Store::open(copy.path(), options) else { continue };
+            let Ok(store) = Store::open(copy.path(), options.clone()) else { continue };
             for entry in store.scan(Space::Groups, b"") {
                 let Ok((key, found)) = entry else { break };
                 let number = u32::from_be_bytes(key[..].try_into().unwrap());
@@ -278,7 +278,7 @@ proptest! {
     fn behaves_as_sorted_maps(batches in vec((vec(any_op(), 0..20), any::<bool>()), 1..12), prefix in vec(0..4_u8, 0..3)) {
         let dir = TempDir::new().unwrap();
         let options = Options { memtable_bytes_max: 1_000, ..Options::default() };
-        let mut store = Store::open(dir.path(), options).unwrap();
+        let mut store = Store::open(dir.path(), options.clone()).unwrap();
         let mut model: BTreeMap<(usize, Bytes), Bytes> = BTreeMap::new();
         for (batch, reopen) in batches {
             for op in &batch {
@@ -290,7 +290,7 @@ proptest! {
             store.commit(batch).unwrap();
             if reopen {
                 drop(store);
-                store = Store::open(dir.path(), options).unwrap();
+                store = Store::open(dir.path(), options.clone()).unwrap();
             }
             for space in Space::ALL {
                 let found: Vec<_> = store.scan(space, &prefix).collect::<Result<_, _>>().unwrap();

@@ -50,3 +50,22 @@ fn a_key_that_is_too_long_is_refused() {
     tables.commit(batch, true).expect("commits");
     assert_eq!(all(&table, &[]).len(), 1);
 }
+
+#[test]
+fn directories_that_share_a_cache_never_read_each_others_blocks() {
+    let options = TablesOptions::default();
+    let written = [b"1", b"2"].map(|value| {
+        let dir = tempfile::tempdir().expect("a directory");
+        let tables = Tables::open(dir.path(), options.clone()).expect("opens");
+        let mut batch = TablesBatch::default();
+        batch.put(&tables.table("a").expect("a"), b"k", *value).expect("fits");
+        tables.commit(batch, true).expect("commits");
+        tables.shared.keyspace.rotate_memtable_and_wait().expect("writes a file");
+        (tables, value, dir)
+    });
+    for (tables, value, _) in &written {
+        let cached_before = written[0].0.shared.database.cache_size();
+        assert_eq!(tables.table("a").expect("a").get(b"k").expect("reads").as_deref(), Some(&value[..]));
+        assert!(written[0].0.shared.database.cache_size() > cached_before);
+    }
+}

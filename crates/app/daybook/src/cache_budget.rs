@@ -1,0 +1,25 @@
+//! Divides the memory for caches (decision 43). `docs/operations.md` lists the shares.
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CacheBudget {
+    /// Records that are not in segment files yet.
+    pub tail_bytes: u64,
+    /// Streams and events that were read recently.
+    pub event_bytes: u64,
+    /// Blocks of the index store and of the state of all views.
+    pub block_bytes: u64,
+    /// Blocks of the indexes of segments.
+    pub segment_index_bytes: u64,
+}
+
+impl CacheBudget {
+    pub fn of(bytes: u64) -> Self {
+        let percent = |share: u64| bytes.saturating_mul(share) / 100;
+        Self {
+            tail_bytes: percent(60),
+            event_bytes: percent(20),
+            block_bytes: percent(15),
+            segment_index_bytes: percent(5),
+        }
+    }
+}

@@ -1,0 +1,338 @@
+//! Reads one stream, for all protocols and the library.
+//!
+//! A read runs on the caller's thread for as long as memory has what it needs. It moves to a blocking thread at most once.
+
+use std::ops::Range;
+
+use daybook_auth::Operation;
+use daybook_event::{StreamName, StreamSettings};
+use daybook_shards::{EventLocation, InMemory, RecordPicker, Stream, StreamId};
+use daybook_types::{Offset, PartitionId, StreamVersion, TimestampMs, TopicId};
+
+use crate::append::{StreamState, now};
+use crate::authorize::EventScope;
+use crate::cache::Removals;
+use crate::read::{Direction, PAGE_BYTES_MAX, ReadError, Recorded, StreamFrom, StreamInfo, StreamPage, recorded};
+use crate::store::EventStore;
+
+/// The most events for which a page reserves memory before it has found them.
+const RESERVED_EVENTS_MAX: u64 = 256;
+
+/// A stream in the index.
+pub(crate) struct LookedUp {
+    /// `None` if the category has no topic.
+    pub topic: Option<TopicId>,
+    /// `None`: nothing was ever written to it.
+    pub id: Option<StreamId>,
+    pub info: StreamInfo,
+}
+
+/// A page that is being filled.
+struct PageRead {
+    topic: TopicId,
+    id: StreamId,
+    info: StreamInfo,
+    direction: Direction,
+    /// The versions that are still to be read.
+    left: Range<u64>,
+    oldest: Option<TimestampMs>,
+    removals: Removals,
+    events: Vec<Recorded>,
+    bytes: usize,
+}
+
+type Locations = Vec<(StreamVersion, EventLocation)>;
+
+impl EventStore {
+    /// Reads up to `max` events of a stream.
+    pub async fn read_stream(
+        &self,
+        stream: &StreamName,
+        from: StreamFrom,
+        direction: Direction,
+        max: usize,
+    ) -> Result<StreamPage, ReadError> {
+        // A loop of reads that never wait must still let other tasks run.
+        tokio::task::coop::consume_budget().await;
+        self.authorize(Operation::Read, EventScope::Stream(stream))?;
+        let Some((looked_up, located_from)) = self.look_up_in_memory(stream)? else {
+            let name = stream.clone();
+            let read = move |store: &Self| store.begin_page(store.look_up(&name)?, from, direction, max)?.load(store);
+            return self.run(false, read).await;
+        };
+        let page = self.begin_page(looked_up, from, direction, max)?;
+        if !page.is_complete() && page.left.start < located_from.0 {
+            return self.run(false, move |store| page.load(store)).await;
+        }
+        let locations = page.locate(self)?;
+        let is_hot = locations.iter().all(|(_, place)| self.shard.is_hot(page.partition(place), place.offset));
+        self.run(is_hot, move |store| page.load_from(store, locations)).await
+    }
+
+    /// Returns the state of a stream without reading it. The state is `None` if it was never written.
+    pub async fn stream_info(&self, stream: &StreamName) -> Result<StreamInfo, ReadError> {
+        self.authorize(Operation::Describe, EventScope::Stream(stream))?;
+        if let Some((looked_up, _)) = self.look_up_in_memory(stream)? {
+            return Ok(looked_up.info);
+        }
+        let name = stream.clone();
+        self.run(false, move |store| Ok(store.look_up(&name)?.info)).await
+    }
+
+    /// `None` if the index store must be read. Otherwise also returns the first version whose location is in memory.
+    fn look_up_in_memory(&self, name: &StreamName) -> Result<Option<(LookedUp, StreamVersion)>, ReadError> {
+        let topic = self.topic_id_of(name);
+        let known = topic.and_then(|topic| self.shard.streams().in_memory(topic, name.as_str().as_bytes()));
+        let Some((topic, known)) = topic.zip(known) else {
+            return Ok(Some((self.looked_up(topic, name, None)?, StreamVersion(0))));
+        };
+        let (located_from, stream) = match known {
+            InMemory::Changed { stream, from } => (from, stream),
+            InMemory::Unchanged(epoch) => match self.cache.stream(name, epoch) {
+                Some(stream) => (stream.next, stream),
+                None => return Ok(None),
+            },
+        };
+        if stream.first() < located_from && !self.is_known_to_have_first(topic, &stream) {
+            return Ok(None);
+        }
+        Ok(Some((self.looked_up(Some(topic), name, Some(&stream))?, located_from)))
+    }
+
+    /// May read the index store.
+    pub(crate) fn look_up(&self, name: &StreamName) -> Result<LookedUp, ReadError> {
+        let Some(topic) = self.topic_id_of(name) else { return self.looked_up(None, name, None) };
+        let (index, key) = (self.shard.streams(), name.as_str().as_bytes());
+        let stream = match index.in_memory(topic, key) {
+            None => None,
+            Some(InMemory::Changed { stream, .. }) => Some(stream),
+            Some(InMemory::Unchanged(epoch)) => {
+                index.stream(topic, key)?.inspect(|stream| self.cache.add_stream(name, epoch, stream))
+            }
+        };
+        self.looked_up(Some(topic), name, stream.as_ref())
+    }
+
+    fn topic_id_of(&self, name: &StreamName) -> Option<TopicId> {
+        self.shard.catalog().topic(self.topic_of(name).as_str()).map(|topic| topic.id)
+    }
+
+    fn looked_up(
+        &self,
+        topic: Option<TopicId>,
+        name: &StreamName,
+        stream: Option<&Stream>,
+    ) -> Result<LookedUp, ReadError> {
+        let first = match topic.zip(stream) {
+            Some((topic, stream)) => self.first_kept(topic, name, stream)?,
+            None => StreamVersion(0),
+        };
+        Ok(LookedUp { topic, id: stream.map(|stream| stream.id), info: StreamInfo::of(name.clone(), stream, first) })
+    }
+
+    /// Whether it is certain without the index that retention has removed no readable event of the stream.
+    fn is_known_to_have_first(&self, topic: TopicId, stream: &Stream) -> bool {
+        stream.first() >= stream.next
+            || stream.last.as_ref().is_none_or(|last| self.start_of(topic, last) == Offset(0))
+            || self.cache.event((stream.id, stream.first()), &self.shard, &mut Removals::default()).is_some()
+    }
+
+    fn start_of(&self, topic: TopicId, place: &EventLocation) -> Offset {
+        let partition = self.shard.partition(PartitionId { topic, index: place.partition });
+        partition.map_or(Offset(0), |partition| partition.start_offset)
+    }
+
+    /// The first version of the stream whose record still exists. Topic retention does not update the index.
+    pub(crate) fn first_kept(
+        &self,
+        topic: TopicId,
+        name: &StreamName,
+        stream: &Stream,
+    ) -> Result<StreamVersion, ReadError> {
+        let first = stream.first();
+        if self.is_known_to_have_first(topic, stream) {
+            return Ok(first);
+        }
+        let is_gone = |version: StreamVersion| -> Result<bool, ReadError> {
+            let places = self.shard.streams().places_of_known(
+                topic,
+                name.as_str().as_bytes(),
+                stream.id,
+                version,
+                version.next(),
+            )?;
+            Ok(places.first().is_some_and(|(_, place)| place.offset < self.start_of(topic, place)))
+        };
+        if !is_gone(first)? {
+            return Ok(first);
+        }
+        // Invariant: version `gone` is removed; version `kept` exists or is the end.
+        let (mut gone, mut kept) = (first.0, stream.next.0);
+        while kept - gone > 1 {
+            let middle = gone + (kept - gone) / 2;
+            if is_gone(StreamVersion(middle))? {
+                gone = middle;
+            } else {
+                kept = middle;
+            }
+        }
+        Ok(StreamVersion(kept))
+    }
+
+    /// Why a stream isn't in the index.
+    fn missing(&self, topic: Option<TopicId>, stream: StreamName) -> ReadError {
+        let topic = topic.and_then(|topic| self.shard.streams().topic(topic));
+        if topic.is_none_or(|topic| topic.is_ready()) {
+            return ReadError::NoStream { stream };
+        }
+        ReadError::Indexing { topic: self.topic_of(&stream).to_string(), stream }
+    }
+
+    /// Starts a page with the events up to the first one that is not cached. Does not block.
+    fn begin_page(
+        &self,
+        stream: LookedUp,
+        from: StreamFrom,
+        direction: Direction,
+        max: usize,
+    ) -> Result<PageRead, ReadError> {
+        let LookedUp { topic, id, info } = stream;
+        let (topic, id) = match (info.state, topic.zip(id)) {
+            (StreamState::SoftDeleted(_), _) => return Err(ReadError::SoftDeleted { stream: info.name }),
+            (StreamState::Tombstoned, _) => return Err(ReadError::Tombstoned { stream: info.name }),
+            (StreamState::None, _) | (_, None) => return Err(self.missing(topic, info.name)),
+            (StreamState::At(_), Some(found)) => found,
+        };
+        let left = versions(&info, from, direction, max as u64);
+        let events = Vec::with_capacity((left.end - left.start).min(RESERVED_EVENTS_MAX) as usize);
+        let oldest = info.settings.oldest_kept(now());
+        let mut page =
+            PageRead { topic, id, info, direction, left, oldest, removals: Removals::default(), events, bytes: 0 };
+        let mut hits = 0;
+        while !page.is_complete()
+            && let Some(version) = page.next_version()
+            && let Some(event) = self.cache.event((id, version), &self.shard, &mut page.removals)
+        {
+            page.push(version, Some(event));
+            hits += 1;
+        }
+        self.cache.hits.increment(hits);
+        Ok(page)
+    }
+}
+
+impl PageRead {
+    /// Reads the remaining events. May block.
+    fn load(self, store: &EventStore) -> Result<StreamPage, ReadError> {
+        let locations = self.locate(store)?;
+        self.load_from(store, locations)
+    }
+
+    /// The locations of the remaining events, in the order of the page.
+    fn locate(&self, store: &EventStore) -> Result<Locations, ReadError> {
+        if self.is_complete() {
+            return Ok(Vec::new());
+        }
+        let (name, Range { start, end }) = (self.info.name.as_str().as_bytes(), self.left.clone());
+        let index = store.shard.streams();
+        let mut locations =
+            index.places_of_known(self.topic, name, self.id, StreamVersion(start), StreamVersion(end))?;
+        if self.direction == Direction::Backwards {
+            locations.reverse();
+        }
+        Ok(locations)
+    }
+
+    fn load_from(mut self, store: &EventStore, locations: Locations) -> Result<StreamPage, ReadError> {
+        let EventStore { shard, cache, .. } = store;
+        let mut picker = RecordPicker::new(shard);
+        for (version, place) in locations {
+            if self.is_complete() {
+                break;
+            }
+            let (key, partition) = ((self.id, version), self.partition(&place));
+            if let Some(event) = cache.event(key, shard, &mut self.removals) {
+                cache.hits.increment(1);
+                self.push(version, Some(event));
+                continue;
+            }
+            cache.misses.increment(1);
+            let removals = self.removals.of(shard, partition);
+            let record = picker.pick(partition, place.offset)?;
+            let event = record.map(|record| recorded(record, Some(version), place.position, partition));
+            self.push(version, event.inspect(|event| cache.add_event(key, removals, event)));
+        }
+        // Versions have no location if their topic was deleted during the read.
+        while !self.is_complete()
+            && let Some(version) = self.next_version()
+        {
+            self.push(version, None);
+        }
+        Ok(StreamPage { next: self.next_version(), events: self.events, info: self.info })
+    }
+
+    /// Moves past `version`. `event` is `None` if its record was removed.
+    fn push(&mut self, version: StreamVersion, event: Option<Recorded>) {
+        match self.direction {
+            Direction::Forwards => self.left.start = version.0 + 1,
+            Direction::Backwards => self.left.end = version.0,
+        }
+        if let Some(event) = event.filter(|event| self.oldest.is_none_or(|oldest| event.recorded >= oldest)) {
+            self.bytes += event.bytes();
+            self.events.push(event);
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.left.is_empty() || self.bytes > PAGE_BYTES_MAX
+    }
+
+    /// Where reading continues, in this page or the next. `None` at the end of the stream.
+    fn next_version(&self) -> Option<StreamVersion> {
+        let Range { start, end } = self.left;
+        match self.direction {
+            Direction::Forwards => (start < self.info.next_version.0).then_some(StreamVersion(start)),
+            Direction::Backwards => (end > self.info.first_version.0).then(|| StreamVersion(end - 1)),
+        }
+    }
+
+    fn partition(&self, place: &EventLocation) -> PartitionId {
+        PartitionId { topic: self.topic, index: place.partition }
+    }
+}
+
+impl StreamInfo {
+    pub(crate) fn of(name: StreamName, stream: Option<&Stream>, first_version: StreamVersion) -> Self {
+        Self {
+            name,
+            state: stream.map_or(StreamState::None, |stream| stream.actual().into()),
+            first_version,
+            next_version: stream.map_or(StreamVersion(0), |stream| stream.next),
+            last_position: stream.and_then(|stream| stream.last).map(|place| place.position),
+            settings: stream.map_or(StreamSettings::default(), |stream| stream.settings),
+        }
+    }
+}
+
+/// The versions of a page of up to `max` events.
+fn versions(info: &StreamInfo, from: StreamFrom, direction: Direction, max: u64) -> Range<u64> {
+    let (first, end) = (info.first_version.0, info.next_version.0);
+    match direction {
+        Direction::Forwards => {
+            let low = match from {
+                StreamFrom::Start => first,
+                StreamFrom::End => end,
+                StreamFrom::Version(version) => version.0.clamp(first, end),
+            };
+            low..low.saturating_add(max).min(end)
+        }
+        Direction::Backwards => {
+            let high = match from {
+                StreamFrom::Start => first.saturating_add(1).min(end),
+                StreamFrom::End => end,
+                StreamFrom::Version(version) => version.0.saturating_add(1).clamp(first, end),
+            };
+            high.saturating_sub(max).max(first)..high
+        }
+    }
+}
