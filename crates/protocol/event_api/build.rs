@@ -14,7 +14,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.sort();
     let descriptors = protox::compile(files, [ROOT])?;
     tonic_prost_build::configure()
-        // Only tests use the clients, and they provide their own transport.
+        // Only tests and benchmarks use the clients, and they provide their own transport.
         .build_transport(false)
         .bytes(".")
         .include_file("protocols.rs")

@@ -38,6 +38,7 @@ ROUTES = [
     ("GET", "/streams/{stream}", READ),
     ("GET", "/streams/{stream}?follow=true", READ),
     ("GET", "/streams/{stream}/{version}", READ),
+    ("POST", "/read", READ, {"streams": [{"stream": "routes-1"}]}),
     ("GET", "/streams/{stream}/info", DESCRIBE),
     ("GET", "/streams/{stream}/settings", READ),
     ("PUT", "/streams/{stream}/settings", DELETE, {"max_count": 5}),

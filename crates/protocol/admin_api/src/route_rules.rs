@@ -25,6 +25,7 @@ const ROUTES: &[(&str, &[&str], RouteRule)] = &[
     ("/streams/*/settings", &["PUT"], ByHandler),
     ("/streams", &["GET"], ByHandler),
     ("/append", &["POST"], ByHandler),
+    ("/read", &["POST"], ByHandler),
     ("/all", &["GET"], ByHandler),
     ("/query", &["POST"], ByHandler),
     ("/categories", &["GET"], ByHandler),

@@ -15,6 +15,7 @@ mod missed_events;
 mod parameters;
 mod problem;
 mod read_all;
+mod read_several;
 mod read_stream;
 mod request;
 mod scavenge;
@@ -26,16 +27,16 @@ mod subscribe;
 #[cfg(test)]
 mod tests;
 mod token;
+mod write_json;
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, FromRequestParts};
+use axum::extract::FromRequestParts;
 use axum::http::header;
 use axum::http::request::Parts;
-use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
 use daybook_event_store::EventStore;
@@ -71,27 +72,31 @@ impl HttpOptions {
 
 /// The routes, without a fallback: the owner of the port handles unknown paths.
 pub fn routes(store: EventStore, options: HttpOptions) -> Router {
-    let api = Arc::new(Api {
-        store,
+    let api = Arc::new(Shared {
+        unrestricted_store: store,
         followers: Arc::new(Semaphore::new(options.followers_max)),
         uploads: Arc::new(Semaphore::new(limits::UPLOADS_BYTES_MAX)),
         options,
     });
     let mut router = Router::new();
     for (path, methods) in table() {
-        router = router
-            .route(path, methods.layer(middleware::from_fn(move |request, next| meter::count(path, request, next))));
+        router = router.route(path, methods.route_layer(meter::PathMeter::new(path)));
     }
-    router
-        .method_not_allowed_fallback(async || Problem::method_not_allowed())
-        .layer(DefaultBodyLimit::max(limits::BODY_BYTES_MAX))
-        .with_state(api)
+    router.method_not_allowed_fallback(async || Problem::method_not_allowed()).with_state(api)
 }
 
-/// State shared by all handlers. A handler receives a copy whose store is limited to the client of its request.
+/// What a handler receives.
 #[derive(Debug)]
 struct Api {
+    /// Limited to the client of the request.
     store: EventStore,
+    shared: SharedApi,
+}
+
+/// State shared by all handlers.
+#[derive(Debug)]
+struct Shared {
+    unrestricted_store: EventStore,
     options: HttpOptions,
     /// One permit per event stream.
     followers: Arc<Semaphore>,
@@ -99,17 +104,15 @@ struct Api {
     uploads: Arc<Semaphore>,
 }
 
-type SharedApi = Arc<Api>;
+type SharedApi = Arc<Shared>;
 
 impl FromRequestParts<SharedApi> for Api {
     type Rejection = Infallible;
 
     async fn from_request_parts(request: &mut Parts, api: &SharedApi) -> Result<Self, Infallible> {
         Ok(Self {
-            store: crate::caller::store_for(&api.store, &request.extensions),
-            options: api.options.clone(),
-            followers: Arc::clone(&api.followers),
-            uploads: Arc::clone(&api.uploads),
+            store: crate::caller::store_for(&api.unrestricted_store, &request.extensions),
+            shared: Arc::clone(api),
         })
     }
 }
@@ -118,6 +121,7 @@ fn table() -> Vec<(&'static str, MethodRouter<SharedApi>)> {
     vec![
         ("/openapi.json", get(openapi)),
         ("/append", post(append::to_several)),
+        ("/read", post(read_several::pages)),
         ("/all", get(read_all::get_all)),
         ("/query", post(read_all::post_query)),
         ("/categories", get(streams::categories)),

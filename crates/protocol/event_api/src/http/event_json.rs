@@ -1,15 +1,13 @@
-//! The JSON form of an event. JSON data is embedded byte for byte; other data is base64-encoded and has a media type.
+//! Parses the JSON form of an event. JSON data is embedded byte for byte; other data is base64-encoded and has a media type.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use chrono::{DateTime, SecondsFormat};
+use chrono::DateTime;
 use daybook_event::header;
-use daybook_event_store::{NewEvent, Recorded};
-use daybook_types::TimestampMs;
-use serde::{Deserialize, Deserializer, Serialize};
+use daybook_event_store::{NewEvent, Recorded, new_event_id};
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use uuid::Uuid;
 
 use super::limits::{EVENT_HEADERS_MAX, EVENT_TAGS_MAX, WORD_BYTES_MAX};
 use super::problem::Problem;
@@ -88,7 +86,7 @@ impl EventIn {
         }
         let headers = self.headers.into_iter().map(HeaderIn::into_pair).collect::<Result<_, _>>()?;
         Ok(NewEvent {
-            id: self.id.unwrap_or_else(|| Uuid::new_v4().to_string()),
+            id: self.id.unwrap_or_else(new_event_id),
             event_type: self.event_type,
             content_type,
             data,
@@ -158,91 +156,6 @@ pub fn new_events(events: Vec<EventIn>) -> Result<Vec<NewEvent>, Problem> {
             .map_err(|fault| Problem::unprocessable(format!("event {place} of the list: {fault}")).with("event", place))
     };
     events.into_iter().enumerate().map(one).collect()
-}
-
-/// An event as it was recorded.
-#[derive(Debug, Serialize)]
-pub struct EventOut<'a> {
-    stream: Option<&'a str>,
-    version: Option<u64>,
-    position: u64,
-    id: &'a str,
-    #[serde(rename = "type")]
-    event_type: &'a str,
-    content_type: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    data: Option<&'a RawValue>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    data_base64: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    metadata: Option<&'a RawValue>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    metadata_base64: Option<String>,
-    tags: &'a [String],
-    #[serde(skip_serializing_if = "Option::is_none")]
-    time: Option<&'a str>,
-    recorded: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    headers: Vec<HeaderOut<'a>>,
-    topic_id: String,
-    partition: i32,
-    offset: i64,
-}
-
-#[derive(Debug, Serialize)]
-struct HeaderOut<'a> {
-    name: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
-}
-
-impl<'a> EventOut<'a> {
-    pub fn of(event: &'a Recorded) -> Self {
-        let data = is_json(&event.content_type).then(|| as_json(&event.data)).flatten();
-        let metadata = event.metadata.as_deref().and_then(as_json);
-        Self {
-            stream: event.stream.as_ref().map(|stream| stream.as_str()),
-            version: event.version.map(|version| version.0),
-            position: event.position.0,
-            id: &event.id,
-            event_type: &event.event_type,
-            content_type: &event.content_type,
-            data,
-            data_base64: (data.is_none() && !event.data.is_empty()).then(|| BASE64.encode(&event.data)),
-            metadata,
-            metadata_base64: event.metadata.as_ref().filter(|_| metadata.is_none()).map(|bytes| BASE64.encode(bytes)),
-            tags: &event.tags,
-            time: event.time.as_deref(),
-            recorded: rfc3339(event.recorded),
-            headers: event.headers.iter().map(HeaderOut::of).collect(),
-            topic_id: event.partition.topic.to_string(),
-            partition: event.partition.index.0,
-            offset: event.offset.0,
-        }
-    }
-}
-
-impl<'a> HeaderOut<'a> {
-    fn of((name, value): &'a (String, Option<Bytes>)) -> Self {
-        let text = value.as_deref().and_then(|value| std::str::from_utf8(value).ok());
-        let base64 = value.as_ref().filter(|_| text.is_none()).map(|value| BASE64.encode(value));
-        Self { name, value: text, value_base64: base64 }
-    }
-}
-
-/// Data labelled as JSON may be invalid, because any Kafka client can write records.
-fn as_json(bytes: &[u8]) -> Option<&RawValue> {
-    serde_json::from_slice(bytes).ok()
-}
-
-/// Formats the time in UTC with milliseconds, or as a number if it is out of range.
-pub fn rfc3339(time: TimestampMs) -> String {
-    match DateTime::from_timestamp_millis(time.0) {
-        Some(date) => date.to_rfc3339_opts(SecondsFormat::Millis, true),
-        None => time.0.to_string(),
-    }
 }
 
 /// The approximate size of an event in memory and in a response.

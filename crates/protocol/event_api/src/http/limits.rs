@@ -14,6 +14,8 @@ pub const PAGE_EVENTS_MAX: usize = 1000;
 pub const PAGE_EVENTS_DEFAULT: usize = 100;
 /// A page ends with the event that exceeds this number of bytes.
 pub const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Streams that one request can read. Their pages share `PAGE_BYTES_MAX`.
+pub const READ_STREAMS_MAX: usize = 100;
 /// Events asked of the store at once, so that a page of large events is noticed before it is in memory.
 pub const PAGE_STEP: usize = 64;
 /// Events scanned for one page of a filtered read. A page may therefore be empty without being the last.

@@ -7,7 +7,7 @@ use daybook_event_store::{
 };
 use daybook_types::{Position, StreamVersion};
 
-use super::event_json::{EventOut, weight};
+use super::event_json::weight;
 use super::limits::{PAGE_BYTES_MAX, PAGE_EVENTS_DEFAULT, PAGE_SCANNED_EVENTS_MAX};
 use super::parameters::Parameters;
 use super::problem::Problem;
@@ -43,8 +43,7 @@ pub async fn append(
     };
     // A failed read must not hide the refusal. The client's own read reports it.
     let missed = missed.unwrap_or(Missed { events: Vec::new(), has_more: true });
-    let events: Vec<_> = missed.events.iter().map(EventOut::of).collect();
-    Err(Problem::from(error).with_events(&events).with("more_events", missed.has_more))
+    Err(Problem::from(error).with_events(&missed.events).with("more_events", missed.has_more))
 }
 
 async fn of_streams(store: &EventStore, conflicts: &[Conflict]) -> Result<Missed, ReadError> {

@@ -2,9 +2,12 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use daybook_event_store::Recorded;
 use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
+
+use super::write_json;
 
 /// The prefix of every `type`. The names after it are stable and listed in docs/event-store-http.md.
 const TYPE_PREFIX: &str = "urn:daybook:problem:";
@@ -54,8 +57,10 @@ impl Problem {
     }
 
     /// The member `events` of the document.
-    pub fn with_events(self, events: &[impl Serialize]) -> Self {
-        Self { events: to_raw_value(events).ok(), ..self }
+    pub fn with_events(self, events: &[Recorded]) -> Self {
+        let mut json = Vec::new();
+        write_json::events(&mut json, events);
+        Self { events: serde_json::from_slice(&json).ok(), ..self }
     }
 
     /// The document, as text.

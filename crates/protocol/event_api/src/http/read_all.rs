@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::append::{QueryIn, parsed};
-use super::event_json::{EventOut, weight};
+use super::event_json::weight;
 use super::limits::{
     FILTER_WORDS_MAX, PAGE_BYTES_MAX, PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX, PAGE_SCANNED_EVENTS_MAX, PAGE_STEP,
     REGEX_BYTES_MAX, REGEX_COMPILED_BYTES_MAX,
@@ -20,7 +20,7 @@ use super::parameters::Parameters;
 use super::problem::Problem;
 use super::read_stream::{direction, direction_name};
 use super::request::{self, JsonBody};
-use super::{Api, subscribe, token};
+use super::{Api, subscribe, token, write_json};
 
 const PARAMETERS: &[&str] = &[
     "from",
@@ -39,10 +39,10 @@ const PARAMETERS: &[&str] = &[
     token::PARAMETER,
 ];
 
+/// The members of a page apart from its events.
 #[derive(Debug, Serialize)]
-struct PageOut<'a> {
+struct PageOut {
     direction: &'static str,
-    events: Vec<EventOut<'a>>,
     /// Where the next page begins: what the parameter `from` takes.
     next: Value,
     at_end: bool,
@@ -85,9 +85,8 @@ async fn read(api: &Api, headers: &HeaderMap, uri: &Uri, query: Option<Query>) -
     };
     let limit = parameters.limit(PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX)?;
     let page = gather(&api.store, from, direction, &filter, limit).await?;
-    let body = PageOut {
+    let rest = PageOut {
         direction: direction_name(direction),
-        events: page.events.iter().map(EventOut::of).collect(),
         next: match page.next {
             AllFrom::Start => "start".into(),
             AllFrom::End => "end".into(),
@@ -96,7 +95,9 @@ async fn read(api: &Api, headers: &HeaderMap, uri: &Uri, query: Option<Query>) -
         at_end: page.at_end,
         last_position: page.end.0.checked_sub(1),
     };
-    Ok(request::json(StatusCode::OK, &body))
+    let mut body = Vec::new();
+    write_json::page(&mut body, &page.events, &rest);
+    Ok(request::json_bytes(StatusCode::OK, body))
 }
 
 /// Up to `limit` events, fewer where they are large or rare.

@@ -3,24 +3,34 @@
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use daybook_event_store::{
-    Direction, EventStore, FollowFrom, ReadError, Recorded, StreamFrom, StreamInfo, StreamName, StreamPage,
-    StreamState, Target,
+    Direction, EventStore, FollowFrom, ReadError, Recorded, StreamFrom, StreamInfo, StreamName, StreamState, Target,
 };
 use daybook_types::StreamVersion;
 use serde::Serialize;
 
-use super::event_json::{EventOut, rfc3339, weight};
+use super::event_json::weight;
 use super::limits::{PAGE_BYTES_MAX, PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX, PAGE_STEP};
 use super::parameters::Parameters;
 use super::problem::Problem;
 use super::request::{self, Path};
 use super::streams::StateOut;
+use super::write_json::{self, rfc3339};
 use super::{Api, error, subscribe, token};
 
+/// The page that a client asks for.
+#[derive(Debug)]
+pub struct PageRequest {
+    pub stream: StreamName,
+    /// `None` for the end of the stream at which `direction` begins.
+    pub from: Option<StreamFrom>,
+    pub direction: Direction,
+    pub limit: usize,
+}
+
+/// The members of a page apart from its events.
 #[derive(Debug, Serialize)]
 struct PageOut<'a> {
     direction: &'static str,
-    events: Vec<EventOut<'a>>,
     /// Where the next page begins; forwards there is always one, since the stream may grow.
     next: Option<u64>,
     at_end: bool,
@@ -35,45 +45,40 @@ pub async fn page(api: Api, path: Path, headers: HeaderMap, uri: Uri) -> Result<
     if subscribe::is_wanted(&parameters, &headers)? {
         return follow_stream(&api, path.stream, &parameters, &headers).await;
     }
-    let direction = direction(&parameters)?;
-    let from = match from(&parameters)? {
-        Some(from) => from,
-        None if direction == Direction::Forwards => StreamFrom::Start,
-        None => StreamFrom::End,
+    let wanted = PageRequest {
+        stream: path.stream,
+        direction: direction(&parameters)?,
+        from: from(&parameters)?,
+        limit: parameters.limit(PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX)?,
     };
-    let limit = parameters.limit(PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX)?;
-    let StreamPage { events, next, info } = gather(&api.store, &path.stream, from, direction, limit).await?;
-    let end = (direction == Direction::Forwards).then_some(info.next_version);
-    let body = PageOut {
-        direction: direction_name(direction),
-        events: events.iter().map(EventOut::of).collect(),
-        next: next.or(end).map(|version| version.0),
-        at_end: next.is_none(),
-        state: StateOut::of(&info),
-    };
-    Ok(request::json(StatusCode::OK, &body))
+    let mut body = Vec::new();
+    write_page(&api.store, &wanted, &mut body).await?;
+    Ok(request::json_bytes(StatusCode::OK, body))
 }
 
-/// Up to `limit` events, fewer where they are large.
-async fn gather(
-    store: &EventStore,
-    stream: &StreamName,
-    mut from: StreamFrom,
-    direction: Direction,
-    limit: usize,
-) -> Result<StreamPage, ReadError> {
-    let mut events: Vec<Recorded> = Vec::new();
-    let mut bytes = 0;
-    loop {
-        let step = PAGE_STEP.min(limit - events.len());
-        let mut page = store.read_stream(stream, from, direction, step).await?;
+/// Appends the page to `out`, or nothing if it fails. The page has fewer events than requested if the response becomes too
+/// large, and none if it already is.
+pub async fn write_page(store: &EventStore, wanted: &PageRequest, out: &mut Vec<u8>) -> Result<(), ReadError> {
+    let &PageRequest { ref stream, from, direction, limit } = wanted;
+    let is_forwards = direction == Direction::Forwards;
+    let from = from.unwrap_or(if is_forwards { StreamFrom::Start } else { StreamFrom::End });
+    let room = |bytes: usize, events: usize| if bytes < PAGE_BYTES_MAX { PAGE_STEP.min(limit - events) } else { 0 };
+    let mut page = store.read_stream(stream, from, direction, room(out.len(), 0)).await?;
+    let mut events = std::mem::take(&mut page.events);
+    let mut bytes = out.len() + events.iter().map(weight).sum::<usize>();
+    while let (Some(next), step @ 1..) = (page.next, room(bytes, events.len())) {
+        page = store.read_stream(stream, StreamFrom::Version(next), direction, step).await?;
         bytes += page.events.iter().map(weight).sum::<usize>();
         events.append(&mut page.events);
-        match page.next {
-            Some(next) if events.len() < limit && bytes < PAGE_BYTES_MAX => from = StreamFrom::Version(next),
-            _ => return Ok(StreamPage { events, ..page }),
-        }
     }
+    let rest = PageOut {
+        direction: direction_name(direction),
+        next: page.next.or(is_forwards.then_some(page.info.next_version)).map(|version| version.0),
+        at_end: page.next.is_none(),
+        state: StateOut::of(&page.info),
+    };
+    write_json::page(out, &events, &rest);
+    Ok(())
 }
 
 async fn follow_stream(
@@ -110,7 +115,11 @@ fn from(parameters: &Parameters) -> Result<Option<StreamFrom>, Problem> {
 }
 
 pub fn direction(parameters: &Parameters) -> Result<Direction, Problem> {
-    match parameters.one("direction")? {
+    direction_of(parameters.one("direction")?)
+}
+
+pub fn direction_of(text: Option<&str>) -> Result<Direction, Problem> {
+    match text {
         None | Some("forwards") => Ok(Direction::Forwards),
         Some("backwards") => Ok(Direction::Backwards),
         Some(text) => Err(Problem::malformed(format!("direction={text}: forwards or backwards is expected"))),

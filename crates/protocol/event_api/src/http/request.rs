@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
+use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, RawPathParams, Request};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::Response;
 use daybook_event_store::StreamName;
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use super::SharedApi;
 use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX, UPLOADS_BYTES_MAX};
 use super::problem::Problem;
+use super::{SharedApi, write_json};
 
 /// The parameters in a path.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub struct JsonBody {
 impl FromRequest<SharedApi> for JsonBody {
     type Rejection = Problem;
 
-    async fn from_request(request: Request, api: &SharedApi) -> Result<Self, Problem> {
+    async fn from_request(mut request: Request, api: &SharedApi) -> Result<Self, Problem> {
         if !is_json(text(request.headers(), header::CONTENT_TYPE.as_str())?.unwrap_or_default()) {
             let title = "the content type of the body must be application/json";
             return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", title, ""));
@@ -61,6 +61,7 @@ impl FromRequest<SharedApi> for JsonBody {
         }
         let permits = u32::try_from(bytes.min(UPLOADS_BYTES_MAX)).unwrap_or(u32::MAX);
         let room = api.uploads.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed");
+        DefaultBodyLimit::max(BODY_BYTES_MAX).apply(&mut request);
         let read = timeout(BODY_TIME_MAX, Bytes::from_request(request, api)).await;
         match read {
             Ok(Ok(bytes)) => Ok(Self { bytes, _room: room }),
@@ -81,13 +82,15 @@ fn too_slow(time: Duration) -> Problem {
 
 /// Whether a media type is `application/json` or has the suffix `+json`.
 pub fn is_json(content_type: &str) -> bool {
-    let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-    essence == "application/json" || (essence.starts_with("application/") && essence.ends_with("+json"))
+    let essence = content_type.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
+    let Some((kind, subtype)) = essence.split_at_checked("application/".len()) else { return false };
+    let suffix = subtype.rsplit(|byte| *byte == b'+').next().unwrap_or_default();
+    kind.eq_ignore_ascii_case(b"application/") && suffix.eq_ignore_ascii_case(b"json")
 }
 
 /// The value of a header, where it is text.
 pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Problem> {
-    let read = |value: &'a header::HeaderValue| {
+    let read = |value: &'a HeaderValue| {
         std::str::from_utf8(value.as_bytes())
             .map_err(|_| Problem::malformed(format!("the header {name} is not valid text")))
     };
@@ -103,7 +106,15 @@ pub fn wants_events(headers: &HeaderMap) -> bool {
 }
 
 pub fn json(status: StatusCode, body: &impl Serialize) -> Response {
-    let body =
-        serde_json::to_vec(body).expect("responses contain only string keys and numbers that JSON can represent");
-    (status, [(header::CONTENT_TYPE, "application/json")], body).into_response()
+    // Enough for the answer to an append.
+    let mut bytes = Vec::with_capacity(256);
+    write_json::value(&mut bytes, body);
+    json_bytes(status, bytes)
+}
+
+pub fn json_bytes(status: StatusCode, body: Vec<u8>) -> Response {
+    let mut response = Response::new(body.into());
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, const { HeaderValue::from_static("application/json") });
+    response
 }

@@ -16,7 +16,7 @@ use super::limits::{CHECKPOINT_INTERVAL, FOLLOW_CHUNK_BYTES};
 use super::meter::Following;
 use super::parameters::Parameters;
 use super::problem::Problem;
-use super::{Api, event_json::EventOut, request, sse};
+use super::{Api, request, sse, write_json};
 
 /// Whether a parameter or the Accept header requests an event stream.
 pub fn is_wanted(parameters: &Parameters, headers: &HeaderMap) -> Result<bool, Problem> {
@@ -44,8 +44,8 @@ pub fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
 
 pub fn respond(api: &Api, target: Target, from: FollowFrom) -> Result<Response, Problem> {
     api.store.authorize(Operation::Read, target.scope())?;
-    let Ok(permit) = api.followers.clone().try_acquire_owned() else {
-        let followers_max = api.options.followers_max;
+    let Ok(permit) = api.shared.followers.clone().try_acquire_owned() else {
+        let followers_max = api.shared.options.followers_max;
         let detail = format!("the limit of {followers_max} open event streams is reached; try again later");
         return Err(Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -61,8 +61,8 @@ pub fn respond(api: &Api, target: Target, from: FollowFrom) -> Result<Response, 
     let follower = Follower {
         subscription: api.store.subscribe(target, from, CHECKPOINT_INTERVAL),
         numbering,
-        stopping: api.options.stopping.clone(),
-        keep_alive: api.options.keep_alive,
+        stopping: api.shared.options.stopping.clone(),
+        keep_alive: api.shared.options.keep_alive,
         is_over: false,
         _permit: permit,
         _following: Following::begin(),
@@ -135,8 +135,8 @@ impl Follower {
                     Numbering::Version => event.version.map(|version| version.0),
                     Numbering::Position => Some(event.position.0),
                 };
-                let data = serde_json::to_vec(&EventOut::of(&event))
-                    .expect("only string keys and numbers that JSON can represent");
+                let mut data = Vec::new();
+                write_json::event(&mut data, &event);
                 sse::push(out, None, id, &data);
             }
             Some(Ok(Followed::Checkpoint(position))) => {

@@ -45,7 +45,7 @@ pub async fn wait(api: &Api, parameters: &Parameters, headers: &HeaderMap) -> Re
         );
         return Err(Problem::unprocessable(detail));
     }
-    let limit = api.options.token_wait_max;
+    let limit = api.shared.options.token_wait_max;
     timeout(limit, api.store.wait_applied(token.lsn)).await.map_err(|_| {
         let detail = format!("{token} was not applied after {} ms; try again", limit.as_millis());
         let title = "the write that the token refers to is not applied yet";

@@ -266,3 +266,42 @@ async fn a_read_with_a_token_of_a_write_to_come_sees_it() {
     let page: Value = serde_json::from_slice(&body).expect("JSON");
     assert!(numbers(&page, "version").len() > 1);
 }
+
+#[tokio::test]
+async fn several_streams_have_the_same_pages_as_single_reads() {
+    let node = Node::start().await;
+    for stream in ["a-1", "b-1", "b-2"] {
+        node.fill(stream, 0, 5).await;
+    }
+    node.delete("/streams/b-2").await.json(StatusCode::OK);
+    let backwards = json!({"stream": "b-1", "from": 3, "direction": "backwards", "limit": 2});
+    let body = json!({"streams": [{"stream": "c-1"}, {"stream": "a-1"}, {"stream": "b-2"}, backwards]});
+    let expected = json!({"streams": [
+        {"stream": "c-1", "problem": node.get("/streams/c-1").await.json(StatusCode::NOT_FOUND)},
+        node.page("/streams/a-1").await,
+        {"stream": "b-2", "problem": node.get("/streams/b-2").await.json(StatusCode::NOT_FOUND)},
+        node.page("/streams/b-1?from=3&direction=backwards&limit=2").await,
+    ]});
+    assert_eq!(node.post("/read", body).await.json(StatusCode::OK), expected);
+
+    for (name, value) in [("limit", json!(0)), ("limit", json!(1001)), ("from", json!(-1)), ("direction", json!("up"))]
+    {
+        let answer = node.post("/read", json!({"streams": [{"stream": "a-1", name: value}]})).await;
+        assert_eq!(answer.problem(StatusCode::BAD_REQUEST).1["stream"], "a-1");
+    }
+    let too_many = vec![json!({"stream": "a-1"}); 101];
+    node.post("/read", json!({"streams": too_many})).await.problem(StatusCode::UNPROCESSABLE_ENTITY);
+}
+
+#[tokio::test]
+async fn several_streams_share_the_size_limit_of_one_page() {
+    let node = Node::start().await;
+    node.post("/streams/a-1", json!([{"type": "n", "data": "x".repeat(500_000)}])).await.json(StatusCode::CREATED);
+    let mut streams = vec![json!({"stream": "a-1"}); 10];
+    streams.push(json!({"stream": "a-1", "direction": "backwards"}));
+    let answer = node.post("/read", json!({"streams": streams})).await.json(StatusCode::OK);
+    assert_eq!(numbers(&answer["streams"][8], "version"), [0]);
+    for page in [&answer["streams"][9], &answer["streams"][10]] {
+        assert_eq!((&page["events"], &page["next"], &page["at_end"]), (&json!([]), &json!(0), &json!(false)));
+    }
+}

@@ -1,0 +1,88 @@
+//! Reads pages of several streams in one request.
+
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::response::Response;
+use daybook_auth::Operation;
+use daybook_event_store::{EventScope, ReadError, StreamFrom, StreamName};
+use daybook_types::StreamVersion;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::append::parsed;
+use super::limits::{PAGE_EVENTS_DEFAULT, PAGE_EVENTS_MAX, READ_STREAMS_MAX};
+use super::parameters::Parameters;
+use super::problem::Problem;
+use super::read_stream::{PageRequest, direction_of, write_page};
+use super::request::{self, JsonBody};
+use super::{Api, token, write_json};
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ReadIn {
+    streams: Vec<PageIn>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PageIn {
+    stream: String,
+    from: Option<Value>,
+    direction: Option<String>,
+    limit: Option<usize>,
+}
+
+/// A stream that does not exist has a problem in place of its page. Any other error fails the whole request.
+pub async fn pages(api: Api, headers: HeaderMap, uri: Uri, body: JsonBody) -> Result<Response, Problem> {
+    let parameters = Parameters::read(&uri, &[token::PARAMETER])?;
+    let ReadIn { streams } = parsed(&body.bytes)?;
+    if streams.len() > READ_STREAMS_MAX {
+        let detail = format!("the request has {} streams, the maximum is {READ_STREAMS_MAX}", streams.len());
+        return Err(Problem::unprocessable(detail));
+    }
+    let pages = streams.iter().map(PageIn::to_request).collect::<Result<Vec<_>, _>>()?;
+    token::wait(&api, &parameters, &headers).await?;
+    for page in &pages {
+        api.store.authorize(Operation::Read, EventScope::Stream(&page.stream))?;
+    }
+    let mut out = br#"{"streams":["#.to_vec();
+    for (index, page) in pages.iter().enumerate() {
+        if index > 0 {
+            out.push(b',');
+        }
+        match write_page(&api.store, page, &mut out).await {
+            Err(
+                error @ (ReadError::NoStream { .. } | ReadError::SoftDeleted { .. } | ReadError::Tombstoned { .. }),
+            ) => {
+                out.extend_from_slice(br#"{"stream":"#);
+                write_json::value(&mut out, page.stream.as_str());
+                out.extend_from_slice(format!(r#","problem":{}}}"#, Problem::from(error).body()).as_bytes());
+            }
+            written => written?,
+        }
+    }
+    out.extend_from_slice(b"]}");
+    Ok(request::json_bytes(StatusCode::OK, out))
+}
+
+impl PageIn {
+    fn to_request(&self) -> Result<PageRequest, Problem> {
+        let stream = StreamName::new(&self.stream).map_err(|fault| Problem::unprocessable(fault.to_string()))?;
+        let named = |problem: Problem| problem.with("stream", self.stream.as_str());
+        let limit = self.limit.unwrap_or(PAGE_EVENTS_DEFAULT);
+        if !(1..=PAGE_EVENTS_MAX).contains(&limit) {
+            let detail = format!("limit={limit}: a number from 1 to {PAGE_EVENTS_MAX} is expected");
+            return Err(named(Problem::malformed(detail)));
+        }
+        let from = self.from.as_ref().map(from_of).transpose().map_err(named)?;
+        Ok(PageRequest { stream, from, direction: direction_of(self.direction.as_deref()).map_err(named)?, limit })
+    }
+}
+
+fn from_of(value: &Value) -> Result<StreamFrom, Problem> {
+    match (value.as_str(), value.as_u64()) {
+        (Some("start"), _) => Ok(StreamFrom::Start),
+        (Some("end"), _) => Ok(StreamFrom::End),
+        (_, Some(version)) => Ok(StreamFrom::Version(StreamVersion(version))),
+        _ => Err(Problem::malformed(format!("from={:.100}: start, end or a version is expected", value.to_string()))),
+    }
+}
