@@ -25,9 +25,9 @@ def reads(options, data):
         cold(options, server)
     hot_streams = min(HOT_STREAMS, options.streams)
 
-    def rate(server, readers):
+    def rate(server, readers, *more):
         if server is daybook:
-            return read(options, server, hot_streams, "--readers", readers)["records_per_second"]
+            return read(options, server, hot_streams, "--readers", readers, *more)["records_per_second"]
         return server.pgbench(script(hot_streams), readers, options.seconds)
 
     # Fills the caches.
@@ -36,6 +36,13 @@ def reads(options, data):
     for readers, target in READERS.items():
         for server in in_turns(options.rounds, [daybook, *postgres]):
             versus(f"Read {EVENTS} events over HTTP, hot, {readers} at a time", "streams/s", rate(server, readers), server.name, target)
+    for title, more in ("over gRPC", ["--grpc"]), ("over HTTP, 10 streams per request", ["--streams-per-request", 10]):
+        for _ in range(options.rounds):
+            note(f"Read {EVENTS} events {title}, hot, 1 at a time", "streams/s", rate(daybook, 1, *more))
+    daybook.stop()
+    for server in in_turns(options.rounds, [daybook, *postgres]):
+        # Each run of the library includes filling its cache.
+        versus(f"Read {EVENTS} events through the library, 1 at a time", "streams/s", rate(server, 1, "--library", daybook.data), server.name, "≥ 2")
 
 
 def cold(options, server):

@@ -209,22 +209,34 @@ pub enum EventsCommand {
         #[arg(long)]
         plain: bool,
     },
-    /// Reads whole streams at random over HTTP.
-    Read {
-        /// Number of streams that were filled.
-        #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
-        streams: u64,
-        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1_000))]
-        readers: u16,
-        /// Events that each stream must have.
-        #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
-        events: u32,
-        /// HTTP address of the server, HOST:PORT.
-        #[arg(long, value_name = "ADDR", env = HTTP_VARIABLE, default_value = "127.0.0.1:2113")]
-        http: String,
-        #[command(flatten)]
-        span: Span,
-    },
+    /// Reads whole streams at random, by default over HTTP.
+    Read(EventsRead),
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct EventsRead {
+    /// Number of streams that were filled.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+    pub streams: u64,
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    pub readers: u16,
+    /// Events that each stream must have.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    pub events: u32,
+    /// HTTP address of the server, HOST:PORT.
+    #[arg(long, value_name = "ADDR", env = HTTP_VARIABLE, default_value = "127.0.0.1:2113")]
+    pub http: String,
+    /// Streams in one HTTP request.
+    #[arg(long, default_value_t = 1, group = "interface", value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub streams_per_request: u16,
+    /// Use KurrentDB's gRPC protocol, without TLS or credentials.
+    #[arg(long, group = "interface")]
+    pub grpc: bool,
+    /// Use the library in this process, on the data directory of a stopped server.
+    #[arg(long, value_name = "DIR", group = "interface")]
+    pub library: Option<PathBuf>,
+    #[command(flatten)]
+    pub span: Span,
 }
 
 #[derive(Clone, Debug, Args)]

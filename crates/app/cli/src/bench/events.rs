@@ -3,6 +3,7 @@
 mod append;
 mod fill;
 mod read;
+mod reader;
 
 use daybook_event::{NewEvent, header, push};
 use daybook_kafka_client::{Acks, Cluster, NewTopic, TopicView};
@@ -24,9 +25,7 @@ pub async fn run(session: &Session, bench: &EventsBench) -> anyhow::Result<Repor
         EventsCommand::Fill { streams, events, batch_events, plain } => {
             fill::run(session, bench, *streams, *events, *batch_events, *plain).await
         }
-        EventsCommand::Read { streams, readers, events, http, span } => {
-            read::run(session, bench, *streams, *readers, *events, http, span).await
-        }
+        EventsCommand::Read(arguments) => read::run(session, bench, arguments).await,
     }
 }
 
