@@ -119,7 +119,8 @@ async fn data_of_several_lines_stay_one_message() {
 #[tokio::test]
 async fn an_idle_stream_sends_keep_alives_and_ends_with_the_server() {
     let node = Node::start_with(|options| options.keep_alive = Duration::from_millis(5)).await;
-    let mut messages = node.follow("/all", &[]).await;
+    // A read from the start runs on another thread, so a keep-alive could precede its result.
+    let mut messages = node.follow("/all?from=end", &[]).await;
     caught_up(&mut messages).await;
     assert_eq!(messages.next().await, Some(vec![": nothing new".to_owned()]));
     node.stop.send_replace(true);
