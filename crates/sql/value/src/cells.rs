@@ -88,6 +88,7 @@ impl Cells {
         })
     }
 
+    #[inline]
     pub fn is_null(&self, row: usize) -> bool {
         match self {
             Self::Null => true,

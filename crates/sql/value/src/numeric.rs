@@ -169,7 +169,9 @@ impl Numeric {
             (Infinite(sign), _) => Infinite(sign * other.sign()),
             (_, Infinite(_)) => Self::new(0, 0),
             (Finite(left, a), Finite(right, b)) => {
-                Finite(divide(&(left * unit(scale + b)), &(right * unit(*a)), rounding), scale)
+                let small = || small_quotient(small_scaled(left, scale + b)?, small_scaled(right, *a)?, rounding);
+                let large = || divide(&(left * unit(scale + b)), &(right * unit(*a)), rounding);
+                Finite(small().map_or_else(large, BigInt::from), scale)
             }
         })
     }
@@ -218,7 +220,10 @@ impl Numeric {
     /// The power of ten of the first significant digit; 0 if there is none.
     fn exponent(&self) -> i32 {
         match self {
-            Finite(digits, scale) if self.sign() != 0 => digits.magnitude().to_string().len() as i32 - 1 - scale,
+            Finite(digits, scale) if self.sign() != 0 => match u128::try_from(digits.magnitude()) {
+                Ok(small) => small.ilog10() as i32 - scale,
+                Err(_) => digits.magnitude().to_string().len() as i32 - 1 - scale,
+            },
             _ => 0,
         }
     }
@@ -239,29 +244,61 @@ fn inexact_scale(exponent: i32, operands: &[&Numeric]) -> i32 {
 
 /// `10^places`, for `places >= 0`.
 fn unit(places: i32) -> BigInt {
-    let places = places.unsigned_abs();
-    10_u128.checked_pow(places).map_or_else(|| BigInt::from(10).pow(places), BigInt::from)
+    small_unit(places).map_or_else(|| BigInt::from(10).pow(places.unsigned_abs()), BigInt::from)
+}
+
+fn small_unit(places: i32) -> Option<i128> {
+    static UNITS: [i128; 39] = {
+        let (mut units, mut places) = ([1_i128; 39], 1);
+        while places < 39 {
+            units[places] = units[places - 1] * 10;
+            places += 1;
+        }
+        units
+    };
+    UNITS.get(usize::try_from(places).ok()?).copied()
+}
+
+/// `digits * 10^places` if it fits in 128 bits. Arithmetic on those needs no allocations.
+fn small_scaled(digits: &BigInt, places: i32) -> Option<i128> {
+    i128::try_from(digits).ok()?.checked_mul(small_unit(places)?)
+}
+
+fn small_quotient(dividend: i128, divisor: i128, rounding: Rounding) -> Option<i128> {
+    let quotient = dividend.checked_div(divisor)?;
+    let rest = dividend - quotient * divisor;
+    let sign = (rest.signum() * divisor.signum()) as i32;
+    Some(quotient + i128::from(rounding.correction(sign, rest.unsigned_abs() * 2 >= divisor.unsigned_abs())))
 }
 
 /// `digits * 10^places`.
 fn shifted(digits: &BigInt, places: i32, rounding: Rounding) -> BigInt {
     match places {
         0 => digits.clone(),
-        1.. => digits * unit(places),
-        _ => divide(digits, &unit(-places), rounding),
+        1.. => small_scaled(digits, places).map_or_else(|| digits * unit(places), BigInt::from),
+        _ => {
+            let small = || small_quotient(i128::try_from(digits).ok()?, small_unit(-places)?, rounding);
+            small().map_or_else(|| divide(digits, &unit(-places), rounding), BigInt::from)
+        }
     }
 }
 
 fn divide(dividend: &BigInt, divisor: &BigInt, rounding: Rounding) -> BigInt {
     let (quotient, rest) = (dividend / divisor, dividend % divisor);
     let sign = (rest.sign() * divisor.sign()).cmp(&Sign::NoSign) as i32;
-    let is_away = match rounding {
-        Rounding::Nearest => rest.magnitude() * 2_u32 >= *divisor.magnitude(),
-        Rounding::TowardZero => false,
-        Rounding::Down => sign < 0,
-        Rounding::Up => sign > 0,
-    };
-    if is_away { quotient + sign } else { quotient }
+    quotient + rounding.correction(sign, rest.magnitude() * 2_u32 >= *divisor.magnitude())
+}
+
+impl Rounding {
+    /// What is added to a truncated quotient. `sign` is that of the dropped fraction.
+    fn correction(self, sign: i32, is_half_or_more: bool) -> i32 {
+        match self {
+            Self::Nearest => sign * i32::from(is_half_or_more),
+            Self::TowardZero => 0,
+            Self::Down => sign.min(0),
+            Self::Up => sign.max(0),
+        }
+    }
 }
 
 #[cfg(test)]

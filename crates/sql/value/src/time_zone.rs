@@ -106,6 +106,7 @@ impl Zone {
         matches!(self.0, Rule::Region(_))
     }
 
+    #[inline]
     pub fn offset_seconds(self, instant: i64) -> i64 {
         match self.0 {
             Rule::Fixed(offset) => offset,
@@ -125,6 +126,7 @@ impl Zone {
     }
 
     /// The local time of a finite instant. Saturates.
+    #[inline]
     pub fn local(self, instant: i64) -> i64 {
         instant.saturating_add(self.offset_seconds(instant) * SECOND_MICROS)
     }

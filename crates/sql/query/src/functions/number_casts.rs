@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, Decimal128Array, LargeBinaryArray, ListArray, StringArray, UInt32Array,
+    Array, ArrayRef, AsArray, Decimal128Array, LargeBinaryBuilder, ListArray, StringArray, UInt32Array,
 };
 use datafusion::arrow::compute::{CastOptions, cast, cast_with_options, take};
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Field, FieldRef, Float64Type};
@@ -63,9 +63,17 @@ pub(crate) fn numerics_of(values: &ArrayRef) -> Result<Vec<Option<Numeric>>> {
 }
 
 pub(super) fn numeric_array(numbers: &[Option<Numeric>]) -> Result<ArrayRef> {
-    let encoded =
-        numbers.iter().map(|number| number.as_ref().map(Numeric::encode).transpose().map_err(numeric_failure));
-    Ok(Arc::new(encoded.collect::<Result<LargeBinaryArray>>()?))
+    let (mut column, mut bytes) = (LargeBinaryBuilder::with_capacity(numbers.len(), 0), Vec::new());
+    for number in numbers {
+        match number {
+            Some(number) => {
+                number.encode_into(&mut bytes).map_err(numeric_failure)?;
+                column.append_value(&bytes);
+            }
+            None => column.append_null(),
+        }
+    }
+    Ok(Arc::new(column.finish()))
 }
 
 /// Applies `change` to the elements of arrays.
@@ -102,6 +110,16 @@ fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
                 strictly(values)?,
                 doubles.map(|value| value.is_some_and(|value| value.is_finite() && value != 0.0)),
             )
+        }
+        // The digits and the power of ten are exact doubles, so their quotient is rounded once.
+        (DataType::Decimal128(_, 0..=15), DataType::Float64)
+            if values
+                .as_primitive::<Decimal128Type>()
+                .values()
+                .iter()
+                .all(|digits| digits.unsigned_abs() < 1 << f64::MANTISSA_DIGITS) =>
+        {
+            strictly(values)
         }
         _ if to.is_floating() => {
             let numbers = numerics_of(values)?;

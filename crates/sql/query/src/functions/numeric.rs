@@ -79,7 +79,7 @@ fn each_row(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
     let (mut results, mut values) = (Vec::with_capacity(args.number_rows), Vec::<&Numeric>::new());
     for row in 0..args.number_rows {
         values.clear();
-        values.extend(columns.iter().filter_map(|column| column[row % column.len()].as_ref()));
+        values.extend(columns.iter().filter_map(|column| column[row.min(column.len() - 1)].as_ref()));
         results.push(if values.len() < columns.len() { None } else { evaluate(name, &values)? });
     }
     numeric_array(&results).map(ColumnarValue::Array)

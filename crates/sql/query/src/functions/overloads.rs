@@ -152,8 +152,10 @@ fn evaluate(name: &str, given: &[Type], arguments: &[ArrayRef], rows: usize, zon
     let columns =
         columns.map(|((values, given), wanted)| row::Column::of(&given.convert(values, &wanted.kind, zone)?));
     let columns = columns.collect::<Result<Vec<_>>>()?;
-    let strict: Vec<_> =
-        (0..columns.len()).zip(overload.each_parameter()).filter(|(_, wanted)| !wanted.takes_null).collect();
+    let strict: Vec<_> = (0..columns.len())
+        .zip(overload.each_parameter())
+        .filter(|(at, wanted)| !wanted.takes_null && columns[*at].has_nulls)
+        .collect();
     let (mut results, mut bytes, session) = (Vec::with_capacity(rows), 0, Zone::named(zone));
     for index in 0..rows {
         let row = Row { name, columns: &columns, index, zone: session };

@@ -5,12 +5,13 @@
 //! and a zero byte. It is inverted for negative numbers, and absent for zero, NaN and the infinities.
 
 use std::fmt;
+use std::io::Write as _;
 use std::str::FromStr;
 
 use num_bigint::BigInt;
 
 use super::Numeric::{self, Finite, Infinite, NaN};
-use super::{NumericError, Result, SCALE_MAX, WHOLE_MAX, unit};
+use super::{NumericError, Result, Rounding, SCALE_MAX, WHOLE_MAX, shifted};
 
 const MINUS_INFINITY: u8 = 0;
 const NEGATIVE: u8 = 1;
@@ -22,25 +23,42 @@ const NOT_A_NUMBER: u8 = 5;
 impl Numeric {
     /// Fails if the number has more than 131,072 digits before the point.
     pub fn encode(&self) -> Result<Vec<u8>> {
-        let (digits, scale) = match self {
-            NaN => return Ok(vec![NOT_A_NUMBER, 0, 0]),
-            Infinite(sign) => return Ok(vec![if *sign < 0 { MINUS_INFINITY } else { INFINITY }, 0, 0]),
-            Finite(digits, scale) => (digits.magnitude(), *scale),
-        };
-        let digits = u128::try_from(digits).map_or_else(|_| digits.to_string(), |small| small.to_string());
-        let whole = digits.len() as i32 - scale;
-        if whole > WHOLE_MAX {
-            return Err(NumericError::Overflow);
-        }
-        let mut bytes = Vec::with_capacity(digits.len() + 8);
-        bytes.push(ZERO.wrapping_add_signed(self.sign() as i8));
-        if self.sign() != 0 {
-            let mask = if self.sign() < 0 { 0xff } else { 0 };
-            let magnitude = (whole ^ i32::MIN).to_be_bytes().into_iter().chain(digits.trim_end_matches('0').bytes());
-            bytes.extend(magnitude.chain([0]).map(|byte| byte ^ mask));
-        }
-        bytes.extend((scale as u16).to_be_bytes());
+        let mut bytes = Vec::with_capacity(32);
+        self.encode_into(&mut bytes)?;
         Ok(bytes)
+    }
+
+    /// Like [`Self::encode`], but replaces the contents of `bytes`.
+    pub fn encode_into(&self, bytes: &mut Vec<u8>) -> Result<()> {
+        const DIGITS_AT: usize = 5;
+        bytes.clear();
+        match (self, self.sign()) {
+            (NaN, _) => bytes.push(NOT_A_NUMBER),
+            (Infinite(_), sign) => bytes.push(if sign < 0 { MINUS_INFINITY } else { INFINITY }),
+            (Finite(..), 0) => bytes.push(ZERO),
+            (Finite(digits, scale), sign) => {
+                bytes.extend_from_slice(&[if sign < 0 { NEGATIVE } else { POSITIVE }; DIGITS_AT]);
+                // Writing to a vector cannot fail.
+                let _ = match u128::try_from(digits.magnitude()) {
+                    Ok(small) => write!(bytes, "{small}"),
+                    Err(_) => write!(bytes, "{}", digits.magnitude()),
+                };
+                let whole = (bytes.len() - DIGITS_AT) as i32 - *scale;
+                if whole > WHOLE_MAX {
+                    return Err(NumericError::Overflow);
+                }
+                bytes[1..DIGITS_AT].copy_from_slice(&(whole ^ i32::MIN).to_be_bytes());
+                while bytes.last() == Some(&b'0') {
+                    bytes.pop();
+                }
+                bytes.push(0);
+                if sign < 0 {
+                    bytes[1..].iter_mut().for_each(|byte| *byte = !*byte);
+                }
+            }
+        }
+        bytes.extend_from_slice(&(self.scale().unwrap_or(0) as u16).to_be_bytes());
+        Ok(())
     }
 
     /// Reads the result of [`Self::encode`].
@@ -71,18 +89,19 @@ fn decoded(bytes: &[u8]) -> Option<Numeric> {
     let zeros =
         whole.checked_add(scale)?.checked_sub(digits.len() as i32).filter(|zeros| *zeros >= 0 && whole <= WHOLE_MAX)?;
     let digits = integer(digits.iter().map(|byte| byte ^ mask))?;
-    let digits = if zeros == 0 { digits } else { digits * unit(zeros) };
+    let digits = if zeros == 0 { digits } else { shifted(&digits, zeros, Rounding::Nearest) };
     Some(Finite(if mask == 0 { digits } else { -digits }, scale))
 }
 
 /// `None` unless there are ASCII digits and nothing else.
+#[inline]
 fn integer(mut digits: impl Iterator<Item = u8> + Clone) -> Option<BigInt> {
     if !digits.clone().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
     digits.clone().next()?;
     let all = digits.clone();
-    let small = digits.try_fold(0_u64, |sum, digit| sum.checked_mul(10)?.checked_add((digit - b'0').into()));
+    let small = digits.try_fold(0_u128, |sum, digit| sum.checked_mul(10)?.checked_add((digit - b'0').into()));
     small.map(BigInt::from).or_else(|| BigInt::parse_bytes(&all.collect::<Vec<_>>(), 10))
 }
 

@@ -26,6 +26,7 @@ impl NumericSum {
     /// Adds `value` `weight` times. A negative weight removes it.
     pub fn add(&mut self, value: &Numeric, weight: i64) {
         match value {
+            Numeric::Finite(digits, scale) if weight == 1 => self.change(*scale, 1, digits),
             Numeric::Finite(digits, scale) => self.change(*scale, weight, &(digits * weight)),
             Numeric::Infinite(sign) => {
                 self.change(if *sign < 0 { MINUS_INFINITY } else { INFINITY }, weight, &BigInt::ZERO)

@@ -1,6 +1,8 @@
 //! The stored forms. The query crate compares arithmetic with PostgreSQL.
 
-use super::{Numeric, NumericSum};
+use num_bigint::BigInt;
+
+use super::{Numeric, NumericSum, Rounding, divide, small_quotient};
 
 const ASCENDING: &str = "-Infinity -1000 -10.5 -10 -1.01 -1.00 -0.001 0.00 0.001 0.1 1 1.01 9 10.0 \
                          123456789012345678901234567890123456789012.5 Infinity NaN";
@@ -18,6 +20,7 @@ fn the_encoding_keeps_the_text_and_the_order() {
     for text in ASCENDING.split(' ') {
         assert_eq!(Numeric::decode(&encoded(text)).expect(text).to_string(), text);
     }
+    assert_eq!(encoded("10.50"), b"\x03\x80\0\0\x02105\0\0\x02");
     assert!(ASCENDING.split(' ').map(encoded).is_sorted());
     assert_eq!(Numeric::key(&encoded("-1.50")), Numeric::key(&encoded("-15e-1")));
 }
@@ -46,5 +49,18 @@ fn a_sum_forgets_the_scale_of_a_removed_value() {
         sum.encode(&mut bytes);
         sum = NumericSum::decode(&mut &bytes[..]).expect("a sum");
         assert_eq!(sum.value(), Some(number(expected)));
+    }
+}
+
+#[test]
+fn small_and_large_numbers_are_rounded_alike() {
+    use Rounding::{Down, Nearest, TowardZero, Up};
+    let numbers = [i128::MIN, i128::MIN + 1, -15, -10, -4, -1, 1, 2, 10, 14, 15, i128::MAX];
+    for (rounding, of_halves) in [(Nearest, [-2, 2]), (TowardZero, [-1, 1]), (Down, [-2, 1]), (Up, [-1, 2])] {
+        assert_eq!([-15, 15].map(|dividend| small_quotient(dividend, 10, rounding)), of_halves.map(Some::<i128>));
+        for (a, b) in numbers.into_iter().flat_map(|a| numbers.map(|b| (a, b))) {
+            let large = divide(&BigInt::from(a), &BigInt::from(b), rounding);
+            assert_eq!(small_quotient(a, b, rounding), i128::try_from(large).ok(), "{a} / {b}");
+        }
     }
 }

@@ -17,11 +17,12 @@ use daybook_value::{Cells, Zone};
 pub(super) struct Column {
     cells: Cells,
     is_constant: bool,
+    pub has_nulls: bool,
 }
 
 impl Column {
     pub fn of(values: &ArrayRef) -> Result<Self> {
-        Ok(Self { cells: cells(values)?, is_constant: values.len() == 1 })
+        Ok(Self { cells: cells(values)?, is_constant: values.len() == 1, has_nulls: values.logical_null_count() > 0 })
     }
 }
 
