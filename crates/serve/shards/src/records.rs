@@ -236,6 +236,9 @@ impl ShardHandle {
 impl Fetched {
     /// Copies all batches into one buffer. May read files.
     pub fn to_bytes(&self) -> Result<Bytes, ReadError> {
+        if let [Piece::File(slice)] = &self.pieces[..] {
+            return Ok(slice.to_bytes()?);
+        }
         let mut whole = BytesMut::with_capacity(self.bytes);
         for piece in &self.pieces {
             match piece {
