@@ -41,9 +41,9 @@ type People = (i64, (String, String, String));
 type Bids = (i64, i64, String);
 
 fn main() -> anyhow::Result<()> {
-    let query = std::env::args().nth(1).context("missing query; use q2, q3, prices or q7")?;
-    if !["q2", "q3", "prices", "q7"].contains(&query.as_str()) {
-        bail!("query {query} does not exist; use q2, q3, prices or q7");
+    let query = std::env::args().nth(1).context("missing query; use q2, q3, prices, q7, union or join")?;
+    if !["q2", "q3", "prices", "q7", "union", "join"].contains(&query.as_str()) {
+        bail!("query {query} does not exist; use q2, q3, prices, q7, union or join");
     }
     let mut text = String::new();
     std::io::stdin().read_to_string(&mut text)?;
@@ -60,6 +60,15 @@ fn main() -> anyhow::Result<()> {
                 }
                 "q3" => {
                     people.join_map(auctions, |_, who, auction| (who.clone(), *auction)).consolidate().probe_with(&mut probe);
+                }
+                "union" => {
+                    bids.map(|bid| bid.0).concat(auctions.map(|(_, id)| id)).distinct().probe_with(&mut probe);
+                }
+                "join" => {
+                    bids.map(|(auction, price, _)| (auction, price))
+                        .join_map(auctions.map(|(seller, id)| (id, seller)), |_, price, seller| (*seller, *price))
+                        .consolidate()
+                        .probe_with(&mut probe);
                 }
                 "prices" => {
                     bids.map(|(auction, price, _)| (auction, price))
@@ -109,6 +118,6 @@ fn main() -> anyhow::Result<()> {
         }
         begin.elapsed()
     });
-    println!("done {:.3}", took.as_secs_f64());
+    println!("done {:.4}", took.as_secs_f64());
     Ok(())
 }
