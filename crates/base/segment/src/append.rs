@@ -1,12 +1,12 @@
-//! Appending, by the one thread that makes checkpoints.
+//! Appending, by one thread at a time.
 
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_record::{BatchHeader, HEADER_BYTES, STAMP_BYTES};
 use daybook_types::{Offset, TimestampMs};
-use daybook_world::{DiskError, DiskFile};
+use daybook_world::{DiskError, DiskFile, Verb};
 
 use crate::file_names::{FileKind, SegmentName};
 use crate::files::Segment;
@@ -17,9 +17,7 @@ use crate::{PartitionFiles, ReadError, SegmentEnds};
 const BATCHES_PER_WRITE_MAX: usize = 512;
 /// Maximum bytes per write, except for a single larger batch.
 const BYTES_PER_WRITE_MAX: u64 = 1024 * 1024;
-/// Sync after this many bytes, so that syncs of the log do not wait behind a whole checkpoint.
-const BYTES_PER_SYNC: u64 = 16 * 1024 * 1024;
-/// Maximum segments that one checkpoint starts in a partition because of `segment_ms`. Each is another file to fsync.
+/// Maximum segments that one flush or checkpoint starts in a partition because of `segment_ms`. Each is another file to fsync.
 const AGED_SEGMENTS_MAX: usize = 64;
 /// An index entry has 32 bits for a position.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
@@ -58,12 +56,15 @@ pub(crate) struct UnpublishedAppends {
     first_timestamp: Option<TimestampMs>,
     /// Segments begun because the one before was old.
     aged_segments: usize,
-    /// Files with bytes that aren't durable.
-    unsynced: Vec<(SegmentName, FileKind)>,
-    /// Approximate bytes of unsynced records.
-    unsynced_bytes: u64,
-    /// Whether the directory has names that aren't durable.
-    names_unsynced: bool,
+}
+
+/// The appends of a partition that are not durable yet. See [`PartitionFiles::take_unsynced`].
+#[derive(Debug, Default)]
+pub struct Unsynced {
+    pub(crate) files: Vec<(SegmentName, FileKind)>,
+    /// Approximate bytes of records.
+    bytes: u64,
+    has_new_names: bool,
 }
 
 /// The data that an append adds to one segment.
@@ -77,6 +78,16 @@ impl PartitionFiles {
     /// Appends `batches`, which must be in order and follow the existing data. Readers do not see them before
     /// [`Self::publish`]. After an error, [`Self::discard_unpublished`] rolls back all unpublished data.
     pub fn append(&self, batches: &[StampedBatch], roll: Roll) -> Result<(), DiskError> {
+        self.append_syncing(batches, roll, None)
+    }
+
+    /// Like [`Self::append`], but sends the records to the disk whenever `bytes_per_sync` have accumulated.
+    pub fn append_syncing(
+        &self,
+        batches: &[StampedBatch],
+        roll: Roll,
+        bytes_per_sync: Option<u64>,
+    ) -> Result<(), DiskError> {
         if batches.is_empty() {
             return Ok(());
         }
@@ -97,31 +108,46 @@ impl PartitionFiles {
                 self.begin_segment(pending, first.header.base_offset)?;
             }
             let gain = take(&mut left, pending, roll);
-            self.write(pending, gain)?;
+            self.write(pending, gain, bytes_per_sync)?;
         }
         Ok(())
     }
 
     /// Makes the appended data and the file names durable.
     pub fn sync(&self) -> Result<(), DiskError> {
-        let mut pending = self.pending.lock();
-        let Some(pending) = pending.as_mut() else { return Ok(()) };
-        for (segment, kind) in &pending.unsynced {
-            self.file(*segment, *kind)?.sync_data()?;
+        self.sync_taken(self.take_unsynced())
+    }
+
+    /// The first half of [`Self::sync`]. Appends can continue during the second half, [`Self::sync_taken`].
+    pub fn take_unsynced(&self) -> Unsynced {
+        std::mem::take(&mut self.unsynced.lock())
+    }
+
+    pub fn sync_taken(&self, unsynced: Unsynced) -> Result<(), DiskError> {
+        for (segment, kind) in unsynced.files {
+            self.sync_file(&*self.file(segment, kind)?)?;
         }
-        pending.unsynced.clear();
-        pending.unsynced_bytes = 0;
-        if pending.names_unsynced {
-            self.shared.disk.sync_dir(&self.dir())?;
-            pending.names_unsynced = false;
+        if unsynced.has_new_names { self.shared.disk.sync_dir(&self.dir()) } else { Ok(()) }
+    }
+
+    /// The kernel reports a failed write to only one sync of a descriptor. Later syncs must fail too.
+    fn sync_file(&self, file: &dyn DiskFile) -> Result<(), DiskError> {
+        let mut has_failed = self.has_failed_sync.lock();
+        if *has_failed {
+            return Err(DiskError {
+                verb: Verb::Sync,
+                path: self.dir(),
+                source: io::Error::other("an earlier sync failed"),
+            });
         }
-        Ok(())
+        file.sync_data().inspect_err(|_| *has_failed = true)
     }
 
     /// Rolls back unpublished appends after a failed checkpoint. Appending the data again rewrites it, because a failed
-    /// fsync may leave unwritten pages marked as clean.
+    /// fsync may leave unwritten pages marked as clean. All published appends must have been synced.
     pub fn discard_unpublished(&self) -> Result<(), DiskError> {
         self.release_rewritten();
+        (*self.unsynced.lock(), *self.has_failed_sync.lock()) = Default::default();
         let Some(pending) = self.pending.lock().take() else { return Ok(()) };
         let visible = self.visible.read().last().map(|segment| segment.ends);
         for ends in &pending.segments {
@@ -192,26 +218,32 @@ impl PartitionFiles {
         pending.segments.push(ends);
         pending.indexed_at = 0;
         pending.first_timestamp = None;
-        pending.names_unsynced = true;
+        self.unsynced.lock().has_new_names = true;
         self.create_file(ends.name(), FileKind::Data)?;
         Ok(())
     }
 
-    fn write(&self, pending: &mut UnpublishedAppends, gain: SegmentAppend<'_>) -> Result<(), DiskError> {
+    fn write(
+        &self,
+        pending: &mut UnpublishedAppends,
+        gain: SegmentAppend<'_>,
+        bytes_per_sync: Option<u64>,
+    ) -> Result<(), DiskError> {
         let Some(ends) = pending.segments.last().copied() else { return Ok(()) };
         let name = ends.name();
-        pending.touch(name, FileKind::Data);
+        let mut unsynced = self.unsynced.lock();
+        unsynced.touch(name, FileKind::Data);
         let data = self.file(name, FileKind::Data)?;
         write_batches(&data, &gain.batches, ends.data_bytes)?;
-        pending.unsynced_bytes += gain.ends.data_bytes - ends.data_bytes;
-        if pending.unsynced_bytes >= BYTES_PER_SYNC {
-            data.sync_data()?;
-            pending.unsynced_bytes = 0;
+        unsynced.bytes += gain.ends.data_bytes - ends.data_bytes;
+        if bytes_per_sync.is_some_and(|limit| unsynced.bytes >= limit) {
+            self.sync_file(&*data)?;
+            unsynced.bytes = 0;
         }
         if !gain.entries.is_empty() {
-            pending.touch(name, FileKind::Index);
+            unsynced.touch(name, FileKind::Index);
             let index = if ends.index_bytes == 0 {
-                pending.names_unsynced = true;
+                unsynced.has_new_names = true;
                 self.create_file(name, FileKind::Index)?
             } else {
                 self.file(name, FileKind::Index)?
@@ -232,10 +264,12 @@ impl UnpublishedAppends {
         let known = self.first_timestamp.filter(|first| *first >= TimestampMs(0));
         self.aged_segments < AGED_SEGMENTS_MAX && known.is_some_and(|first| age(first) > roll.segment_ms)
     }
+}
 
+impl Unsynced {
     fn touch(&mut self, segment: SegmentName, kind: FileKind) {
-        if !self.unsynced.contains(&(segment, kind)) {
-            self.unsynced.push((segment, kind));
+        if !self.files.contains(&(segment, kind)) {
+            self.files.push((segment, kind));
         }
     }
 }

@@ -151,6 +151,10 @@ impl FileEnds {
         self
     }
 
+    pub(crate) fn last_base_offset(&self) -> Offset {
+        self.segments.last().map(|segment| segment.base_offset).unwrap_or_default()
+    }
+
     /// The offset after the last batch.
     pub fn next_offset(&self) -> Option<Offset> {
         self.segments.last().map(|segment| segment.next_offset)

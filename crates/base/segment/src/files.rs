@@ -9,7 +9,7 @@ use daybook_types::{Offset, PartitionId};
 use daybook_world::{Disk, DiskError, DiskFile};
 use parking_lot::{Mutex, RwLock};
 
-use crate::append::UnpublishedAppends;
+use crate::append::{UnpublishedAppends, Unsynced};
 use crate::file_names::{self, FileKind, SegmentName};
 use crate::index::{Blocks, Heads};
 use crate::open_file_cache::{Handles, Key};
@@ -38,8 +38,13 @@ pub struct PartitionFiles {
     pub(crate) visible: RwLock<Vec<Segment>>,
     /// Appended but not yet visible. The appending thread holds the lock during the append.
     pub(crate) pending: Mutex<Option<Box<UnpublishedAppends>>>,
+    pub(crate) unsynced: Mutex<Unsynced>,
+    /// Locked during a sync.
+    pub(crate) has_failed_sync: Mutex<bool>,
     /// Lock order: `pending`, then this, then `visible`.
     pub(crate) rewrites: Mutex<Rewrites>,
+    /// Where the last segment of the last checkpoint begins.
+    closed_below: Mutex<Offset>,
     /// Changes only while `visible` is locked for writing.
     rewrite_count: AtomicU64,
     pub(crate) removed: AtomicBool,
@@ -90,7 +95,10 @@ impl PartitionFiles {
             shared,
             visible: RwLock::new(ends.segments.iter().copied().map(Segment::new).collect()),
             pending: Mutex::default(),
+            unsynced: Mutex::default(),
+            has_failed_sync: Mutex::default(),
             rewrites: Mutex::new(Rewrites::new(ends.compacted_to)),
+            closed_below: Mutex::new(ends.last_base_offset()),
             rewrite_count: AtomicU64::new(0),
             removed: AtomicBool::new(false),
             tiered: Mutex::default(),
@@ -128,6 +136,12 @@ impl PartitionFiles {
         self.visible.read().iter().map(|segment| segment.ends).collect()
     }
 
+    /// The visible segments that are durable and never grow again, even after a crash.
+    pub fn closed_segments(&self) -> Vec<SegmentEnds> {
+        let below = *self.closed_below.lock();
+        self.segments().into_iter().take_while(|segment| segment.next_offset <= below).collect()
+    }
+
     /// The ends for a checkpoint to record: all appended data, visible or not, and the adopted rewrites.
     pub fn ends(&self) -> FileEnds {
         let pending = self.pending.lock();
@@ -144,23 +158,38 @@ impl PartitionFiles {
         FileEnds { segments, compacted_to }
     }
 
-    /// Makes appended data and adopted rewrites visible. Call after the checkpoint that records them is committed.
-    /// Existing slices of replaced segments remain readable.
+    /// Makes appended data and adopted rewrites visible, after the checkpoint that records them is committed.
     pub fn publish(&self) {
+        self.publish_appends();
+        self.publish_checkpoint(&self.ends());
+    }
+
+    /// Makes appended data visible. It need not be durable, as long as the WAL has it.
+    pub fn publish_appends(&self) {
         let mut pending = self.pending.lock();
-        let mut rewrites = self.rewrites.lock();
         let mut visible = self.visible.write();
-        let replaced = rewrites.publish(&mut visible);
-        if !replaced.is_empty() {
-            self.rewrite_count.fetch_add(1, Ordering::Release);
-        }
         for ends in pending.take().into_iter().flat_map(|pending| pending.segments) {
             match visible.last_mut() {
                 Some(last) if last.ends.name() == ends.name() => last.grow(ends),
                 _ => visible.push(Segment::appended(ends)),
             }
         }
-        drop((visible, rewrites, pending));
+    }
+
+    /// Makes adopted rewrites visible. Call after the checkpoint with `ends` is committed. Existing slices of
+    /// replaced segments remain readable.
+    pub fn publish_checkpoint(&self, ends: &FileEnds) {
+        // An append must find a segment either closed or replaced.
+        let pending = self.pending.lock();
+        let mut rewrites = self.rewrites.lock();
+        let mut visible = self.visible.write();
+        let replaced = rewrites.publish(&mut visible);
+        if !replaced.is_empty() {
+            self.rewrite_count.fetch_add(1, Ordering::Release);
+        }
+        drop((visible, rewrites));
+        *self.closed_below.lock() = ends.last_base_offset();
+        drop(pending);
         for ends in &replaced {
             if let Err(error) = self.remove_segment(ends) {
                 // No checkpoint refers to the file, so the next start removes it.
@@ -192,6 +221,7 @@ impl PartitionFiles {
 
     pub(crate) fn remove_segment(&self, ends: &SegmentEnds) -> Result<(), DiskError> {
         let name = ends.name();
+        self.unsynced.lock().files.retain(|(segment, _)| *segment != name);
         self.close_files(ends);
         for kind in [FileKind::Data, FileKind::Index] {
             match self.shared.disk.remove(&self.path(name, kind)) {

@@ -1,9 +1,9 @@
 //! The record files of partitions: batches in wire format, in segments named by their first offset, each with a sparse
 //! index. `docs/formats/segment.md` specifies the format.
 //!
-//! Only the checkpoint thread appends; any number of threads read. The order is [`PartitionFiles::append`],
-//! [`PartitionFiles::sync`], the checkpoint's commit of [`PartitionFiles::ends`], and finally
-//! [`PartitionFiles::publish`], which makes the records visible. After a crash, [`PartitionStore::restore`] truncates
+//! One thread appends at a time; any number of threads read. [`PartitionFiles::append`] writes records, and
+//! [`PartitionFiles::publish_appends`] makes them visible. A checkpoint calls [`PartitionFiles::sync`] and then commits
+//! [`PartitionFiles::ends`]. After a crash, [`PartitionStore::restore`] truncates
 //! the files to the last committed ends.
 //!
 //! [`PartitionFiles::rewrite`] removes obsolete records on a separate thread, by copying a segment without them under a
@@ -30,7 +30,7 @@ mod tiered;
 mod verified_ranges;
 mod verify;
 
-pub use append::{Roll, StampedBatch};
+pub use append::{Roll, StampedBatch, Unsynced};
 pub use checkpointed_ends::{EndsError, FileEnds, SegmentEnds};
 pub use error::{Damage, ReadError, RestoreError};
 pub use file_names::PARTITIONS_DIR;

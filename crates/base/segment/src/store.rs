@@ -157,6 +157,11 @@ impl PartitionStore {
         Ok(removed)
     }
 
+    /// Bytes that can still be written to the disk.
+    pub fn bytes_free(&self) -> Result<u64, DiskError> {
+        self.shared.disk.bytes_free()
+    }
+
     /// The paths of a segment's files, for messages.
     pub fn paths(&self, id: PartitionId, segment: &SegmentEnds) -> [PathBuf; 2] {
         let dir = self.shared.root.join(id.to_string());

@@ -30,7 +30,7 @@ pub struct Consensus<M: ApplyTarget> {
     pub(crate) proposals: ProposalSender,
     pub(crate) recent: Arc<Mutex<RecentOutcomes>>,
     pub(crate) term_at_start: Term,
-    pub(crate) wal_growth_bytes_max: u64,
+    pub(crate) is_log_full: Box<dyn Fn(Lsn) -> bool + Send + Sync>,
     pub(crate) local: Mutex<Local>,
     pub(crate) local_changed: Notify,
     pub(crate) append_turn: tokio::sync::Mutex<()>,
@@ -129,8 +129,7 @@ impl<M: ApplyTarget> Consensus<M> {
     /// Whether more may be appended now. If not, a checkpoint or an fsync must complete first.
     pub fn has_room(&self, status: &Status) -> bool {
         // If nothing new is applied, no checkpoint can help, and only further appends can commit the log.
-        let awaits_checkpoint =
-            status.applied > status.checkpoint && self.wal.bytes_after(status.checkpoint) >= self.wal_growth_bytes_max;
+        let awaits_checkpoint = status.applied > status.checkpoint && (self.is_log_full)(status.checkpoint);
         // A single node may block in the WAL instead, because it has no heartbeats to send or answer.
         !awaits_checkpoint && (status.is_alone || self.wal.has_room())
     }

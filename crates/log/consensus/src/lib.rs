@@ -30,7 +30,7 @@ mod tests;
 pub use change_members::{ControlError, MemberChange};
 pub use engine::{Consensus, Done, Status, Stopped};
 pub use message::MESSAGE_BYTES_MAX;
-pub use openraft_state_machine::{ApplyTarget, Checkpoint, CheckpointError, RaftMeta};
+pub use openraft_state_machine::{ApplyTarget, Checkpoint, CheckpointError, Flush, RaftMeta};
 pub use options::{ClusterOptions, Execution, Lane, StartMode, Transport};
 pub use peers::{Inbound, MalformedMessage};
 pub use receive::ROOM_CHECK_INTERVAL;

@@ -12,6 +12,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine, SnapshotMeta};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use thiserror::Error;
+use tokio::task::JoinHandle;
 
 use crate::config::{LogId, Membership, Snapshot, SnapshotData, StoredMembership, Types, log_id, lsn_of, term_of};
 use crate::forward::RecentOutcomes;
@@ -27,7 +28,18 @@ pub trait ApplyTarget: Send + Sync + 'static {
     fn apply_empty(&mut self, at: EntryId);
     /// Captures everything applied but not yet on disk, to be written while apply continues.
     fn begin_checkpoint(&mut self) -> Checkpoint;
+    /// Called after an entry, unless a flush is running. Returns the next flush if one is due.
+    fn begin_flush(&mut self, _at: Lsn) -> Option<Flush> {
+        None
+    }
+    /// Whether apply must wait for the running flush, to limit memory.
+    fn is_flush_overdue(&self) -> bool {
+        false
+    }
 }
+
+/// Moves applied data from memory to files. Runs on another thread, and ends before a later [`Checkpoint`] runs.
+pub type Flush = Box<dyn FnOnce() -> io::Result<()> + Send>;
 
 /// Writes a checkpoint's files and commits them together with Raft's meta. Runs on another thread.
 pub type Checkpoint = Box<dyn FnOnce(RaftMeta) -> Result<(), CheckpointError> + Send + Sync>;
@@ -68,11 +80,13 @@ pub(crate) struct Machine<M> {
     membership: StoredMembership,
     /// LSN of the last checkpoint.
     checkpoint: Option<(LogId, StoredMembership)>,
+    flush: Option<JoinHandle<io::Result<()>>>,
     log: LogStore,
     pub recent: Arc<Mutex<RecentOutcomes>>,
 }
 
 pub(crate) struct Builder {
+    flush: Option<JoinHandle<io::Result<()>>>,
     checkpoint: Option<Checkpoint>,
     applied: Option<LogId>,
     membership: StoredMembership,
@@ -85,12 +99,22 @@ impl<M: ApplyTarget> Machine<M> {
         let checkpoint = applied.map(|applied| (applied, membership.clone()));
         let mut recent = RecentOutcomes::default();
         recent.note(applied.as_ref().map_or(Lsn(0), lsn_of), &[]);
-        Ok(Self { target, applied, membership, checkpoint, log, recent: Arc::new(Mutex::new(recent)) })
+        Ok(Self { target, applied, membership, checkpoint, flush: None, log, recent: Arc::new(Mutex::new(recent)) })
     }
 
     /// The last entry that the checkpoint holds.
     pub fn applied(&self) -> Option<LogId> {
         self.applied
+    }
+
+    async fn flush_if_due(&mut self, at: Lsn) -> io::Result<()> {
+        if let Some(flush) = self.flush.take_if(|flush| flush.is_finished() || self.target.is_flush_overdue()) {
+            flush.await??;
+        }
+        if self.flush.is_none() {
+            self.flush = self.target.begin_flush(at).map(|flush| runtime::spawn(runtime::blocking(flush)));
+        }
+        Ok(())
     }
 }
 
@@ -127,6 +151,7 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
             if let Some(responder) = responder {
                 responder.send(outcomes);
             }
+            self.flush_if_due(at.lsn).await?;
         }
         Ok(())
     }
@@ -136,6 +161,7 @@ impl<M: ApplyTarget> RaftStateMachine<Types> for Machine<M> {
         // for only after the builder is done.
         self.checkpoint = self.applied.map(|applied| (applied, self.membership.clone()));
         Builder {
+            flush: self.flush.take(),
             checkpoint: Some(self.target.begin_checkpoint()),
             applied: self.applied,
             membership: self.membership.clone(),
@@ -168,6 +194,9 @@ impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let meta = RaftMeta(encode_meta(self.applied.as_ref(), &self.membership));
         let checkpoint = self.checkpoint.take().ok_or_else(|| io::Error::other("a checkpoint is written once"))?;
+        if let Some(flush) = self.flush.take() {
+            flush.await??;
+        }
         runtime::blocking(move || checkpoint(meta).map_err(io::Error::other)).await?;
         Ok(snapshot(self.applied, self.membership.clone()))
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_command::{MemberId, ProposalSender};
-use daybook_types::NodeId;
+use daybook_types::{Lsn, NodeId};
 use daybook_wal::Wal;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::BasicNode;
@@ -34,8 +34,8 @@ pub struct Parts<M> {
     pub meta: Option<Bytes>,
     /// Receives the proposals that other members forward.
     pub proposals: ProposalSender,
-    /// Bytes of WAL after the last checkpoint at which appends wait for the next one.
-    pub wal_growth_bytes_max: u64,
+    /// Given the LSN of the last checkpoint, whether appends must wait for the next one.
+    pub is_log_full: Box<dyn Fn(Lsn) -> bool + Send + Sync>,
 }
 
 /// Why consensus can't start.
@@ -51,7 +51,7 @@ impl<M: ApplyTarget> Consensus<M> {
     /// Starts a member in the caller's [`TaskGroup`](crate::TaskGroup). A group's only voter waits until it leads and
     /// has applied its log. Any other member returns at once, with the state of its checkpoint.
     pub async fn start(parts: Parts<M>, options: ClusterOptions) -> Result<Arc<Self>, StartError> {
-        let Parts { node, wal, target, meta, proposals, wal_growth_bytes_max } = parts;
+        let Parts { node, wal, target, meta, proposals, is_log_full } = parts;
         let config = Arc::new(engine_config(&options).map_err(|cause| StartError::Engine { cause })?);
         let log = LogStore::open(Arc::clone(&wal)).map_err(StartError::Storage)?;
         let machine = Machine::new(target, meta, log.clone()).map_err(StartError::Storage)?;
@@ -79,7 +79,7 @@ impl<M: ApplyTarget> Consensus<M> {
             proposals,
             recent,
             term_at_start,
-            wal_growth_bytes_max,
+            is_log_full,
             local: Mutex::new(local),
             local_changed: Default::default(),
             append_turn: Default::default(),

@@ -7,21 +7,23 @@ use std::time::Instant;
 use bytes::Bytes;
 use daybook_consensus::{Checkpoint, CheckpointError, RaftMeta};
 use daybook_kv::{Op, Space, Store};
-use daybook_segment::{FileEnds, PartitionFiles, PartitionStore};
+use daybook_segment::{FileEnds, PartitionFiles};
 use daybook_state_machine::CheckpointContent;
 use daybook_types::{Offset, PartitionId};
 
+use crate::flush::Flusher;
 use crate::storage::key;
 
 /// Called between two entries. Returns the work of writing `content`, which runs on another thread.
-pub(crate) fn begin(content: CheckpointContent, kv: Arc<Store>, files: Arc<PartitionStore>) -> Checkpoint {
+pub(crate) fn begin(content: CheckpointContent, kv: Arc<Store>, flusher: Arc<Flusher>) -> Checkpoint {
     // Adopt now, not at write time: the state that justified these rewrites is already applied, so this checkpoint
     // includes it.
-    let rewritten = files.adopt_rewritten();
+    let rewritten = flusher.files.adopt_rewritten();
+    flusher.set_paused(true);
     Box::new(move |meta| {
         let began = Instant::now();
         let partitions = content.appends.len();
-        let result = write(content, rewritten, &meta, &kv, &files);
+        let result = write(content, rewritten, &meta, &kv, &flusher);
         metrics::histogram!("daybook_checkpoint_seconds").record(began.elapsed().as_secs_f64());
         match &result {
             Ok(bytes) => {
@@ -41,39 +43,32 @@ fn write(
     rewritten: Vec<Arc<PartitionFiles>>,
     meta: &RaftMeta,
     kv: &Store,
-    files: &PartitionStore,
+    flusher: &Flusher,
 ) -> Result<u64, CheckpointError> {
     let fail = |cause: &dyn std::fmt::Display| CheckpointError { cause: cause.to_string().into() };
     let CheckpointContent { appends, mut ops, deferred_ops, removed, trims, on_published } = content;
 
-    let mut touched: Vec<Arc<PartitionFiles>> = Vec::with_capacity(appends.len());
-    let mut bytes = 0;
-    for append in &appends {
-        let partition = files.get_or_create(append.partition);
-        partition.append(&append.batches, append.roll).map_err(|error| fail(&error))?;
-        bytes += append.batches.iter().map(|batch| batch.bytes.len() as u64).sum::<u64>();
-        touched.push(partition);
-    }
-    for partition in rewritten {
-        let is_here = |other: &Arc<PartitionFiles>| other.id() == partition.id();
-        if !removed.contains(&partition.id()) && !touched.iter().any(is_here) {
-            touched.push(partition);
-        }
-    }
-    for (id, _) in &trims {
-        if let Some(partition) = files.get(*id).filter(|_| !touched.iter().any(|other| other.id() == *id)) {
-            touched.push(partition);
-        }
+    let files = &flusher.files;
+    flusher.append(appends).map_err(|error| fail(&error))?;
+    let (mut touched, bytes) = flusher.take_touched();
+    let trimmed = trims.iter().filter_map(|(id, _)| files.get(*id));
+    touched.extend(rewritten.into_iter().chain(trimmed).map(|partition| (partition.id(), partition)));
+    for partition in &removed {
+        touched.remove(partition);
+        ops.push(Op::Remove { space: Space::Partitions, key: FileEnds::key(*partition) });
     }
     let starts: HashMap<PartitionId, Offset> = trims.into_iter().collect();
-    for partition in &touched {
-        partition.sync().map_err(|error| fail(&error))?;
-        let start = starts.get(&partition.id()).copied().unwrap_or_default();
-        let value = partition.ends().trimmed(start).encode().into();
-        ops.push(Op::Put { space: Space::Partitions, key: FileEnds::key(partition.id()), value });
+    let (mut unsynced, mut recorded) = (Vec::new(), Vec::new());
+    for (id, partition) in &touched {
+        let ends = partition.ends().trimmed(starts.get(id).copied().unwrap_or_default());
+        ops.push(Op::Put { space: Space::Partitions, key: FileEnds::key(*id), value: ends.encode().into() });
+        recorded.push(ends);
+        unsynced.push(partition.take_unsynced());
     }
-    for partition in &removed {
-        ops.push(Op::Remove { space: Space::Partitions, key: FileEnds::key(*partition) });
+    flusher.set_paused(false);
+
+    for (partition, unsynced) in touched.values().zip(unsynced) {
+        partition.sync_taken(unsynced).map_err(|error| fail(&error))?;
     }
     ops.push(Op::Put { space: Space::Meta, key: Bytes::from_static(key::RAFT), value: meta.0.clone() });
     for deferred in deferred_ops {
@@ -81,8 +76,8 @@ fn write(
     }
     kv.commit(ops).map_err(|error| fail(&error))?;
 
-    for partition in &touched {
-        partition.publish();
+    for (partition, ends) in touched.values().zip(&recorded) {
+        partition.publish_checkpoint(ends);
     }
     on_published.into_iter().for_each(|notify| notify());
     for (id, start) in &starts {

@@ -6,19 +6,23 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use daybook_consensus::{Status, Stopped};
-use daybook_segment::PartitionStore;
 use daybook_types::Lsn;
-use daybook_wal::Wal;
+use daybook_wal::{SyncPolicy, Wal};
 use tokio::time::Instant;
 
 use crate::apply::Engine;
 use crate::disk_space::DiskSpace;
+use crate::flush::Flusher;
 use crate::shard::ShardOptions;
 
 /// Checkpoint delay after a rewrite, and on a full disk. Replaced and deleted files use space until the checkpoint.
 const REWRITTEN_INTERVAL: Duration = Duration::from_secs(1);
 /// During a checkpoint, the WAL may grow to this multiple of the checkpoint threshold; then appends wait.
-pub(crate) const WAL_GROWTH_MAX: u64 = 3;
+const WAL_GROWTH_MAX: u64 = 3;
+/// With `wal.sync=os`, flushed records count only against this higher limit, so that a burst does not wait for the disk.
+const FLUSHED_WAL_GROWTH_MAX: u64 = 16;
+/// An entry is synced after one to two of these intervals, unless a checkpoint has made it durable.
+const SYNC_INTERVAL: Duration = Duration::from_secs(2);
 /// For a member that is catching up, the log may grow to this multiple of `log_keep_bytes`.
 const LOG_KEEP_FACTOR_MAX: u64 = 4;
 
@@ -41,7 +45,7 @@ impl Default for ArchivedLog {
 
 pub(crate) struct CheckpointTrigger {
     pub wal: Arc<Wal>,
-    pub files: Arc<PartitionStore>,
+    pub flusher: Arc<Flusher>,
     pub space: DiskSpace,
     pub archived: ArchivedLog,
     pub options: ShardOptions,
@@ -50,13 +54,42 @@ pub(crate) struct CheckpointTrigger {
     /// The last checkpoint that was seen, and when.
     pub last: (Lsn, Instant),
     pub is_requested: bool,
+    /// The end of the log at the last check for unsynced entries, and when that was.
+    pub aging: (Option<Lsn>, Instant),
+}
+
+/// Whether appends must wait for the checkpoint after the one at `checkpoint`.
+pub(crate) fn is_log_full(wal: &Wal, flusher: &Flusher, checkpoint: Lsn, checkpoint_bytes: u64) -> bool {
+    let bytes = wal.bytes_after(checkpoint);
+    let flushed = if wal.sync_policy() == SyncPolicy::Os { flusher.bytes_after(checkpoint) } else { 0 };
+    bytes.saturating_sub(flushed) / WAL_GROWTH_MAX >= checkpoint_bytes
+        || bytes / FLUSHED_WAL_GROWTH_MAX >= checkpoint_bytes
 }
 
 impl CheckpointTrigger {
+    /// About how many bytes the next checkpoint must write.
+    fn unflushed_bytes(&self, checkpoint: Lsn) -> u64 {
+        self.wal.bytes_after(checkpoint).saturating_sub(self.flusher.bytes_after(checkpoint))
+    }
+
+    pub fn measure_space(&mut self, checkpoint: Lsn) {
+        self.space.measure(self.unflushed_bytes(checkpoint));
+    }
+
+    /// Limits the age of the entries that a power failure can lose with `wal.sync=os`.
+    pub fn sync_old_entries(&mut self, checkpoint: Lsn, now: Instant) {
+        if now >= self.aging.1 + SYNC_INTERVAL {
+            if self.aging.0 > self.wal.durable().max(Some(checkpoint)) {
+                self.wal.sync_in_background();
+            }
+            self.aging = (self.wal.last().map(|(_, lsn)| lsn), now);
+        }
+    }
+
     /// Frees the log after a checkpoint has completed, and requests the next one if it is due.
     pub async fn check(&mut self, consensus: &Engine, status: &Status, now: Instant) -> Result<(), Stopped> {
         let wal_bytes = self.wal.bytes_after(status.checkpoint);
-        self.space.follow(wal_bytes);
+        self.space.follow(self.unflushed_bytes(status.checkpoint));
         if status.checkpoint > self.last.0 {
             (self.last, self.is_requested) = ((status.checkpoint, now), false);
             self.purge(consensus, status).await?;
@@ -68,7 +101,7 @@ impl CheckpointTrigger {
         self.is_requested = wal_bytes >= self.options.checkpoint_wal_bytes
             || self.space.needs_checkpoint()
             || since >= self.options.checkpoint_interval
-            || (since >= REWRITTEN_INTERVAL && (self.files.has_rewritten() || self.space.is_full()));
+            || (since >= REWRITTEN_INTERVAL && (self.flusher.files.has_rewritten() || self.space.is_full()));
         if self.is_requested { consensus.request_checkpoint().await } else { Ok(()) }
     }
 

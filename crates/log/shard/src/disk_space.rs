@@ -23,7 +23,7 @@ pub struct DiskSpace {
     /// The disk, and a file that keeps space from other programs.
     measured: Option<(Arc<dyn Disk>, Arc<dyn DiskFile>)>,
     reserved_bytes: u64,
-    /// Bytes of WAL after the last checkpoint. The next checkpoint writes about as many.
+    /// Bytes of WAL after the last checkpoint that are not flushed. The next checkpoint writes about as many.
     pending_bytes: u64,
     free_bytes: Option<u64>,
     is_full: bool,

@@ -13,6 +13,7 @@ mod checkpoint_trigger;
 mod control;
 mod disk_space;
 mod flight;
+mod flush;
 mod forward;
 mod log_time;
 mod proposer;

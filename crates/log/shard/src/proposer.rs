@@ -124,7 +124,7 @@ impl Proposer {
                 }
                 Some((operation, completion)) = self.requests.recv(), if operations.len() < OPERATIONS_MAX => {
                     let (consensus, wal) = (Arc::clone(&consensus), Arc::clone(&self.checkpoints.wal));
-                    self.checkpoints.space.measure(wal.bytes_after(consensus.status()?.checkpoint));
+                    self.checkpoints.measure_space(consensus.status()?.checkpoint);
                     let fits = self.checkpoints.space.fits_checkpoint();
                     operations.push(async move { (completion, operation.run(&consensus, &wal, fits).await) }.boxed());
                 }
@@ -180,7 +180,8 @@ impl Proposer {
 
     fn tick(&mut self, now: Instant) {
         let wal_bytes = self.checkpoints.wal.bytes_after(self.status.checkpoint);
-        self.checkpoints.space.measure(wal_bytes);
+        self.checkpoints.measure_space(self.status.checkpoint);
+        self.checkpoints.sync_old_entries(self.status.checkpoint, now);
         self.publisher.publish_storage(self.checkpoints.space.is_full(), self.checkpoints.wal.purged().is_some());
         metrics::gauge!("daybook_wal_bytes_since_checkpoint").set(wal_bytes as f64);
         metrics::gauge!("daybook_applied_lsn").set(self.status.applied.0 as f64);

@@ -9,10 +9,11 @@ use daybook_consensus::{ApplyTarget, RaftMeta, record_kind};
 use daybook_kv::{Space, Store};
 use daybook_state_machine::{EntryId, StateMachine};
 use daybook_types::TimestampMs;
-use daybook_wal::Record;
+use daybook_wal::{Record, SyncPolicy};
 use daybook_world::Disk;
 
 use crate::apply::Applier;
+use crate::flush::Flusher;
 use crate::log_time::LogTime;
 use crate::storage::{OpenStorageError, Storage, key};
 
@@ -35,7 +36,9 @@ impl Replay {
         machine: Box<dyn StateMachine>,
     ) -> Result<Self, OpenStorageError> {
         let (files, log_time) = (Arc::new(Storage::open_partitions(disk, dir, &kv)?), LogTime::restore(&kv)?);
-        Ok(Self { applier: Applier { machine, kv, files, log_time }, unsaved: None })
+        let flusher = Flusher::new(files, SyncPolicy::Os);
+        let applier = Applier { machine, kv, flusher, log_time, checkpoint_bytes: CHECKPOINT_BYTES, new_bytes: 0 };
+        Ok(Self { applier, unsaved: None })
     }
 
     /// Applies the next entry. Returns false instead if its time is after `until`.
@@ -73,7 +76,7 @@ impl Replay {
     /// and still have those records, which would then be read as committed.
     fn limit_to_own_files(&self, command: &mut Command) {
         if let Command::CompactedTo(compacted) = command {
-            let own = self.applier.files.get(compacted.partition).map(|files| files.compacted_to());
+            let own = self.applier.flusher.files.get(compacted.partition).map(|files| files.compacted_to());
             compacted.done_to = compacted.done_to.min(own.unwrap_or_default());
         }
     }

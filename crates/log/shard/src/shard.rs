@@ -16,8 +16,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::apply::Applier;
-use crate::checkpoint_trigger::{CheckpointTrigger, WAL_GROWTH_MAX};
+use crate::checkpoint_trigger::{CheckpointTrigger, is_log_full};
 use crate::control::{OPERATIONS_MAX, Operation, ShardControl};
+use crate::flush::Flusher;
 use crate::proposer::{Accepted, Proposer, Stop};
 use crate::publish::Publisher;
 use crate::storage::Storage;
@@ -205,13 +206,24 @@ async fn begin(
 ) -> Result<(Proposer, Channels), StartShardError> {
     let (sender, inbox) = ProposalSender::new(options.in_flight_bytes_max);
     let Storage { kv, files, wal, space, archived, raft_meta, log_time } = storage;
+    let (flusher, checkpoint_bytes) = (Flusher::new(files, wal.sync_policy()), options.checkpoint_wal_bytes);
     let parts = Parts {
         node: options.node,
         wal: Arc::clone(&wal),
-        target: Applier { machine, kv, files: Arc::clone(&files), log_time: log_time.clone() },
+        target: Applier {
+            machine,
+            kv,
+            flusher: Arc::clone(&flusher),
+            log_time: log_time.clone(),
+            checkpoint_bytes: usize::try_from(checkpoint_bytes).unwrap_or(usize::MAX),
+            new_bytes: 0,
+        },
         meta: raft_meta,
         proposals: sender.clone(),
-        wal_growth_bytes_max: options.checkpoint_wal_bytes.saturating_mul(WAL_GROWTH_MAX),
+        is_log_full: {
+            let (wal, flusher) = (Arc::clone(&wal), Arc::clone(&flusher));
+            Box::new(move |checkpoint| is_log_full(&wal, &flusher, checkpoint, checkpoint_bytes))
+        },
     };
     let consensus = Consensus::start(parts, cluster).await?;
     let status = consensus.status().map_err(|stopped| StartError::Engine { cause: stopped.cause.to_string() })?;
@@ -224,7 +236,17 @@ async fn begin(
     let is_other_disk_full = Arc::clone(&space.is_other_full);
     let control = ShardControl { requests: request_sender, is_other_disk_full, holds: Arc::default() };
     let (holds, last) = (Arc::clone(&control.holds), (Lsn(0), Instant::now()));
-    let checkpoints = CheckpointTrigger { wal, files, space, archived, options, holds, last, is_requested: false };
+    let checkpoints = CheckpointTrigger {
+        wal,
+        flusher,
+        space,
+        archived,
+        options,
+        holds,
+        last,
+        is_requested: false,
+        aging: (None, Instant::now()),
+    };
     let channels = Channels { sender, control, inbound: consensus.inbound(), status: status_watch, stop: stop_sender };
     let (stop, work) = (Stop(stop), Accepted::default());
     Ok((Proposer { consensus, inbox, requests, stop, clock, log_time, checkpoints, publisher, status, work }, channels))

@@ -20,6 +20,10 @@ pub trait StateMachine: Send + Sync + 'static {
     fn apply_empty(&mut self, at: EntryId);
     /// Everything that changed since the last call, as of the last entry.
     fn take_checkpoint(&mut self) -> CheckpointContent;
+    /// The tails of at least `bytes_min` bytes that can be written ahead of the next checkpoint.
+    fn large_tails(&self, _bytes_min: usize) -> Vec<PartitionAppend> {
+        Vec::new()
+    }
 }
 
 /// Why this program cannot apply an entry. A refused command is not an error: the refusal is its outcome.
@@ -59,11 +63,12 @@ pub struct CheckpointContent {
 }
 
 /// New batches of one partition.
-#[derive(Debug)]
 pub struct PartitionAppend {
     pub partition: PartitionId,
     pub batches: Vec<StampedBatch>,
     pub roll: Roll,
+    /// Called when readers can find the batches in the files.
+    pub on_written: Box<dyn FnOnce() + Send + Sync>,
 }
 
 impl fmt::Debug for CheckpointContent {

@@ -23,6 +23,6 @@ impl Background {
     /// Syncs if that is due, runs the callbacks, and then recycles and prepares segments.
     pub fn run(&self) {
         self.syncer.run_until_idle();
-        self.spares.run_until_idle();
+        self.spares.run_until_idle(&self.syncer);
     }
 }

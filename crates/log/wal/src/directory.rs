@@ -8,9 +8,10 @@ use daybook_world::Disk;
 use crate::error::{Damage, DamageReason, OpenError};
 use crate::find_log_end::FoundSegment;
 use crate::format::{FORMAT_VERSION, HeaderFault, SEGMENT_HEADER_BYTES, SegmentHeader, Seq};
+use crate::provisional::{self, PROVISIONAL_SUFFIX};
 use crate::segment_reader::Source;
 
-pub(crate) const SEGMENT_SUFFIX: &str = ".wal";
+const SEGMENT_SUFFIX: &str = ".wal";
 /// Ends the name of a file that waits for reuse and is not part of the log.
 pub const SPARE_SUFFIX: &str = ".spare";
 pub(crate) const HARD_STATE: &str = "hard_state";
@@ -23,6 +24,12 @@ pub(crate) fn segment_path(dir: &Path, first_lsn: Lsn, first_seq: Option<Seq>) -
         None => dir.join(format!("{:020}{SEGMENT_SUFFIX}", first_lsn.0)),
         Some(seq) => dir.join(format!("{:020}-{:020}{SEGMENT_SUFFIX}", first_lsn.0, seq.0)),
     }
+}
+
+/// Whether the file `name` is part of the log.
+pub(crate) fn is_segment(disk: &dyn Disk, dir: &Path, name: &str) -> Result<bool, OpenError> {
+    Ok(name.ends_with(SEGMENT_SUFFIX)
+        || (name.ends_with(PROVISIONAL_SUFFIX) && provisional::is_complete(disk, &dir.join(name))?))
 }
 
 /// The LSN in the name of a segment.
@@ -49,7 +56,7 @@ impl Listing {
     pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, OpenError> {
         let mut listing = Self::default();
         for name in disk.list(dir)? {
-            if name.ends_with(SEGMENT_SUFFIX) {
+            if is_segment(disk, dir, &name)? {
                 listing.segments.push(dir.join(&name));
             } else if let Some(number) = name.strip_suffix(SPARE_SUFFIX) {
                 listing.spares.push(dir.join(&name));

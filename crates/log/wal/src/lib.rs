@@ -9,7 +9,7 @@
 //!
 //! - Data reported as durable survives any crash or power failure, or else opening reports the damaged file, byte and
 //!   LSN.
-//! - A torn tail (never durable) is truncated, and this is logged. If damage is found, nothing on disk is changed.
+//! - A torn tail (never durable) is truncated, and this is logged. If damage is found, no record is changed.
 //! - After a failed write or sync nothing more is written; reads continue.
 //! - This crate knows neither Raft nor what an entry means.
 
@@ -23,6 +23,7 @@ mod index;
 mod inspect;
 mod options;
 mod preallocate_and_recycle;
+mod provisional;
 mod read_entries;
 mod recovery;
 mod salvage;
@@ -37,7 +38,7 @@ pub use error::{Damage, DamageReason, Failure, FailureCause, OpenError, ReadErro
 pub use format::PAYLOAD_BYTES_MAX;
 pub use hard_state::HARD_STATE_BYTES_MAX;
 pub use inspect::{Content, Scan, Scanned, scan};
-pub use options::{OS_SYNC_BYTES, Options, SyncPolicy, UNSYNCED_BYTES_MAX, WAITING_APPENDS_MAX};
+pub use options::{Options, SyncPolicy, UNSYNCED_BYTES_MAX, WAITING_APPENDS_MAX};
 pub use read_entries::Record;
 pub use recovery::{Cut, Recovered, recover_bytes};
 pub use salvage::{Loss, Salvage};

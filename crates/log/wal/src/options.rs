@@ -9,7 +9,8 @@ pub struct Options {
     pub segment_bytes: u64,
     /// Length of a new log's first segment. It is short, so that the first start is fast.
     pub first_segment_bytes: u64,
-    /// Maximum unused segment files kept for later use. With 0, the writer creates each segment on demand.
+    /// Maximum unused segment files kept for later use. With 0 or [`SyncPolicy::Os`], the writer creates each segment on
+    /// demand.
     pub spare_segments_max: usize,
     pub sync: SyncPolicy,
 }
@@ -19,15 +20,17 @@ pub struct Options {
 pub enum SyncPolicy {
     /// Once an fdatasync covers it.
     Always,
-    /// Once the operating system has it. A power failure may lose the latest writes; a process crash does not. The file
-    /// is still synced every [`OS_SYNC_BYTES`], at the end of a segment, and on truncation, purge and close.
+    /// Once the operating system has it. A power failure may lose the latest writes; a process crash does not. The log is
+    /// synced in the background when eight segments are unsynced, and on request, truncation and close. A segment that is
+    /// purged earlier need not reach the disk.
     Os,
 }
 
-/// Under [`SyncPolicy::Os`], bytes after which a sync is started in the background.
-pub const OS_SYNC_BYTES: u64 = 64 * MIB;
+/// Under [`SyncPolicy::Os`], unsynced segments at which a sync starts in the background.
+pub(crate) const OS_SYNC_SEGMENTS: u64 = 8;
 
-/// Unsynced bytes beyond which an append first waits for the running sync.
+/// Unsynced bytes beyond which an append first waits for the running sync. Under [`SyncPolicy::Os`], the limit is at least
+/// sixteen segments.
 pub const UNSYNCED_BYTES_MAX: u64 = 256 * MIB;
 
 /// Appends waiting for a sync beyond which one more first waits for the running sync.
@@ -46,6 +49,12 @@ impl Options {
     pub(crate) fn in_range(self) -> Self {
         let least = SEGMENT_HEADER_BYTES + 1024;
         let clamp = |bytes: u64| bytes.clamp(least, PAYLOAD_BYTES_MAX as u64).next_multiple_of(8);
-        Self { segment_bytes: clamp(self.segment_bytes), first_segment_bytes: clamp(self.first_segment_bytes), ..self }
+        let spare_segments_max = if self.sync == SyncPolicy::Os { 0 } else { self.spare_segments_max };
+        Self {
+            spare_segments_max,
+            segment_bytes: clamp(self.segment_bytes),
+            first_segment_bytes: clamp(self.first_segment_bytes),
+            ..self
+        }
     }
 }

@@ -19,6 +19,7 @@ use crate::directory::{Listing, spare_path};
 use crate::error::Failure;
 use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader, Seq};
 use crate::index::SegmentFile;
+use crate::sync::Syncer;
 
 /// Zeros are written in pieces of this length…
 const PIECE_BYTES: usize = 256 * 1024;
@@ -94,6 +95,10 @@ impl Spares {
             state: Mutex::new(state),
             changed: Condvar::new(),
         })
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        !self.state.lock().ready.is_empty()
     }
 
     /// The length for the next segment.
@@ -180,15 +185,15 @@ impl Spares {
     }
 
     /// The thread.
-    pub(crate) fn run(&self) {
-        self.work(true);
+    pub(crate) fn run(&self, syncer: &Syncer) {
+        self.work(syncer, true);
     }
 
-    pub(crate) fn run_until_idle(&self) {
-        self.work(false);
+    pub(crate) fn run_until_idle(&self, syncer: &Syncer) {
+        self.work(syncer, false);
     }
 
-    fn work(&self, until_stopped: bool) {
+    fn work(&self, syncer: &Syncer, until_stopped: bool) {
         let mut state = self.state.lock();
         loop {
             if !state.stuck
@@ -199,7 +204,7 @@ impl Spares {
                     && state.ready.len() < self.spares_max;
                 let number = keep.then(|| state.number());
                 drop(state);
-                let taken_back = self.recycle(&oldest, number);
+                let taken_back = self.recycle(&oldest, number).inspect(|_| syncer.note_removed(&oldest));
                 state = self.state.lock();
                 match taken_back {
                     Ok(spare) => {
@@ -213,6 +218,8 @@ impl Spares {
                     }
                 }
                 self.changed.notify_all();
+                // Closing a removed file frees its pages, which the writer must not wait for.
+                MutexGuard::unlocked(&mut state, || drop(oldest));
             } else if state.stopping {
                 return;
             } else if std::mem::take(&mut state.wanted) && state.ready.is_empty() {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use daybook_types::{Lsn, Term};
 use daybook_world::{Disk, DiskError, Verb};
 
-use crate::directory::{HARD_STATE, SEGMENT_SUFFIX, inspect, named_lsn, spare_path};
+use crate::directory::{HARD_STATE, inspect, is_segment, named_lsn, spare_path};
 use crate::error::OpenError;
 use crate::format::{
     ALIGN, LogId, RECORD_HEADER_BYTES, RecordHeader, RecordType, SEGMENT_HEADER_BYTES, Seed, SegmentHeader, Seq,
@@ -21,7 +21,7 @@ use crate::format::{
 use crate::hard_state;
 use crate::read_entries::Record;
 use crate::segment_reader::{Reader, Source};
-use crate::writer::name_segment;
+use crate::writer::unused_path;
 
 /// More than the records that a segment can contain.
 const SEQ_GAP: u64 = 1 << 32;
@@ -76,8 +76,10 @@ impl Salvage {
     /// for I/O errors and newer formats.
     pub fn plan(disk: &dyn Disk, dir: &Path, checkpoint: Option<(Term, Lsn)>) -> Result<Self, OpenError> {
         let names = disk.list(dir)?;
-        let paths: Vec<_> =
-            names.iter().filter(|name| name.ends_with(SEGMENT_SUFFIX)).map(|name| dir.join(name)).collect();
+        let mut paths = Vec::new();
+        for name in &names {
+            paths.extend(is_segment(disk, dir, name)?.then(|| dir.join(name)));
+        }
         let (mut segments, mut unreadable) = (Vec::new(), Vec::new());
         for path in &paths {
             match Segment::open(disk, path)? {
@@ -175,7 +177,7 @@ impl Salvage {
         }
         write(RecordType::Mark, 0, None, bytes::Bytes::new())?;
         file.sync_data()?;
-        name_segment(disk, &self.dir, &path, first_lsn, first_seq)?;
+        disk.rename(&path, &unused_path(disk, &self.dir, first_lsn, first_seq)?)?;
         disk.sync_dir(&self.dir)?;
         self.paths.iter().try_for_each(|path| disk.remove(path))?;
         if self.loses_hard_state {

@@ -17,7 +17,8 @@ use parking_lot::{Condvar, Mutex};
 use crate::error::{Failure, FailureCause};
 use crate::format::Seq;
 use crate::index::SegmentFile;
-use crate::options::{OS_SYNC_BYTES, SyncPolicy, UNSYNCED_BYTES_MAX, WAITING_APPENDS_MAX};
+use crate::options::{OS_SYNC_SEGMENTS, Options, SyncPolicy, UNSYNCED_BYTES_MAX, WAITING_APPENDS_MAX};
+use crate::provisional;
 
 pub(crate) type OnDurable = Box<dyn FnOnce(Result<(), Failure>) + Send>;
 
@@ -25,7 +26,9 @@ pub(crate) type OnDurable = Box<dyn FnOnce(Result<(), Failure>) + Send>;
 pub(crate) struct Syncer {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    policy: SyncPolicy,
+    /// Unsynced bytes at which a sync starts unasked.
+    due_bytes: Option<u64>,
+    unsynced_bytes_max: u64,
     state: Mutex<State>,
     /// There may be something to do.
     work: Condvar,
@@ -40,8 +43,12 @@ pub(crate) struct Syncer {
 #[derive(Default)]
 struct State {
     waiting: Vec<OnDurable>,
-    /// Segments with unsynced bytes, oldest first.
-    files: Vec<Arc<SegmentFile>>,
+    /// Callers that wait only until all segments have durable headers and names.
+    waiting_for_names: Vec<OnDurable>,
+    /// Segments and their unsynced bytes, oldest first.
+    files: Vec<(Arc<SegmentFile>, u64)>,
+    /// Segments that do not have their final names.
+    provisional: Vec<Arc<SegmentFile>>,
     /// A segment was renamed.
     names_changed: bool,
     /// A sync was requested, regardless of the policy.
@@ -76,21 +83,25 @@ pub(crate) struct Written {
 #[derive(Default)]
 struct Batch {
     waiting: Vec<OnDurable>,
-    files: Vec<Arc<SegmentFile>>,
+    files: Vec<(Arc<SegmentFile>, u64)>,
+    provisional: Vec<Arc<SegmentFile>>,
     names_changed: bool,
     bytes: u64,
-    written: Written,
+    /// `None` if it covers only headers and names.
+    written: Option<Written>,
     truncations: u64,
 }
 
 impl Syncer {
     /// All that was `written` so far is durable.
-    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, policy: SyncPolicy, written: Written, threads: bool) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: &Options, written: Written, threads: bool) -> Self {
         let state = State { written, durable_last: written.last, ..State::default() };
+        let due_bytes = (options.sync == SyncPolicy::Os).then_some(OS_SYNC_SEGMENTS * options.segment_bytes);
         Self {
             disk,
             dir,
-            policy,
+            due_bytes,
+            unsynced_bytes_max: UNSYNCED_BYTES_MAX.max(2 * due_bytes.unwrap_or(0)),
             state: Mutex::new(state),
             work: Condvar::new(),
             task: (!threads).then(|| Mutex::new(Waker::noop().clone())),
@@ -137,7 +148,7 @@ impl Syncer {
     pub(crate) fn has_room(&self) -> bool {
         let state = self.state.lock();
         self.failed.get().is_some()
-            || (state.unsynced_bytes <= UNSYNCED_BYTES_MAX / 4 * 3
+            || (state.unsynced_bytes <= self.unsynced_bytes_max / 4 * 3
                 && state.waiting.len() <= WAITING_APPENDS_MAX / 4 * 3)
     }
 
@@ -145,7 +156,7 @@ impl Syncer {
     pub(crate) fn wait_for_room(&self) {
         let mut state = self.state.lock();
         while self.failed.get().is_none()
-            && (state.unsynced_bytes > UNSYNCED_BYTES_MAX || state.waiting.len() >= WAITING_APPENDS_MAX)
+            && (state.unsynced_bytes > self.unsynced_bytes_max || state.waiting.len() >= WAITING_APPENDS_MAX)
         {
             state.asked = true;
             if self.task.is_some() {
@@ -160,8 +171,9 @@ impl Syncer {
     /// Bytes up to `written` are in `file`. Called in the order of writing.
     pub(crate) fn note_written(&self, file: &Arc<SegmentFile>, bytes: u64, written: Written) {
         let mut state = self.state.lock();
-        if !state.files.last().is_some_and(|last| Arc::ptr_eq(last, file)) {
-            state.files.push(file.clone());
+        match state.files.last_mut() {
+            Some((last, unsynced)) if Arc::ptr_eq(last, file) => *unsynced += bytes,
+            _ => state.files.push((file.clone(), bytes)),
         }
         state.unsynced_bytes += bytes;
         state.written = written;
@@ -182,6 +194,33 @@ impl Syncer {
     /// A new segment has its name; no record in it is durable before the directory is.
     pub(crate) fn note_name(&self) {
         self.state.lock().names_changed = true;
+    }
+
+    /// `segment` needs its final name. Its sync starts at once, while the file is still nearly empty.
+    pub(crate) fn note_provisional(&self, segment: &Arc<SegmentFile>) {
+        self.state.lock().provisional.push(segment.clone());
+        self.wake();
+    }
+
+    /// The removal of `segment` is durable, so no recovery will miss its unsynced records.
+    pub(crate) fn note_removed(&self, segment: &Arc<SegmentFile>) {
+        let mut state = self.state.lock();
+        if let Some(at) = state.files.iter().position(|(file, _)| Arc::ptr_eq(file, segment)) {
+            state.unsynced_bytes -= state.files.remove(at).1;
+        }
+    }
+
+    /// Starts a sync in the background.
+    pub(crate) fn ask(&self) {
+        self.state.lock().asked = true;
+        self.wake();
+    }
+
+    /// Calls `on_named` once the existing segments have durable headers and names. After a failure it may not be called.
+    pub(crate) fn call_when_named(&self, on_named: OnDurable) -> Result<(), Failure> {
+        self.state.lock().waiting_for_names.push(on_named);
+        self.wake();
+        self.check()
     }
 
     /// Arranges for `on_durable` to be called once all writes so far are durable.
@@ -206,7 +245,7 @@ impl Syncer {
             return Ok(());
         }
         let mut batch = Batch { waiting: vec![on_durable], ..Batch::default() };
-        batch.take(&mut state);
+        batch.take(&mut state, true);
         drop(state);
         self.sync(&mut batch);
         if self.is_work_left() {
@@ -270,7 +309,8 @@ impl Syncer {
                     continue;
                 }
             } else if self.is_due(&state) {
-                batch.take(&mut state);
+                let with_records = self.are_records_due(&state);
+                batch.take(&mut state, with_records);
                 drop(state);
                 self.sync(&mut batch);
                 state = self.state.lock();
@@ -302,21 +342,20 @@ impl Syncer {
     }
 
     fn is_due(&self, state: &State) -> bool {
-        if state.syncing {
-            return false;
-        }
-        let due_by_policy = match self.policy {
-            SyncPolicy::Always => false,
-            SyncPolicy::Os => state.names_changed || state.unsynced_bytes >= OS_SYNC_BYTES,
-        };
-        due_by_policy || state.asked || !state.waiting.is_empty()
+        !state.syncing
+            && (self.are_records_due(state) || !state.provisional.is_empty() || !state.waiting_for_names.is_empty())
+    }
+
+    fn are_records_due(&self, state: &State) -> bool {
+        state.asked || !state.waiting.is_empty() || self.due_bytes.is_some_and(|due| state.unsynced_bytes >= due)
     }
 
     fn note_durable(&self, batch: &Batch) {
-        self.durable_seq.store(batch.written.seq.0, Ordering::Release);
+        let Some(written) = batch.written else { return };
+        self.durable_seq.store(written.seq.0, Ordering::Release);
         let mut state = self.state.lock();
         if state.truncations == batch.truncations {
-            state.durable_last = batch.written.last;
+            state.durable_last = written.last;
         }
         state.unsynced_bytes -= batch.bytes;
         drop(state);
@@ -325,20 +364,27 @@ impl Syncer {
 }
 
 impl Batch {
-    fn take(&mut self, state: &mut State) {
-        self.waiting.append(&mut state.waiting);
-        std::mem::swap(&mut self.files, &mut state.files);
+    fn take(&mut self, state: &mut State, with_records: bool) {
         state.syncing = true;
-        self.names_changed = std::mem::take(&mut state.names_changed);
-        state.asked = false;
-        self.bytes = state.unsynced_bytes;
-        self.written = state.written;
-        self.truncations = state.truncations;
+        self.waiting.append(&mut state.waiting_for_names);
+        std::mem::swap(&mut self.provisional, &mut state.provisional);
+        self.names_changed = std::mem::take(&mut state.names_changed) || !self.provisional.is_empty();
+        self.written = with_records.then_some(state.written);
+        if with_records {
+            self.waiting.append(&mut state.waiting);
+            std::mem::swap(&mut self.files, &mut state.files);
+            state.asked = false;
+            self.bytes = state.unsynced_bytes;
+            self.truncations = state.truncations;
+        }
     }
 
     fn sync(&mut self, disk: &dyn Disk, dir: &std::path::Path) -> Result<(), DiskError> {
-        for segment in self.files.drain(..) {
+        for (segment, _) in self.files.drain(..) {
             segment.file.sync_data()?;
+        }
+        for segment in self.provisional.drain(..) {
+            provisional::confirm(disk, &*segment.file, &segment.path)?;
         }
         if self.names_changed {
             disk.sync_dir(dir)?;

@@ -19,6 +19,7 @@ use crate::hard_state;
 use crate::index::{Index, SegmentFile};
 use crate::options::{Options, SyncPolicy};
 use crate::preallocate_and_recycle::Spares;
+use crate::provisional;
 use crate::read_entries::{self, Record};
 use crate::recovery::{Recovered, Resumed, resume};
 use crate::sync::{Syncer, Written};
@@ -44,7 +45,7 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Opens or creates the log in `dir`. A torn tail is truncated. If damage is found, nothing is changed.
+    /// Opens or creates the log in `dir`. A torn tail is truncated. If damage is found, no record is changed.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, Recovered), OpenError> {
         Self::open_as(disk, dir, options, true)
     }
@@ -69,6 +70,7 @@ impl Wal {
     ) -> Result<(Self, Recovered), OpenError> {
         let options = options.in_range();
         disk.create_dir_all(dir)?;
+        provisional::settle(&*disk, dir)?;
         let listing = Listing::read(&*disk, dir)?;
         let saved = hard_state::load(&*disk, dir)?;
         let segments = find_segments(&*disk, &listing.segments)?;
@@ -113,11 +115,12 @@ impl Wal {
         spares.give(index.take_free());
 
         let written = Written { seq: next_seq.before(), last: index.last().map(|(_, lsn)| lsn) };
-        let syncer = Arc::new(Syncer::new(disk.clone(), dir.to_owned(), options.sync, written, threads));
+        let syncer = Arc::new(Syncer::new(disk.clone(), dir.to_owned(), options, written, threads));
         let index = Arc::new(RwLock::new(index));
         let shared = Shared {
             disk: disk.clone(),
             dir: dir.to_owned(),
+            policy: options.sync,
             index: index.clone(),
             syncer: syncer.clone(),
             spares: spares.clone(),
@@ -136,7 +139,8 @@ impl Wal {
         };
         if threads {
             wal.spawn("wal-sync", move || syncer.run())?;
-            wal.spawn("wal-prepare", move || spares.run())?;
+            let syncer = wal.syncer.clone();
+            wal.spawn("wal-prepare", move || spares.run(&syncer))?;
         }
         wal.is_open = true;
         Ok((wal, report))
@@ -231,8 +235,8 @@ impl Wal {
         self.syncer.wait_until_durable()
     }
 
-    /// Drops the existing entries up to and including `lsn`. They are unreadable on return. Once the purge is durable,
-    /// segments entirely below it are recycled or removed in the background.
+    /// Drops the existing entries up to and including `lsn`. They are unreadable on return. Segments entirely below
+    /// it are recycled or removed in the background.
     pub fn purge_to(&self, lsn: Lsn) -> Result<(), Failure> {
         let writer = self.writer.lock();
         self.syncer.check()?;
@@ -266,11 +270,16 @@ impl Wal {
     fn purge(&self, mut writer: parking_lot::MutexGuard<'_, Writer>, through: (Term, Lsn)) -> Result<(), Failure> {
         let free = writer.purge(through)?;
         let spares = self.spares.clone();
-        self.syncer.call_when_durable(Box::new(move |result| {
+        let release = Box::new(move |result: Result<(), Failure>| {
             if result.is_ok() && !free.is_empty() {
                 spares.give(free);
             }
-        }))
+        });
+        match self.policy {
+            SyncPolicy::Always => self.syncer.call_when_durable(release),
+            // If the purge record is lost, the header of the first remaining segment says where the log begins.
+            SyncPolicy::Os => self.syncer.call_when_named(release),
+        }
     }
 
     /// Continues in a new file, and stops reusing the earlier files. Purging the entries appended so far then removes
@@ -279,7 +288,7 @@ impl Wal {
         self.spares.begin_erasure(|spare, bytes| {
             let mut writer = self.writer.lock();
             self.syncer.check()?;
-            writer.continue_in(spare, bytes)
+            writer.continue_in(Some(spare), bytes)
         })
     }
 
@@ -307,6 +316,15 @@ impl Wal {
     pub fn sync(&self) -> Result<(), Failure> {
         self.syncer.check()?;
         self.syncer.wait_until_durable()
+    }
+
+    /// Starts a sync of everything appended so far, without waiting for it.
+    pub fn sync_in_background(&self) {
+        self.syncer.ask();
+    }
+
+    pub fn sync_policy(&self) -> SyncPolicy {
+        self.policy
     }
 
     /// The first entry kept.

@@ -2,7 +2,7 @@
 //! the step from one segment to the next.
 //!
 //! Invariants: records are written in the order of their numbers, each directly behind the one before; a segment gets
-//! its name only once its header is durable; the index learns of a record only once its write has succeeded.
+//! its final name only once its header is durable; the index learns of a record only once its write has succeeded.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -10,17 +10,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use daybook_types::{Lsn, Term};
-use daybook_world::{Disk, DiskError};
+use daybook_world::{Disk, DiskError, DiskFile};
 use parking_lot::RwLock;
 
 use crate::directory::segment_path;
 use crate::error::Failure;
 use crate::format::{
-    LogId, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordHeader, RecordType, SEGMENT_HEADER_BYTES, SegmentHeader, Seq,
-    padding, record_bytes,
+    LogId, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordHeader, RecordType, SEGMENT_HEADER_BYTES, Seed, SegmentHeader,
+    Seq, padding, record_bytes,
 };
 use crate::index::{Index, SegmentFile};
+use crate::options::SyncPolicy;
 use crate::preallocate_and_recycle::{Spare, Spares};
+use crate::provisional;
 use crate::sync::{Syncer, Written};
 
 /// An entry to append; `parts` one after the other are its payload.
@@ -43,6 +45,11 @@ impl RecordRef<'_> {
 /// a busy log gets the segment in time.
 const ASK_AT: u64 = 8;
 
+/// A file of zeros spares each sync an update of the file system's metadata, but doubles the bytes that reach the disk. That
+/// pays only if none of the last `RECENT_WRITES` writes had `LARGE_WRITE_BYTES`.
+const RECENT_WRITES: u32 = 256;
+const LARGE_WRITE_BYTES: u64 = 64 * 1024;
+
 /// The smallest unit of the page cache.
 const PAGE_BYTES: u64 = 4096;
 static ZEROS: [u8; PAGE_BYTES as usize] = [0; PAGE_BYTES as usize];
@@ -52,6 +59,7 @@ static ZEROS: [u8; PAGE_BYTES as usize] = [0; PAGE_BYTES as usize];
 pub(crate) struct Shared {
     pub disk: Arc<dyn Disk>,
     pub dir: PathBuf,
+    pub policy: SyncPolicy,
     pub index: Arc<RwLock<Index>>,
     pub syncer: Arc<Syncer>,
     pub spares: Arc<Spares>,
@@ -67,6 +75,10 @@ pub(crate) struct Writer {
     /// The last record is a mark.
     marked: bool,
     asked_for_next: bool,
+    /// The active segment did not begin in a spare.
+    is_new_file: bool,
+    /// Writes since the last large one.
+    small_writes: u32,
     /// Reused between appends to avoid allocations.
     headers: Vec<[u8; RECORD_HEADER_BYTES as usize]>,
     places: Vec<(LogId, u64, u64)>,
@@ -89,6 +101,8 @@ impl Writer {
             prev,
             marked,
             asked_for_next: false,
+            is_new_file: false,
+            small_writes: RECENT_WRITES,
             headers: Vec::new(),
             places: Vec::new(),
         }
@@ -106,6 +120,9 @@ impl Writer {
             assert!(record.payload_bytes() <= PAYLOAD_BYTES_MAX, "a payload of {} bytes", record.payload_bytes());
             next = Some(record.lsn.next());
         }
+        if self.is_new_file && self.wants_zeros() && self.shared.spares.is_ready() {
+            self.next_segment(0)?;
+        }
         let mut rest = records;
         while let Some(first) = rest.first() {
             let fitting = self.fitting(rest);
@@ -117,11 +134,15 @@ impl Writer {
             self.write(now).map_err(|error| self.shared.syncer.fail(error))?;
             rest = later;
         }
-        if !self.asked_for_next && self.at > self.active.capacity / ASK_AT {
+        if !self.asked_for_next && self.wants_zeros() && (self.is_new_file || self.at > self.active.capacity / ASK_AT) {
             self.asked_for_next = true;
             self.shared.spares.ask();
         }
         Ok(())
+    }
+
+    fn wants_zeros(&self) -> bool {
+        self.shared.policy == SyncPolicy::Always && self.small_writes >= RECENT_WRITES
     }
 
     /// The log ends with `last` from now on.
@@ -245,6 +266,7 @@ impl Writer {
 
     fn advance(&mut self, to: u64) {
         let bytes = to - self.at;
+        self.small_writes = if bytes >= LARGE_WRITE_BYTES { 0 } else { self.small_writes.saturating_add(1) };
         self.at = to;
         self.marked = false;
         let last = self.shared.index.read().last().map(|(_, lsn)| lsn);
@@ -254,37 +276,31 @@ impl Writer {
     /// Continues in a new segment with room for a record of at least `least` bytes.
     fn next_segment(&mut self, least: u64) -> Result<(), Failure> {
         let bytes = self.shared.spares.next_bytes().max(SEGMENT_HEADER_BYTES + least);
-        let spare = self.shared.spares.take(bytes).map_err(|error| self.shared.syncer.fail(error))?;
+        let spare = (self.wants_zeros() || self.shared.spares.is_ready()).then(|| self.shared.spares.take(bytes));
+        let spare = spare.transpose().map_err(|error| self.shared.syncer.fail(error))?;
         self.continue_in(spare, bytes).map(drop)
     }
 
-    /// Continues in `spare`, a file of `bytes`. Returns the number of its first record.
-    pub(crate) fn continue_in(&mut self, spare: Spare, bytes: u64) -> Result<Seq, Failure> {
+    /// Continues in `spare`, or else in a new provisional file, of `bytes`. Returns the number of its first record.
+    pub(crate) fn continue_in(&mut self, spare: Option<Spare>, bytes: u64) -> Result<Seq, Failure> {
         if self.at == SEGMENT_HEADER_BYTES {
             // Otherwise two segments would begin with the same number, and their order would be ambiguous.
             self.control(RecordType::Mark, None, || {})?;
         }
-        let made = begin_segment(&self.shared, spare, bytes, self.next_seq, self.prev);
-        self.active = made.map_err(|error| self.shared.syncer.fail(error))?;
+        let Shared { disk, dir, index, syncer, .. } = &self.shared;
+        let before = index.read().last();
+        let new = NewSegment { bytes, first_seq: self.next_seq, synced: syncer.durable_seq(), before, prev: self.prev };
+        self.is_new_file = spare.is_none();
+        let made = match spare {
+            Some(spare) => activate(&**disk, dir, spare, &new).inspect(|_| syncer.note_name()),
+            None => begin_provisional(&**disk, dir, &new).inspect(|segment| syncer.note_provisional(segment)),
+        };
+        self.active = made.map_err(|error| syncer.fail(error))?;
         self.at = SEGMENT_HEADER_BYTES;
         self.asked_for_next = false;
-        self.shared.syncer.note_name();
-        self.shared.index.write().add_segment(self.active.clone());
+        index.write().add_segment(self.active.clone());
         Ok(self.next_seq)
     }
-}
-
-/// Puts a header in a spare file and names it. The name is durable with the next sync of the directory.
-fn begin_segment(
-    shared: &Shared,
-    spare: Spare,
-    bytes: u64,
-    first_seq: Seq,
-    prev: u32,
-) -> Result<Arc<SegmentFile>, DiskError> {
-    let before = shared.index.read().last();
-    let place = NewSegment { bytes, first_seq, synced: shared.syncer.durable_seq(), before, prev };
-    activate(&*shared.disk, &shared.dir, spare, &place)
 }
 
 /// The header fields of a new segment.
@@ -297,42 +313,48 @@ pub(crate) struct NewSegment {
     pub prev: u32,
 }
 
+impl NewSegment {
+    fn first_lsn(&self) -> Lsn {
+        self.before.map(|(_, lsn)| lsn.next()).unwrap_or_default()
+    }
+
+    fn write_header(&self, file: &dyn DiskFile) -> Result<Seed, DiskError> {
+        let Self { bytes, first_seq, synced, before, prev } = *self;
+        let capacity = u32::try_from(bytes).expect("segments are shorter than 4 GiB");
+        let (header, seed) =
+            SegmentHeader { capacity, first_seq, synced, before, first_lsn: self.first_lsn(), prev }.encode();
+        file.write_all_at(&[IoSlice::new(&header)], 0)?;
+        Ok(seed)
+    }
+}
+
+/// Puts a header in a spare file and names it. The name is durable with the next sync of the directory.
 pub(crate) fn activate(
     disk: &dyn Disk,
     dir: &Path,
     spare: Spare,
     new: &NewSegment,
 ) -> Result<Arc<SegmentFile>, DiskError> {
-    let first_lsn = new.before.map(|(_, lsn)| lsn.next()).unwrap_or_default();
-    let header = SegmentHeader {
-        capacity: u32::try_from(new.bytes).expect("segments are shorter than 4 GiB"),
-        first_seq: new.first_seq,
-        synced: new.synced,
-        before: new.before,
-        first_lsn,
-        prev: new.prev,
-    };
-    let (bytes, seed) = header.encode();
-    spare.file.write_all_at(&[IoSlice::new(&bytes)], 0)?;
+    let seed = new.write_header(&*spare.file)?;
     spare.file.sync_data()?;
-    let path = name_segment(disk, dir, &spare.path, first_lsn, new.first_seq)?;
+    let path = unused_path(disk, dir, new.first_lsn(), new.first_seq)?;
+    disk.rename(&spare.path, &path)?;
     // Reopen the file, so that errors report its new name.
     let file = disk.open(&path)?;
     Ok(Arc::new(SegmentFile { path, file, seed, first_seq: new.first_seq, capacity: new.bytes }))
 }
 
-/// Makes the file at `from` a segment of the log, and returns its new path.
-pub(crate) fn name_segment(
-    disk: &dyn Disk,
-    dir: &Path,
-    from: &Path,
-    first_lsn: Lsn,
-    first_seq: Seq,
-) -> Result<PathBuf, DiskError> {
-    let mut path = segment_path(dir, first_lsn, None);
-    if disk.exists(&path)? {
-        path = segment_path(dir, first_lsn, Some(first_seq));
-    }
-    disk.rename(from, &path)?;
-    Ok(path)
+fn begin_provisional(disk: &dyn Disk, dir: &Path, new: &NewSegment) -> Result<Arc<SegmentFile>, DiskError> {
+    let path = unused_path(disk, dir, new.first_lsn(), new.first_seq)?;
+    let file = provisional::create(disk, &path, new.bytes)?;
+    let seed = new.write_header(&*file)?;
+    Ok(Arc::new(SegmentFile { path, file, seed, first_seq: new.first_seq, capacity: new.bytes }))
+}
+
+/// A final name for a new segment.
+pub(crate) fn unused_path(disk: &dyn Disk, dir: &Path, first_lsn: Lsn, first_seq: Seq) -> Result<PathBuf, DiskError> {
+    let short = segment_path(dir, first_lsn, None);
+    // In this order, because the sync thread renames the first to the second.
+    let is_used = disk.exists(&provisional::path_of(&short))? || disk.exists(&short)?;
+    Ok(if is_used { segment_path(dir, first_lsn, Some(first_seq)) } else { short })
 }

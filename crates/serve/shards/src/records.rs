@@ -183,15 +183,17 @@ impl ShardHandle {
         at: TimestampMs,
     ) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
         let log = self.derived.log(id).ok_or(ReadError::UnknownPartition { partition: id })?;
-        let (start, memory_start) = log.look(|tail| (tail.start, tail.memory_start));
+        // In one look, because batches can move to the files at any time.
+        let (start, memory_start, candidates) = log.look(|tail| {
+            let candidates: Vec<_> = tail.batches.iter().filter(|batch| batch.max_timestamp >= at).cloned().collect();
+            (tail.start, tail.memory_start, candidates)
+        });
         if start < memory_start {
             let found = self.files.get(id).map(|files| files.offset_for_timestamp(at, start)).transpose()?.flatten();
             if found.is_some() {
                 return Ok(found);
             }
         }
-        let candidates =
-            log.look(|tail| tail.batches.iter().filter(|batch| batch.max_timestamp >= at).cloned().collect::<Vec<_>>());
         first_at(&candidates, start, at)
     }
 

@@ -9,7 +9,7 @@ mod definitions;
 mod group_configs;
 pub(crate) mod members;
 mod memberships;
-mod partitions;
+pub(crate) mod partitions;
 mod pending_offsets;
 mod rules_version;
 mod share_groups;

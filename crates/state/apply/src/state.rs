@@ -13,7 +13,7 @@ use daybook_event::Facts;
 use daybook_event_stream::{BatchToIndex, EventStreams};
 use daybook_kv::KvError;
 use daybook_partition::Partition;
-use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
+use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, PartitionAppend, StateMachine};
 use daybook_types::{
     Lsn, Offset, PartitionId, ProducerEpoch, ProducerId, RulesVersion, TimestampMs, TopicId, UnsupportedRules,
 };
@@ -93,6 +93,10 @@ impl StateMachine for ShardState {
 
     fn take_checkpoint(&mut self) -> CheckpointContent {
         self.take_checkpoint_content()
+    }
+
+    fn large_tails(&self, bytes_min: usize) -> Vec<PartitionAppend> {
+        crate::kinds::partitions::large_tails(self, bytes_min)
     }
 }
 

@@ -22,7 +22,7 @@ fn apply(bencher: Bencher<'_, '_>) {
         lsn = lsn.next();
         if lsn.0.is_multiple_of(512) {
             // Release the content as a checkpoint would, to bound memory. The cost is spread over the entries.
-            state.take_checkpoint().on_published.into_iter().for_each(|notify| notify());
+            state.take_checkpoint().appends.into_iter().for_each(|append| (append.on_written)());
         }
         state.apply(EntryId { term: Term(1), lsn }, &entry)
     });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use daybook_apply::{Digest, ShardState};
 use daybook_command::{Entry, Outcome};
-use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
+use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, PartitionAppend, StateMachine};
 use daybook_types::{Lsn, Term, TimestampMs};
 use parking_lot::Mutex;
 
@@ -83,5 +83,9 @@ impl StateMachine for Journaled {
 
     fn take_checkpoint(&mut self) -> CheckpointContent {
         self.state.lock().take_checkpoint()
+    }
+
+    fn large_tails(&self, bytes_min: usize) -> Vec<PartitionAppend> {
+        self.state.lock().large_tails(bytes_min)
     }
 }

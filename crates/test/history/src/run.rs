@@ -27,6 +27,7 @@ pub struct Machine {
     /// The index store uses the real disk. Its committed data is durable, and uncommitted data is absent.
     index: TempDir,
     pub journal: Journal,
+    pub sync: SyncPolicy,
 }
 
 /// A running shard.
@@ -40,7 +41,7 @@ pub struct Running {
 impl Default for Machine {
     fn default() -> Self {
         let index = TempDir::new().expect("a temporary directory can be made");
-        Self { disk: FaultDisk::new(), index, journal: Journal::default() }
+        Self { disk: FaultDisk::new(), index, journal: Journal::default(), sync: SyncPolicy::Always }
     }
 }
 
@@ -52,7 +53,7 @@ impl Machine {
             segment_bytes: 128 * 1024,
             first_segment_bytes: 32 * 1024,
             spare_segments_max: 1,
-            sync: SyncPolicy::Always,
+            sync: self.sync,
         };
         let options = StorageOptions { wal, kv: daybook_kv::Options::default() };
         let storage = Storage::open(&disk, self.index.path(), Path::new("shard-0"), options).expect("the shard opens");

@@ -34,11 +34,9 @@ impl Worker {
             let limit = |name: &str| topic.configs.get(name)?.trim().parse::<u64>().ok();
             let expired_before = limit("local.retention.ms").map(|age| now.saturating_sub_unsigned(age));
             for partition in topic.partition_ids().filter_map(|id| self.shard.files().get(id)) {
-                let (mut segments, mut offsets) = (partition.segments(), TieredOffsets::default());
-                let mut bytes_after: u64 = segments.iter().map(|segment| segment.data_bytes).sum();
-                segments.pop();
-                for segment in segments {
-                    bytes_after -= segment.data_bytes;
+                let (mut bytes_after, mut offsets) = (partition.bytes(), TieredOffsets::default());
+                for segment in partition.closed_segments() {
+                    bytes_after = bytes_after.saturating_sub(segment.data_bytes);
                     let is_expired = expired_before.is_some_and(|time| segment.max_timestamp.0 < time)
                         || limit("local.retention.bytes").is_some_and(|limit| bytes_after >= limit);
                     for (path, bytes) in segment.files(partition.id()) {

@@ -95,3 +95,13 @@ async fn a_durable_write_survives_the_loss_of_all_power_and_an_applied_one_need_
         assert_eq!(is_always_kept, syncs);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_becomes_durable_with_age() {
+    let mut group = unsynced(1).await;
+    group.write_all(0, 0..50).await;
+    sleep(5 * SECOND).await;
+    group.cut_power(0).await;
+    group.start(0).await;
+    group.agree_on(50).await;
+}

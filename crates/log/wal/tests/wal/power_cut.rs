@@ -206,11 +206,21 @@ fn survives(lives: Vec<(Vec<Action>, u64)>, policy: SyncPolicy) {
         let found = look(&wal);
         assert_eq!(wal.hard_state().map(|bytes| bytes[0]), life.hard_state);
         let began = (start.purged, start.last);
+        let is_found = |expected: &Model| {
+            let mut expected = expected.clone();
+            // Purged segments can be gone although the record of the purge was lost.
+            if let Some((_, lsn)) =
+                found.purged.filter(|_| policy == SyncPolicy::Os && found.purged <= life.model.purged)
+            {
+                expected.apply(&Step::Purge(lsn));
+            }
+            found == expected
+        };
         let mut expected = start;
-        let mut matches = certain == 0 && found == expected;
+        let mut matches = certain == 0 && is_found(&expected);
         for (number, step) in life.steps.iter().enumerate() {
             expected.apply(step);
-            matches |= number + 1 >= certain && found == expected;
+            matches |= number + 1 >= certain && is_found(&expected);
         }
         assert!(
             matches,

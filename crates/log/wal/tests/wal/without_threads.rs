@@ -6,9 +6,9 @@ use std::task::{Context, Poll, Waker};
 
 use daybook_sim::FaultDisk;
 use daybook_types::Lsn;
-use daybook_wal::{Background, WAITING_APPENDS_MAX, Wal};
+use daybook_wal::{Background, Options, SyncPolicy, WAITING_APPENDS_MAX, Wal};
 
-use crate::fixture::{all, append_later, dir, open, options, record};
+use crate::fixture::{all, append_later, dir, open, options, record, segment_files, spare_files};
 
 fn due(background: &Background) -> Poll<bool> {
     pin!(background.due()).poll(&mut Context::from_waker(Waker::noop()))
@@ -42,4 +42,46 @@ fn the_log_reports_a_lack_of_room_before_an_append_has_to_wait() {
     assert_eq!((wal.has_room(), wal.durable()), (false, None));
     background.run();
     assert_eq!((wal.has_room(), wal.durable()), (true, Some(Lsn(0))));
+}
+
+#[test]
+fn under_os_no_append_syncs_and_purged_segments_never_reach_the_disk() {
+    for seed in 0..200 {
+        let disk = FaultDisk::new();
+        let options = Options { sync: SyncPolicy::Os, ..options() };
+        let (wal, background) = Wal::open_without_threads(Arc::new(disk.clone()), dir(), options).unwrap();
+        let records: Vec<_> = (0..20 + seed % 60).map(|lsn| record(1, lsn, 1000)).collect();
+        let mut purged = None;
+        for some in records.chunks(10) {
+            background.run();
+            let syncs = disk.syncs();
+            append_later(&wal, some).try_recv().unwrap().unwrap();
+            wal.purge_to(*purged.insert(some[0].lsn)).unwrap();
+            assert_eq!(disk.syncs(), syncs);
+        }
+        assert_eq!(wal.durable(), None);
+        let after = disk.power_cut(seed);
+        let (wal, _) = open(&after);
+        let last_purged = wal.purged().map(|(_, lsn)| lsn);
+        assert!(last_purged <= purged);
+        assert!(records[last_purged.map_or(0, |lsn| lsn.0 as usize + 1)..].starts_with(&all(&wal)));
+    }
+}
+
+#[test]
+fn only_small_writes_get_files_of_zeros() {
+    let disk = FaultDisk::new();
+    let options = Options { segment_bytes: 256 << 10, ..options() };
+    let (wal, background) = Wal::open_without_threads(Arc::new(disk.clone()), dir(), options).unwrap();
+    let records: Vec<_> = (0..300).map(|lsn| record(1, lsn, if lsn < 7 { 70_000 } else { 10 })).collect();
+    let append = |records: &[_]| {
+        for one in records.chunks(1) {
+            append_later(&wal, one);
+            background.run();
+        }
+        (segment_files(&disk).len(), spare_files(&disk).len())
+    };
+    assert_eq!(append(&records[..7]), (4, 0));
+    assert_eq!(append(&records[7..]), (5, 0), "the log moves to a prepared file before the new one is full");
+    assert_eq!(all(&open(&disk.power_cut(1)).0), records);
 }

@@ -87,14 +87,8 @@ impl Kind for PartitionsKind {
         for id in std::mem::take(&mut state.changed.partitions) {
             let Some(partition) = state.partitions.get_mut(&id) else { continue };
             let Some(changes) = partition.take_changes() else { continue };
-            let (log, end) = (Arc::clone(partition.log()), changes.stored.end);
             add_changes(id, changes, content);
-            let Some(topic) = catalog.topic_by_id(id.topic) else { continue };
-            let batches: Vec<StampedBatch> = log.look(|tail| tail.batches.iter().filter_map(stamped).collect());
-            if !batches.is_empty() {
-                content.appends.push(PartitionAppend { partition: id, batches, roll: roll(topic) });
-                content.on_published.push(Box::new(move || log.forget_below(end)));
-            }
+            content.appends.extend(catalog.topic_by_id(id.topic).and_then(|topic| tail_of(partition, topic, 0)));
         }
     }
 
@@ -110,6 +104,31 @@ impl Kind for PartitionsKind {
             });
         }
     }
+}
+
+/// Event topics are left to checkpoints, because only those free the memory of their index.
+pub(crate) fn large_tails(state: &ShardState, bytes_min: usize) -> Vec<PartitionAppend> {
+    let catalog = state.derived.catalog();
+    let tail = |id: &PartitionId| {
+        let topic = catalog.topic_by_id(id.topic).filter(|topic| !topic.settings.streams)?;
+        tail_of(state.partitions.get(id)?, topic, bytes_min)
+    };
+    state.changed.partitions.iter().filter_map(tail).collect()
+}
+
+/// The batches in memory, unless there are none or fewer than `bytes_min` bytes.
+fn tail_of(partition: &Partition, topic: &Topic, bytes_min: usize) -> Option<PartitionAppend> {
+    let log = Arc::clone(partition.log());
+    let (batches, end) = log.look(|tail| {
+        let bytes: usize = tail.batches.iter().map(|batch| batch.bytes.len()).sum();
+        (bytes >= bytes_min.max(1)).then(|| (tail.batches.iter().filter_map(stamped).collect(), tail.end))
+    })?;
+    Some(PartitionAppend {
+        partition: log.id,
+        batches,
+        roll: roll(topic),
+        on_written: Box::new(move || log.forget_below(end)),
+    })
 }
 
 fn add_changes(id: PartitionId, changes: PartitionChanges, content: &mut CheckpointContent) {

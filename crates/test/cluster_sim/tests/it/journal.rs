@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use daybook_apply::{Digest, ShardState};
 use daybook_command::{Entry, MemberId, Outcome};
-use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, StateMachine};
+use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, PartitionAppend, StateMachine};
 use daybook_types::{Lsn, RulesVersion, Term, UnsupportedRules};
 use parking_lot::Mutex;
 
@@ -116,5 +116,9 @@ impl StateMachine for Compared {
     fn take_checkpoint(&mut self) -> CheckpointContent {
         self.compare_digest();
         self.local.lock().state.take_checkpoint()
+    }
+
+    fn large_tails(&self, bytes_min: usize) -> Vec<PartitionAppend> {
+        self.local.lock().state.large_tails(bytes_min)
     }
 }

@@ -21,7 +21,7 @@ const SEGMENT_BYTES: u64 = 6 * 1024;
 const CODECS: [Compression; 3] = [Compression::None, Compression::Lz4, Compression::Zstd];
 
 pub struct Log {
-    machine: Machine,
+    pub machine: Machine,
     pub running: Running,
     /// All accepted records.
     pub written: BTreeMap<Offset, Record>,
@@ -44,7 +44,10 @@ pub async fn propose(running: &Running, command: Command) -> Outcome {
 
 impl Log {
     pub async fn open(seed: u64, configs: &[(&str, &str)]) -> Self {
-        let machine = Machine::default();
+        Self::open_on(Machine::default(), seed, configs).await
+    }
+
+    pub async fn open_on(machine: Machine, seed: u64, configs: &[(&str, &str)]) -> Self {
         let running = machine.start(CHECKPOINT_WAL_BYTES).await;
         let segment_bytes = SEGMENT_BYTES.to_string();
         let mut all = vec![("segment.bytes", segment_bytes.as_str()), ("index.interval.bytes", "500")];
@@ -63,7 +66,7 @@ impl Log {
         Self { machine, running, written, random, sequence }
     }
 
-    async fn cut_power(self, seed: u64) -> Self {
+    pub async fn cut_power(self, seed: u64) -> Self {
         let Self { mut machine, running, written, random, sequence } = self;
         machine.cut_power(running, seed).await;
         let running = machine.start(CHECKPOINT_WAL_BYTES).await;

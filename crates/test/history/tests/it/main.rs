@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // helpers of tests are tests too
 
 mod compaction;
+mod flush;
 mod log_time;
 mod retention;
 mod scavenge;

@@ -117,7 +117,7 @@ struct ProcessFile {
 
 impl ProcessDisk {
     fn file(&self, path: &Path, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        let is_wal = path.extension().is_some_and(|extension| extension == "wal");
+        let is_wal = path.to_string_lossy().contains(".wal");
         Arc::new(ProcessFile { process: self.process.clone(), file, path: path.to_owned(), is_wal })
     }
 }

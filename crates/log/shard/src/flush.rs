@@ -1,0 +1,92 @@
+//! Flushes: between checkpoints, large tails move from memory to their partition files (decision 0046).
+//!
+//! A flush frees memory, but only the next checkpoint makes its records durable and frees the WAL. Recovery truncates the
+//! files to the last checkpoint as usual. One flush or checkpoint appends at a time, but flushes continue while a
+//! checkpoint waits for its fsyncs.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use daybook_segment::{PartitionFiles, PartitionStore};
+use daybook_state_machine::PartitionAppend;
+use daybook_types::{Lsn, PartitionId};
+use daybook_wal::SyncPolicy;
+use daybook_world::DiskError;
+use parking_lot::Mutex;
+
+/// Where writers wait for syncs of the WAL, a partition is synced after this many bytes, so that they do not wait behind a
+/// whole checkpoint.
+const BYTES_PER_SYNC: u64 = 16 * 1024 * 1024;
+
+pub(crate) type Partitions = BTreeMap<PartitionId, Arc<PartitionFiles>>;
+
+/// Appends to the partition files of a shard.
+pub(crate) struct Flusher {
+    pub files: Arc<PartitionStore>,
+    policy: SyncPolicy,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The partitions that the next checkpoint must record, and the bytes of records that they gained.
+    touched: (Partitions, u64),
+    /// The LSN and the bytes of each flush after the last checkpoint.
+    flushes: VecDeque<(Lsn, u64)>,
+    is_paused: bool,
+}
+
+impl Flusher {
+    pub fn new(files: Arc<PartitionStore>, policy: SyncPolicy) -> Arc<Self> {
+        Arc::new(Self { files, policy, state: Mutex::default() })
+    }
+
+    /// No flush may begin from the start of a checkpoint until it has noted the ends of the files.
+    pub fn set_paused(&self, is_paused: bool) {
+        self.state.lock().is_paused = is_paused;
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.state.lock().is_paused
+    }
+
+    /// Appends the tails as of `lsn`, unless the disk is nearly full. An error would stop the shard.
+    pub fn flush(&self, lsn: Lsn, appends: Vec<PartitionAppend>) -> Result<(), DiskError> {
+        let bytes = appends.iter().flat_map(|append| &append.batches).map(|batch| batch.bytes.len() as u64).sum();
+        if self.files.bytes_free()? / 2 > bytes {
+            self.append(appends)?;
+            self.state.lock().flushes.push_back((lsn, bytes));
+        }
+        Ok(())
+    }
+
+    /// Bytes of records after the checkpoint at `checkpoint` that are already in files.
+    pub fn bytes_after(&self, checkpoint: Lsn) -> u64 {
+        let flushes = &mut self.state.lock().flushes;
+        flushes.retain(|(lsn, _)| *lsn > checkpoint);
+        flushes.iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Writes batches, shows them to readers and releases their memory.
+    pub fn append(&self, appends: Vec<PartitionAppend>) -> Result<(), DiskError> {
+        for PartitionAppend { partition, batches, roll, on_written } in appends {
+            let files = self.files.get_or_create(partition);
+            // A checkpoint can begin during a flush, and then has the same batches.
+            let next = files.next_offset();
+            let batches = &batches[batches.partition_point(|batch| Some(batch.header.base_offset) < next)..];
+            files.append_syncing(batches, roll, (self.policy == SyncPolicy::Always).then_some(BYTES_PER_SYNC))?;
+            files.publish_appends();
+            on_written();
+            let bytes: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();
+            let touched = &mut self.state.lock().touched;
+            touched.0.insert(partition, files);
+            touched.1 += bytes;
+        }
+        Ok(())
+    }
+
+    /// The partitions that were appended to since the last call, and the bytes of those records.
+    pub fn take_touched(&self) -> (Partitions, u64) {
+        std::mem::take(&mut self.state.lock().touched)
+    }
+}
