@@ -4,7 +4,7 @@ use bytes::Bytes;
 use daybook_types::TimestampMs;
 
 use crate::header::{CRC_FROM, crc_of};
-use crate::record_reader::{self, Skim, Source};
+use crate::record_reader::{self, Memory, Skim, Source};
 use crate::timestamp::record_timestamp;
 use crate::{BatchError, BatchHeader, HEADER_BYTES, RecordFault, compression};
 
@@ -100,7 +100,7 @@ pub fn check_records(batch: &[u8], bytes_max: usize) -> Result<CheckedRecords, B
     let body = batch.get(HEADER_BYTES..).unwrap_or_default();
     match header.compression() {
         // Without the indirection of a boxed stream: this is a produce request's usual case.
-        plain @ crate::Compression::None => walk_all(Skim::new(body, plain, bytes_max), &header),
+        crate::Compression::None if body.len() <= bytes_max => walk_all(Memory::new(body, 0, |_| ()), &header),
         codec => walk_all(Skim::new(compression::reader(codec, body, bytes_max)?, codec, bytes_max), &header),
     }
 }

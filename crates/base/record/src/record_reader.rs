@@ -147,6 +147,7 @@ impl<R: BufRead> Source for Skim<R> {
 const HEADERS_EXPECTED: i32 = 16;
 
 /// Reads the record with number `index` in its batch.
+#[inline]
 pub(crate) fn record<S: Source>(source: &mut S, index: i32) -> Result<RecordParts<S::Piece>, BatchError> {
     let fail = |fault| BatchError::Record { index, fault };
     let length = varint(source, index)?;
@@ -183,6 +184,7 @@ pub(crate) fn end<S: Source>(source: &mut S, count: i32) -> Result<(), BatchErro
 }
 
 /// A length and that many bytes; any negative length is null, as in Kafka.
+#[inline(always)]
 fn nullable<S: Source>(source: &mut S, index: i32, end: usize) -> Result<Option<S::Piece>, BatchError> {
     let fail = |fault| BatchError::Record { index, fault };
     let Ok(bytes) = usize::try_from(varint(source, index)?) else { return Ok(None) };
@@ -192,19 +194,23 @@ fn nullable<S: Source>(source: &mut S, index: i32, end: usize) -> Result<Option<
     source.piece(bytes)?.map(Some).ok_or(fail(RecordFault::Truncated))
 }
 
+#[inline(always)]
 fn byte<S: Source>(source: &mut S, index: i32) -> Result<u8, BatchError> {
     source.byte()?.ok_or(BatchError::Record { index, fault: RecordFault::Truncated })
 }
 
+#[inline(always)]
 fn varint<S: Source>(source: &mut S, index: i32) -> Result<i32, BatchError> {
     // Bits beyond the 32nd are dropped, as Kafka does.
     Ok(unzigzag(u64::from(raw(source, index, VARINT_BYTES_MAX)? as u32)) as i32)
 }
 
+#[inline(always)]
 fn varlong<S: Source>(source: &mut S, index: i32) -> Result<i64, BatchError> {
     Ok(unzigzag(raw(source, index, VARLONG_BYTES_MAX)?))
 }
 
+#[inline(always)]
 fn raw<S: Source>(source: &mut S, index: i32, bytes_max: u32) -> Result<u64, BatchError> {
     let mut value = 0;
     for place in 0..bytes_max {
