@@ -145,7 +145,7 @@ impl Daybook {
         let pins = Pins::new(&data.path.join(Storage::shard_dir(SHARD)), &storage.kv).with_tier(tiered_disk);
         let handle = ShardHandle::read_only(SHARD, state.derived(), Arc::clone(&storage.files));
         let shard = Shard::start_member(storage, state, Arc::new(RealClock), options.shard(), cluster).await?;
-        let handle = handle.connected(shard.sender(), shard.status());
+        let handle = handle.connected(shard.sender(), shard.status()).running_on(shard.runtime());
         // In a cluster the operator decides, after all members have been upgraded.
         if is_alone(&handle)
             && let Err(error) = upgrade_rules(&handle, options.rules_max).await

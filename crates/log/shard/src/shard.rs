@@ -12,6 +12,7 @@ use daybook_types::{Lsn, NodeId, ShardId};
 use daybook_world::Clock;
 use futures::future::BoxFuture;
 use thiserror::Error;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -51,6 +52,7 @@ struct Channels {
     inbound: Inbound,
     status: StatusWatch,
     stop: watch::Sender<bool>,
+    runtime: Handle,
 }
 
 /// Completes when all tasks of the shard have ended and released its files.
@@ -91,6 +93,11 @@ impl Shard {
 
     pub fn sender(&self) -> ProposalSender {
         self.channels.sender.clone()
+    }
+
+    /// The runtime on which consensus and apply run.
+    pub fn runtime(&self) -> Handle {
+        self.channels.runtime.clone()
     }
 
     pub fn control(&self) -> ShardControl {
@@ -185,7 +192,7 @@ fn spawn(tasks: Arc<TaskGroup>, main: BoxFuture<'static, ()>, thread_name: Optio
     };
     if let Some(name) = thread_name {
         std::thread::Builder::new().name(name).spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let _ = ended_sender.send(runtime.map(|runtime| runtime.block_on(run)));
         })?;
     } else {
@@ -247,7 +254,14 @@ async fn begin(
         is_requested: false,
         aging: (None, Instant::now()),
     };
-    let channels = Channels { sender, control, inbound: consensus.inbound(), status: status_watch, stop: stop_sender };
+    let channels = Channels {
+        sender,
+        control,
+        inbound: consensus.inbound(),
+        status: status_watch,
+        stop: stop_sender,
+        runtime: Handle::current(),
+    };
     let (stop, work) = (Stop(stop), Accepted::default());
     Ok((Proposer { consensus, inbox, requests, stop, clock, log_time, checkpoints, publisher, status, work }, channels))
 }

@@ -10,7 +10,7 @@ use daybook_shards::{ServiceHandle, Shards};
 use daybook_share_coordinator::config::GroupSettings;
 use daybook_share_coordinator::{ShareCoordinator, ShareError};
 use daybook_types::{GroupId, TimestampMs};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;
@@ -34,6 +34,8 @@ pub(crate) struct Broker {
     pub advertised: Endpoint,
     /// Becomes true when shutdown begins.
     pub stopping: watch::Receiver<bool>,
+    /// One permit for each connection that the shard's thread may serve.
+    pub on_shard: Arc<Semaphore>,
     pub started: Instant,
 }
 

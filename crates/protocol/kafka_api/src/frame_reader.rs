@@ -87,6 +87,15 @@ impl FrameReader {
         }
     }
 
+    /// Makes `request` the next one again.
+    pub fn put_back(&mut self, request: Bytes) {
+        self.ready.push_front(request);
+    }
+
+    pub fn has_request(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
     /// Whether a request has begun and is not complete.
     pub fn is_within_request(&self) -> bool {
         self.partial.prefix_bytes > 0

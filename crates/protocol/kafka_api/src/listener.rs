@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use daybook_auth::Access;
 use daybook_listen::{Connection, Limits, Listener, LogLimit, Protocol, Task};
 use daybook_shards::Shards;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tracing::{debug, error, warn};
 
@@ -18,7 +18,7 @@ use crate::fetch_session::FetchSessions;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::quota::Quotas;
-use crate::session::{End, Session};
+use crate::session::{End, ON_SHARD_CONNECTIONS_MAX, Session};
 use crate::telemetry::Telemetry;
 
 /// The maximum number of log lines about misbehaving peers per time window.
@@ -57,6 +57,7 @@ impl Server {
             shards,
             coordinators,
             stopping,
+            on_shard: Arc::new(Semaphore::new(ON_SHARD_CONNECTIONS_MAX)),
         };
         Ok(Self { listener, broker: Arc::new(broker), stop })
     }

@@ -6,6 +6,7 @@
 //! client is throttled.
 
 mod end;
+mod placement;
 mod sign_in;
 
 use std::collections::VecDeque;
@@ -37,6 +38,7 @@ use crate::wire::ApiKey;
 use crate::write_response::transmit;
 
 pub(crate) use end::End;
+pub(crate) use placement::ON_SHARD_CONNECTIONS_MAX;
 
 /// How many connections there were.
 static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
@@ -51,6 +53,7 @@ pub(crate) struct Session {
     number: u64,
     broker: SharedBroker,
     frames: FrameReader,
+    placement: placement::Placement,
     sasl: Sasl,
     /// Set while the connection is not signed in.
     sign_in_limits: Option<sign_in::SignInLimits>,
@@ -88,6 +91,7 @@ impl Session {
             number,
             broker,
             frames,
+            placement: placement::Placement::default(),
             in_flight,
             in_flight_bytes: 0,
             active: Instant::now(),
@@ -96,9 +100,7 @@ impl Session {
         }
     }
 
-    /// Serves until either side ends it.
-    pub async fn run(mut self) -> End {
-        let end = self.serve().await.unwrap_or_else(|end| end);
+    fn close(self, end: End) -> End {
         self.broker.meter.in_flight_bytes.decrement(self.in_flight_bytes as f64);
         // A server shutdown does not count as members releasing their records.
         if !matches!(end, End::Stopping)
@@ -109,18 +111,19 @@ impl Session {
         end
     }
 
-    async fn serve(&mut self) -> Result<End, End> {
+    /// Returns `Ok` if the next request needs another thread.
+    async fn serve(&mut self) -> Result<(), End> {
         let mut stopping = self.broker.stopping.clone();
         let mut idle = std::pin::pin!(sleep_until(self.idle_deadline()));
-        self.update_limits()?;
+        let mut stopped = std::pin::pin!(stopped(&mut stopping));
         loop {
             let sign_in_deadline = self.sign_in_limits.map(|limits| limits.deadline);
             tokio::select! {
                 biased;
                 produced = first_answer(&mut self.in_flight), if !self.in_flight.is_empty() => self.answer_produced(produced).await?,
-                () = stopped(&mut stopping) => {
+                () = &mut stopped => {
                     self.drain().await?;
-                    return Ok(End::Stopping);
+                    return Err(End::Stopping);
                 }
                 () = reached(sign_in_deadline), if sign_in_deadline.is_some() => return Err(End::SlowSignIn),
                 () = reached(self.muted_until), if self.muted_until.is_some() => {
@@ -130,10 +133,14 @@ impl Session {
                 request = self.frames.next(&mut self.stream), if self.muted_until.is_none() && has_room(&self.broker, &self.in_flight, self.in_flight_bytes) => {
                     self.active = Instant::now();
                     match request? {
+                        Some(request) if self.must_move_for(&request) => {
+                            self.frames.put_back(request);
+                            return Ok(());
+                        }
                         Some(request) => self.take(request).await?,
                         None => {
                             self.drain().await?;
-                            return Ok(End::PeerClosed);
+                            return Err(End::PeerClosed);
                         }
                     }
                 }

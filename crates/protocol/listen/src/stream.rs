@@ -1,6 +1,7 @@
 //! A TCP connection with or without TLS.
 
 use std::io::{self, IoSlice};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
@@ -27,6 +28,16 @@ impl Stream {
             Self::Plain(tcp) => tcp,
             Self::Tls(tls) => tls.get_ref().0.get_ref(),
         }
+    }
+
+    /// Lets the caller's runtime wait for the socket from now on. After an error the connection is unchanged.
+    pub fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        let tcp = match self {
+            Self::Plain(tcp) => tcp,
+            Self::Tls(tls) => tls.get_mut().0.get_mut(),
+        };
+        *tcp = TcpStream::from_std(tcp.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
     }
 
     /// Resolves when the other side has closed the connection. A close after unread data is not detected. Cancel safe.

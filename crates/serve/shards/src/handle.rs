@@ -1,7 +1,7 @@
 //! The handle of one shard: proposing commands, and leadership. The other modules of this crate add the reads.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use daybook_apply::DerivedState;
 use daybook_catalog::Topic;
@@ -11,6 +11,7 @@ use daybook_command::{
 };
 use daybook_segment::PartitionStore;
 use daybook_types::{Lsn, NodeId, RulesVersion, ShardId, Term, TopicId, TopicName};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -30,6 +31,7 @@ pub struct ShardHandle {
 pub(crate) struct LogChannels {
     sender: ProposalSender,
     status: StatusWatch,
+    runtime: OnceLock<Handle>,
     pub reports: watch::Sender<Arc<BTreeMap<NodeId, MemberReport>>>,
     pub own_sources: watch::Sender<BTreeMap<String, String>>,
 }
@@ -40,6 +42,7 @@ impl ShardHandle {
         let log = LogChannels {
             sender: ProposalSender::new(0).0,
             status: watch::channel(ShardStatus::default()).1,
+            runtime: OnceLock::new(),
             reports: watch::Sender::default(),
             own_sources: watch::Sender::default(),
         };
@@ -48,8 +51,20 @@ impl ShardHandle {
 
     /// Connects the handle to the running log that applies to its state.
     pub fn connected(self, sender: ProposalSender, status: StatusWatch) -> Self {
-        let (reports, own_sources) = Default::default();
-        Self { log: Arc::new(LogChannels { sender, status, reports, own_sources }), ..self }
+        let (runtime, reports, own_sources) = Default::default();
+        Self { log: Arc::new(LogChannels { sender, status, runtime, reports, own_sources }), ..self }
+    }
+
+    /// Sets [`Self::runtime`] for a connected handle and its clones.
+    pub fn running_on(self, runtime: Handle) -> Self {
+        self.log.runtime.get_or_init(|| runtime);
+        self
+    }
+
+    /// The runtime of the shard's thread. A task there proposes without waking another thread, but delays all other writers
+    /// while it runs, and is dropped when the shard stops.
+    pub fn runtime(&self) -> Option<&Handle> {
+        self.log.runtime.get()
     }
 
     pub fn id(&self) -> ShardId {

@@ -41,7 +41,7 @@ impl TestShard {
             checkpoint_interval: Duration::from_secs(3600),
         };
         let shard = Shard::start(storage, state, Arc::new(RealClock), options).await.expect("the shard starts");
-        Self { handle: handle.connected(shard.sender(), shard.status()), shard, dir }
+        Self { handle: handle.connected(shard.sender(), shard.status()).running_on(shard.runtime()), shard, dir }
     }
 
     pub fn handle(&self) -> ShardHandle {

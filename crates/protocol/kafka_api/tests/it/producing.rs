@@ -301,3 +301,31 @@ async fn a_transactional_batch_needs_a_transactional_id_and_an_id_is_not_empty()
     let refused = client.produce("t", 0, batch.build().expect("a batch")).await;
     assert_eq!(refused.error_code, TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_loses_no_request_when_it_changes_threads() {
+    let node = Node::start(options()).await;
+    let mut client = node.connect().await;
+    client.create_topic("t", 1, &[]).await;
+    let mut offsets = 0..;
+    // A run of small requests moves it to the shard's thread. Large, pipelined and other requests move it back.
+    for lengths in [&[5000][..], &[1, 1, 5000, 1], &[]] {
+        for offset in offsets.by_ref().take(20) {
+            assert_eq!(client.produce("t", 0, batch(&[b"a"])).await.base_offset, offset);
+        }
+        let mut numbers = Vec::new();
+        for length in lengths {
+            numbers.push(client.send(9, &produce_request("t", 0, batch(&[&vec![0; *length]]))).await);
+        }
+        for (number, offset) in numbers.into_iter().zip(&mut offsets) {
+            let answer = client.receive::<ProduceRequest>(9, number).await;
+            assert_eq!(answer.responses[0].partition_responses[0].base_offset, offset);
+        }
+    }
+    assert!(client.topic_names().await.contains(&"t".to_owned()));
+    for offset in offsets.take(20) {
+        assert_eq!(client.produce("t", 0, batch(&[b"a"])).await.base_offset, offset);
+    }
+    node.stop().await;
+    assert!(client.is_closed().await);
+}
