@@ -29,6 +29,9 @@ use crate::peers::{CALL_REQUESTS_MAX, Call, Peers};
 const WINDOW_BYTES_MAX: usize = 8 << 20;
 /// The slowest link for which timeouts allow.
 const BYTES_PER_MS_MIN: usize = 1024;
+/// How long an append that only reports a commit waits for one with entries to replace it. Under load, this halves the
+/// number of messages.
+const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(1);
 
 pub(crate) struct Network {
     pub peers: Arc<Peers>,
@@ -53,6 +56,8 @@ struct Pipeline<'a, S> {
     sent: u64,
     window: VecDeque<Sent>,
     progress_at: Instant,
+    /// An append without entries, and when it is due.
+    commit_notice: Option<(Instant, AppendEntriesRequest<Types>)>,
 }
 
 struct Sent {
@@ -103,7 +108,8 @@ impl NetStreamAppend<Types> for Link {
             }
             let call = self.peers.call(&self.to);
             let (window, progress_at) = (VecDeque::new(), Instant::now());
-            let pipeline = Pipeline { link: self, input: input.fuse(), call, sent: 0, window, progress_at };
+            let pipeline =
+                Pipeline { link: self, input: input.fuse(), call, sent: 0, window, progress_at, commit_notice: None };
             let results = stream::unfold(Some(pipeline), |pipeline| async move {
                 let mut pipeline = pipeline?;
                 let result = pipeline.next_result().await?;
@@ -123,6 +129,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
             let may_send = !self.input.is_done() && bytes < WINDOW_BYTES_MAX && self.window.len() < CALL_REQUESTS_MAX;
             let transfer_ms = self.window.front().map_or(0, |sent| sent.bytes / BYTES_PER_MS_MIN);
             let limit = self.link.peers.options.lease() + Duration::from_millis(transfer_ms as u64);
+            let notice_at = self.commit_notice.as_ref().map(|(at, _)| *at);
             tokio::select! {
                 biased;
                 answer = self.call.answers.recv() => {
@@ -132,17 +139,39 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
                     }
                 }
                 request = self.input.next(), if may_send => {
-                    let Some(request) = request else { continue };
+                    let Some(request) = request else {
+                        self.send_commit_notice();
+                        continue;
+                    };
                     // openraft postpones a purge for as long as a slow member reads the range.
                     if !request.entries.is_empty() && request.prev_log_id < self.link.log.purge_point() {
                         return Some(Err(RPCError::Unreachable(unreachable("the member is too far behind"))));
                     }
-                    self.send(request);
+                    if self.may_delay(&request) {
+                        self.commit_notice = Some((notice_at.unwrap_or(Instant::now() + COMMIT_NOTICE_DELAY), request));
+                    } else {
+                        self.commit_notice = None;
+                        self.send(request);
+                    }
                 }
+                () = sleep_until(notice_at.unwrap_or(self.progress_at)), if notice_at.is_some() => self.send_commit_notice(),
                 () = sleep_until(self.progress_at + limit), if !self.window.is_empty() => return Some(Err(no_answer())),
             }
         }
         None
+    }
+
+    /// The first append of a call is a probe or a heartbeat. A member that forwards has clients that wait for commits.
+    fn may_delay(&self, request: &AppendEntriesRequest<Types>) -> bool {
+        let Link { peers, to, .. } = &*self.link;
+        let is_old = |at: Instant| at.elapsed() >= peers.options.heartbeat_interval;
+        request.entries.is_empty() && self.sent > 0 && peers.contact(to.id.to_u64()).forwarded_at.is_none_or(is_old)
+    }
+
+    fn send_commit_notice(&mut self) {
+        if let Some((_, request)) = self.commit_notice.take() {
+            self.send(request);
+        }
     }
 
     fn send(&mut self, request: AppendEntriesRequest<Types>) {

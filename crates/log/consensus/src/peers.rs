@@ -62,6 +62,8 @@ pub(crate) struct Contact {
     led_term: u64,
     /// Since then its connection broke, or it resigned.
     pub is_lost: bool,
+    /// When the peer last forwarded commands or a read barrier.
+    pub forwarded_at: Option<Instant>,
 }
 
 /// A request, and its share of [`RECEIVED_BYTES_MAX`].
@@ -167,7 +169,10 @@ impl Peers {
                 contact.led_term = request.vote.leader_id.term;
                 if purpose == Purpose::Replicate { &self.log_room } else { &self.control_room }
             }
-            Body::Forward(_) => &self.log_room,
+            Body::Forward(_) => {
+                contact.forwarded_at = Some(Instant::now());
+                &self.log_room
+            }
             _ => &self.control_room,
         };
         let share = bytes.clamp(REQUEST_BYTES_MIN, RECEIVED_BYTES_MAX / 2) as u32;

@@ -62,6 +62,8 @@ pub struct Network {
     pub cut: BTreeSet<(usize, usize)>,
     pub delay: Duration,
     pub duplicates: bool,
+    /// The number of messages on the lane of the log.
+    pub appends: usize,
     /// The last large message.
     pub captured: Bytes,
 }
@@ -296,9 +298,10 @@ impl Group {
 }
 
 impl Transport for Wire {
-    fn send(&self, to: &Member, _lane: Lane, message: Vec<Bytes>) {
+    fn send(&self, to: &Member, lane: Lane, message: Vec<Bytes>) {
         let (mut network, to, message) =
             (self.network.lock(), to.address.parse().unwrap(), Bytes::from(message.concat()));
+        network.appends += usize::from(lane == Lane::Log);
         if message.len() > 1024 {
             network.captured = message.clone();
         }
