@@ -122,7 +122,7 @@ settings! {
         /// Bytes of log kept for members that are behind. A member that is further behind pulls a snapshot.
         log_keep_bytes: ByteSize = "1GiB" in 1048576 ..= 1099511627776;
         /// Bytes per second that this member sends as snapshots and copies of views. It must exceed the rate of writes.
-        snapshot_bytes_per_second_max: ByteSize = "256MiB" in 1048576 ..= 1099511627776;
+        snapshot_bytes_per_second_max: ByteSize = "512MiB" in 1048576 ..= 1099511627776;
     }
 
     /// Limits that apply to each listener.

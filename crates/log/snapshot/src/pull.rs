@@ -4,9 +4,10 @@
 //! roll and rewrite their segments independently.
 
 use std::collections::HashSet;
-use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::{fs, thread};
 
 use bytes::Bytes;
 use daybook_codec::DecodeError;
@@ -21,7 +22,9 @@ use crate::message::{CHUNK_BYTES, HASH_BYTES_MAX, IndexEntry, PinId, Request, de
 /// The index store's directory in a shard.
 pub(crate) const INDEX_DIR: &str = "index";
 /// Bytes between fsyncs, so that neither a log on the same disk nor the next request waits for a whole file.
-const SYNC_BYTES: u64 = 32 * CHUNK_BYTES;
+const SYNC_BYTES: u64 = 16 * CHUNK_BYTES;
+/// The transfer continues during an fsync, until this many chunks wait.
+const UNWRITTEN_CHUNKS_MAX: usize = 16;
 
 /// Carries a request to [`crate::Pins::answer`], without retries. An error ends the transfer.
 pub type Exchange<'a> = &'a mut dyn FnMut(Bytes) -> Result<Bytes, String>;
@@ -202,18 +205,23 @@ impl<'a> Receiver<'a> {
             (None, None) => 0,
         };
         let file = OpenFile::writable(path, reused)?;
-        for range in chunks(reused..bytes, CHUNK_BYTES) {
-            let chunk = unseal(self.ask(&Request::Read { file: number, range: range.clone() })?)?.rest();
-            if chunk.len() as u64 != range.end - range.start {
-                return Err(DecodeError::Malformed.into());
+        thread::scope(|scope| {
+            let (sender, received) = mpsc::sync_channel(UNWRITTEN_CHUNKS_MAX);
+            let writer = thread::Builder::new().spawn_scoped(scope, || write_chunks(&file, reused, received));
+            let writer = writer.map_err(cannot(Verb::Write, path))?;
+            for range in chunks(reused..bytes, CHUNK_BYTES) {
+                let chunk = unseal(self.ask(&Request::Read { file: number, range: range.clone() })?)?.rest();
+                if chunk.len() as u64 != range.end - range.start {
+                    return Err(DecodeError::Malformed.into());
+                }
+                hash.update(&chunk);
+                if sender.send(chunk).is_err() {
+                    break;
+                }
             }
-            hash.update(&chunk);
-            file.write(&chunk, range.start)?;
-            if (range.end - reused).is_multiple_of(SYNC_BYTES) {
-                file.sync()?;
-            }
-        }
-        file.sync()?;
+            drop(sender);
+            writer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })?;
         self.transferred.bytes_reused += reused;
         self.transferred.bytes_received += bytes - reused;
         Ok(hash.digest128())
@@ -245,6 +253,19 @@ impl<'a> Receiver<'a> {
     fn ask(&mut self, request: &Request) -> Result<Bytes, SnapshotError> {
         (self.exchange)(request.encode(self.pin)).map_err(|cause| SnapshotError::Exchange { cause })
     }
+}
+
+/// Writes the chunks durably, beginning at byte `from`.
+fn write_chunks(file: &OpenFile, from: u64, received: mpsc::Receiver<Bytes>) -> Result<(), SnapshotError> {
+    let mut written = 0;
+    for chunk in received {
+        file.write(&chunk, from + written)?;
+        written += chunk.len() as u64;
+        if written.is_multiple_of(SYNC_BYTES) {
+            file.sync()?;
+        }
+    }
+    Ok(file.sync()?)
 }
 
 impl Drop for Receiver<'_> {

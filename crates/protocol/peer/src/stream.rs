@@ -56,6 +56,7 @@ impl PeerStream {
             .map_err(|error| PeerError::connection(&error))?
             .initial_connection_window_size(WINDOW_BYTES)
             .initial_stream_window_size(WINDOW_BYTES)
+            .max_frame_size(HTTP2_FRAME_BYTES)
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
