@@ -52,9 +52,9 @@ async fn handle(
         Ok(group_and_member) => group_and_member,
         Err(error) => return ShareAcknowledgeResponse::default().with_error_code(error_code::code(Some(error))),
     };
-    let share = match broker.share() {
-        Ok(share) => share,
-        Err(error) => return refused(&error),
+    // Sessions end with their leader. The first fetch of the next one is redirected.
+    let Ok(share) = broker.share() else {
+        return ShareAcknowledgeResponse::default().with_error_code(ErrorCode::ShareSessionNotFound.code());
     };
     if let Err(error) = share.begin_acknowledge(&group, &member, request.share_session_epoch) {
         return refused(&error);

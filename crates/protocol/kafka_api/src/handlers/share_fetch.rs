@@ -21,6 +21,7 @@ use crate::wire::share_v2::FetchExtras;
 
 pub(super) use crate::wire::share_v2::decode_fetch as decode;
 
+const EPOCH_INITIAL: i32 = 0;
 const EPOCH_FINAL: i32 = -1;
 
 pub(super) async fn answer(
@@ -66,7 +67,7 @@ async fn handle(
     }
     let refused = |error: &ShareError| (error_code::of_share(error), Some(error.to_string()));
     let key = SessionKey { group: group.clone(), member: member.clone() };
-    let share = broker.share().map_err(|error| refused(&error))?;
+    let Ok(share) = broker.share() else { return redirect(request) };
     let mut partitions = share.begin_fetch(&key, session_ask(caller, request)).map_err(|error| refused(&error))?;
     let settings = broker.share_settings(&group);
     let mut reported =
@@ -102,6 +103,21 @@ async fn handle(
     Ok((settings.rules.lock_ms, reported))
 }
 
+/// The answer of a follower. The Java client ignores new metadata, and leaves a broker only if a partition has an error.
+/// Only the first request of a session names all partitions.
+fn redirect(request: &ShareFetchRequest) -> Result<(u64, IndexMap<PartitionId, SharePartitionResponse>), Refused> {
+    if request.share_session_epoch != EPOCH_INITIAL {
+        return Err((ErrorCode::ShareSessionNotFound, None));
+    }
+    let moved = || SharePartitionResponse { error: Some(ErrorCode::NotLeaderOrFollower), ..Default::default() };
+    Ok((0, wanted(request).map(|at| (at, moved())).collect()))
+}
+
+fn wanted(request: &ShareFetchRequest) -> impl Iterator<Item = PartitionId> {
+    let topics = request.topics.iter();
+    topics.flat_map(|topic| topic.partitions.iter().map(|asked| partition(topic.topic_id, asked.partition_index)))
+}
+
 fn wait_max(broker: &SharedBroker, request: &ShareFetchRequest, may_wait: bool) -> Duration {
     if !may_wait {
         return Duration::ZERO;
@@ -110,10 +126,6 @@ fn wait_max(broker: &SharedBroker, request: &ShareFetchRequest, may_wait: bool) 
 }
 
 fn session_ask(caller: &Caller, request: &ShareFetchRequest) -> SessionAsk {
-    let wanted = request
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|asked| partition(topic.topic_id, asked.partition_index)));
     let forgotten = request
         .forgotten_topics_data
         .iter()
@@ -126,7 +138,7 @@ fn session_ask(caller: &Caller, request: &ShareFetchRequest) -> SessionAsk {
     SessionAsk {
         epoch: request.share_session_epoch,
         connection: ConnectionId(caller.connection),
-        wanted: wanted.collect(),
+        wanted: wanted(request).collect(),
         forgotten: forgotten.collect(),
         has_acknowledgements,
     }

@@ -66,6 +66,7 @@ pub(super) fn code_of(broker: &Broker, partition: PartitionId, error: &ShareErro
         ErrorCode::UnknownTopicOrPartition if broker.shards.catalog().topic_by_id(partition.topic).is_none() => {
             ErrorCode::UnknownTopicId
         }
+        ErrorCode::NotCoordinator => ErrorCode::NotLeaderOrFollower,
         code => code,
     }
 }

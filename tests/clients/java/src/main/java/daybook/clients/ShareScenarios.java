@@ -50,6 +50,7 @@ final class ShareScenarios {
         scenarios.put("share_latest", ShareScenarios::latest);
         scenarios.put("share_partitions", ShareScenarios::partitions);
         scenarios.put("share_restart", ShareScenarios::restart);
+        scenarios.put("share_continues", ShareScenarios::continues);
         scenarios.put("share_admin", ShareScenarios::admin);
         scenarios.put("share_offsets", ShareScenarios::offsets);
         scenarios.put("share_configs", ShareScenarios::configs);
@@ -205,6 +206,18 @@ final class ShareScenarios {
         got.forEach(record -> consumer.acknowledge(record, AcknowledgeType.ACCEPT));
         committed(consumer);
         notAhead(session, group, topic, 2L, "16 s after a lock of 15 s they could be accepted");
+    }
+
+    /** In a cluster, the restarted member returns as a follower. */
+    private static void continues(Session session) throws Exception {
+        String topic = session.topic(1);
+        var consumer = consumer(session, group(session), topic, "implicit");
+        session.fill(topic, 0, 1);
+        poll(consumer, 1);
+        committed(consumer);
+        Server.restart();
+        session.fill(topic, 0, 1);
+        Check.equal(1L, poll(consumer, 1).get(0).offset(), "the record that was written after the restart");
     }
 
     private static void recordLimit(Session session) throws Exception {
