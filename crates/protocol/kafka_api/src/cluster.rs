@@ -72,16 +72,33 @@ impl Cluster {
         self.in_sync = voters().filter(is_in_sync).map(|member| broker_id(member.id.node)).collect();
     }
 
+    /// Adapts the brokers of a Metadata response to the client. Several clients send requests to any listed broker and
+    /// do not retry, so they get only those that are known to work. librdkafka retries.
+    pub fn select_brokers(&mut self, broker: &Broker, caller: &Caller) {
+        let shard = broker.shards.of_whole_request();
+        if !shard.is_replicated() {
+            return;
+        }
+        let (software, _) = caller.as_client().software;
+        if software.contains("rdkafka") || software.starts_with("confluent-kafka") {
+            return self.keep_lost_coordinators(shard);
+        }
+        for member in shard.members_with_health().iter().filter(|member| !member.in_sync) {
+            let node = broker_id(member.id.node);
+            if node != broker.advertised.node && node != self.leader.node {
+                self.brokers.retain(|broker| broker.node != node);
+            }
+        }
+    }
+
     /// Lists each voter that is down at the address of a follower, for librdkafka. It discards a broker that is missing
     /// from a response, but a transactional producer keeps waiting for it as group coordinator. The follower answers
     /// NOT_COORDINATOR, and adds nothing to the lists that an admin client collects from all brokers.
-    pub fn keep_lost_coordinators(&mut self, shard: &ShardHandle, caller: &Caller) {
+    fn keep_lost_coordinators(&mut self, shard: &ShardHandle) {
         let is_lost = |node: &&BrokerId| self.brokers.iter().all(|broker| broker.node != **node);
         let lost: Vec<_> = self.replicas.iter().filter(is_lost).copied().collect();
         let follows = |broker: &&Endpoint| broker.node != self.leader.node && self.in_sync.contains(&broker.node);
-        let (software, _) = caller.as_client().software;
         if !lost.is_empty()
-            && (software.contains("rdkafka") || software.starts_with("confluent-kafka"))
             && shard.inspect_transactions(|all| all.after(None).next().is_some())
             && let Some(follower) = self.brokers.iter().find(follows).cloned()
         {

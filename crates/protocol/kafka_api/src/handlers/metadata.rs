@@ -39,7 +39,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: MetadataRe
         }
     };
     let mut cluster = Cluster::of(broker);
-    cluster.keep_lost_coordinators(broker.shards.of_whole_request(), caller);
+    cluster.select_brokers(broker, caller);
     let brokers = cluster.brokers.into_iter().map(|node| {
         MetadataResponseBroker::default()
             .with_node_id(node.node)
