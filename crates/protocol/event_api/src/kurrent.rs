@@ -56,9 +56,9 @@ pub fn routes(store: EventStore, options: Options) -> Routes {
     let streams_v2 = StreamsServiceServer::new(streams_v2::Service::new(store.clone(), options.clone()))
         .max_decoding_message_size(message_bytes_max);
     let gossip = gossip::WithAuthority(GossipServer::new(gossip::Service::new(store.shard().clone(), &options)));
-    let redirect = gossip::RequiresLeader(store.shard().clone());
-    Routes::new(InterceptedService::new(streams, redirect.clone()))
-        .add_service(InterceptedService::new(streams_v2, redirect))
+    let requires_leader = gossip::RequiresLeader(store.shard().clone());
+    Routes::new(InterceptedService::new(streams, requires_leader.clone()))
+        .add_service(InterceptedService::new(streams_v2, requires_leader))
         .add_service(gossip)
         .add_service(ServerFeaturesServer::new(server_features::Service))
         .add_service(MonitoringServer::new(operator::Monitoring))

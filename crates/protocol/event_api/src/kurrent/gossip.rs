@@ -77,8 +77,8 @@ fn member(instance: Uuid, state: VNodeState, is_alive: bool, endpoint: Endpoint)
     }
 }
 
-/// Directs a client that asks for the leader to it, so that it does not stay on a former leader. During an election the
-/// call is accepted, and waits for the result.
+/// Refuses a call with `requires-leader` on a member that has no leader. Unlike in KurrentDB, other followers serve it:
+/// they forward writes and confirm reads with the leader, and some clients with one address cannot follow a redirection.
 #[derive(Clone)]
 pub(super) struct RequiresLeader(pub(super) ShardHandle);
 
@@ -88,9 +88,6 @@ impl Interceptor for RequiresLeader {
         let is_required = value.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
         if is_required && self.0.follows() && self.0.leader().is_none() {
             return Err(no_leader());
-        }
-        if is_required && self.0.follows() && self.0.leader().is_some_and(|leader| leader.node != self.0.node()) {
-            return Err(super::error_code::not_leader(&self.0));
         }
         Ok(request)
     }
