@@ -308,6 +308,7 @@ fn kafka_options(settings: &Settings, data: &DataDir) -> daybook_kafka_api::Opti
         cluster_id: data.cluster_id.clone(),
         log_dir: std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone()).display().to_string(),
         auto_create_topics: kafka.auto_create_topics,
+        has_bucket: settings.tier.url.is_some(),
         default_partitions: kafka.default_partitions as i32,
         connections_max: kafka.connections_max as usize,
         request_bytes_max: kafka.request_bytes_max.0 as usize,

@@ -19,6 +19,8 @@ pub struct Options {
     pub log_dir: String,
     /// `auto.create.topics.enable`
     pub auto_create_topics: bool,
+    /// `remote.log.storage.system.enable`
+    pub has_bucket: bool,
     /// `num.partitions`
     pub default_partitions: i32,
     /// The most partitions a topic may have.
@@ -68,6 +70,7 @@ impl Default for Options {
             cluster_id: "daybook".into(),
             log_dir: "data".into(),
             auto_create_topics: true,
+            has_bucket: false,
             default_partitions: 1,
             topic_partitions_max: 10_000,
             connections_max: 10_000,

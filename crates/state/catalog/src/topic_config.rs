@@ -204,7 +204,7 @@ definitions! {
     "remote.log.delete.on.disable" = "false", Boolean, Accepts::Boolean, "remote.log.delete.on.disable", false,
         "Whether remote data is deleted when remote storage is disabled.";
     "remote.storage.enable" = "false", Boolean, Accepts::Boolean, "remote.log.storage.system.enable", false,
-        "Has no effect: the setting tier.url enables remote storage for all topics.";
+        "Can be true only with the setting tier.url, which enables remote storage for all topics.";
     "retention.bytes" = "-1", Long, Accepts::Whole(i64::MIN, i64::MAX), "log.retention.bytes", true,
         "Bytes a partition keeps before its oldest segments are deleted; -1 for no limit. Applies to an event topic \
          only if set on that topic.";

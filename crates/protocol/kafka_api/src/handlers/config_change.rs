@@ -139,7 +139,7 @@ fn plan(broker: &Broker, caller: &Caller, catalog: &Catalog, asked: &Asked, mode
             let topic = config_resource::topic(catalog, &asked.name)?;
             let of_list = |name: &str| find(topic_config::definitions(), name).map(list_default);
             let (changes, after) = change(asked, mode, &topic.configs, of_list)?;
-            check_topic(&changes, &after)?;
+            check_topic(broker, &changes, &after)?;
             Ok(Command::AlterTopicConfigs(AlterTopicConfigs { id: topic.id, changes }))
         }
         BROKER => {
@@ -270,14 +270,21 @@ fn list_changed(before: &str, named: &str, is_added: bool) -> String {
     list.join(",")
 }
 
-fn check_topic(changes: &Changes, after: &Configs) -> Result<(), Refusal> {
-    let invalid = |refusal: topic_config::ConfigRefusal| Refusal::new(ErrorCode::InvalidConfig, refusal.to_string());
+fn check_topic(broker: &Broker, changes: &Changes, after: &Configs) -> Result<(), Refusal> {
     for (name, value) in changes {
         if let Some(value) = value {
-            topic_config::check(name, value).map_err(invalid)?;
+            check_topic_config(broker, name, value)?;
         }
     }
-    topic_config::check_together(after).map_err(invalid)
+    topic_config::check_together(after).map_err(|refusal| Refusal::new(ErrorCode::InvalidConfig, refusal.to_string()))
+}
+
+pub(super) fn check_topic_config(broker: &Broker, name: &str, value: &str) -> Result<(), Refusal> {
+    if name == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true") && !broker.options.has_bucket {
+        let message = "remote.storage.enable=true needs a bucket; set tier.url on the server, or omit this config";
+        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+    }
+    topic_config::check(name, value).map_err(|refusal| Refusal::new(ErrorCode::InvalidConfig, refusal.to_string()))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use daybook_types::{TopicId, TopicName as LegalName};
 use crate::broker::{Broker, Caller};
 use crate::cluster::Cluster;
 use crate::error_code::ErrorCode;
+use crate::handlers::config_change::check_topic_config;
 use crate::handlers::config_resource::{SOURCE_DEFAULT, SOURCE_TOPIC};
 use crate::handlers::refusal::{Refusal, code_and_text};
 use crate::handlers::topic_change::{self, Collisions, new_id};
@@ -108,7 +109,7 @@ fn plan(
         let other = if caller.may_describe(Resource::topic(other)) { other } else { "(not shown)" };
         return Err(invalid_name(format!("Topic '{name}' collides with existing topic: {other}")));
     }
-    let configs = configs(&asked.configs)?;
+    let configs = configs(broker, &asked.configs)?;
     let (options, cluster) = (&broker.options, Cluster::of(broker));
     let partitions = partitions(options, &cluster, asked)?;
     if partitions > options.topic_partitions_max {
@@ -172,15 +173,14 @@ fn check_assignments(cluster: &Cluster, asked: &CreatableTopic) -> Result<i32, R
     Ok(count)
 }
 
-fn configs(asked: &[CreatableTopicConfig]) -> Result<Vec<(String, String)>, Refusal> {
+fn configs(broker: &Broker, asked: &[CreatableTopicConfig]) -> Result<Vec<(String, String)>, Refusal> {
     let mut configs = BTreeMap::new();
     for config in asked {
         let Some(value) = &config.value else {
             let message = format!("Null value not supported for topic configs: {}", config.name);
             return Err(Refusal::new(ErrorCode::InvalidConfig, message));
         };
-        topic_config::check(&config.name, value)
-            .map_err(|refusal| Refusal::new(ErrorCode::InvalidConfig, refusal.to_string()))?;
+        check_topic_config(broker, &config.name, value)?;
         configs.insert(config.name.to_string(), value.to_string());
     }
     topic_config::check_together(&configs)
