@@ -32,11 +32,13 @@ impl Archiver {
             }
             return Ok(());
         };
-        let Some(wal) = self.wal.upgrade().filter(|_| self.tier.is_owner.load(Ordering::Acquire)) else {
-            return Ok(());
-        };
-        let mut last = match self.position {
-            Some((term, last)) if term == leadership.term && self.entry(last.1).is_some() => last,
+        let position = self.position.filter(|(term, _)| *term == leadership.term).map(|(_, last)| last);
+        // A new leader keeps its log until the bucket has answered.
+        self.tier.archived.set(position.map_or(Lsn(0), |(_, lsn)| lsn));
+        let may_write = self.tier.is_owner.load(Ordering::Acquire) && self.tier.claim_term(leadership.term)?.is_none();
+        let Some(wal) = self.wal.upgrade().filter(|_| may_write) else { return Ok(()) };
+        let mut last = match position {
+            Some(last) if self.entry(last.1).is_some() => last,
             _ => self.find_start()?,
         };
         let end = self.shard.applied();
@@ -67,7 +69,9 @@ impl Archiver {
         let bucket = &self.tier.bucket;
         let part = LogPart::list(bucket)?.last().map(|part| part.last);
         let point = Listing::read(bucket)?.points.last().map(|point| point.entry);
-        if let Some(entry) = part.into_iter().chain(point).find(|entry| self.entry(entry.1) == Some(*entry)) {
+        if !self.tier.has_other_history.swap(false, Ordering::AcqRel)
+            && let Some(entry) = part.into_iter().chain(point).find(|entry| self.entry(entry.1) == Some(*entry))
+        {
             return Ok(entry);
         }
         let applied = self.shard.applied();

@@ -11,8 +11,8 @@ use anyhow::Context;
 use bytes::Bytes;
 use daybook_codec::{DecodeError, Reader};
 use daybook_settings::{BucketUrl, TierSettings};
-use futures::{StreamExt, TryStreamExt, stream};
-use object_store::aws::AmazonS3Builder;
+use futures::{StreamExt, TryStreamExt, future, stream};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
 use parking_lot::Mutex;
@@ -25,6 +25,8 @@ const THREADS: usize = 2;
 /// Callers repeat their whole work, so a request is retried only briefly.
 const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
+/// A reference list of this size describes about 250 TB. No entry of the log is as large.
+const SEALED_BYTES_MAX: u64 = 2 << 30;
 
 /// Clones share the connections.
 #[derive(Clone)]
@@ -51,7 +53,7 @@ impl Bucket {
     /// Sends no request. Settings that are empty are taken from the `AWS_…` environment variables.
     pub fn connect(url: &BucketUrl, settings: &TierSettings) -> anyhow::Result<Self> {
         let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() };
-        let mut builder = AmazonS3Builder::from_env().with_bucket_name(&url.bucket).with_retry(retry);
+        let mut builder = from_environment(settings).with_bucket_name(&url.bucket).with_retry(retry);
         if let Some(endpoint) = &settings.endpoint {
             builder = builder.with_endpoint(&endpoint.0).with_allow_http(endpoint.0.starts_with("http://"));
         }
@@ -91,8 +93,13 @@ impl Bucket {
         Ok(())
     }
 
-    pub fn get(&self, name: &str) -> Result<Bytes, BucketError> {
-        let bytes = self.request("get", name, |store, path| async move { store.get(&path).await?.bytes().await })?;
+    /// An object above `bytes_max` is reported as damaged, and is not downloaded.
+    pub fn get(&self, name: &str, bytes_max: u64) -> Result<Bytes, BucketError> {
+        let bytes = self.request("get", name, |store, path| async move {
+            let object = store.get(&path).await?;
+            if object.meta.size > bytes_max { Ok(None) } else { object.bytes().await.map(Some) }
+        })?;
+        let bytes = bytes.ok_or_else(|| self.damaged(name, &format!("it has more than {bytes_max} bytes")))?;
         metrics::counter!("daybook_tier_downloaded_bytes_total").increment(bytes.len() as u64);
         Ok(bytes)
     }
@@ -103,14 +110,17 @@ impl Bucket {
         name: &str,
         read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
     ) -> Result<T, BucketError> {
-        let decoded = daybook_snapshot::unseal(self.get(name)?).and_then(|mut from| read(&mut from));
+        let decoded = daybook_snapshot::unseal(self.get(name, SEALED_BYTES_MAX)?).and_then(|mut from| read(&mut from));
         decoded.map_err(|error| self.damaged(name, &error.to_string()))
     }
 
     /// The sorted names of the objects in `directory`, without the directory.
     pub fn list(&self, directory: &str) -> Result<Vec<String>, BucketError> {
         let mut names: Vec<String> = self.request("list", directory, |store, path| {
-            store.list(Some(&path)).map_ok(|object| last_part(&object.location)).try_collect()
+            // Some tools create an object that has the name of the directory.
+            let prefix = format!("{path}/");
+            let name = move |location: Path| location.as_ref().strip_prefix(&prefix).map(str::to_owned);
+            store.list(Some(&path)).try_filter_map(move |object| future::ok(name(object.location))).try_collect()
         })?;
         names.sort();
         Ok(names)
@@ -165,6 +175,20 @@ impl Bucket {
         metrics::counter!("daybook_tier_request_errors_total", "operation" => operation).increment(1);
         Err(BucketError::Unavailable { url: url(), cause })
     }
+}
+
+/// Omits the variables that would override `tier.endpoint`, or add the session of another key to `tier.access_key_id`.
+fn from_environment(settings: &TierSettings) -> AmazonS3Builder {
+    let mut builder = AmazonS3Builder::new();
+    for (name, value) in std::env::vars_os() {
+        match name.to_str().filter(|name| name.starts_with("AWS_")).map(|name| name.to_ascii_lowercase().parse()) {
+            Some(Ok(AmazonS3ConfigKey::S3Endpoint)) if settings.endpoint.is_some() => {}
+            Some(Ok(AmazonS3ConfigKey::Token)) if settings.access_key_id.is_some() => {}
+            Some(Ok(key)) => builder = builder.with_config(key, value.to_string_lossy()),
+            _ => {}
+        }
+    }
+    builder
 }
 
 /// Calls `transfer` for each item on several threads, and returns the results in order. An error skips the remaining items.

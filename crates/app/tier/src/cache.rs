@@ -138,8 +138,8 @@ impl ChunkCache {
         let cache = Arc::downgrade(self);
         self.bucket.runtime.spawn_blocking(move || {
             while let Some(cache) = cache.upgrade() {
-                // Any answer is sufficient; the object does not exist.
-                if !matches!(cache.bucket.get("probe"), Err(BucketError::Unavailable { .. })) {
+                // The directory is empty. A request for a missing object would be denied under some access policies.
+                if cache.bucket.list("probe").is_ok() {
                     cache.state.lock().outage = None;
                     return;
                 }

@@ -54,7 +54,7 @@ impl Chunk {
     /// Returns the verified content. A missing chunk is reported as `Damaged`.
     pub fn download(&self, bucket: &Bucket) -> Result<Bytes, BucketError> {
         let name = self.name();
-        match bucket.get(&name) {
+        match bucket.get(&name, self.bytes()) {
             Ok(bytes) if Content::of(&bytes) != self.content => Err(bucket.damaged(&name, "its checksum is wrong")),
             Err(BucketError::Missing { .. }) => Err(bucket.damaged(&name, "it does not exist")),
             result => result,

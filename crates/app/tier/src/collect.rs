@@ -4,6 +4,7 @@
 //! do, and if a deletion arrives arbitrarily late.
 
 use std::collections::HashSet;
+use std::ops::RangeInclusive;
 
 use anyhow::{bail, ensure};
 use daybook_types::TimestampMs;
@@ -16,13 +17,26 @@ use crate::references::{ListId, Listing, PointId};
 /// Attempts to read all reference lists while members replace them.
 const ATTEMPTS_MAX: usize = 10;
 
-/// Deletes what is not needed to restore `since` or any later time, and the lists of removed members.
-pub(crate) fn expire(bucket: &Bucket, since: TimestampMs, is_removed: &dyn Fn(u32) -> bool) -> Result<(), BucketError> {
+/// Deletes what is not needed to restore a time in `window`, and the lists of removed members.
+pub(crate) fn expire(
+    bucket: &Bucket,
+    window: RangeInclusive<TimestampMs>,
+    is_removed: &dyn Fn(u32) -> bool,
+) -> Result<(), BucketError> {
     let Listing { lists, points, .. } = Listing::read(bucket)?;
     bucket.delete(lists.iter().filter(|list| is_removed(list.node)).map(ListId::name))?;
-    let (expired, kept) = points.split_at(points.iter().rposition(|point| point.time <= since).unwrap_or(0));
-    bucket.delete(expired.iter().map(PointId::name))?;
+    // A later point can have an earlier time, if the clock of its leader was behind.
+    let before = points.iter().position(|point| window.contains(&point.time)).unwrap_or(points.len());
+    let (expired, kept) =
+        points.split_at(points[..before].iter().rposition(|point| point.time < *window.start()).unwrap_or(0));
     let Some(first) = kept.first() else { return Ok(()) };
+    match first.read(bucket) {
+        Ok(_) => {}
+        Err(error @ BucketError::Unavailable { .. }) => return Err(error),
+        // The earlier points are needed until a readable one replaces them. The search for chunks reports the damage.
+        Err(_) => return Ok(()),
+    }
+    bucket.delete(expired.iter().map(PointId::name))?;
     bucket.delete(LogPart::list(bucket)?.iter().filter(|part| part.last <= first.entry).map(LogPart::name))
 }
 

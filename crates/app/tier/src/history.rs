@@ -12,6 +12,8 @@ use crate::chunk::numbers;
 use crate::references::PointId;
 
 const LOG_DIR: &str = "log";
+/// Consensus accepts no larger term or LSN.
+const POSITION_MAX: u64 = 1 << 62;
 
 /// Consecutive entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,11 +34,12 @@ pub struct Restorable {
 impl LogPart {
     /// In ascending order of the last entry.
     pub fn list(bucket: &Bucket) -> Result<Vec<Self>, BucketError> {
-        let part = |[term, lsn, after_term, after_lsn]: [u64; 4]| Self {
-            after: (Term(after_term), Lsn(after_lsn)),
-            last: (Term(term), Lsn(lsn)),
+        let part = |name: &String| {
+            let [term, lsn, after_term, after_lsn] = numbers(name)?;
+            let part = Self { after: entry_id(after_term, after_lsn)?, last: entry_id(term, lsn)? };
+            (part.name() == format!("{LOG_DIR}/{name}")).then_some(part)
         };
-        Ok(bucket.list(LOG_DIR)?.iter().filter_map(|name| numbers(name)).map(part).collect())
+        Ok(bucket.list(LOG_DIR)?.iter().filter_map(part).collect())
     }
 
     pub fn name(&self) -> String {
@@ -83,4 +86,9 @@ impl Restorable {
             |entry: (Term, Lsn), part: &LogPart| if part.continues(entry.1) { entry.max(part.last) } else { entry };
         Self { time: point.time, first: point.entry.1, last: parts.iter().fold(point.entry, extend).1 }
     }
+}
+
+/// `None` for numbers that no log contains.
+pub(crate) fn entry_id(term: u64, lsn: u64) -> Option<(Term, Lsn)> {
+    (term.max(lsn) <= POSITION_MAX).then_some((Term(term), Lsn(lsn)))
 }

@@ -21,6 +21,7 @@ mod ownership;
 mod references;
 mod restore;
 mod split;
+mod term;
 #[cfg(test)]
 mod tests;
 mod tier;

@@ -42,14 +42,15 @@ impl Ownership {
     }
 
     /// Fails unless this directory may replace `current`, the valid list of its node. `is_other_bucket`: the directory
-    /// refers to chunks, but the bucket has no list of any member.
-    pub fn check(&mut self, current: Option<ListId>, is_other_bucket: bool) -> anyhow::Result<()> {
+    /// refers to chunks, but the bucket has no list of any member. Returns whether another copy wrote `current`.
+    pub fn check(&mut self, current: Option<ListId>, is_other_bucket: bool) -> anyhow::Result<bool> {
         let take_over = self.shard_dir.join(TAKE_OVER_FILE);
-        let is_foreign = |list: ListId| list.sequence > self.sequence || !self.processes.contains(&list.process);
+        let is_foreign =
+            current.is_some_and(|list| list.sequence > self.sequence || !self.processes.contains(&list.process));
         if take_over.exists() {
             self.is_copy = false;
             self.sequence = self.sequence.max(current.map_or(0, |list| list.sequence));
-        } else if self.is_copy || current.is_some_and(is_foreign) {
+        } else if self.is_copy || is_foreign {
             bail!(
                 "this data directory was copied, so it does not write to the bucket; use `daybook restore` for an \
                  independent copy, or create the file {} if no other copy will run again",
@@ -64,7 +65,7 @@ impl Ownership {
         }
         self.processes.retain(|process| current.is_none_or(|list| list.process != *process));
         self.processes.extend(current.map(|list| list.process));
-        Ok(())
+        Ok(is_foreign)
     }
 
     /// Reserves the name of the next list. This is durable first, because a request that fails can still take effect.

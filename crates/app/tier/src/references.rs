@@ -9,6 +9,7 @@ use daybook_types::{Lsn, Term, TimestampMs};
 
 use crate::bucket::{Bucket, BucketError};
 use crate::chunk::{Chunk, numbers, read_chunks, write_chunks};
+use crate::history::entry_id;
 
 const REFERENCES_DIR: &str = "references";
 
@@ -60,13 +61,16 @@ impl Listing {
     pub fn read(bucket: &Bucket) -> Result<Self, BucketError> {
         let mut listing = Self::default();
         for name in bucket.list(REFERENCES_DIR)? {
-            match name.split_once('-').map(|(kind, rest)| (kind, numbers(rest))) {
-                Some(("member", Some([node, sequence, process]))) => {
-                    listing.lists.push(ListId { node: node as u32, sequence, process });
-                }
-                Some(("point", Some([term, lsn, time]))) => {
-                    listing.points.push(PointId { entry: (Term(term), Lsn(lsn)), time: TimestampMs(time as i64) });
-                }
+            let fields = name.split_once('-').and_then(|(_, rest)| numbers(rest));
+            let list = fields.map(|[node, sequence, process]| ListId { node: node as u32, sequence, process });
+            let point = fields.and_then(|[term, lsn, time]| {
+                Some(PointId { entry: entry_id(term, lsn)?, time: TimestampMs(time as i64) })
+            });
+            // Only an exact name counts, because the object is later read and deleted by its id.
+            let path = format!("{REFERENCES_DIR}/{name}");
+            match (list, point) {
+                (Some(list), _) if list.name() == path => listing.lists.push(list),
+                (_, Some(point)) if point.name() == path => listing.points.push(point),
                 _ => listing.unknown.push(name),
             }
         }

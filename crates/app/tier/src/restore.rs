@@ -43,6 +43,7 @@ pub struct BucketRestore {
     bucket: Bucket,
     points: Vec<PointId>,
     parts: Vec<LogPart>,
+    first_lsn_max: Lsn,
 }
 
 impl BucketRestore {
@@ -53,7 +54,15 @@ impl BucketRestore {
             let bucket = of_cluster(&root, &cluster_id);
             let (points, parts) = (Listing::read(&bucket)?.points, LogPart::list(&bucket)?);
             if !points.is_empty() {
-                found.push(Self { cluster_id, settings: settings.clone(), url: url.clone(), bucket, points, parts });
+                found.push(Self {
+                    cluster_id,
+                    settings: settings.clone(),
+                    url: url.clone(),
+                    bucket,
+                    points,
+                    parts,
+                    first_lsn_max: Lsn(u64::MAX),
+                });
             }
         }
         Ok(found)
@@ -62,6 +71,11 @@ impl BucketRestore {
     /// One range for each restore point, oldest first.
     pub fn restorable(&self) -> Vec<Restorable> {
         self.points.iter().map(|point| Restorable::of(point, &self.parts)).collect()
+    }
+
+    /// Ignores the restore points after `lsn`, for example because one is damaged. Their entries are applied from the log.
+    pub fn start_no_later_than(&mut self, lsn: Lsn) {
+        self.first_lsn_max = lsn;
     }
 
     /// Builds the shard of the new directory `data`, without a WAL. Returns its index store and the entry that was
@@ -97,7 +111,7 @@ impl BucketRestore {
             RestoreTarget::Lsn(lsn) => (point.entry.1..=Restorable::of(point, &self.parts).last).contains(&lsn),
             RestoreTarget::Time(time) => point.time <= time,
         };
-        let found = self.points.iter().rfind(reaches).copied();
+        let found = self.points.iter().filter(|point| point.entry.1 <= self.first_lsn_max).rfind(reaches).copied();
         found.with_context(|| format!("{} cannot restore that LSN or time; --list shows what it can", self.url))
     }
 

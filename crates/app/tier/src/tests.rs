@@ -144,11 +144,41 @@ fn expiry_keeps_the_point_and_the_log_that_reach_the_start_of_the_window() {
         LogPart { after: entry(1, after), last: entry(1, last) }.write(&bucket, &[]).unwrap();
     }
     for (since, ranges, count) in [(25, vec![(20, 27), (30, 35)], 3), (i64::MAX, vec![(30, 35)], 1)] {
-        expire(&bucket, TimestampMs(since), &|_| false).unwrap();
+        expire(&bucket, TimestampMs(since)..=TimestampMs(i64::MAX), &|_| false).unwrap();
         let (points, parts) = (Listing::read(&bucket).unwrap().points, LogPart::list(&bucket).unwrap());
         let found = points.iter().map(|point| Restorable::of(point, &parts)).map(|range| (range.first.0, range.last.0));
         assert_eq!((found.collect::<Vec<_>>(), parts.len()), (ranges, count));
     }
+}
+
+#[test]
+fn a_point_that_is_damaged_or_has_a_wrong_time_does_not_replace_earlier_ones() {
+    let bucket = bucket();
+    let point = |lsn, time| PointId { entry: entry(1, lsn), time: TimestampMs(time) };
+    let kept = |since| {
+        expire(&bucket, TimestampMs(since)..=TimestampMs(100), &|_| false).unwrap();
+        Listing::read(&bucket).unwrap().points.iter().map(|point| point.entry.1.0).collect::<Vec<_>>()
+    };
+    for (lsn, time) in [(1, 5000), (2, 20), (3, 30), (4, 0), (6, 60)] {
+        point(lsn, time).write(&bucket, &RestorePoint::default()).unwrap();
+    }
+    bucket.put(&point(5, 50).name(), "damaged".into()).unwrap();
+    assert_eq!([25, 55, 65].map(kept), [vec![2, 3, 4, 5, 6], vec![2, 3, 4, 5, 6], vec![6]]);
+}
+
+#[test]
+fn foreign_objects_are_not_taken_for_points_entries_or_chunks() {
+    let bucket = bucket();
+    let chunk = Member::new(&bucket, 1).store(b"records")[0];
+    let point = |lsn| PointId { entry: entry(1, lsn), time: TimestampMs(0) }.name();
+    let part = LogPart { after: entry(1, 1), last: entry(1, u64::MAX) }.name();
+    let moved = point(1).replace('/', "/old/");
+    for name in ["references/point-9-9-0", &moved, &point(u64::MAX), "log/9-9-9-1", &part, &chunk.name()] {
+        bucket.put(name, "something else".into()).unwrap();
+    }
+    let listing = Listing::read(&bucket).unwrap();
+    assert_eq!((listing.points, listing.unknown.len(), LogPart::list(&bucket).unwrap()), (vec![], 3, vec![]));
+    assert!(chunk.download(&bucket).unwrap_err().to_string().contains("more than 7 bytes"));
 }
 
 #[test]

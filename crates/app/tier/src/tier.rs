@@ -11,7 +11,7 @@ use daybook::{DataDir, Daybook, SHARD, TierConnection, incoming_snapshot_dir};
 use daybook_settings::TierSettings;
 use daybook_shard::{ArchivedLog, Storage};
 use daybook_shards::StopSignal;
-use daybook_types::Lsn;
+use daybook_types::{Lsn, Term};
 use daybook_upkeep::rewrite::Stop;
 use daybook_view::Views;
 use daybook_world::{Disk, RealDisk};
@@ -45,6 +45,10 @@ pub struct Tier {
     pub(crate) archived: ArchivedLog,
     /// The log in the bucket has a gap before this LSN.
     pub(crate) point_needed: AtomicU64,
+    /// The term in which this member leads, once it is known to be above all others in the bucket.
+    pub(crate) claimed_term: Mutex<Term>,
+    /// Another copy of this directory has written entries, which can have the terms and LSNs of this one's.
+    pub(crate) has_other_history: Arc<AtomicBool>,
 }
 
 /// The disk of a stopped node, including the segments in its bucket. It never writes to the bucket.
@@ -77,10 +81,12 @@ impl Tier {
             shard_dir,
             disk,
             is_owner: Arc::clone(&uploader.is_owner),
+            has_other_history: Arc::clone(&uploader.has_other_history),
             uploader: Mutex::new(uploader),
             views: OnceLock::new(),
             archived,
             point_needed: AtomicU64::new(0),
+            claimed_term: Mutex::default(),
         })))
     }
 

@@ -35,6 +35,8 @@ const LIST_ATTEMPTS_MAX: usize = 5;
 pub(crate) struct Uploader {
     /// Whether the last check allowed this directory to write.
     pub is_owner: Arc<AtomicBool>,
+    /// Set when this directory takes over from another copy.
+    pub has_other_history: Arc<AtomicBool>,
     /// Chunks that failed verification, or are missing. They are not used again, and local files replace them.
     pub damaged: HashSet<Chunk>,
     bucket: Bucket,
@@ -76,6 +78,7 @@ impl Uploader {
     pub fn open(bucket: Bucket, node: u32, shard_dir: &Path, incoming_dir: PathBuf) -> anyhow::Result<Self> {
         Ok(Self {
             is_owner: Arc::default(),
+            has_other_history: Arc::default(),
             damaged: HashSet::new(),
             bucket,
             node,
@@ -101,6 +104,7 @@ impl Uploader {
         let list = ReferenceList { held: self.local_chunks()?, wanted: wanted.into_iter().collect() };
         let current = listing.current().get(&self.node).copied();
         let checked = self.ownership.check(current, listing.lists.is_empty() && list != ReferenceList::default());
+        self.has_other_history.fetch_or(matches!(checked, Ok(true)), Ordering::AcqRel);
         self.is_owner.store(checked.is_ok(), Ordering::Release);
         checked?;
         if current.is_none() || current != self.published || list != self.list {

@@ -76,6 +76,9 @@ impl Worker {
             let ready = self.uploaded_by_leader(&files)?;
             return evicted.and(self.upload(ready));
         };
+        if let Some(used) = self.tier.claim_term(leadership.term)? {
+            return self.skip_terms(leadership.term, &used).and(evicted);
+        }
         let uploaded = self.upload(files.iter().filter(|file| !file.is_uploaded).collect());
         self.report_progress(status.checkpoint)?;
         let taken = self.take_point_if_due(last_point, leadership.term).context("can't take a restore point");
@@ -144,8 +147,9 @@ impl Worker {
         if self.collected.is_some_and(|at| at.elapsed() < Duration::from_millis(settings.restore_point_interval_ms)) {
             return Ok(());
         }
-        let since = TimestampMs(RealClock.now_ms().saturating_sub_unsigned(settings.restore_window_ms));
-        expire(bucket, since, &|node| self.is_removed(node))?;
+        let now = RealClock.now_ms();
+        let window = TimestampMs(now.saturating_sub_unsigned(settings.restore_window_ms))..=TimestampMs(now);
+        expire(bucket, window, &|node| self.is_removed(node))?;
         let members: Vec<u32> = self.shard.members().iter().map(|member| member.id.node.0).collect();
         let chunks = stored_chunks(bucket)?;
         self.note_missing(&chunks);

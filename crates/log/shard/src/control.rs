@@ -65,6 +65,12 @@ impl ShardControl {
         self.request(Operation::Transfer(to)).await.map(drop)
     }
 
+    /// Makes the only voter lead in a later term. Proposals are refused meanwhile, and services start again.
+    pub async fn begin_new_term(&self) -> Result<(), ControlError> {
+        self.request(Operation::StepDown).await?;
+        self.request(Operation::Campaign).await.map(drop)
+    }
+
     /// Writes a checkpoint of everything that this member has applied, and returns its LSN.
     pub async fn checkpoint(&self) -> Result<Lsn, ControlError> {
         self.request(Operation::Checkpoint).await

@@ -30,7 +30,7 @@ static PROGRAM: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
 #[derive(Debug)]
 pub struct S3Server {
     dir: PathBuf,
-    /// HTTP and gRPC of each component, beginning with S3.
+    /// HTTP and gRPC of each component, beginning with S3; then HTTPS of S3.
     ports: Vec<u16>,
     process: Option<Process>,
 }
@@ -51,8 +51,9 @@ impl S3Server {
         static NEXT: AtomicU16 = AtomicU16::new(0);
         let first = 10_000 + (std::process::id() % 100) as u16 * 200;
         let candidates = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed));
-        let ports = candidates.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).take(8).collect();
+        let ports = candidates.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).take(9).collect();
         std::fs::create_dir_all(dir).expect("the directory can be created");
+        Command::new(binary()).env_clear().args(["cert", "dev"]).current_dir(dir).output().expect("daybook runs");
         let mut server = Self { dir: dir.to_owned(), ports, process: None };
         server.restart();
         Some(server)
@@ -69,6 +70,8 @@ impl S3Server {
         for (name, ports) in ["s3", "filer", "volume", "master"].iter().zip(self.ports.chunks(2)) {
             command.arg(format!("-{name}.port={}", ports[0])).arg(format!("-{name}.port.grpc={}", ports[1]));
         }
+        command.args(["-s3.cert.file=certs/node.crt", "-s3.key.file=certs/node.key"]);
+        command.arg(format!("-s3.port.https={}", self.ports[8]));
         command.env_clear().env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
         // One volume instead of seven. In any case, SeaweedFS delays writes for 15 seconds after its start.
         command.env("WEED_MASTER_VOLUME_GROWTH_COPY_1", "1");
@@ -89,6 +92,11 @@ impl S3Server {
             ("tier.access_key_id", ACCESS_KEY.to_owned()),
             ("tier.secret_access_key", SECRET_KEY.to_owned()),
         ]
+    }
+
+    /// The `tier.endpoint` with TLS, and the file of its CA.
+    pub fn https(&self) -> (String, PathBuf) {
+        (format!("https://127.0.0.1:{}", self.ports[8]), self.dir.join("certs/ca.crt"))
     }
 
     pub fn configure(&self, launch: Launch) -> Launch {

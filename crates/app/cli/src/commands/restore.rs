@@ -41,6 +41,9 @@ struct BucketArguments {
     /// The cluster to restore, if the bucket has several.
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     cluster_id: Option<String>,
+    /// Begin with a restore point at or before this LSN, if the one that would be used is damaged.
+    #[arg(long, value_name = "LSN")]
+    from_lsn: Option<u64>,
     /// Stop after the entry with this LSN. By default, everything is restored.
     #[arg(long, value_name = "LSN")]
     to_lsn: Option<u64>,
@@ -69,6 +72,9 @@ fn from_bucket(session: &Session, arguments: &RestoreArguments, url: &BucketUrl)
     let (flags, settings) = (&arguments.bucket, arguments.tier.resolve()?);
     let mut clusters = BucketRestore::find(url, &settings)?;
     clusters.retain(|cluster| flags.cluster_id.as_ref().is_none_or(|id| *id == cluster.cluster_id));
+    if let Some(lsn) = flags.from_lsn {
+        clusters.iter_mut().for_each(|cluster| cluster.start_no_later_than(Lsn(lsn)));
+    }
     let cluster = match clusters.as_slice() {
         [] => {
             bail!("no restore point was found in {url}; compare it with the server's tier.url, and check --cluster-id")

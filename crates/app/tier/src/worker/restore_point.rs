@@ -41,6 +41,7 @@ impl Worker {
         self.runtime.block_on(self.control.checkpoint())?;
         let mut pinned = self.pins.pin_locally()?;
         let entry = Storage::checkpoint_id_in(|key| pinned.meta(key))?.context("there is no checkpoint")?;
+        anyhow::ensure!(self.tier.claim_term(entry.0)?.is_none(), "the leader has changed");
         let id = PointId { entry, time: TimestampMs(RealClock.now_ms()) };
 
         let (mut point, mut numbers, mut files) = (RestorePoint::default(), Vec::new(), Vec::new());

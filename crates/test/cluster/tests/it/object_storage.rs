@@ -7,7 +7,7 @@ use daybook_test_server::{Cluster, Launch, S3Server, Server, eventually, http_ge
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::client::{Ledger, WAIT_MAX, assert_refused, daybook, launch, operate};
+use crate::client::{Ledger, WAIT_MAX, assert_refused, daybook, launch, operate, run_at};
 
 /// A segment of 1 MiB has ten lines.
 const LINE_BYTES: u64 = 100_000;
@@ -52,6 +52,10 @@ impl Site {
 
     fn restore(&self, flags: &str, name: &str) -> Result<String, String> {
         self.offline(&format!("restore {} {flags}", S3Server::URL), name)
+    }
+
+    fn copy(&self, from: &str, to: &str) {
+        assert!(Command::new("cp").args(["-a", &self.path(from), &self.path(to)]).status().unwrap().success());
     }
 
     /// Passes numbered lines to `command`, which must accept `--file`.
@@ -187,7 +191,17 @@ fn readers_find_records_that_are_only_in_the_bucket_across_kills_and_an_outage()
 #[test]
 fn retention_compaction_deletion_and_scavenge_reach_the_bucket() {
     let Some(site) = Site::start() else { return };
-    let server = site.launch("node").start().unwrap();
+    let (endpoint, ca) = site.s3.https();
+    // The settings take precedence over variables that are meant for another account.
+    let variables =
+        format!("export SSL_CERT_FILE={} AWS_ENDPOINT_URL_S3=http://127.0.0.1:1 AWS_SESSION_TOKEN=other", ca.display());
+    let server =
+        site.launch("node").set("tier.endpoint", &endpoint).spawn_after(&variables).unwrap().wait_ready().unwrap();
+    let keys = "--set tier.access_key_id=a --set tier.secret_access_key=b";
+    assert_fails(
+        run(&format!("restore {} --list {keys} --set tier.endpoint={endpoint}", S3Server::URL)),
+        "certificate",
+    );
     let topic = |command: &str| run(&format!("topic {command} --bootstrap {}", server.kafka())).unwrap();
     let stream = |command: &str| run(&format!("stream {command} --http {}", server.http())).unwrap();
     create(&server, "person", "--config daybook.streams=true");
@@ -197,7 +211,7 @@ fn retention_compaction_deletion_and_scavenge_reach_the_bucket() {
         site.write(&format!("stream append person-3 --type filled --http {}", server.http()), numbers);
     }
     site.produce(&server, "lines", 0..31);
-    create(&server, "keyed", "");
+    create(&server, "keyed", "--config remote.storage.enable=true");
     site.write(&format!("produce keyed --key-separator , --batch-bytes 1KiB --bootstrap {}", server.kafka()), 100..111);
     wait_evicted(&server, 46);
     sql(&server, "CREATE TABLE lines (n BIGINT) FROM TOPIC lines FORMAT JSON").unwrap();
@@ -217,9 +231,16 @@ fn retention_compaction_deletion_and_scavenge_reach_the_bucket() {
     assert_eq!(consume(&server, "keyed"), Ok(vec![108, 109, 110]));
     topic("delete keyed");
     until("the deletion", || !site.has("\"n\":108,"));
+    topic("alter lines --config retention.ms=1");
+    until("the expiry", || !site.has("\"n\":19,") && !site.has("\"n\":30,"));
+    assert_eq!(consume(&server, "lines"), Ok(vec![]));
     server.kill();
     site.restore("", "restored").unwrap();
-    expect_rows(&site.without_bucket("restored").start().unwrap(), "numbers", 31);
+    let restored = site.without_bucket("restored").start().unwrap();
+    expect_rows(&restored, "numbers", 31);
+    for command in ["create other", "alter lines"] {
+        assert_fails(run_at(&restored, &format!("topic {command} --config remote.storage.enable=true")), "tier.url");
+    }
     let server = site.launch("node").start().unwrap();
     assert!(run(&format!("stream read person-2 --http {}", server.http())).unwrap().contains("keep-me"));
 }
@@ -230,9 +251,11 @@ fn a_restore_stops_at_an_lsn_or_a_time_and_no_copy_changes_the_original() {
     let launch =
         site.launch("node").set("tier.restore_point_interval_ms", "3600000").set("tier.restore_window_ms", "3600000");
     let server = launch.start().unwrap();
+    until("a restore point", || server.log().contains("stored a restore point"));
     site.produce(&server, "lines", 0..11);
     wait_evicted(&server, 10);
     server.terminate();
+    site.copy("node", "old");
     // The restore point of this start has a closed segment. The rest is only in the log.
     let server = launch.start().unwrap();
     until("a restore point", || server.log().contains("stored a restore point"));
@@ -254,7 +277,7 @@ fn a_restore_stops_at_an_lsn_or_a_time_and_no_copy_changes_the_original() {
     }
     site.restore("--keep-in-bucket", "restored").unwrap();
     assert_refused(&site.without_bucket("restored"), "only in a bucket");
-    assert!(Command::new("cp").args(["-a", &site.path("node"), &site.path("copy")]).status().unwrap().success());
+    site.copy("node", "copy");
     let [restored, copy] = ["restored", "copy"].map(|name| site.launch(name).start().unwrap());
     for server in [&restored, &copy] {
         assert_eq!(consume(server, "lines"), Ok((0..26).collect()));
@@ -265,6 +288,24 @@ fn a_restore_stops_at_an_lsn_or_a_time_and_no_copy_changes_the_original() {
     copy.terminate();
     assert_eq!(site.s3.objects(cluster_id), before);
     assert_fails(site.restore("", "unused"), "--cluster-id");
+
+    let restored_lines = |flags: &str, name: &str| {
+        site.restore(&format!("--cluster-id {cluster_id} {flags}"), name)?;
+        consume(&site.without_bucket(name).start().unwrap(), "lines")
+    };
+    let (last_point, _) = site.s3.objects(&format!("{cluster_id}/shard-0/references/point-")).pop().unwrap();
+    site.s3.overwrite(&last_point);
+    assert_fails(restored_lines("", "earlier"), &last_point);
+    assert_eq!(restored_lines(&format!("--from-lsn {}", points[0]["first_lsn"]), "earlier"), Ok((0..26).collect()));
+
+    // This copy starts in the term in which the original wrote the lines from 11 on.
+    std::fs::write(site.path("old/shard-0/tier/take-over"), "").unwrap();
+    let old = site.launch("old").start().unwrap();
+    until("a restore point", || old.log().contains("stored a restore point"));
+    site.produce(&old, "lines", 50..51);
+    wait_lsn(&old, "tier_restore_point_lsn");
+    old.terminate();
+    assert_eq!(restored_lines("", "replaced"), Ok((0..11).chain([50]).collect()));
 }
 
 #[test]
@@ -278,7 +319,9 @@ fn a_damaged_object_is_replaced_from_the_disk_or_reported() {
     site.s3.overwrite(&chunks[0]);
     site.s3.delete(&chunks[1]);
     until("a report", || server.log().contains("the bucket has lost objects"));
-    run(&format!("topic alter lines --config local.retention.bytes=0 --bootstrap {}", server.kafka())).unwrap();
+    run_at(&server, "topic alter lines --config local.retention.bytes=1000000").unwrap();
+    until("the removal of one segment", || metric(&server, "tier_bucket_only_bytes") >= 10 * LINE_BYTES);
+    run_at(&server, "topic alter lines --config local.retention.ms=1").unwrap();
     wait_evicted(&server, 20);
     assert_eq!(consume(&server, "lines"), Ok((0..21).collect()));
     until("a new restore point", || site.s3.get(&chunks[0]).is_none());
