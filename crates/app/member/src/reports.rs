@@ -162,6 +162,7 @@ fn decode(report: &Report) -> MemberReport {
         sources: report.sources.clone().into_iter().collect(),
         in_sync: report.in_sync,
         silent_for: Duration::from_millis(report.silent_ms),
+        is_disk_full: report.is_disk_full,
         compacted: report.compacted.iter().filter_map(compacted).collect(),
         scavenged: Scavenged { ended: Lsn(report.scavenge_ended), finished: Lsn(report.scavenge_finished) },
         views: report.views.iter().map(view).collect(),

@@ -56,7 +56,7 @@ pub struct Terms {
     pub term: Option<Term>,
     /// The answer waits until this many voters have the entry, and always for a quorum.
     pub replicas: usize,
-    /// Whether [`Pending::reached`] can return at [`Stage::Written`].
+    /// Whether [`Pending::reached`] can return at [`Stage::Written`]. It then never returns earlier.
     pub reports_written: bool,
     /// Whether a quorum must fsync the entry under any sync policy. Needs version 3 of the rules.
     pub syncs: bool,
@@ -221,8 +221,8 @@ impl<A> Pending<A> {
     /// Cancel-safe.
     pub async fn reached(&mut self, stage: Stage) -> Result<Acknowledged<A>, ProposeError> {
         match (stage, self.written.clone()) {
-            (Stage::Accepted, _) => Ok(Acknowledged::Early(stage)),
-            (Stage::Written, Some(written)) => tokio::select! {
+            (Stage::Accepted, None) => Ok(Acknowledged::Early(stage)),
+            (Stage::Accepted | Stage::Written, Some(written)) => tokio::select! {
                 biased;
                 () = written.notified() => Ok(Acknowledged::Early(stage)),
                 applied = self => applied.map(Acknowledged::Applied),

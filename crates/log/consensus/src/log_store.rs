@@ -224,11 +224,12 @@ fn is_alone(entries: &[RaftEntry]) -> bool {
     }
 }
 
-/// Whether the entry is fsynced under any sync policy.
-fn needs_sync(entry: &RaftEntry) -> bool {
+/// Whether the engine must wait for an fsync of the entry before it does anything else.
+fn needs_sync(entry: &RaftEntry, wal: &Wal) -> bool {
     match &entry.payload {
         EntryPayload::Normal(commands) => {
-            commands.entry.commands.iter().any(|command| matches!(command, Command::SyncLog(_)))
+            !wal.syncs_every_append()
+                && commands.entry.commands.iter().any(|command| matches!(command, Command::SyncLog(_)))
         }
         // A founder that forgot a change of members would lead alone after a power failure.
         EntryPayload::Membership(_) => true,
@@ -332,7 +333,7 @@ impl RaftLogStorage<Types> for LogStore {
             self.wal.append(&records, on_durable).map_err(io::Error::other)?;
         }
         // The engine neither sends nor acknowledges the entry before this method returns.
-        if entries.iter().any(needs_sync) {
+        if entries.iter().any(|entry| needs_sync(entry, &self.wal)) {
             self.on_disk(|wal| wal.sync().map_err(io::Error::other)).await?;
         }
         let mut state = self.state.lock();

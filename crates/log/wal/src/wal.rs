@@ -370,6 +370,11 @@ impl Wal {
         self.hard_state.lock().clone()
     }
 
+    /// Whether an append counts as done only after its fsync.
+    pub fn syncs_every_append(&self) -> bool {
+        self.policy == SyncPolicy::Always
+    }
+
     /// Syncs all writes, marks them as durable in the log and stops the threads. Dropping does the same without
     /// returning errors.
     pub fn close(mut self) -> Result<(), Failure> {

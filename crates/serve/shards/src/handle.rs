@@ -112,7 +112,16 @@ impl ShardHandle {
     /// A handle for callers that pass `stage` to [`Pending::reached`].
     pub fn acknowledging(&self, stage: Stage) -> Self {
         let syncs = stage == Stage::Durable && self.rules() >= RulesVersion::V3;
-        Self { terms: Terms { reports_written: stage == Stage::Written, syncs, ..self.terms }, ..self.clone() }
+        // Otherwise a client would never learn that all its writes are refused.
+        let reports_written = stage == Stage::Written || (stage == Stage::Accepted && self.expects_refusal());
+        Self { terms: Terms { reports_written, syncs, ..self.terms }, ..self.clone() }
+    }
+
+    fn expects_refusal(&self) -> bool {
+        let is_other_disk_full = self.member_reports().values().any(|report| report.is_disk_full);
+        let status = self.status();
+        let status = status.borrow();
+        is_other_disk_full || status.is_disk_full || !status.takes_writes() || status.waiting_for().is_some()
     }
 
     /// Appends a command to the log, waits until it is applied, and returns its answer. A refusal by apply is part of the answer.

@@ -15,6 +15,7 @@ pub struct MemberReport {
     /// As in [`MemberStatus`].
     pub in_sync: bool,
     pub silent_for: Duration,
+    pub is_disk_full: bool,
     /// How far its files are compacted. Only the leader receives this, and only for partitions with aborted transactions.
     pub compacted: BTreeMap<PartitionId, Offset>,
     pub scavenged: Scavenged,

@@ -79,7 +79,8 @@ async fn a_killed_single_node_keeps_what_was_written_but_not_what_was_only_accep
     for (stage, kept) in [(Stage::Accepted, 0), (Stage::Written, 1)] {
         let mut group = Group::of(1).await;
         *group.nodes[0].sync_time.lock() = Duration::MAX;
-        let mut pending = group.submit(0, 0, Terms { reports_written: true, ..Terms::default() }).await;
+        let mut pending =
+            group.submit(0, 0, Terms { reports_written: stage == Stage::Written, ..Terms::default() }).await;
         assert_eq!(pending.reached(stage).await, Ok(Acknowledged::Early(stage)));
         group.kill(0).await;
         *group.nodes[0].sync_time.lock() = MS;
@@ -116,4 +117,16 @@ async fn an_unknown_command_stops_the_member_with_advice() {
     group
         .until("it fails", || group.status(1).failure.is_some_and(|cause| cause.contains("upgrade this member")))
         .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_entry_reports_a_commit_and_the_last_one_is_reported_before_a_heartbeat() {
+    let group = Group::of(3).await;
+    tokio::time::sleep(SECOND).await;
+    let before = group.network.lock().appends;
+    group.write_all(0, 0..50).await;
+    tokio::time::sleep(10 * MS).await;
+    assert_eq!([1, 2].map(|node| group.values(node).len()), [50, 50]);
+    let appends = group.network.lock().appends - before;
+    assert!(appends < 2 * 55, "{appends}");
 }

@@ -101,7 +101,8 @@ pub async fn replace(api: Api, path: Path, headers: HeaderMap, uri: Uri, body: J
         ..NewEvent::default()
     };
     let streams = vec![StreamAppend { stream: path.stream.metadata(), expected, events: vec![event] }];
-    let appended = api.store.append(Append { streams, ..Append::default() }).await?;
+    let appended =
+        super::stage::store_for(&api.store, &headers)?.append(Append { streams, ..Append::default() }).await?;
     let token = token::of(&api, appended.lsn);
     let version = appended.streams.first().map_or(0, |stream| stream.last_version.0);
     let body = ReplacedOut { stream: path.stream.as_str(), version, token: token.to_string() };

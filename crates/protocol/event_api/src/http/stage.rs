@@ -1,8 +1,9 @@
-//! The acknowledgement stage that an append waits for.
+//! The acknowledgement stage that a write waits for.
 
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use daybook_command::Stage;
+use daybook_event_store::EventStore;
 use serde_json::json;
 
 use super::problem::Problem;
@@ -16,4 +17,9 @@ pub fn requested(headers: &HeaderMap) -> Result<Stage, Problem> {
 /// The response before the commit. There is no version and no token yet.
 pub fn early_answer(stage: Stage) -> Response {
     request::json(StatusCode::ACCEPTED, &json!({"stage": stage.name()}))
+}
+
+/// The store for a write that is never answered before it is applied, but can ask for `durable`.
+pub fn store_for(store: &EventStore, headers: &HeaderMap) -> Result<EventStore, Problem> {
+    Ok(store.through(store.shard().acknowledging(requested(headers)?)))
 }

@@ -106,6 +106,7 @@ pub async fn delete(api: Api, path: Path, headers: HeaderMap, uri: Uri) -> Resul
     let parameters = Parameters::read(&uri, &["expected", "tombstone"])?;
     let expected = expected_outside(&headers, &parameters)?.unwrap_or(Expected::Any);
     let kind = if parameters.flag("tombstone", false)? { DeleteKind::Tombstone } else { DeleteKind::Soft };
-    let appended = api.store.delete(Delete { stream: path.stream, expected, kind }).await?;
+    let appended =
+        super::stage::store_for(&api.store, &headers)?.delete(Delete { stream: path.stream, expected, kind }).await?;
     Ok(plain_answer(&api, &appended))
 }

@@ -1,10 +1,10 @@
 //! EndTxn: all of a transaction becomes visible at once, or none of it ever does.
 
-use daybook_command::EndTransaction;
+use daybook_command::{EndTransaction, Stage};
 
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
-use crate::handlers::transactional;
+use crate::handlers::{produce, transactional};
 use crate::wire::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
 const FENCED_FROM: i16 = 2;
@@ -21,8 +21,10 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: EndTxnRequ
         commits: request.committed,
         bumps_epoch,
     };
-    let ended = transactional::apply(broker.shards.of_transaction(&end.producer.transactional_id), end);
-    match ended.await {
+    // Durable records are aborted if their commit is lost.
+    let stage = if produce::stage::is_durable(&caller.client_id) { Stage::Durable } else { Stage::Applied };
+    let shard = broker.shards.of_transaction(&end.producer.transactional_id).acknowledging(stage);
+    match transactional::apply(&shard, end).await {
         Ok(reported) if bumps_epoch => {
             EndTxnResponse::default().with_producer_id(ProducerId(reported.id.0)).with_producer_epoch(reported.epoch.0)
         }

@@ -4,7 +4,7 @@
 //! validation does not affect the others.
 
 mod check;
-mod stage;
+pub(super) mod stage;
 
 use std::borrow::Cow;
 

@@ -44,6 +44,8 @@ fn a_killed_process_keeps_every_stage_from_written() {
         server = launch.start().unwrap();
         assert_eq!(has(&server, stage), [true; 3], "{stage}");
     }
+    let deletion = agent().delete(format!("http://{}/streams/stage-1", server.http())).header("daybook-ack", "durable");
+    assert_eq!(deletion.call().unwrap().body_mut().read_json::<Value>().unwrap()["stage"], "durable");
     for refused in [sql(&server, "SET daybook.ack = soon"), produce(&server, "stages --header daybook-ack=soon", "x")] {
         assert!(refused.unwrap_err().contains("soon is not a stage"));
     }

@@ -26,6 +26,7 @@ fn records_are_refused_while_a_follower_is_full_and_a_deletion_ends_that() {
     run_at(leader, "topic create large --config min.insync.replicas=3").unwrap();
     let refusal = (0..48).find_map(|_| produce(leader, "large", &lines).err()).unwrap();
     assert!(refusal.contains("disk is full"), "{refusal}");
+    assert!(produce(leader, "large --acks 1 --header daybook-ack=accepted", "x").unwrap_err().contains("disk is full"));
     assert!(operate(leader, "status").unwrap().contains("disk full"));
     run_at(leader, "topic delete large").unwrap();
     eventually("a write", WAIT_MAX, || run_at(&follower, "stream append next-1 --type noted --data 1"));

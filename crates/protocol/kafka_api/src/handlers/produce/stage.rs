@@ -14,6 +14,11 @@ pub(super) fn of_client(client_id: &str) -> Result<Stage, Refusal> {
     }
 }
 
+/// Whether the client id asks for the stage `durable`.
+pub(crate) fn is_durable(client_id: &str) -> bool {
+    matches!(of_client(client_id), Ok(Stage::Durable))
+}
+
 /// The stage that satisfies all records of a valid batch.
 pub(super) fn of_records(batch: &Bytes, default: Stage) -> Result<Stage, Refusal> {
     let Ok(mut records) = daybook_record::records(batch) else { return Ok(default) };
