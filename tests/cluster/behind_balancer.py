@@ -5,11 +5,13 @@ and all others to the leader. Kafka and KurrentDB clients then learn the real ad
 """
 
 import contextlib
+import math
 import socket
 import tempfile
 import threading
 import time
 
+from interruptions import ATTEMPTS_MAX, NEEDING_ONE_LEADER, is_explained
 from members import Cluster, wait_until
 from network import listen, relay
 
@@ -24,7 +26,8 @@ class BalancedCluster:
         self.addresses = {name: listen(self.serve, listener) for name, listener in (("kafka", "kafka"), ("events", "http"), ("sql", "sql"))}
         self.kills, self.wrong, self.changing, self.is_over = [], [], threading.Lock(), threading.Event()
         self.leader, self.leader_seen = None, 0
-        self.no_kills, self.repeated = threading.Lock(), []
+        self.spares_leader, self.back_at = False, 0
+        self.survived, self.repeated, self.with_one_leader = 0, [], []
         self.killer = threading.Thread(target=self.kill_at_intervals, args=(kill_seconds,), daemon=True)
         self.killer.start()
 
@@ -47,19 +50,50 @@ class BalancedCluster:
         due = time.monotonic() + seconds
         try:
             while seconds and not self.is_over.wait(due - time.monotonic()):
-                with self.no_kills, self.changing:
-                    victim = self.cluster.settle()[len(self.kills) % 3 // 2]
+                with self.changing:
+                    victim = self.cluster.settle()[1 if self.spares_leader else len(self.kills) % 3 // 2]
                     self.kills.append(time.monotonic())
+                    self.back_at = math.inf
                     victim.kill()
                     due = self.kills[-1] + seconds
                     time.sleep(DOWN_SECONDS)
                     self.cluster.settle()
+                    self.back_at = time.monotonic()
         except (RuntimeError, TimeoutError) as error:
             self.wrong.append(str(error))
 
-    def was_killed_within(self, seconds):
-        """Whether a member was down at some time in the last `seconds`."""
-        return bool(self.kills) and time.monotonic() - seconds < self.kills[-1] + DOWN_SECONDS + 1
+    def run_client(self, client, wanted, run):
+        """Returns the results of `run(names, classify)` for all scenarios, after repeating the interrupted ones."""
+        special = [name for name in wanted if (client, name) in NEEDING_ONE_LEADER]
+        self.with_one_leader += [f"{client} {name}: {NEEDING_ONE_LEADER[client, name]}" for name in special]
+        results = self.run_with_repeats(client, [name for name in wanted if name not in special], run)
+        if special:
+            with self.changing:
+                self.spares_leader = True
+            results |= self.run_with_repeats(client, special, run)
+            self.spares_leader = False
+        return results
+
+    def run_with_repeats(self, client, wanted, run, attempt=1):
+        interrupted = []
+
+        def classify(names, verdict, began, output):
+            was_down = began < self.back_at
+            self.survived += was_down and verdict == "pass" and attempt == 1
+            if verdict == "fail" and was_down and attempt < ATTEMPTS_MAX and is_explained(client, output):
+                interrupted.extend(names)
+                return "INTERRUPTED"
+            return "FAILED while a member was down:" if was_down else "FAILED"
+
+        results = run(wanted, classify) if wanted else {}
+        if interrupted:
+            # Waits until the member is back. The kills continue.
+            with self.changing:
+                pass
+            results |= self.run_with_repeats(client, interrupted, run, attempt + 1)
+            if attempt == 1:
+                self.repeated += [f"{client} {name}" for name in interrupted if results[name][0] == "pass"]
+        return results
 
     def restart(self):
         with self.changing:
@@ -74,5 +108,7 @@ class BalancedCluster:
         except RuntimeError as error:
             self.wrong.append(str(error))
         self.directory.cleanup()
-        print(f"{len(self.kills)} members were killed; {len(self.repeated)} scenarios were interrupted, and repeated without kills:", *self.repeated, sep="\n  ")
+        print(f"{len(self.kills)} members were killed; {self.survived} scenarios passed although a member was down")
+        print(f"{len(self.repeated)} scenarios lost a connection, and passed when they were repeated:", *self.repeated, sep="\n  ")
+        print(f"{len(self.with_one_leader)} scenarios ran with kills of followers only:", *self.with_one_leader, sep="\n  ")
         return self.wrong

@@ -12,6 +12,19 @@ import confluent_admin  # noqa: F401 — the same
 from client import Record, ServerError
 
 
+def at_leader(query, argument):
+    """librdkafka leaves it to its caller to repeat a query for offsets after a change of leader."""
+    moved = (ck.KafkaError.NOT_LEADER_FOR_PARTITION, ck.KafkaError.LEADER_NOT_AVAILABLE, ck.KafkaError._TRANSPORT)
+    for _ in range(50):
+        try:
+            return query(argument, timeout=10)
+        except ck.KafkaException as error:
+            if error.args[0].code() not in moved:
+                raise
+            time.sleep(0.1)
+    return query(argument, timeout=10)
+
+
 class Confluent(client.Client):
     lacks = {"group_sticky": "librdkafka has no eager sticky assignor"}
     loses_partitions_safely = False
@@ -169,11 +182,11 @@ class Reader(client.Reader):
         return records
 
     def ends(self, places):
-        return {place: self.consumer.get_watermark_offsets(TopicPartition(*place), timeout=10) for place in places}
+        return {place: at_leader(self.consumer.get_watermark_offsets, TopicPartition(*place)) for place in places}
 
     def at_time(self, times):
         asked = [TopicPartition(*place, at) for place, at in times.items()]
-        answers = self.consumer.offsets_for_times(asked, timeout=10)
+        answers = at_leader(self.consumer.offsets_for_times, asked)
         return {(p.topic, p.partition): p.offset if p.offset >= 0 else None for p in answers}
 
     def commit(self, offsets):

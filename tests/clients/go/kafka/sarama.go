@@ -218,12 +218,26 @@ func (s *saramaClient) keep(p *saramaProducer) *saramaProducer {
 
 type saramaProducer struct {
 	sarama.SyncProducer
-	once sync.Once
+	// Sarama panics if a producer is closed while it sends, which happens when a scenario with a feed fails.
+	sending sync.RWMutex
+	closed  bool
 }
 
-func (p *saramaProducer) close() { p.once.Do(func() { p.Close() }) }
+func (p *saramaProducer) close() {
+	p.sending.Lock()
+	defer p.sending.Unlock()
+	if !p.closed {
+		p.closed = true
+		p.Close()
+	}
+}
 
 func (p *saramaProducer) send(records []record) ([]place, error) {
+	p.sending.RLock()
+	defer p.sending.RUnlock()
+	if p.closed {
+		return nil, sarama.ErrClosedClient
+	}
 	var messages []*sarama.ProducerMessage
 	for _, each := range records {
 		message := &sarama.ProducerMessage{Topic: each.topic, Partition: each.partition}

@@ -18,6 +18,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.apache.kafka.common.protocol.ApiKeys;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
@@ -75,7 +76,14 @@ final class Session implements AutoCloseable {
 
     /** Returns when the topic can be described: Kafka's brokers may learn of it a moment after it was created. */
     void create(NewTopic topic) throws Exception {
-        admin.createTopics(List.of(topic)).all().get();
+        try {
+            admin.createTopics(List.of(topic)).all().get();
+        } catch (ExecutionException failed) {
+            // The client repeats a request whose answer was lost with its leader.
+            if (!(failed.getCause() instanceof TopicExistsException)) {
+                throw failed;
+            }
+        }
         Check.eventually(topic.name() + " can be described", () -> {
             try {
                 admin.describeTopics(List.of(topic.name())).allTopicNames().get();

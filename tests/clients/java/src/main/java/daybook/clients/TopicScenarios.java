@@ -97,7 +97,8 @@ final class TopicScenarios {
 
     private static void topicsRefused(Session session) throws Exception {
         String name = session.topic(1);
-        Check.fails(TopicExistsException.class, "a name that is taken", () -> create(session, name, 1));
+        Check.fails(TopicExistsException.class, "a name that is taken",
+                () -> session.admin.createTopics(List.of(new NewTopic(name, 1, (short) 1))).all().get());
         for (String bad : List.of(".", "..", "a b", "a/b", "ä", "x".repeat(250))) {
             Check.fails(InvalidTopicException.class, "the name " + bad, () -> create(session, bad, 1));
         }

@@ -1,0 +1,35 @@
+"""Decides which failures of client scenarios a kill explains. All others fail `tests/clients/run --cluster`."""
+
+import re
+
+# These libraries find the new leader by themselves, so no kill may make their scenarios fail.
+FAILING_OVER = {"kcat", "confluent", "java", "streams", "connect", "flink", "franz-go", "java-2.1"}
+
+# The exceptions, by their stack frames: requests that Java scenarios send on a plain socket, and franz-go's administration of
+# groups, which does not look for another coordinator after a refused connection.
+NOT_RETRIED = re.compile(r"daybook\.clients\.(Wire|VersionScenarios)\.|main\.\(\*franz\)\.(groups|describeGroup|committed|commit|deleteGroup|deleteOffsets)\(")
+
+# These scenarios check state that ends with its leader. Only followers are killed while they run.
+NEEDING_ONE_LEADER = {
+    ("java", "share_lock_timeout"): "locks on records end with their leader",
+    ("java", "share_renew"): "locks on records end with their leader",
+}
+
+# How the other libraries tell their caller that a connection or a leader is gone.
+LOST_CONNECTION = re.compile("|".join([
+    r"ECONNREFUSED|ECONNRESET|EPIPE|[Cc]onnection ?([Rr]efused|[Rr]eset|[Dd]ropped|[Cc]losed|terminated|[Ee]rror)|[Bb]roken pipe|\bEOF(Exception)?\b",
+    r"DisconnectException|NodeNotReadyError|UnknownBrokerIdError|RemoteDisconnected|UNAVAILABLE|Unavailable|transport (error|failure)|h2 protocol error",
+    r"server closed the connection|connection (to server )?(is|was) lost|fetch failed|received no bytes|broker not connected",
+    r"(?i:not.?(the )?(leader|coordinator|controller)|(leader|coordinator).?(is )?not.?available|no leader|no contact with a leader)",
+    # aiokafka, if a consumer is stopped while it waits to repeat a fetch.
+    r"futures._base.CancelledError",
+]))
+
+ATTEMPTS_MAX = 3
+
+
+def is_explained(client, output):
+    """Whether a scenario may be repeated that failed with these lines while a member was down."""
+    text = "\n".join(output)
+    retries = client in FAILING_OVER and not NOT_RETRIED.search(text)
+    return not retries and bool(LOST_CONNECTION.search(text))
