@@ -3,6 +3,7 @@
 use std::fmt;
 
 use daybook_codec::{DecodeError, Reader, Writer};
+use daybook_types::Lsn;
 use thiserror::Error;
 
 use crate::declare::Body;
@@ -48,6 +49,21 @@ pub struct DropDefinition {
     pub cascade: bool,
 }
 
+/// Makes all changes in order, or none of them. Requires version 3 of the rules.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangeDefinitions {
+    /// The definitions that must exist, each with the LSN of its last change.
+    pub expected: Vec<(String, Lsn)>,
+    pub changes: Vec<DefinitionChange>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DefinitionChange {
+    Create(CreateDefinition),
+    Drop(DropDefinition),
+    Alter(AlterDefinition),
+}
+
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum DefinitionRefusal {
     #[error("{kind} \"{name}\" already exists")]
@@ -62,6 +78,8 @@ pub enum DefinitionRefusal {
     Circular { name: String },
     #[error("the limit of {max} definitions is reached; drop some first")]
     TooMany { max: usize },
+    #[error("another session has changed \"{name}\"")]
+    Changed { name: String },
 }
 
 impl DefinitionKind {
@@ -149,6 +167,53 @@ impl Body for DropDefinition {
             _ => return Err(DecodeError::Malformed),
         };
         Ok(Self { kind, name, cascade })
+    }
+}
+
+impl Body for ChangeDefinitions {
+    fn bytes(&self) -> usize {
+        let changes = self.changes.iter().map(|change| match change {
+            DefinitionChange::Create(create) => create.bytes(),
+            DefinitionChange::Drop(drop) => drop.bytes(),
+            DefinitionChange::Alter(alter) => alter.bytes(),
+        });
+        changes.chain(self.expected.iter().map(|(name, _)| name.len())).map(|bytes| bytes + 16).sum()
+    }
+
+    fn write(&self, out: &mut Writer) {
+        out.count(self.expected.len());
+        for (name, altered) in &self.expected {
+            out.text(name);
+            out.u64(altered.0);
+        }
+        out.count(self.changes.len());
+        for change in &self.changes {
+            match change {
+                DefinitionChange::Create(create) => {
+                    out.u8(31);
+                    create.write(out);
+                }
+                DefinitionChange::Drop(drop) => {
+                    out.u8(32);
+                    drop.write(out);
+                }
+                DefinitionChange::Alter(alter) => {
+                    out.u8(33);
+                    alter.write(out);
+                }
+            }
+        }
+    }
+
+    fn read(from: &mut Reader) -> Result<Self, DecodeError> {
+        let expected = from.list(|from| Ok((from.text()?, Lsn(from.u64()?))))?;
+        let changes = from.list(|from| match from.u8()? {
+            31 => Body::read(from).map(DefinitionChange::Create),
+            32 => Body::read(from).map(DefinitionChange::Drop),
+            33 => Body::read(from).map(DefinitionChange::Alter),
+            _ => Err(DecodeError::Malformed),
+        })?;
+        Ok(Self { expected, changes })
     }
 }
 

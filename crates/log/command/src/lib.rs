@@ -40,7 +40,10 @@ pub use compaction::{CompactedTo, CompactionBounds, CompactionRefusal};
 pub use config::{AlterConfigs, ConfigResource, ConfigsRefusal, ResourceKind};
 pub use daybook_codec::DecodeError;
 pub use declare::Proposable;
-pub use definition::{AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition};
+pub use definition::{
+    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
+    DropDefinition,
+};
 pub use digest::TakeDigest;
 pub use entry::Entry;
 pub use events::{
@@ -121,4 +124,5 @@ declare::commands! {
     56 "sync_log" SyncLog -> ();
     57 "request_scavenge" RequestScavenge -> ();
     58 "take_digest" TakeDigest -> ();
+    64 "change_definitions" ChangeDefinitions -> Result<(), DefinitionRefusal>;
 }

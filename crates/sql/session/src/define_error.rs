@@ -15,6 +15,9 @@ pub(crate) fn refusal(refusal: &DefinitionRefusal) -> SqlError {
         }
         DefinitionRefusal::Used { .. } => SqlError::new("2BP01", message),
         DefinitionRefusal::Circular { .. } => SqlError::new("42P17", message),
+        DefinitionRefusal::Changed { .. } => {
+            SqlError::new("40001", message).with_hint("the transaction was rolled back; run it again")
+        }
         DefinitionRefusal::TooMany { .. } => SqlError::new("54000", message),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use daybook_command::{AlterDefinition, CreateDefinition, DefinitionRefusal, DropDefinition};
+use daybook_command::{AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionRefusal, DropDefinition};
 use daybook_definition::Definitions;
 use daybook_state_machine::EntryId;
 use daybook_types::TimestampMs;
@@ -32,6 +32,30 @@ impl ShardState {
         gone.iter().for_each(|name| self.derived.sources.write().forget(name));
         self.changed.definitions.extend(gone.iter().cloned());
         Ok(gone)
+    }
+
+    pub(crate) fn change_all_definitions(
+        &mut self,
+        at: EntryId,
+        time: TimestampMs,
+        all: &ChangeDefinitions,
+    ) -> Result<(), DefinitionRefusal> {
+        let (mut after, mut gone) = (Definitions::clone(&self.derived.definitions.borrow()), Vec::new());
+        for (name, altered) in &all.expected {
+            if after.get(name).is_none_or(|found| found.altered != *altered) {
+                return Err(DefinitionRefusal::Changed { name: name.clone() });
+            }
+        }
+        for change in &all.changes {
+            gone.extend(after.change(change, at.lsn, time)?);
+        }
+        self.changed
+            .definitions
+            .extend(after.all().filter(|each| each.altered == at.lsn).map(|each| each.name.clone()));
+        self.derived.definitions.send_replace(Arc::new(after));
+        gone.iter().for_each(|name| self.derived.sources.write().forget(name));
+        self.changed.definitions.extend(gone);
+        Ok(())
     }
 
     fn change_definitions<T>(

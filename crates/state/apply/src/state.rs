@@ -265,6 +265,7 @@ impl ShardState {
             Command::EndTransaction(end) => Outcome::EndTransaction(self.end_transaction(at, time, end)),
             Command::SweepTransaction(sweep) => Outcome::SweepTransaction(self.sweep_transaction(at, time, sweep)),
             Command::CreateDefinition(create) => Outcome::CreateDefinition(self.create_definition(at, time, create)),
+            Command::ChangeDefinitions(all) => Outcome::ChangeDefinitions(self.change_all_definitions(at, time, all)),
             Command::DropDefinition(drop) => Outcome::DropDefinition(self.drop_definition(drop)),
             Command::AlterDefinition(alter) => Outcome::AlterDefinition(self.alter_definition(at, alter)),
             Command::AdvanceSource(advance) => Outcome::AdvanceSource(self.advance_source(at, time, advance)?),

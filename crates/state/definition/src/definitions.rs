@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use daybook_command::{AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition};
+use daybook_command::{
+    AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition,
+};
 use daybook_types::{Lsn, TimestampMs};
 
 use crate::Definition;
@@ -81,6 +83,20 @@ impl Definitions {
         gone.insert(name.clone());
         self.by_name.retain(|name, _| !gone.contains(name));
         Ok(gone.into_iter().collect())
+    }
+
+    /// Returns the names of the definitions that the change dropped.
+    pub fn change(
+        &mut self,
+        change: &DefinitionChange,
+        lsn: Lsn,
+        time: TimestampMs,
+    ) -> Result<Vec<String>, DefinitionRefusal> {
+        match change {
+            DefinitionChange::Create(create) => self.create(create, lsn, time).map(|()| vec![]),
+            DefinitionChange::Alter(alter) => self.alter(alter, lsn).map(|()| vec![]),
+            DefinitionChange::Drop(drop) => self.drop(drop),
+        }
     }
 
     /// Restores a value from a checkpoint.

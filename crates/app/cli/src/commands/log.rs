@@ -271,6 +271,7 @@ fn describe(command: &Command) -> String {
         }
         Command::UpgradeRules(upgrade) => format!("{name} to version {}", upgrade.version),
         Command::AlterDefinition(alter) => format!("{name} {} {}", alter.kind, alter.name),
+        Command::ChangeDefinitions(all) => format!("{name} changes {}", all.changes.len()),
         Command::AdvanceSource(advance) => {
             let (batches, events) = (advance.batches.len(), advance.events.len());
             format!("{name} {} step {} batches {batches} events {events}", advance.source, advance.step)

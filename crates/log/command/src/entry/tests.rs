@@ -332,6 +332,22 @@ fn access_commands_have_the_documented_encoding() {
 }
 
 #[test]
+fn changes_of_definitions_have_the_tags_of_their_commands() {
+    use crate::DefinitionChange::{Alter, Create, Drop};
+    let (kind, name) = (crate::DefinitionKind::View, || "v".to_owned());
+    let changes = vec![
+        Create(crate::CreateDefinition { kind, name: name(), text: "a".into(), uses: vec![] }),
+        Alter(crate::AlterDefinition { kind, name: name(), text: "b".into(), uses: vec!["t".into()] }),
+        Drop(crate::DropDefinition { kind, name: name(), cascade: true }),
+    ];
+    let command =
+        Command::from(crate::ChangeDefinitions { expected: vec![("t".into(), daybook_types::Lsn(7))], changes });
+    let bytes = written(vec![command.clone()]);
+    assert!(bytes.windows(2).any(|pair| pair == [32, kind.tag()]) && bytes.ends_with(b"v\x01"));
+    assert_eq!(Entry::decode(bytes).unwrap().commands, [command]);
+}
+
+#[test]
 fn commands_without_fields_consist_of_their_tags() {
     let commands = vec![crate::SyncLog.into(), crate::RequestScavenge.into()];
     assert!(written(commands).ends_with(&[56, 0, 0, 0, 0, 57, 0, 0, 0, 0]));

@@ -36,7 +36,9 @@ impl Session {
                 privileges.authorize(Operation::Read, Resource::view(name))?;
                 privileges.authorize_reads(&self.names().inputs_of(name)?)
             }
-            Kind::Drop(drop) => drop.names.iter().try_for_each(|name| self.authorize_drop(name, drop.cascade)),
+            Kind::Drop(drop) => {
+                drop.names.iter().try_for_each(|name| self.authorize_drop(&self.definitions(), name, drop.cascade))
+            }
             // Without READ, a user could move a view to a name that it may read.
             Kind::RenameView { name, to } => {
                 [(Operation::Read, name), (Operation::Delete, name), (Operation::Create, to)]
@@ -82,9 +84,9 @@ impl Session {
     }
 
     /// The usual errors list the dependent views, whose names the user may not be allowed to see.
-    pub(super) fn authorize_drop(&self, name: &str, cascade: bool) -> Result<(), SqlError> {
+    pub(super) fn authorize_drop(&self, definitions: &Definitions, name: &str, cascade: bool) -> Result<(), SqlError> {
         self.privileges.authorize(Operation::Delete, Resource::view(name))?;
-        let mut trial = Definitions::clone(&self.definitions());
+        let mut trial = definitions.clone();
         let Some(kind) = trial.get(name).map(|found| found.kind) else { return Ok(()) };
         let dropped = Definitions::drop(&mut trial, &DropDefinition { kind, name: name.to_owned(), cascade: true });
         let identity = &self.privileges.identity;

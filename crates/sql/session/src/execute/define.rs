@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use daybook_auth::Resource;
 use daybook_command::{
-    Acknowledged, AlterDefinition, Command, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition,
-    Proposable, ProposeError, Stage,
+    Acknowledged, AlterDefinition, Command, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
+    DropDefinition, Proposable, ProposeError, Stage,
 };
 use daybook_query::{CreateView, SqlError};
 use daybook_relation::{Inferred, Relation, TableDefinition, TableWithoutColumns};
@@ -153,7 +153,23 @@ impl Session {
         }
     }
 
+    /// A statement with several names drops all or none of them.
     pub(super) async fn drop_definitions(&mut self, drop: &Drop) -> Result<Answer, SqlError> {
+        if drop.names.len() == 1 || self.transaction.state != TransactionState::Idle || !self.can_commit_definitions() {
+            return self.drop_each(drop).await;
+        }
+        // In a transaction, `drop_each` does not wait, so it cannot be cancelled.
+        self.transaction.state = TransactionState::Open;
+        let answer = self.drop_each(drop).await;
+        self.transaction.state = TransactionState::Idle;
+        let pending = self.take_pending(0);
+        if answer.is_ok() {
+            self.commit_pending(pending).await?;
+        }
+        answer
+    }
+
+    async fn drop_each(&mut self, drop: &Drop) -> Result<Answer, SqlError> {
         let tag = format!("DROP {}", drop.kind.words());
         let kind = match drop.kind {
             DropKind::Table => DefinitionKind::Table,
@@ -205,7 +221,7 @@ impl Session {
     where
         C: Proposable<Answer = Result<T, DefinitionRefusal>> + Clone,
     {
-        let (identity, (action, name)) = (self.privileges.identity.clone(), action_and_name(command.clone().into()));
+        let (identity, actions) = (self.privileges.identity.clone(), actions_and_names(command.clone().into()));
         let shard = self.shared.shard.acknowledging(self.settings.stage());
         let pending = shard.submit(command).await.map_err(|error| propose(&error))?;
         let recorded = tokio::spawn(async move {
@@ -214,7 +230,9 @@ impl Session {
                 Ok(applied) => applied.answer.as_ref().err().map(|refusal| refusal as _),
                 Err(error) => Some(error),
             };
-            identity.audit_change(&action, Resource::view(&name), error);
+            for (action, name) in actions {
+                identity.audit_change(&action, Resource::view(&name), error);
+            }
             applied
         });
         let applied = recorded.await.unwrap_or(Err(ProposeError::Unknown)).map_err(|error| propose(&error))?;
@@ -249,16 +267,24 @@ impl Session {
 }
 
 /// The text of a definition is not recorded, because that of a source can contain a password.
-fn action_and_name(command: Command) -> (String, String) {
+fn actions_and_names(command: Command) -> Vec<(String, String)> {
     let (action, name) = match command {
         Command::CreateDefinition(create) => (format!("create {}", create.kind), create.name),
         Command::AlterDefinition(alter) => (format!("alter {}", alter.kind), alter.name),
         Command::DropDefinition(drop) => {
             (format!("drop {}{}", drop.kind, if drop.cascade { " cascade" } else { "" }), drop.name)
         }
+        Command::ChangeDefinitions(all) => {
+            let commands = all.changes.into_iter().map(|change| match change {
+                DefinitionChange::Create(create) => create.into(),
+                DefinitionChange::Alter(alter) => alter.into(),
+                DefinitionChange::Drop(drop) => drop.into(),
+            });
+            return commands.flat_map(actions_and_names).collect();
+        }
         other => (other.name().to_owned(), String::new()),
     };
-    (action.replace(' ', "_"), name)
+    vec![(action.replace(' ', "_"), name)]
 }
 
 fn skipped(tag: &str, name: &str) -> Answer {

@@ -1,14 +1,17 @@
 //! Definitions inside a transaction. Only their session sees them, and nothing reaches the log before COMMIT.
 //!
-//! COMMIT checks all changes against the current definitions and then proposes them one by one. If it is interrupted,
-//! its error says how many of them took effect.
+//! COMMIT proposes all changes as one command, which is refused if a definition that they rely on has changed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_command::{AlterDefinition, CreateDefinition, DefinitionKind, DefinitionRefusal, DropDefinition};
+use daybook_command::{
+    AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
+    DropDefinition,
+};
 use daybook_query::SqlError;
 use daybook_shards::{Definition, Definitions};
-use daybook_types::{Lsn, TimestampMs};
+use daybook_types::{Lsn, RulesVersion, TimestampMs};
 
 use crate::TransactionState;
 use crate::define_error::refusal;
@@ -18,6 +21,8 @@ use crate::session::Session;
 pub(crate) const UNCOMMITTED: Lsn = Lsn(u64::MAX);
 /// Each change keeps a copy of the map of definitions.
 const CHANGES_MAX: usize = 256;
+/// All statements of a transaction must fit in one entry of the log.
+const TEXT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
@@ -64,11 +69,7 @@ impl Session {
         let applied = match change {
             Change::Create(create) => self.propose_until_stage(create).await?.map(without_names),
             Change::Alter(alter) => self.propose_until_stage(alter).await?.map(without_names),
-            Change::Drop(drop) => {
-                // Before COMMIT, other users can have added dependent views.
-                self.authorize_drop(&drop.name, drop.cascade)?;
-                self.propose_until_stage(drop).await?
-            }
+            Change::Drop(drop) => self.propose_until_stage(drop).await?,
             Change::Vacate(name) => self.propose_until_stage(drop_view(name)).await?,
         };
         let Some((lsn, outcome)) = applied else { return Ok(Ok(Vec::new())) };
@@ -105,35 +106,54 @@ impl Session {
     /// Writes the changes of a transaction that has ended.
     pub(super) async fn commit_pending(&mut self, pending: Vec<Pending>) -> Result<(), SqlError> {
         let Some(first) = pending.first() else { return Ok(()) };
-        let mut trial = Definitions::clone(&self.definitions());
+        let (mut trial, mut expected, mut text_bytes) = (Definitions::clone(&self.definitions()), BTreeMap::new(), 0);
         for Pending { change, .. } in &pending {
             let (name, uses) = match change {
-                Change::Create(CreateDefinition { name, uses, .. })
-                | Change::Alter(AlterDefinition { name, uses, .. }) => (name, &uses[..]),
+                Change::Create(CreateDefinition { name, text, uses, .. })
+                | Change::Alter(AlterDefinition { name, text, uses, .. }) => {
+                    text_bytes += uses.iter().chain([text]).map(String::len).sum::<usize>();
+                    (name, &uses[..])
+                }
                 Change::Drop(DropDefinition { name, .. }) | Change::Vacate(name) => (name, &[][..]),
             };
-            if let Some(name) = uses.iter().chain([name]).find(|name| first.before.get(name) != trial.get(name)) {
-                return Err(SqlError::new("40001", format!("another session has changed \"{name}\""))
-                    .with_hint("the transaction was rolled back; run it again"));
+            for name in uses.iter().chain([name]) {
+                if first.before.get(name) != trial.get(name) {
+                    return Err(refusal(&DefinitionRefusal::Changed { name: name.clone() }));
+                }
+                expected.extend(trial.get(name).map(|found| (name.clone(), found.altered)));
             }
+        }
+        if text_bytes > TEXT_BYTES_MAX {
+            let message = format!(
+                "the definitions of the transaction have {text_bytes} bytes, but the limit is {TEXT_BYTES_MAX}"
+            );
+            return Err(SqlError::new("54000", message).with_hint("COMMIT more often"));
+        }
+        if !self.can_commit_definitions() {
+            return Err(SqlError::new("55000", "the cluster does not support transactions with definitions yet")
+                .with_hint("run `daybook cluster upgrade`, or send each statement outside a transaction"));
         }
         let changes = commands(pending);
         for change in &changes {
-            change.apply(&mut trial).map_err(|error| refusal(&error))?;
+            // Before COMMIT, other users can have added dependent views.
+            if let DefinitionChange::Drop(drop) = change {
+                self.authorize_drop(&trial, &drop.name, drop.cascade)?;
+            }
+            trial.change(change, UNCOMMITTED, TimestampMs(-1)).map_err(|error| refusal(&error))?;
         }
-        let count = changes.len();
-        for (made, change) in changes.into_iter().enumerate() {
-            let outcome = self.change(change).await.and_then(|outcome| outcome.map_err(|error| refusal(&error)));
-            outcome.map_err(|error| {
-                error.with_detail(format!("the first {made} of {count} changes took effect; see daybook.definitions"))
-            })?;
-        }
-        Ok(())
+        let command = ChangeDefinitions { expected: expected.into_iter().collect(), changes };
+        let Some((lsn, outcome)) = self.propose_until_stage(command).await? else { return Ok(()) };
+        self.saw(lsn).await;
+        outcome.map_err(|error| refusal(&error))
+    }
+
+    pub(super) fn can_commit_definitions(&self) -> bool {
+        self.shared.shard.rules() >= RulesVersion::V3
     }
 }
 
-/// A view that takes a vacated name replaces the old one in one step, so readers never find the name missing.
-fn commands(pending: Vec<Pending>) -> Vec<Change> {
+/// A view that takes a vacated name replaces the old one in place, because other views can depend on that name.
+fn commands(pending: Vec<Pending>) -> Vec<DefinitionChange> {
     let (mut changes, mut vacated) = (Vec::new(), Vec::new());
     for Pending { change, .. } in pending {
         match change {
@@ -142,15 +162,20 @@ fn commands(pending: Vec<Pending>) -> Vec<Change> {
                 vacated.retain(|name| *name != create.name);
                 if create.kind == DefinitionKind::View {
                     let CreateDefinition { kind, name, text, uses } = create;
-                    changes.push(Change::Alter(AlterDefinition { kind, name, text, uses }));
+                    changes.push(DefinitionChange::Alter(AlterDefinition { kind, name, text, uses }));
                 } else {
-                    changes.extend([Change::Drop(drop_view(create.name.clone())), Change::Create(create)]);
+                    changes.extend([
+                        DefinitionChange::Drop(drop_view(create.name.clone())),
+                        DefinitionChange::Create(create),
+                    ]);
                 }
             }
-            other => changes.push(other),
+            Change::Create(create) => changes.push(DefinitionChange::Create(create)),
+            Change::Alter(alter) => changes.push(DefinitionChange::Alter(alter)),
+            Change::Drop(drop) => changes.push(DefinitionChange::Drop(drop)),
         }
     }
-    changes.extend(vacated.into_iter().map(|name| Change::Drop(drop_view(name))));
+    changes.extend(vacated.into_iter().map(|name| DefinitionChange::Drop(drop_view(name))));
     changes
 }
 

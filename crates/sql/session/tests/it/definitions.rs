@@ -1,5 +1,8 @@
 //! CREATE, DROP and EXPLAIN.
 
+use daybook_command::{ChangeDefinitions, DefinitionChange, DefinitionKind, DropDefinition, Outcome};
+use daybook_types::Lsn;
+
 use crate::harness::{Node, ORDERS};
 
 #[tokio::test]
@@ -86,4 +89,28 @@ async fn a_used_view_can_be_renamed_only_if_another_takes_its_name() {
     client.done("BEGIN; ALTER VIEW a RENAME TO old; ALTER TABLE b RENAME TO a; COMMIT").await;
     assert_eq!(client.rows("SELECT old.x, c.x FROM old, c").await, ["1|2"]);
     assert_eq!(client.error("SELECT * FROM b").await.sqlstate, "42P01");
+}
+
+#[tokio::test]
+async fn several_definitions_change_at_one_lsn_or_not_at_all() {
+    let (node, _topic, mut client) = Node::with_orders().await;
+    // Both names have the same characters in a file name.
+    client.done("BEGIN; CREATE MATERIALIZED VIEW ä AS SELECT min(id) FROM orders").await;
+    client.done("CREATE MATERIALIZED VIEW ö AS SELECT max(id) FROM orders; COMMIT").await;
+    assert_eq!(client.rows("SELECT * FROM ä, ö").await, ["1|3"]);
+    let before = node.shard.definitions();
+    assert_eq!(before.get("ä").unwrap().created, before.get("ö").unwrap().created);
+
+    assert_eq!(client.error("DROP MATERIALIZED VIEW ä, nothing").await.sqlstate, "42P01");
+    let kind = DefinitionKind::MaterializedView;
+    let drop = |name: &str| DefinitionChange::Drop(DropDefinition { kind, name: name.into(), cascade: false });
+    for refused in [
+        ChangeDefinitions { expected: vec![], changes: vec![drop("ä"), drop("nothing")] },
+        ChangeDefinitions { expected: vec![("ö".into(), Lsn(1))], changes: vec![drop("ä")] },
+    ] {
+        assert!(matches!(node.propose(refused.into()).await.1, Outcome::ChangeDefinitions(Err(_))));
+    }
+    assert_eq!(node.shard.definitions(), before);
+    client.done("DROP MATERIALIZED VIEW ä, ö").await;
+    assert_eq!(node.shard.definitions().all().count(), 2);
 }

@@ -1,9 +1,8 @@
 //! What an anonymous, an unprivileged and a privileged user get from each kind of statement.
 
 use daybook_auth::{Identity, Origin, PutUser};
-use daybook_command::UpgradeRules;
 use daybook_session::{Answer, to_sql_error};
-use daybook_types::{RulesVersion, TopicId};
+use daybook_types::TopicId;
 use futures::StreamExt;
 
 use crate::harness::{Client, Node, lines};
@@ -12,7 +11,6 @@ const FROM: Origin = Origin { protocol: "sql", address: std::net::IpAddr::V4(std
 
 async fn secured() -> (Node, TopicId, Client) {
     let (node, topic, mut admin) = Node::with_orders().await;
-    node.propose(UpgradeRules { version: RulesVersion::LATEST }.into()).await;
     node.sql
         .access()
         .internal()
