@@ -1,4 +1,4 @@
-//! DataFusion's numeric aggregates with other accumulators where its own lose digits. Names and types are unchanged.
+//! DataFusion's aggregates, corrected where they lose digits or the order of their values. Names and types are unchanged.
 
 mod moving;
 mod numeric_sum;
@@ -17,6 +17,7 @@ use datafusion::logical_expr::{
     Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, Signature,
 };
 
+use crate::subquery_order::ORDERED_AGGREGATES;
 use moving::Recomputed;
 pub(crate) use numeric_sum::NUMERIC_SUM;
 pub(crate) use spread::spread;
@@ -26,11 +27,10 @@ use wide_sum::WideSum;
 const SUMMING: [&str; 9] = ["sum", "avg", "var", "var_pop", "stddev", "stddev_pop", "covar_samp", "covar_pop", "corr"];
 
 pub(crate) fn register(state: &mut SessionState) {
-    let summing = state
-        .aggregate_functions()
-        .iter()
-        .filter(|(name, _)| SUMMING.contains(&name.as_str()) || name.starts_with("regr_"));
-    let functions: Vec<_> = summing.map(|(_, function)| accurate(Arc::clone(function))).collect();
+    let corrected = state.aggregate_functions().iter().filter(|(name, _)| {
+        SUMMING.iter().chain(&ORDERED_AGGREGATES).any(|own| own == name) || name.starts_with("regr_")
+    });
+    let functions: Vec<_> = corrected.map(|(_, function)| accurate(Arc::clone(function))).collect();
     for function in functions {
         state.register_udaf(function).expect("a state takes every aggregate function");
     }
@@ -110,7 +110,17 @@ impl AggregateUDFImpl for Accurate {
         self.0.inner().order_sensitivity()
     }
 
+    /// The accumulators sort their values themselves.
+    fn with_beneficial_ordering(self: Arc<Self>, _: bool) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
+        Ok(Some(self))
+    }
+
+    /// In a window or with DISTINCT, DataFusion would read the rows backwards without reversing the result.
     fn reverse_expr(&self) -> ReversedUDAF {
-        self.0.inner().reverse_expr()
+        if ORDERED_AGGREGATES.contains(&self.name()) {
+            ReversedUDAF::NotSupported
+        } else {
+            self.0.inner().reverse_expr()
+        }
     }
 }

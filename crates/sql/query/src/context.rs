@@ -15,7 +15,6 @@ use datafusion::prelude::SessionConfig;
 use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query, Statement};
 
-use crate::constants::PostgresConstants;
 use crate::provider::Provider;
 use crate::subquery_order::{self, Destination};
 use crate::time_casts::TimeCasts;
@@ -107,7 +106,7 @@ impl QueryContext {
         query: &Query,
         parameters: &[Option<FieldRef>],
     ) -> Result<LogicalPlan, SqlError> {
-        let plan = |naming| self.plan_named(query.clone(), parameters, naming, destination);
+        let plan = |naming| self.plan_named(query, parameters, naming, destination);
         match plan(Naming::Plain) {
             // A duplicate column name may be harmless, so retry.
             Err(error) if matches!(error.sqlstate, "42701" | "42702") => {
@@ -119,23 +118,22 @@ impl QueryContext {
 
     fn plan_named(
         &self,
-        mut query: Query,
+        query: &Query,
         parameters: &[Option<FieldRef>],
         naming: Naming,
         destination: Destination,
     ) -> Result<LogicalPlan, SqlError> {
-        rewrite::rewrite(&mut query, naming != Naming::Plain)?;
-        let provider = Provider::new(self);
-        rewrite::resolve_names(&mut query, &provider, naming != Naming::Plain)?;
-        if naming == Naming::LabeledCasts {
-            rewrite::label_casts(&mut query);
+        let mut plan = self.untyped(query.clone(), parameters, naming, &[])?;
+        // Names are resolved before types are known, so a column that `USING` converts needs a second attempt.
+        let widened = typing::widened_by_using(&plan);
+        if !widened.is_empty() {
+            match self.untyped(query.clone(), parameters, naming, &widened) {
+                Ok(converted) => plan = converted,
+                // An earlier release can have accepted the view.
+                Err(_) if matches!(destination, Destination::MaterializedView) => {}
+                Err(error) => return Err(error),
+            }
         }
-        crate::dependencies::hide_from_planner(&mut query);
-        let planner = SqlToRel::new_with_options(&provider, parser_options());
-        let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
-        let plan = planner
-            .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
-            .map_err(to_sql_error)?;
         // The other passes run once, on the query that reads the view.
         if matches!(destination, Destination::OuterQuery) {
             return Ok(plan);
@@ -143,8 +141,29 @@ impl QueryContext {
         subquery_order::preserve(plan, destination)
             .and_then(in_subqueries::respect_nulls)
             .and_then(except_intersect::count_equal_rows)
-            .and_then(typing::assign)
+            .and_then(|plan| typing::assign(plan, destination))
             .and_then(correlated_subqueries::join_subqueries)
+            .map_err(to_sql_error)
+    }
+
+    fn untyped(
+        &self,
+        mut query: Query,
+        parameters: &[Option<FieldRef>],
+        naming: Naming,
+        widened: &[String],
+    ) -> Result<LogicalPlan, SqlError> {
+        rewrite::rewrite(&mut query, naming != Naming::Plain)?;
+        let provider = Provider::new(self);
+        rewrite::resolve_names(&mut query, &provider, naming != Naming::Plain, widened)?;
+        if naming == Naming::LabeledCasts {
+            rewrite::label_casts(&mut query);
+        }
+        crate::dependencies::hide_from_planner(&mut query);
+        let planner = SqlToRel::new_with_options(&provider, parser_options());
+        let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
+        planner
+            .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
             .map_err(to_sql_error)
     }
 
@@ -171,7 +190,8 @@ impl QueryContext {
 
     /// The physical plan of an optimized one.
     pub async fn physical(&self, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        let plan = crate::offsets::protect(optimized.clone()).map_err(to_sql_error)?.data;
+        let plan = crate::nested_keys::as_columns(optimized.clone()).map_err(to_sql_error)?.data;
+        let plan = crate::offsets::protect(plan).map_err(to_sql_error)?.data;
         self.state.query_planner().create_physical_plan(&plan, &*self.state).await.map_err(to_sql_error)
     }
 
@@ -227,13 +247,17 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     options.execution.skip_physical_aggregate_schema_check = true;
     options.execution.time_zone = Some(settings.time_zone.clone());
     let mut rules = Analyzer::new().rules;
-    rules.insert(0, Arc::new(PostgresConstants));
+
     rules.push(Arc::new(functions::PostgresConversions));
     rules.push(Arc::new(TimeCasts));
     let mut state = SessionStateBuilder::new().with_config(config).with_runtime_env(runtime).with_default_features();
     let operators = operators::Operators { session_zone: settings.time_zone.clone() };
     state.expr_planners().get_or_insert_default().insert(0, Arc::new(operators));
-    let mut state = state.with_analyzer_rules(rules).with_optimizer_rules(optimizer::optimizer_rules()).build();
+    let mut state = state
+        .with_analyzer_rules(rules)
+        .with_optimizer_rules(optimizer::optimizer_rules())
+        .with_physical_optimizer_rules(optimizer::physical_rules())
+        .build();
     functions::register(&mut state, settings);
     aggregates::register(&mut state);
     state

@@ -221,13 +221,14 @@ fn lateral(join: &Join, number: usize) -> Result<Option<LogicalPlan>> {
     };
     let LogicalPlan::Subquery(subquery) = subquery else { return Ok(None) };
     let (columns, _) = references(&subquery.subquery, &join.left);
-    if columns.is_empty()
-        || !matches!(join.join_type, JoinType::Inner | JoinType::Left)
-        || is_simple(&subquery.subquery) && is_for_datafusion(join)
-    {
+    if columns.is_empty() || !matches!(join.join_type, JoinType::Inner | JoinType::Left) {
         return Ok(None);
     }
     let of_join = join.schema.columns().into_iter().map(Expr::Column);
+    if is_simple(&subquery.subquery) && is_for_datafusion(join) {
+        // Its rule adds columns without updating the joins above, which then prune the wrong ones.
+        return LogicalPlanBuilder::from(LogicalPlan::Join(join.clone())).project(of_join)?.build().map(Some);
+    }
     if join.join_type == JoinType::Inner && is_row_by_row(&subquery.subquery) {
         let outer = Outer::new(&join.left, join.left.schema().columns(), number, Rows::Each)?;
         let rows = outer.renamed(outer.with(&subquery.subquery)?, join.right.schema())?;

@@ -47,16 +47,17 @@ pub(crate) use checked::checked_operator;
 pub(crate) use conversions::{PostgresConversions, converted};
 pub(crate) use expand_array::rectangular;
 pub use input::bytea_of_text;
+pub(crate) use input::uuid_input;
 pub(crate) use keys::{
     chosen_by_key, comparison_key, float_of_sortable, has_key, has_sort_key, interval_of_sortable, representative,
-    sort_key, sortable_float, sortable_interval,
+    sort_key, sortable_float, sortable_interval, sorted_elements,
 };
 pub(crate) use lengths::PADDED_KEY;
 pub(crate) use number_casts::{number_cast, numeric_failure, numerics_of};
 pub(crate) use numbers::round_to_even;
 pub(crate) use numeric::{numeric_call, sum_of_array};
 pub(crate) use optional::optional;
-pub(crate) use overloads::{Type, bind, function as overloaded, parameters};
+pub(crate) use overloads::{Type, bind, check_texts, function as overloaded, parameters};
 pub use session::VERSION;
 #[cfg(test)]
 pub(crate) use text::texts;

@@ -5,9 +5,10 @@
 
 use std::cell::Cell;
 
+use datafusion::arrow::datatypes::DECIMAL128_MAX_PRECISION;
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, Result};
+use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{conjunction, merge_schema, split_binary};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator, when};
@@ -16,6 +17,7 @@ use daybook_value::NUMERIC;
 
 /// Each of these returns NULL if its first argument is NULL.
 const FALLIBLE: &[&str] = &[
+    "abs",
     "ln",
     "log",
     "log10",
@@ -155,14 +157,19 @@ fn is_fallible(expr: &Expr, schema: &DFSchema) -> bool {
         Expr::Cast(cast) => {
             !cast.field.data_type().is_string()
                 && cast.expr.any_column_refs()
-                && cast
-                    .expr
-                    .get_type(schema)
-                    .is_ok_and(|kind| kind.is_string() || kind.is_floating() && cast.field.data_type().is_integer())
+                && cast.expr.get_type(schema).is_ok_and(|kind| {
+                    let to = cast.field.data_type();
+                    kind.is_string()
+                        || to.is_integer() && (kind.is_floating() || kind.primitive_width() > to.primitive_width())
+                })
         }
         Expr::ScalarFunction(call) => match (call.name(), &call.args[..]) {
             ("divided" | "remainder" | "numeric_divided", [_, Expr::Literal(divisor, _), ..]) => {
                 divisor.to_string() == "0"
+            }
+            // A decimal result has room for all digits, unless its precision is the largest.
+            ("plus" | "minus" | "times", [_, _, Expr::Literal(result, _)]) => {
+                !matches!(result, ScalarValue::Decimal128(_, ..DECIMAL128_MAX_PRECISION, _))
             }
             ("number_cast", [value, Expr::Literal(to, _)]) if to.data_type() == NUMERIC => {
                 value.get_type(schema).is_ok_and(|kind| kind.is_string())

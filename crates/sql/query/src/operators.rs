@@ -8,7 +8,6 @@ use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, cast, lit};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::BinaryOperator::{self, Divide, Minus, Multiply, Plus, StringConcat};
 
-use crate::constants::beside_booleans;
 use crate::functions::{Type, bytea_of_text, overloaded};
 use crate::typing::STAND_IN;
 
@@ -28,9 +27,6 @@ impl ExprPlanner for Operators {
         }
         read_constant(&mut left, &op, &kinds[1]);
         read_constant(&mut right, &op, &kinds[0]);
-        if op != StringConcat {
-            beside_booleans(&mut [&mut left, &mut right], schema);
-        }
         Ok(match (&op, kinds) {
             (BinaryOperator::PGOverlap, _) => PlannerResult::Planned(array_has_any(left, right)),
             // The planner refuses a product with more than 38 decimal places.
@@ -88,7 +84,7 @@ fn read_constant(value: &mut Expr, op: &BinaryOperator, other: &DataType) {
     *value = match Type::of(other) {
         Type::Bytea => bytea_of_text(text).map_or_else(|| overloaded("bytea", "UTC").call(vec![lit(&**text)]), lit),
         Type::Array(_) => cast(value.clone(), other.clone()),
-        Type::Interval if *op != StringConcat => cast(value.clone(), other.clone()),
+        Type::Bool | Type::Interval if *op != StringConcat => cast(value.clone(), other.clone()),
         _ => return,
     };
 }

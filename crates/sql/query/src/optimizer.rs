@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
-use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{JoinType, NullEquality, Result};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
 use crate::dependencies::WholeKeysOnly;
 use crate::guarded_calls::GuardedCalls;
+use crate::typing::has_node;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 
@@ -20,6 +23,9 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
             "eliminate_cross_join" => rules.push(Arc::new(Restricted { rule, skips: has_inner_join_of_nulls })),
             "extract_equijoin_predicate" => rules.push(Arc::new(Restricted { rule, skips: joins_nulls })),
             "push_down_filter" => rules.push(Arc::new(Restricted { rule, skips: filters_a_total })),
+            "common_sub_expression_eliminate" => {
+                rules.push(Arc::new(Restricted { rule, skips: repeats_a_window_call }))
+            }
             "single_distinct_aggregation_to_group_by" => {
                 rules.push(Arc::new(GuardedCalls));
                 rules.push(Arc::new(Restricted { rule, skips: has_narrow_sum }));
@@ -34,6 +40,30 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
     rules
 }
 
+pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+    let mut rules = PhysicalOptimizer::new().rules;
+    // This finds columns by their unqualified names, so it can take `a.id` for `b.id`. The logical rule has already moved
+    // the filters, and no scan accepts a physical one.
+    rules.retain(|rule| !rule.name().starts_with("FilterPushdown"));
+    // This omits rows that `lag` with a negative offset reads.
+    rules.retain(|rule| rule.name() != "LimitPushPastWindows");
+    let joins = rules.iter().position(|rule| rule.name() == "join_selection");
+    rules.insert(joins.map_or(0, |at| at + 1), Arc::new(crate::outer_joins::HideConstants));
+    rules
+}
+
+/// Calls can become equal when constants are folded. They would be moved into a projection, which cannot compute them.
+fn repeats_a_window_call(plan: &LogicalPlan) -> bool {
+    has_node(plan, |mut node| {
+        let mut calls = Vec::new();
+        while let LogicalPlan::Window(window) = node {
+            calls.extend(window.window_expr.iter().map(|call| call.clone().unalias_nested().data));
+            node = &window.input;
+        }
+        (1..calls.len()).any(|at| calls[..at].contains(&calls[at]))
+    })
+}
+
 /// A join treats NULL alike in all its keys, so one on IS NOT DISTINCT FROM must not get further keys.
 fn joins_nulls(plan: &LogicalPlan) -> bool {
     matches!(plan, LogicalPlan::Join(join) if join.null_equality == NullEquality::NullEqualsNull)
@@ -41,15 +71,9 @@ fn joins_nulls(plan: &LogicalPlan) -> bool {
 
 /// Reordering inner joins would give all of them the same treatment of NULL.
 fn has_inner_join_of_nulls(plan: &LogicalPlan) -> bool {
-    let search = plan.apply_with_subqueries(|node| {
-        Ok(match node {
-            LogicalPlan::Join(join) if join.join_type == JoinType::Inner && joins_nulls(node) => {
-                TreeNodeRecursion::Stop
-            }
-            _ => TreeNodeRecursion::Continue,
-        })
-    });
-    matches!(search, Ok(TreeNodeRecursion::Stop))
+    has_node(plan, |node| {
+        joins_nulls(node) && matches!(node, LogicalPlan::Join(join) if join.join_type == JoinType::Inner)
+    })
 }
 
 /// A total has a row even without input, so not even a condition without columns can be moved below it.

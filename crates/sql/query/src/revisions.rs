@@ -29,6 +29,12 @@ pub fn revised_functions(plan: &LogicalPlan) -> BTreeSet<String> {
                     .replace("timezone", "timezone2"),
             );
         }
+        if let Expr::AggregateFunction(call) = expr
+            && call.params.distinct
+            && call.params.order_by.iter().any(|key| !key.asc)
+        {
+            names.insert(call.func.name().to_owned());
+        }
         Ok(TreeNodeRecursion::Continue)
     });
     names
@@ -47,12 +53,14 @@ fn is_revised(call: &ScalarFunction, node: &LogicalPlan) -> bool {
         "ln" | "log" | "log10" | "exp" | "power" | "asin" | "acos" | "acosh" | "atanh" => true,
         name if name.starts_with("regexp_") => true,
         "array_has_all" | "array_has_any" | "array_slice" => true,
+        "mode_of" | "quote_ident" => true,
+        "array_upper" | "array_lower" | "generate_subscripts" => may_be(1, |dimension| dimension != "1"),
         "array_element" => may_be(1, |subscript| subscript.starts_with('-')),
         "array_remove_all" => may_be(1, |element| element == "NULL"),
         "daybook_text" => has(0, |kind| kind.is_floating() || kind.is_nested()),
         "encode" => may_be(1, |format| format == "base64"),
         "format" => {
-            may_be(0, |template| template.contains('L'))
+            may_be(0, |template| template.contains(['L', 'I']))
                 || (1..call.args.len()).any(|at| has(at, |kind| !kind.is_string() && !kind.is_integer()))
         }
         "jsonb_get_path" | "jsonb_get_path_text" => {

@@ -25,10 +25,10 @@ use std::ops::ControlFlow;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
-    Ident, ObjectName, Query, Select, SelectItem, SetExpr, TableFactor, Value, ValueWithSpan,
+    Ident, ObjectName, Query, Select, SetExpr, TableFactor, Value, ValueWithSpan,
 };
 
-use crate::walk_ast::{EachRelation, Pass, walk};
+use crate::walk_ast::{EachRelation, Pass, visit_own_expressions, walk};
 use crate::{SqlError, operator_chains};
 pub(crate) use cast_labels::label_casts;
 pub(crate) use literals::array_elements;
@@ -115,14 +115,8 @@ impl Pass for Rewriter {
         let factors = select.from.iter().map(|from| &from.relation).chain(joined);
         self.elements.extend(factors.filter_map(from::name_of_elements));
         subqueries::as_values(&mut select.projection);
-        for item in &mut select.projection {
-            if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
-                && row_function(expr).is_some()
-            {
-                let inner = std::mem::replace(expr, Expr::Identifier(Ident::new("")));
-                *expr = call("unnest", vec![inner]);
-            }
-        }
+        let _ = visit_own_expressions(&mut select.projection, &mut expand_set);
+        let _ = visit_own_expressions(&mut select.group_by, &mut expand_set);
         ControlFlow::Continue(())
     }
 
@@ -172,9 +166,7 @@ impl Pass for Rewriter {
                 if let Err(error) = arguments::positional(function) {
                     return ControlFlow::Break(error);
                 }
-                if let Some(query) = subqueries::as_array(function) {
-                    *expr = Expr::Subquery(Box::new(query));
-                } else if let Some(other) = synonyms::function(function) {
+                if let Some(other) = subqueries::as_array(function).or_else(|| synonyms::function(function)) {
                     *expr = other;
                 }
                 if let Err(error) = casts::of_call(expr) {
@@ -189,7 +181,7 @@ impl Pass for Rewriter {
                     *column = table.clone();
                 }
             }
-            // Text is sorted in byte order regardless of the collation.
+            // Only collations that sort by bytes are accepted.
             Expr::Collate { expr: inner, .. } => *expr = std::mem::replace(inner, Expr::value(Value::Null)),
             Expr::BinaryOp { op, right, .. } => {
                 plain_operator(op);
@@ -259,11 +251,27 @@ fn field(root: &mut Expr, access: &[AccessExpr]) -> Option<Expr> {
         _ => None,
     };
     let names = access.iter().map(name).collect::<Option<Vec<_>>>()?;
-    let mut value = std::mem::replace(&mut **value, Expr::value(Value::Null));
-    if row_function(&value).is_some() {
-        value = call("unnest", vec![value]);
-    }
+    let value = std::mem::replace(&mut **value, Expr::value(Value::Null));
     Some(names.into_iter().fold(value, |value, name| call("get_field", vec![value, name])))
+}
+
+/// Turns the array that a set-returning function computes into rows. Operands are visited first.
+fn expand_set(expr: &mut Expr) -> Result<(), SqlError> {
+    if row_function(expr).is_some() {
+        *expr = call("unnest", vec![expr.clone()]);
+    } else if let Some(inner) = unnested(expr)
+        && let Some(set) = unnested(inner)
+        && row_function(set).is_some_and(|set| result_names::last(&set.name).as_deref() != Some("regexp_matches"))
+    {
+        // Stored views can have DataFusion's form, `unnest(generate_series(…))`.
+        *expr = inner.clone();
+    }
+    Ok(())
+}
+
+fn unnested(expr: &mut Expr) -> Option<&mut Expr> {
+    let Expr::Function(function) = expr else { return None };
+    if result_names::last(&function.name)? == "unnest" { arguments::values(function).pop() } else { None }
 }
 
 fn row_function(expr: &Expr) -> Option<&Function> {

@@ -15,7 +15,7 @@ use datafusion::logical_expr::{
 
 use crate::walk_plan::transform_plan;
 
-const ORDERED_AGGREGATES: [&str; 2] = ["array_agg", "string_agg"];
+pub(crate) const ORDERED_AGGREGATES: [&str; 2] = ["array_agg", "string_agg"];
 const POSITIONAL_FUNCTIONS: [&str; 7] =
     ["row_number", "ntile", "lag", "lead", "first_value", "last_value", "nth_value"];
 /// These would no longer treat all rows as peers if they had an order.

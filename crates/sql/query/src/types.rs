@@ -64,9 +64,7 @@ impl PostgresTypes {
             SqlType::Custom(name, arguments) if arguments.is_empty() => {
                 let Some(last) = name.0.last().and_then(|part| part.as_ident()) else { return Ok(None) };
                 match last.value.to_ascii_lowercase().as_str() {
-                    "name" | "bpchar" | "citext" | "xml" | "inet" | "cidr" | "text" | "regclass" | "regtype" => {
-                        DataType::Utf8
-                    }
+                    "name" | "bpchar" | "text" | "regclass" | "regtype" => DataType::Utf8,
                     "int2" => DataType::Int16,
                     "int4" => DataType::Int32,
                     "int8" | "oid" | "xid" => DataType::Int64,

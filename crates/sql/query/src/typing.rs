@@ -12,6 +12,7 @@ mod json;
 mod lists;
 mod numbers;
 mod padded;
+mod refusals;
 mod sets;
 mod stand_in;
 mod times;
@@ -19,28 +20,55 @@ mod times;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
-use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{Column, DFSchemaRef, Result};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{Column, DFSchemaRef, JoinConstraint, JoinType, NullEquality, Result};
 use datafusion::datasource::cte_worktable::CteWorkTable;
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    Aggregate, Distinct, Expr, Join, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, TableScan,
+    Aggregate, Distinct, Expr, Join, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, TableScan, Union,
 };
 
+use crate::constants::keep_uuid;
+use crate::subquery_order::Destination;
 use crate::walk_plan::transform_expr;
 use expressions::{comparable, key, order_keys};
 use numbers::narrowed;
-pub(crate) use numbers::{element, with_element};
+pub(crate) use numbers::{element, is_untyped, with_element};
 pub(crate) use stand_in::{STAND_IN, for_planner, source};
 
 /// Must run once, on a plan into which all views have been expanded.
-pub(crate) fn assign(plan: LogicalPlan) -> Result<LogicalPlan> {
-    Typing::default().plan(plan)
+pub(crate) fn assign(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
+    let is_catalog =
+        |node: &LogicalPlan| matches!(node, LogicalPlan::TableScan(scan) if scan.table_name.table().starts_with("pg_"));
+    let is_strict = matches!(destination, Destination::Client) && !has_node(&plan, is_catalog);
+    Typing { is_strict, ..Typing::default() }.plan(plan)
+}
+
+/// The names of the columns to which `USING` or `NATURAL` gives a wider type than that of the side that has their value.
+pub(crate) fn widened_by_using(plan: &LogicalPlan) -> Vec<String> {
+    let mut typing = Typing::default();
+    if has_node(plan, |node| matches!(node, LogicalPlan::Join(join) if join.join_constraint == JoinConstraint::Using)) {
+        // `assign` reports the errors. The order of subqueries decides whether a window frame is one.
+        let _ =
+            crate::subquery_order::preserve(plan.clone(), Destination::OuterQuery).and_then(|plan| typing.plan(plan));
+    }
+    typing.widened
+}
+
+pub(crate) fn has_node(plan: &LogicalPlan, test: fn(&LogicalPlan) -> bool) -> bool {
+    let search = plan.apply_with_subqueries(|node| {
+        Ok(if test(node) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+    });
+    matches!(search, Ok(TreeNodeRecursion::Stop))
 }
 
 #[derive(Default)]
 struct Typing {
+    /// Whether [`refusals`] apply. A materialized view is checked as a query when it is created, so that a new refusal does
+    /// not stop an existing one. The catalog is exempt, because it represents types such as `regproc` as text.
+    is_strict: bool,
+    widened: Vec<String>,
     /// The columns of the enclosing queries, innermost last.
     outer: Vec<DFSchemaRef>,
     /// The names and columns of the enclosing recursive queries.
@@ -80,13 +108,19 @@ impl Typing {
         }
         let node = node.map_expressions(|expr| self.expr(expr, &schema).map(Transformed::yes))?.data;
         self.outer.truncate(depth);
+        if self.is_strict {
+            refusals::node(&node, &schema)?;
+        }
         match node {
             LogicalPlan::Projection(own) => {
                 project(own.input, own.expr.into_iter().map(narrowed).collect(), own.schema.columns())
             }
             LogicalPlan::Aggregate(aggregate) => grouping::aggregate(aggregate),
             LogicalPlan::Window(window) => grouping::window(window),
-            LogicalPlan::Union(union) => sets::union(&union),
+            LogicalPlan::Union(mut union) => {
+                self.common_columns(&mut union.inputs)?;
+                Union::try_new_with_loose_types(union.inputs).map(LogicalPlan::Union)
+            }
             LogicalPlan::Distinct(Distinct::All(input)) => grouping::distinct(input),
             LogicalPlan::Distinct(Distinct::On(mut own)) => {
                 own.sort_expr.iter_mut().for_each(|order| order_keys(order, &schema));
@@ -129,11 +163,31 @@ impl Typing {
         }
         join.right = self.input(join.right)?;
         self.outer.truncate(depth);
+        // Only INTERSECT and EXCEPT are planned as such a join.
+        if join.null_equality == NullEquality::NullEqualsNull {
+            let mut sides = [join.left, join.right];
+            self.common_columns(&mut sides)?;
+            [join.left, join.right] = sides;
+        }
         let schema = Arc::new(merge_schema(&[&join.left, &join.right]));
         join.filter = join.filter.map(|filter| self.expr(filter, &schema)).transpose()?;
         for (left, right) in &mut join.on {
-            padded::check_alike([(&*left, &**join.left.schema()), (&*right, &**join.right.schema())])?;
+            let sides = [(&*left, &**join.left.schema()), (&*right, &**join.right.schema())];
+            padded::check_alike(sides)?;
+            if self.is_strict {
+                refusals::compared(sides.map(|(value, schema)| refusals::kind(value, schema)))?;
+            }
+            let [first, second] = sides.map(|(value, schema)| numbers::width(&numbers::type_of(value, schema)));
+            if join.join_constraint == JoinConstraint::Using
+                && if join.join_type == JoinType::Right { second < first } else { first < second }
+            {
+                self.widened.push(left.qualified_name().1);
+            }
             comparable(&mut [(left, join.left.schema()), (right, join.right.schema())])?;
+        }
+        // DataFusion requires the keys of USING to be columns.
+        if join.on.iter().any(|(left, right)| left.try_as_col().and(right.try_as_col()).is_none()) {
+            join.join_constraint = JoinConstraint::On;
         }
         LogicalPlan::Join(join).recompute_schema()
     }
@@ -170,8 +224,12 @@ impl Typing {
                 self.subquery(subquery)?;
                 self.outer.pop();
             }
+            if self.is_strict {
+                refusals::expression(&part, schema)?;
+            }
             let part = json::operators(padded::operands(part, schema)?, schema)?;
-            json::annotated(expressions::typed(part, schema)?, schema).map(lists::hidden).map(Transformed::yes)
+            let part = json::annotated(expressions::typed(part, schema)?, schema)?;
+            Ok(Transformed::yes(lists::hidden(keep_uuid(part, schema))))
         })?;
         Ok(typed.data)
     }

@@ -1,12 +1,12 @@
 //! Plans queries and caches the plans while they are valid.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
 use datafusion::common::ParamValues;
 use datafusion::common::metadata::ScalarAndMetadata;
-use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable, Limit, LogicalPlan};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::Query;
@@ -201,7 +201,8 @@ fn give_position(as_of: Option<&AsOf>, given: &mut Vec<Option<DataType>>) {
 /// The types of all parameters, and whether each was given or inferred.
 fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldRef>, bool), SqlError> {
     let found = plan.get_parameter_fields().map_err(to_sql_error)?;
-    let mut types = known;
+    let (mut types, computed) = (known, computed_parameters(plan)?);
+    let mut is_widened = false;
     for (name, field) in &found {
         let number = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
         let Some(number) = number.filter(|number| (1..=PARAMETERS_MAX).contains(number)) else {
@@ -211,9 +212,14 @@ fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldR
         types.resize(types.len().max(number), None);
         if types[number - 1].is_none() {
             types[number - 1].clone_from(field);
+            // A value keeps its own scale in the widest decimal. In a comparison, the column's type allows a lookup.
+            if computed.contains(name) && field.as_ref().is_some_and(|field| field.data_type().is_decimal()) {
+                types[number - 1] = Some(Arc::new(Field::new("", DataType::Decimal128(38, 10), true)));
+                is_widened = true;
+            }
         }
     }
-    let all_known = types.iter().all(Option::is_some);
+    let all_known = !is_widened && types.iter().all(Option::is_some);
     for (number, array) in arrays(plan)? {
         if let Some(open @ None) = types.get_mut(number - 1) {
             *open = Some(array);
@@ -226,6 +232,21 @@ fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldR
         Some(_) => field.unwrap_or_else(|| plain(DataType::Utf8)),
     };
     Ok((types.into_iter().map(settled).collect(), all_known))
+}
+
+/// The names of the parameters that are not only compared. In a typed plan, arithmetic consists of calls.
+fn computed_parameters(plan: &LogicalPlan) -> Result<HashSet<String>, SqlError> {
+    let mut names = HashSet::new();
+    let visited = visit_plan_expressions(plan, &mut |_, expr| match expr {
+        Expr::BinaryExpr(_) | Expr::InList(_) | Expr::Between(_) => Ok(TreeNodeRecursion::Continue),
+        _ => expr.apply_children(|operand| {
+            if let Expr::Placeholder(parameter) = operand {
+                names.insert(parameter.id.clone());
+            }
+            Ok(TreeNodeRecursion::Continue)
+        }),
+    });
+    visited.map(|_| names).map_err(to_sql_error)
 }
 
 /// Infers the parameter in `x = ANY($1)` as an array of the type of `x`.

@@ -6,9 +6,8 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::Transformed;
-use datafusion::common::{Column, DFSchema, JoinType, NullEquality, Result, TableReference, not_impl_err};
+use datafusion::common::{Column, DFSchema, JoinType, NullEquality, Result, ScalarValue, TableReference, not_impl_err};
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::logical_plan::{FetchType, SkipType};
 use datafusion::logical_expr::{
@@ -164,8 +163,13 @@ impl Outer {
             aggregate.aggr_expr.iter().zip(aggregate.schema.fields()).enumerate().map(|(at, (value, field))| {
                 let found = Expr::Column(Column::new(Some(side.as_str()), format!("v{at}")));
                 // For empty input, all aggregates except count are null.
-                let is_count = field.data_type() == &DataType::Int64 && value.to_string().starts_with("count(");
-                if is_count { datafusion::functions::expr_fn::coalesce(vec![found, lit(0_i64)]) } else { found }
+                let name = value.to_string();
+                match ScalarValue::new_zero(field.data_type()) {
+                    Ok(zero) if name.starts_with("count(") || name.starts_with("regr_count(") => {
+                        datafusion::functions::expr_fn::coalesce(vec![found, lit(zero)])
+                    }
+                    _ => found,
+                }
             });
         let values = named(values.collect(), &aggregate.schema);
         all.project(self.own().chain(values))?.build()

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, Int32Array, Int64Array, ListArray, StructArray};
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, Int32Array, Int64Array, ListArray, StructArray, new_empty_array,
+};
 use datafusion::arrow::buffer::OffsetBuffer;
-use datafusion::arrow::compute::cast;
+use datafusion::arrow::compute::kernels::{cmp::distinct, zip::zip};
+use datafusion::arrow::compute::{cast, is_null, nullif};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Fields};
 use datafusion::common::Result;
 use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
@@ -19,6 +22,13 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let number: super::Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::Int64, true)));
     let any_two = Signature::any(2, Volatility::Immutable);
     vec![
+        Function::new(
+            "daybook_or_empty",
+            any.clone(),
+            |args, _| Ok(Arc::clone(&args.arg_fields[0])),
+            |args, _| or_empty(&args),
+        )
+        .build(),
         Function::new("_pg_expandarray", any, returns, |args, _| expand(&args)).build(),
         Function::new("generate_subscripts", any_two.clone(), numbers, |args, _| subscripts(&args)).build(),
         Function::new("array_upper", any_two.clone(), number, |args, _| bounds(&args, |length| length)).build(),
@@ -40,7 +50,7 @@ pub(crate) fn rectangular(arrays: Expr) -> Expr {
             if lengths.len() > 1 || lengths.contains(&0) {
                 return Err(super::failure(
                     "2202E",
-                    "array_agg needs arrays of one length that are not NULL or empty; use jsonb_agg",
+                    "the arrays inside an array must have one length, and must not be NULL or empty; use jsonb",
                 ));
             }
         }
@@ -65,10 +75,30 @@ fn item() -> FieldRef {
     Arc::new(Field::new_list_field(DataType::Struct(parts()), true))
 }
 
-/// The array of each row.
+/// Replaces NULL by an empty array.
+fn or_empty(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
+    let arrays = args.args[0].to_array(args.number_rows)?;
+    let DataType::List(item) = arrays.data_type() else { return Ok(ColumnarValue::Array(arrays)) };
+    let empty = ListArray::try_new(
+        Arc::clone(item),
+        OffsetBuffer::new_zeroed(arrays.len()),
+        new_empty_array(item.data_type()),
+        None,
+    )?;
+    Ok(ColumnarValue::Array(zip(&is_null(&arrays)?, &empty, &arrays)?))
+}
+
+/// The array of each row, or NULL if a second argument names another dimension than the first.
 fn lists(args: &ScalarFunctionArgs) -> Result<ListArray> {
-    let numbers = DataType::List(Arc::new(Field::new_list_field(DataType::Int32, true)));
-    Ok(cast(&args.args[0].to_array(args.number_rows)?, &numbers)?.as_list::<i32>().clone())
+    let mut lists = args.args[0].to_array(args.number_rows)?;
+    if args.args.len() == 1 || !matches!(lists.data_type(), DataType::List(_)) {
+        lists = cast(&lists, &DataType::new_list(DataType::Int32, true))?;
+    }
+    if let Some(dimensions) = args.args.get(1) {
+        let dimensions = cast(&dimensions.to_array(args.number_rows)?, &DataType::Int64)?;
+        lists = nullif(&lists, &distinct(&dimensions, &Int64Array::new_scalar(1))?)?;
+    }
+    Ok(lists.as_list::<i32>().clone())
 }
 
 /// Applies `bound` to the length of each non-empty array.

@@ -13,17 +13,26 @@ use super::text::texts_of;
 use crate::types::uuid_field;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    let any = || Signature::any(1, Volatility::Immutable);
     vec![
-        Function::new("uuid_in", any(), |_, _| Ok(Arc::new(uuid_field("uuid"))), |args, _| uuid_in(&args)).build(),
+        uuid_input(),
         Function::new(
             "bytea_in",
-            any(),
+            Signature::any(1, Volatility::Immutable),
             |_, _| Ok(Arc::new(Field::new("bytea", DataType::Binary, true))),
             |args, _| bytea_in(&args),
         )
         .build(),
     ]
+}
+
+pub(crate) fn uuid_input() -> Arc<ScalarUDF> {
+    Function::new(
+        "uuid_in",
+        Signature::any(1, Volatility::Immutable),
+        |_, _| Ok(Arc::new(uuid_field("uuid"))),
+        |args, _| uuid_in(&args),
+    )
+    .build()
 }
 
 fn uuid_in(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {

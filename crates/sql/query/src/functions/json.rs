@@ -13,6 +13,7 @@ use daybook_value::Json;
 use super::overloads::{Answer, Datum, Row, Table};
 use crate::SqlError;
 pub(super) use build::check_keys;
+pub(super) use order::key as order_key;
 
 pub(super) const TABLES: [Table; 5] = [JSONB, JSON, build::TABLE, edit::TABLE, path::TABLE];
 

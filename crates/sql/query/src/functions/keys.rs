@@ -1,23 +1,24 @@
-//! Comparison keys for the types in which equal values can differ: 1.0 and 1.00, or `1 day` and `24 hours`.
+//! Comparison keys for the types in which equal values can differ: 1.0 and 1.00, 0 and -0, or `1 day` and `24 hours`.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, BinaryArray, BooleanArray, IntervalMonthDayNanoArray, StructArray, make_comparator,
+    Array, ArrayRef, AsArray, BinaryArray, BooleanArray, IntervalMonthDayNanoArray, ListArray, StructArray,
+    UInt32Array, make_comparator,
 };
 use datafusion::arrow::compute::kernels::{numeric::add, zip::zip};
-use datafusion::arrow::compute::{SortOptions, nullif};
+use datafusion::arrow::compute::{SortOptions, cast, nullif, take};
 use datafusion::arrow::datatypes::{
     DataType, Field, FieldRef, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
 };
 use datafusion::arrow::row::{RowConverter, SortField};
 use datafusion::common::{Result, ScalarValue};
-use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, Signature, Volatility};
+use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, Signature, SortExpr, Volatility, lit};
 use daybook_value::{NUMERIC, Numeric};
 
 use super::number_casts::map_elements;
-use super::{Call, Function, Returns};
+use super::{Call, Function, Returns, json};
 
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 const DAY_NANOS: i128 = 86_400_000_000_000;
@@ -38,14 +39,16 @@ pub(crate) fn comparison_key(value: Expr) -> Expr {
     )
 }
 
-/// Whether Arrow sorts the type differently: it also puts -0 before 0, and NULL first inside arrays and rows.
+/// Whether Arrow sorts the type differently: it also puts NULL first inside arrays and rows.
 pub(crate) fn has_sort_key(kind: &DataType) -> bool {
-    has_key(kind) || kind.is_floating() || matches!(kind, DataType::List(_) | DataType::Struct(_))
+    has_key(kind) || matches!(kind, DataType::List(_) | DataType::Struct(_))
 }
 
 pub(crate) fn sort_key(value: Expr) -> Expr {
     let returns: Returns = |args, _| {
         Ok(match key_field(&args.arg_fields[0]) {
+            // A RANGE frame computes with the key.
+            _ if args.arg_fields[0].data_type().is_floating() => Arc::clone(&args.arg_fields[0]),
             field if field.data_type().is_nested() => Arc::new(Field::new("key", DataType::Binary, true)),
             field => field,
         })
@@ -75,12 +78,42 @@ pub(crate) fn chosen_by_key(name: &str, values: Vec<Expr>) -> Expr {
     function.with_setting(name).build().call(values)
 }
 
-fn sort_keys(values: &ArrayRef) -> Result<ArrayRef> {
+/// Sorts the elements of each array, by default in ascending order.
+pub(crate) fn sorted_elements(arrays: Expr, order: Option<&SortExpr>, is_jsonb: bool) -> Expr {
+    let flags = [order.is_some_and(|order| !order.asc), order.is_some_and(|order| order.nulls_first), is_jsonb];
+    let arguments = [arrays].into_iter().chain(flags.map(lit)).collect();
+    call(
+        "sorted_elements",
+        arguments,
+        |args, _| Ok(Arc::clone(&args.arg_fields[0])),
+        |args, _| {
+            let [descending, nulls_first, is_jsonb] =
+                [1, 2, 3].map(|at| matches!(args.args[at], ColumnarValue::Scalar(ScalarValue::Boolean(Some(true)))));
+            let (item, offsets, values, nulls) = first(&args)?.as_list::<i32>().clone().into_parts();
+            let keys: ArrayRef = match values.as_string_opt::<i32>().filter(|_| is_jsonb) {
+                Some(texts) => Arc::new(
+                    texts.iter().map(|text| Some(json::order_key(&json::parse(text?).ok()?))).collect::<BinaryArray>(),
+                ),
+                None => sort_keys(&values)?,
+            };
+            let compare = make_comparator(&keys, &keys, SortOptions { descending, nulls_first })?;
+            let mut places: Vec<_> = (0..values.len() as u32).collect();
+            for ends in offsets.windows(2) {
+                places[ends[0] as usize..ends[1] as usize]
+                    .sort_by(|one, other| compare(*one as usize, *other as usize));
+            }
+            let values = take(&values, &UInt32Array::from(places), None)?;
+            Ok(ColumnarValue::Array(Arc::new(ListArray::try_new(item, offsets, values, nulls)?)))
+        },
+    )
+}
+
+pub(super) fn sort_keys(values: &ArrayRef) -> Result<ArrayRef> {
+    if values.data_type().is_floating() {
+        return Ok(add(values, &ScalarValue::new_zero(values.data_type())?.to_scalar()?)?);
+    }
     let keys = keys(values)?;
     let kind = keys.data_type().clone();
-    if kind.is_floating() {
-        return Ok(add(&keys, &ScalarValue::new_zero(&kind)?.to_scalar()?)?);
-    }
     if !kind.is_nested() {
         return Ok(keys);
     }
@@ -184,6 +217,7 @@ fn key_type(kind: &DataType) -> DataType {
         DataType::List(item) => DataType::List(key_field(item)),
         DataType::Struct(fields) => DataType::Struct(fields.iter().map(key_field).collect()),
         _ if *kind == NUMERIC || *kind == INTERVAL => DataType::Binary,
+        _ if kind.is_floating() => DataType::Int64,
         _ => kind.clone(),
     }
 }
@@ -191,6 +225,10 @@ fn key_type(kind: &DataType) -> DataType {
 fn keys(values: &ArrayRef) -> Result<ArrayRef> {
     Ok(match key_type(values.data_type()) {
         kind if kind == *values.data_type() => Arc::clone(values),
+        DataType::Int64 => {
+            let key = |value: f64| if value.is_nan() { i64::MAX } else { flipped((value + 0.0).to_bits() as i64) };
+            Arc::new(cast(values, &DataType::Float64)?.as_primitive::<Float64Type>().unary::<_, Int64Type>(key))
+        }
         DataType::List(item) => map_elements(values, &item, &keys)?,
         DataType::Struct(fields) => {
             let columns = values.as_struct().columns().iter().map(keys).collect::<Result<_>>()?;

@@ -59,7 +59,7 @@ fn interpolated(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
 fn mode(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
     let lists = args.args[0].to_array(args.number_rows)?;
     pick(lists.as_list::<i32>(), |_, values, known| {
-        let groups = partition(&[values.slice(known.start, known.len())])?.ranges();
+        let groups = partition(&[super::keys::sort_keys(&values.slice(known.start, known.len()))?])?.ranges();
         // `max_by_key` returns the last maximum, so iterate in reverse.
         let largest = groups.into_iter().rev().max_by_key(ExactSizeIterator::len);
         Ok(largest.map(|group| known.start + group.start))

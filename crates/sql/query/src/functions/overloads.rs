@@ -85,6 +85,21 @@ pub(crate) fn bind(call: &mut ScalarFunction, schema: &DFSchema) -> Result<()> {
     Ok(())
 }
 
+/// Refuses a `text` where the function takes a time or a number. In `given`, string constants have the type `Null`.
+pub(crate) fn check_texts(call: &ScalarFunction, given: &[Type]) -> Result<()> {
+    let own = call.func.inner().downcast_ref::<Overloaded>();
+    let Some(overload) = own.and_then(|own| choose(own.name, given).ok()) else { return Ok(()) };
+    for (given, Parameter { kind, .. }) in given.iter().zip(overload.each_parameter()) {
+        if *given == Type::Text && (kind.is_temporal() || (Type::Bool..=Type::Numeric).contains(kind)) {
+            return Err(super::failure(
+                "42883",
+                format!("{} does not accept text here; cast it to a type such as {kind}", call.name()),
+            ));
+        }
+    }
+    Ok(())
+}
+
 pub(crate) struct Parameter {
     pub label: &'static str,
     /// The text of the value.

@@ -14,6 +14,20 @@ use daybook_value::{Cells, Zone, write_text};
 use super::Function;
 use super::json::time_zone;
 
+/// The key words that cannot be used as every kind of name (appendix C of PostgreSQL's documentation).
+const KEY_WORDS: &str = "\
+    all analyse analyze and any array as asc asymmetric authorization between bigint binary bit boolean both case \
+    cast char character check coalesce collate collation column concurrently constraint create cross current_catalog \
+    current_date current_role current_schema current_time current_timestamp current_user dec decimal default \
+    deferrable desc distinct do else end except exists extract false fetch float for foreign freeze from full grant \
+    greatest group grouping having ilike in initially inner inout int integer intersect interval into is isnull join \
+    lateral leading least left like limit localtime localtimestamp national natural nchar none normalize not notnull \
+    null nullif numeric offset on only or order out outer overlaps overlay placing position precision primary real \
+    references returning right row select session_user setof similar smallint some substring symmetric table \
+    tablesample then time timestamp to trailing treat trim true union unique user using values varchar variadic \
+    verbose when where window with xmlattributes xmlconcat xmlelement xmlexists xmlforest xmlnamespaces xmlparse \
+    xmlpi xmlroot xmlserialize xmltable";
+
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let text = Function::new(
         "daybook_text",
@@ -66,7 +80,7 @@ fn over_text(name: &'static str, call: super::Call) -> Arc<ScalarUDF> {
 
 pub(super) fn quote_ident(text: &str) -> String {
     let plain = |(at, c): (usize, char)| c == '_' || c.is_ascii_lowercase() || (at > 0 && c.is_ascii_digit());
-    if !text.is_empty() && text.chars().enumerate().all(plain) {
+    if !text.is_empty() && text.chars().enumerate().all(plain) && !KEY_WORDS.split(' ').any(|word| word == text) {
         text.to_owned()
     } else {
         format!("\"{}\"", text.replace('"', "\"\""))

@@ -14,6 +14,24 @@ pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
     {
         **inner = Expr::Array(Array { elem: super::literals::array(text)?, named: true });
     }
+    // The planner would neither parse nor truncate these elements.
+    if let Expr::Cast { expr: inner, data_type: DataType::Array(ArrayElemTypeDef::SquareBracket(item, _)), .. } = expr
+        && (matches!(**item, DataType::Uuid | DataType::Bytea) || length(item).is_some())
+    {
+        match &mut **inner {
+            Expr::Array(array) if !array.elem.iter().any(|element| matches!(element, Expr::Array(_))) => {
+                for element in &mut array.elem {
+                    *element = super::synonyms::cast(element.clone(), (**item).clone());
+                    rewrite(element);
+                }
+            }
+            other if is_literal(other) || **item == DataType::Uuid => {}
+            _ => {
+                return Err(SqlError::unsupported(format!("only ARRAY[…] can be cast to {item}[]"))
+                    .with_hint("cast each element"));
+            }
+        }
+    }
     if let Expr::Cast { data_type: DataType::Array(ArrayElemTypeDef::SquareBracket(item, _)), .. } = &*expr
         && matches!(**item, DataType::JSON | DataType::JSONB)
     {

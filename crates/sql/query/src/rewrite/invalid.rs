@@ -27,9 +27,25 @@ impl Pass for Invalid {
         flow(check_select(select))
     }
 
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
+        flow(match factor {
+            TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
+                Err(SqlError::unsupported("TABLESAMPLE is not supported").with_hint("write WHERE random() < 0.1"))
+            }
+            _ => Ok(()),
+        })
+    }
+
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         flow(match expr {
             Expr::Function(function) => check_call(function),
+            Expr::Case { .. } => refuse_sets(expr, "CASE"),
+            Expr::Collate { collation, .. }
+                if !matches!(last(collation).as_deref(), Some("C" | "POSIX" | "default" | "ucs_basic")) =>
+            {
+                Err(SqlError::unsupported(format!("collation {collation} is not supported"))
+                    .with_hint("text is sorted by bytes; omit COLLATE"))
+            }
             Expr::Like { pattern, escape_char: None, .. } | Expr::ILike { pattern, escape_char: None, .. }
                 if super::literals::string(pattern).is_some_and(|text| text.replace("\\\\", "").ends_with('\\')) =>
             {
@@ -49,6 +65,7 @@ fn flow(checked: Result<(), SqlError>) -> ControlFlow<SqlError> {
 }
 
 fn check_query(query: &mut Query) -> Result<(), SqlError> {
+    check_random(query)?;
     refuse_sets(&mut query.order_by, "ORDER BY")?;
     if let SetExpr::Values(values) = &mut *query.body {
         refuse_sets(values, "VALUES")?;
@@ -61,7 +78,26 @@ fn check_query(query: &mut Query) -> Result<(), SqlError> {
         .try_for_each(check_recursion)
 }
 
+/// A WITH query is computed once for each reference, so each would get other random values.
+fn check_random(query: &mut Query) -> Result<(), SqlError> {
+    let mut random: Vec<String> = Vec::new();
+    for named in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
+        let mut is_random = random.iter().any(|name| reads(&mut *named.query, name));
+        crate::visit_expressions(&mut named.query, &mut |expr| {
+            is_random |= matches!(expr, Expr::Function(call) if matches!(last(&call.name).as_deref(), Some("random" | "gen_random_uuid")));
+        });
+        random.extend(is_random.then(|| folded(&named.alias.name)));
+    }
+    random.into_iter().find(|name| references(query, name) > 1).map_or(Ok(()), |name| {
+        Err(SqlError::unsupported(format!("the WITH query \"{name}\" has random values and can be read only once"))
+            .with_hint("derive the values from a column, as in md5(id::text)"))
+    })
+}
+
 fn check_select(select: &mut Select) -> Result<(), SqlError> {
+    refuse_sets(&mut select.selection, "WHERE")?;
+    refuse_sets(&mut select.having, "HAVING")?;
+    refuse_sets(&mut select.distinct, "DISTINCT ON")?;
     let mut names = Vec::new();
     select.from.iter().for_each(|table| relation_names(table, &mut names));
     names.sort();
@@ -111,8 +147,11 @@ fn check_call(function: &mut Function) -> Result<(), SqlError> {
             format!("OVER specified, but {name} is not a window function nor an aggregate function"),
         ));
     }
-    if function.over.is_some() || matches!(&*name, "count" | "min" | "max") || name.ends_with("_agg") {
-        refuse_sets(&mut function.args, "an aggregate or window call")?;
+    if function.over.is_some()
+        || matches!(&*name, "coalesce" | "count" | "min" | "max" | "sum" | "avg")
+        || name.ends_with("_agg")
+    {
+        refuse_sets(&mut function.args, &name)?;
     }
     let FunctionArguments::List(list) = &function.args else { return Ok(()) };
     if name == "count" && list.args.is_empty() {
@@ -181,10 +220,16 @@ fn check_recursion(named: &mut Cte) -> Result<(), SqlError> {
 }
 
 fn reads(node: &mut impl VisitMut, name: &str) -> bool {
-    let mut is_found = false;
+    references(node, name) > 0
+}
+
+fn references(node: &mut impl VisitMut, name: &str) -> usize {
+    let mut count = 0;
     let _ = walk(
         node,
-        &mut EachRelation(&mut |relation| is_found |= relation.0.len() == 1 && last(relation).as_deref() == Some(name)),
+        &mut EachRelation(&mut |relation| {
+            count += usize::from(relation.0.len() == 1 && last(relation).as_deref() == Some(name))
+        }),
     );
-    is_found
+    count
 }

@@ -20,8 +20,13 @@ use crate::provider::Provider;
 use crate::walk_ast::{Pass, walk};
 
 /// Expects that every computed column has an alias. `is_retry` is set if the planner has reported an ambiguous name.
-pub(crate) fn resolve_names(query: &mut Query, provider: &Provider<'_>, is_retry: bool) -> Result<(), SqlError> {
-    Resolver { provider, is_retry, with: vec![], scopes: vec![], merges: 0 }.query(query, false).map(drop)
+pub(crate) fn resolve_names(
+    query: &mut Query,
+    provider: &Provider<'_>,
+    is_retry: bool,
+    widened: &[String],
+) -> Result<(), SqlError> {
+    Resolver { provider, is_retry, widened, with: vec![], scopes: vec![], merges: 0 }.query(query, false).map(drop)
 }
 
 /// The names of a relation's columns, or `None` if only the planner can determine them.
@@ -30,6 +35,8 @@ type ColumnNames = Option<Vec<String>>;
 struct Resolver<'a> {
     provider: &'a Provider<'a>,
     is_retry: bool,
+    /// The names of the merged columns that must be converted to the common type of both sides.
+    widened: &'a [String],
     /// The visible WITH queries, innermost last.
     with: Vec<(String, ColumnNames)>,
     /// The visible FROM clauses, innermost last.

@@ -179,27 +179,20 @@ fn counted(query: &Query) -> Option<Query> {
     Some(query)
 }
 
-/// `ARRAY(SELECT x …)` as the scalar subquery `(SELECT array_agg(x) …)`.
-pub(super) fn as_array(function: &mut Function) -> Option<Query> {
-    let is_array = function.name.to_string().eq_ignore_ascii_case("array");
-    let FunctionArguments::Subquery(query) = &mut function.args else { return None };
-    if !is_array || query.limit_clause.is_some() {
+/// `ARRAY(SELECT …)` as an `array_agg` over that subquery, which keeps its order.
+pub(super) fn as_array(function: &Function) -> Option<Expr> {
+    let FunctionArguments::Subquery(rows) = &function.args else { return None };
+    if !function.name.to_string().eq_ignore_ascii_case("array") {
         return None;
     }
-    let mut query = (**query).clone();
-    let by_itself = query.order_by.take().map(|order| order.to_string());
-    if by_itself.as_deref().is_some_and(|order| order.trim() != "ORDER BY 1") {
-        return None;
-    }
+    let mut query = parse_query(
+        "SELECT array_agg(daybook_element) AS daybook_elements FROM (SELECT 1) AS daybook_array (daybook_element)",
+    )
+    .ok()?;
     let SetExpr::Select(select) = &mut *query.body else { return None };
-    let [SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }] = &mut select.projection[..] else {
-        return None;
-    };
-    let item = call("array_agg", vec![expr.clone()]);
-    let item = if by_itself.is_some() { call("array_sort", vec![item]) } else { item };
-    let item = call("coalesce", vec![item, call("make_array", vec![])]);
-    select.projection = vec![SelectItem::ExprWithAlias { expr: item, alias: Ident::new("array") }];
-    Some(query)
+    let TableFactor::Derived { subquery, .. } = &mut select.from.first_mut()?.relation else { return None };
+    subquery.clone_from(rows);
+    Some(call("daybook_or_empty", vec![Expr::Subquery(Box::new(query))]))
 }
 
 fn is_system(factor: &TableFactor) -> bool {

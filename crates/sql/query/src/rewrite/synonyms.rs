@@ -1,9 +1,9 @@
 //! Translates names and syntax that differ between PostgreSQL and DataFusion.
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, CastKind, DataType, ExactNumberInfo, Expr, Function, FunctionArg, FunctionArgExpr,
-    FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident, LimitClause, ObjectNamePart, Query,
-    TimezoneInfo, UnaryOperator, Value,
+    BinaryOperator, CastKind, DataType, DuplicateTreatment, ExactNumberInfo, Expr, Function, FunctionArg,
+    FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident, LimitClause,
+    ObjectNamePart, Query, TimezoneInfo, UnaryOperator, Value,
 };
 
 use super::call;
@@ -116,6 +116,12 @@ fn gathered(function: &Function, name: &str) -> Option<Expr> {
         _ => None,
     });
     let values = values.collect::<Option<Vec<_>>>()?;
+    // The values are compared and sorted before they become JSON.
+    if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) && values.len() == 1 {
+        gather.name = vec![Ident::new("array_agg")].into();
+        let all = call("to_jsonb", vec![Expr::Function(gather)]);
+        return Some(if name == "json_agg" { call("json_in", vec![all]) } else { all });
+    }
     let (each, whole) = match name {
         "json_agg" => ("json_item", "json_of_items"),
         "jsonb_agg" => ("to_jsonb", "jsonb_of_items"),

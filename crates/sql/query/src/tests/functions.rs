@@ -35,10 +35,26 @@ fn calls_that_would_give_another_answer_are_refused() {
         ("jsonb_path_query('{}', '$.keyvalue()')", "0A000"),
         ("to_json(r) FROM t AS r(x, y, z)", "42703"),
         ("chr(0)", "22023"),
+        ("* FROM (WITH r AS (SELECT random()) SELECT 1 FROM r, r AS o) s", "0A000"),
+        ("CASE WHEN 1 THEN 1 END", "42883"),
+        ("ARRAY['1'::jsonb] = ARRAY['1.0'::jsonb]", "0A000"),
+        ("DISTINCT ROW('1'::jsonb, 1)", "0A000"),
+        ("unnest(ARRAY[[1], [2]])", "0A000"),
+        ("(ARRAY[[1], [2]])[1]", "0A000"),
+        ("string_agg(b::bytea, ',') FROM t", "42883"),
+        ("'a' < 'B' COLLATE \"en_US\"", "0A000"),
+        ("* FROM t TABLESAMPLE SYSTEM (0)", "0A000"),
     ] {
         let answer = rows_in(&context, &format!("SELECT {select}"));
         assert_eq!(answer.map_err(|error| error.sqlstate), Err(sqlstate), "{select}");
     }
+}
+
+#[test]
+fn an_existing_view_can_compare_text_with_a_number() {
+    let (context, select) = (context("UTC"), "SELECT a FROM t WHERE b > 1");
+    assert_eq!(context.plan(select).unwrap_err().sqlstate, "42804");
+    context.maintainable(select).unwrap();
 }
 
 #[test]

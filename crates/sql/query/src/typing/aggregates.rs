@@ -18,9 +18,10 @@ use super::expressions::{key, operands, order_keys};
 use super::numbers::{Class, class, convert, decimal, digits, narrowed, type_of, unify};
 use super::{json, named};
 use crate::aggregates::{NUMERIC_SUM, accurate, spread};
+use crate::constants::is_uuid;
 use crate::functions::{
     Type, checked_operator, failure, float_of_sortable, has_sort_key, interval_of_sortable, number_cast, numeric_call,
-    rectangular, sortable_float, sortable_interval, sum_of_array,
+    rectangular, sortable_float, sortable_interval, sorted_elements, sum_of_array, uuid_input,
 };
 
 /// A sum has this many more digits than its argument.
@@ -66,6 +67,22 @@ impl<'a> Calls<'a> {
         let kind = type_of(&value, schema);
         let given = Type::of_expr(&value, schema);
         match (name.as_str(), class(&kind)) {
+            ("array_agg", _)
+                if is_distinct && (given == Type::Jsonb || has_sort_key(&kind) && class(&kind).is_none()) =>
+            {
+                // With DISTINCT, the aggregate itself can sort only by the bytes of its argument.
+                let order =
+                    if let Expr::AggregateFunction(own) = &call { own.params.order_by.first().cloned() } else { None };
+                let all = sorted_elements(self.part(call, column), order.as_ref(), given == Type::Jsonb);
+                return Ok(if matches!(given, Type::Array(_)) {
+                    rectangular(all)
+                } else {
+                    json::with_type(all, &Type::Array(given.into()))
+                });
+            }
+            ("lag" | "lead" | "first_value" | "last_value" | "nth_value", _) if is_uuid(&value, schema) => {
+                return Ok(uuid_input().call(vec![self.part(call, column)]));
+            }
             ("array_agg", _) if given.is_json() => {
                 return Ok(json::with_type(self.part(call, column), &Type::Array(given.into())));
             }
@@ -206,11 +223,13 @@ fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
         ));
     }
     if frame.units == WindowFrameUnits::Range
-        && params
-            .order_by
-            .iter()
-            .map(|order| (type_of(&order.expr, schema), json::is_jsonb(&order.expr, schema)))
-            .any(|(kind, is_jsonb)| is_jsonb || has_sort_key(&kind) && !kind.is_floating())
+        && params.order_by.iter().map(|order| (type_of(&order.expr, schema), json::is_jsonb(&order.expr, schema))).any(
+            |(kind, is_jsonb)| {
+                is_jsonb
+                    || matches!(Type::of(&kind), Type::Time | Type::Bytea)
+                    || has_sort_key(&kind) && !kind.is_floating()
+            },
+        )
     {
         if has_distance {
             return Err(failure(

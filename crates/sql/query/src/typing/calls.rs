@@ -5,16 +5,17 @@ use std::mem::take;
 use datafusion::arrow::datatypes::DataType::{self, Float64, Int32, Utf8};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions::math::log10;
+use datafusion::functions_nested::expr_fn::cardinality;
 use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{Expr, cast};
+use datafusion::logical_expr::{Expr, cast, lit, when};
 use daybook_value::NUMERIC;
 
 use super::expressions::{keyed_type, operands};
 use super::numbers::{
-    Class, class, common, convert, convert_all, decimal, digits, for_operator, number_types, type_of, unify,
+    Class, class, common, convert, convert_all, decimal, digits, for_operator, narrowed, number_types, type_of, unify,
 };
 use super::{element, with_element};
-use crate::functions::{chosen_by_key, comparison_key, failure, has_key, numeric_call, round_to_even};
+use crate::functions::{chosen_by_key, comparison_key, failure, has_key, numeric_call, rectangular, round_to_even};
 
 /// These return or write their arguments, whatever the type. So do the functions for JSON.
 const ANY_TYPE: &[&str] = &[
@@ -42,6 +43,23 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
     let kinds: Vec<_> = args.iter().map(|value| type_of(value, schema)).collect();
     let widest = kinds.iter().filter_map(class).max();
     match name {
+        "daybook_widened" | "daybook_either" if args.len() == 2 => {
+            // An inner join takes the side that needs no conversion, which decides the scale.
+            let is_second = name == "daybook_either" && kinds[0] != NUMERIC && kinds[1] == NUMERIC;
+            unify(&mut operands(&mut *args, schema))?;
+            return Ok(Some(args.swap_remove(is_second.into())));
+        }
+        "make_array" if kinds.iter().any(|kind| matches!(kind, DataType::List(_))) => {
+            unify(&mut operands(&mut *args, schema))?;
+            return Ok(Some(rectangular(call.func.call(take(args)))));
+        }
+        "array_ndims" if args.len() == 1 => {
+            let has_elements = cardinality(args[0].clone()).gt(lit(0));
+            return when(has_elements, call.func.call(take(args))).end().map(Some);
+        }
+        "to_hex" if matches!(&args[..], [value] if type_of(&narrowed(value.clone()), schema) == Int32) => {
+            args[0] = cast(take(&mut args[0]), DataType::Int64) & lit(i64::from(u32::MAX));
+        }
         "coalesce" | "nvl" | "make_array" | "array_append" | "array_prepend" | "array_concat" => {
             unify(&mut operands(args, schema))?
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::functions::core::expr_ext::FieldAccessor;
 use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
 use datafusion::logical_expr::{
     BinaryExpr, Expr, LogicalPlanBuilder, Operator, SortExpr, Subquery, binary_expr, cast, lit,
@@ -17,7 +18,7 @@ use super::numbers::{
     type_of, unify,
 };
 use super::{STAND_IN, calls, columns, element, json, times, with_element};
-use crate::constants::is_comparison;
+use crate::constants::{is_comparison, read_strings};
 use crate::functions::{
     checked_operator, converted, failure, has_key, has_sort_key, numeric_call, overloaded, sort_key,
 };
@@ -70,6 +71,20 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
         Expr::Like(like) if type_of(&like.expr, schema) == NUMERIC => {
             return Err(failure("42883", "LIKE does not accept a number; cast it to text"));
         }
+        // A row is NULL if all its columns are, and NOT NULL if none is.
+        Expr::IsNull(row) | Expr::IsNotNull(row) => {
+            if let DataType::Struct(fields) = type_of(row, schema) {
+                let row = (**row).clone();
+                let all = |test: fn(Expr) -> Expr| {
+                    fields.iter().map(|field| test(row.clone().field(field.name()))).fold(lit(true), Expr::and)
+                };
+                return Ok(if matches!(expr, Expr::IsNull(_)) {
+                    expr.or(all(Expr::is_null))
+                } else {
+                    expr.and(all(Expr::is_not_null))
+                });
+            }
+        }
         Expr::Between(own) => {
             comparable(&mut [(&mut own.expr, schema), (&mut own.low, schema), (&mut own.high, schema)])?
         }
@@ -109,6 +124,7 @@ pub(super) fn operands<'a>(values: impl IntoIterator<Item = &'a mut Expr>, schem
 
 /// Replaces the operands of a comparison by values whose order in Arrow is their order in PostgreSQL.
 pub(super) fn comparable(operands: &mut [Operand<'_>]) -> Result<()> {
+    read_strings(operands)?;
     times::unify(operands)?;
     json::comparable(operands)?;
     if let Some(kinds) = number_types(operands)? {

@@ -153,7 +153,7 @@ pub(super) fn key(value: Expr) -> Expr {
 }
 
 /// Whether the value takes its type from its context.
-fn is_open(value: &Expr) -> bool {
+pub(super) fn is_open(value: &Expr) -> bool {
     matches!(value, Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, _) | Expr::Placeholder(_))
 }
 

@@ -16,6 +16,10 @@ pub(super) fn hidden(expr: Expr) -> Expr {
         Expr::InList(mut own) if matches!(own.list[..], [Expr::Placeholder(_)]) && !own.negated => {
             (*own.expr).eq(own.list.remove(0))
         }
+        // The optimizer also turns `x # x` into 0, even for NULL.
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::BitwiseXor, right }) => {
+            optional().call(vec![optional().call(vec![*left]) ^ *right])
+        }
         Expr::InList(_) => optional().call(vec![expr]),
         Expr::BinaryExpr(ref own) if own.op == Operator::Or && is_equality(&own.left) && is_equality(&own.right) => {
             optional().call(vec![expr])

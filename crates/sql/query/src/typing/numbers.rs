@@ -8,7 +8,7 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
 use daybook_value::NUMERIC;
 
-use crate::functions::{failure, number_cast};
+use crate::functions::{Type, failure, number_cast};
 
 /// Up to this scale, a decimal leaves so many digits before the point that it is used even if it could overflow.
 const SMALL_SCALE_MAX: i32 = 10;
@@ -32,6 +32,12 @@ pub(super) fn class(kind: &DataType) -> Option<Class> {
         _ if kind.is_decimal() || *kind == NUMERIC => Some(Class::Exact),
         _ => kind.is_integer().then_some(Class::Integer),
     }
+}
+
+/// Of two types that can be compared, the one with the smaller result is converted to the other.
+pub(super) fn width(kind: &DataType) -> (Option<Class>, Type, Option<usize>, bool) {
+    let kind = element(kind);
+    (class(kind), Type::of(kind), kind.primitive_width().filter(|_| kind.is_integer()), *kind == NUMERIC)
 }
 
 /// `Null` if the expression is invalid, which the analyzer reports later.
@@ -84,7 +90,7 @@ pub(super) fn narrowed(expr: Expr) -> Expr {
 }
 
 /// A string constant takes the type of the values around it.
-pub(super) fn is_untyped(expr: &Expr) -> bool {
+pub(crate) fn is_untyped(expr: &Expr) -> bool {
     matches!(expr, Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, None))
 }
 
@@ -137,6 +143,7 @@ pub(super) fn for_operator(kinds: &[DataType]) -> DataType {
 
 /// Gives the alternatives of one value, such as the results of a CASE, the same type if they are numbers.
 pub(super) fn unify(operands: &mut [Operand<'_>]) -> Result<()> {
+    crate::constants::read_strings(operands)?;
     super::times::unify(operands)?;
     number_types(operands)?.map_or(Ok(()), |kinds| convert_all(operands, &common(&kinds, true)))
 }

@@ -1,41 +1,19 @@
-//! The common types of the columns of `UNION`, `VALUES` and recursive queries.
+//! The common types of the columns of set operations, `VALUES` and recursive queries.
 
 use std::mem::take;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema};
 use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::{Expr, LogicalPlan, RecursiveQuery, Union, Values, lit};
+use datafusion::logical_expr::{Expr, LogicalPlan, RecursiveQuery, Values, lit};
 use daybook_value::NUMERIC;
 
 use super::expressions::operands;
 use super::numbers::{Class, class, convert, is_untyped, type_of, unify};
-use super::{Typing, columns, element, json, padded, project, with_element};
-use crate::functions::failure;
+use super::{Typing, columns, element, json, padded, project, refusals, with_element};
+use crate::constants::is_uuid;
+use crate::functions::{Type, failure};
 use crate::rewrite::OPTIONAL;
-
-pub(super) fn union(union: &Union) -> Result<LogicalPlan> {
-    let mut values: Vec<_> = union.inputs.iter().map(|input| columns(input)).collect();
-    for at in 0..union.schema.fields().len() {
-        let has_numbers = union.inputs.iter().any(|input| class(input.schema().field(at).data_type()).is_some());
-        let mut column = Vec::new();
-        for (row, input) in values.iter_mut().zip(&union.inputs) {
-            if has_numbers
-                && let LogicalPlan::Projection(own) = &**input
-                && let Expr::Alias(alias) = &own.expr[at]
-                && is_untyped(&alias.expr)
-            {
-                row[at] = (*alias.expr).clone();
-            }
-            column.push((&mut row[at], &**input.schema()));
-        }
-        json::unify(&mut column);
-        padded::check_alike(column.iter().map(|(value, schema)| (&**value, *schema)))?;
-        unify(&mut column)?;
-    }
-    let inputs = union.inputs.iter().zip(values).map(|(input, values)| with_values(input, values));
-    Union::try_new_with_loose_types(inputs.collect::<Result<_>>()?).map(LogicalPlan::Union)
-}
 
 fn with_values(input: &Arc<LogicalPlan>, values: Vec<Expr>) -> Result<Arc<LogicalPlan>> {
     if values == columns(input) {
@@ -46,6 +24,37 @@ fn with_values(input: &Arc<LogicalPlan>, values: Vec<Expr>) -> Result<Arc<Logica
 }
 
 impl Typing {
+    /// Converts the columns of the inputs of a set operation to their common types.
+    pub(super) fn common_columns(&self, inputs: &mut [Arc<LogicalPlan>]) -> Result<()> {
+        let mut values: Vec<_> = inputs.iter().map(|input| columns(input)).collect();
+        for at in 0..values.iter().map(Vec::len).min().unwrap_or(0) {
+            let is_text = values.iter().zip(&*inputs).all(|(row, input)| {
+                Type::of_expr(&row[at], input.schema()) <= Type::Text && !is_uuid(&row[at], input.schema())
+            });
+            let mut column = Vec::new();
+            for (row, input) in values.iter_mut().zip(&*inputs) {
+                if !is_text
+                    && let LogicalPlan::Projection(own) = &**input
+                    && let Expr::Alias(alias) = &own.expr[at]
+                    && json::is_open(&alias.expr)
+                {
+                    row[at] = (*alias.expr).clone();
+                }
+                column.push((&mut row[at], &**input.schema()));
+            }
+            if self.is_strict {
+                refusals::alike(column.iter().map(|(value, schema)| refusals::kind(value, schema)))?;
+            }
+            json::unify(&mut column);
+            padded::check_alike(column.iter().map(|(value, schema)| (&**value, *schema)))?;
+            unify(&mut column)?;
+        }
+        for (input, values) in inputs.iter_mut().zip(values) {
+            *input = with_values(input, values)?;
+        }
+        Ok(())
+    }
+
     pub(super) fn values(&mut self, Values { schema, mut values }: Values) -> Result<LogicalPlan> {
         let empty = Arc::new(DFSchema::empty());
         for value in values.iter_mut().flatten() {

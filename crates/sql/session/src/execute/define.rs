@@ -63,7 +63,10 @@ impl Session {
                 .with_hint("DROP MATERIALIZED VIEW, then CREATE it again: it is rebuilt from the log"));
         }
         let uses = if view.materialized {
-            self.shared.views.check_with(view, self.definitions()).map_err(moved)?.uses
+            let checked = self.shared.views.check_with(view, self.definitions()).map_err(moved)?;
+            // Operand types are checked only in queries, because existing views must continue to run.
+            self.check_select(&view.select).map_err(moved)?;
+            checked.uses
         } else {
             self.check_select(&view.select).map_err(moved)?
         };

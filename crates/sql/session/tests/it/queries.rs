@@ -71,6 +71,13 @@ async fn parameters_are_described_and_bound() {
         client.rows_of("SELECT id FROM orders WHERE amount < $1 ORDER BY id", &precise).await.unwrap(),
         ["1", "2", "3"]
     );
+    // A factor must not take the scale of the column.
+    let product = client.session.parse("SELECT amount * $1 FROM orders WHERE amount = $2").unwrap().remove(0);
+    let types = client.session.describe(&product, &[]).await.unwrap().parameters;
+    assert_eq!(
+        [types[0].data_type(), types[1].data_type()],
+        [&DataType::Decimal128(38, 10), &DataType::Decimal128(18, 2)]
+    );
     let text = client.session.parse("SELECT $1").unwrap().remove(0);
     assert_eq!(client.session.describe(&text, &[]).await.unwrap().parameters[0].data_type(), &DataType::Utf8);
     let error = client.rows_of("SELECT id FROM orders WHERE id = $1", &[]).await.unwrap_err();

@@ -3,7 +3,7 @@
 use daybook_value::Json;
 
 /// Bytes that compare as the value does. `1.0` and `1` have the same key.
-pub(super) fn key(value: &Json<'_>) -> Vec<u8> {
+pub(crate) fn key(value: &Json<'_>) -> Vec<u8> {
     let mut key = Vec::new();
     // An empty array at the top level is less than all other values.
     if !matches!(value, Json::Array(items) if items.is_empty()) {

@@ -53,7 +53,7 @@ impl Resolver<'_> {
                 Some((JoinConstraint::None, _)) | None => left.append(right),
                 Some((constraint, optional)) => {
                     self.merges += 1;
-                    left = merge(left, right, constraint, optional)?;
+                    left = merge(left, right, constraint, optional, self.widened)?;
                 }
             }
         }
@@ -141,13 +141,14 @@ fn merge(
     mut right: Scope,
     constraint: &mut JoinConstraint,
     optional: Optional,
+    widened: &[String],
 ) -> Result<Scope, SqlError> {
     let mut merged = Scope { needs_expansion: true, ..Scope::default() };
     let is_either = |column: &InputColumn| column.origin == Origin::Either;
     let needs_condition = left.columns.iter().chain(&right.columns).any(is_either);
     let is_partial = left.is_partial || right.is_partial;
     let names: Vec<_> = match &*constraint {
-        _ if is_partial && (optional.left || needs_condition) => return Err(unknown_columns()),
+        _ if is_partial && (optional.left || needs_condition || !widened.is_empty()) => return Err(unknown_columns()),
         _ if is_partial => vec![],
         JoinConstraint::Using(names) => names.iter().filter_map(last).collect(),
         _ => left.columns.iter().map(|column| column.name.clone()).filter(|name| right.has(name)).collect(),
@@ -157,7 +158,13 @@ fn merge(
         let (left, right) = (take(&mut left, &name, "left")?, take(&mut right, &name, "right")?);
         equal.push(binary(left.value.clone(), BinaryOperator::Eq, right.value.clone()));
         let origin = if optional.left || is_either(&left) { Origin::Either } else { Origin::Leftmost };
+        let is_converted = needs_condition || widened.contains(&name);
         let value = match optional {
+            Optional { left: false, right: false } if is_converted => {
+                call("daybook_either", vec![left.value, right.value])
+            }
+            Optional { left: false, .. } if is_converted => call("daybook_widened", vec![left.value, right.value]),
+            Optional { right: false, .. } if is_converted => call("daybook_widened", vec![right.value, left.value]),
             Optional { left: false, .. } => left.value,
             Optional { right: false, .. } => right.value,
             _ => call("coalesce", vec![left.value, right.value]),

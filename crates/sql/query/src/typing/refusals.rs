@@ -1,0 +1,285 @@
+//! Refuses operands that PostgreSQL rejects, or to which it gives another meaning. DataFusion would convert them to
+//! text, or treat an array of several dimensions as a list of lists.
+
+use std::iter::once;
+
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::expr::{InSubquery, ScalarFunction, SetComparison, WindowFunctionParams};
+use datafusion::logical_expr::{BinaryExpr, Distinct, Expr, LogicalPlan, Operator, SortExpr, Unnest, WindowFrameBound};
+
+use super::columns;
+use super::json::is_open;
+use super::numbers::{digits, type_of};
+use crate::constants::is_comparison;
+use crate::functions::{Type, check_texts, failure};
+
+/// The first argument of these is a string.
+const OF_TEXT: &[&str] = &[
+    "ascii",
+    "character_length",
+    "daybook_matches",
+    "initcap",
+    "left",
+    "lower",
+    "lpad",
+    "repeat",
+    "replace",
+    "reverse",
+    "right",
+    "rpad",
+    "split_part",
+    "starts_with",
+    "string_agg",
+    "string_to_array",
+    "strpos",
+    "substr",
+    "translate",
+    "upper",
+];
+const OF_TEXT_OR_BYTES: &[&str] =
+    &["bit_length", "btrim", "bytea_in", "length", "ltrim", "md5", "octet_length", "rtrim"];
+/// These compare the elements of their first argument.
+const SEARCHING: &[&str] = &[
+    "array_has",
+    "array_has_all",
+    "array_has_any",
+    "array_position",
+    "array_positions",
+    "array_remove_all",
+    "array_replace_all",
+];
+
+/// Checks a node whose expressions have their final types.
+pub(super) fn node(node: &LogicalPlan, schema: &DFSchema) -> Result<()> {
+    node.apply_expressions(|value| whole_subscript(value, schema))?;
+    match node {
+        LogicalPlan::Sort(sort) => keys(sorted(&sort.expr), schema),
+        LogicalPlan::Aggregate(aggregate) => keys(&aggregate.group_expr, schema),
+        LogicalPlan::Distinct(Distinct::All(input)) => keys(&columns(input), schema),
+        LogicalPlan::Distinct(Distinct::On(own)) => {
+            keys(own.on_expr.iter().chain(own.sort_expr.iter().flat_map(|order| sorted(order))), schema)
+        }
+        LogicalPlan::Unnest(own) => unnest(own),
+        _ => Ok(()),
+    }
+}
+
+/// Checks an expression whose operands have their final types, and have not been converted yet.
+pub(super) fn expression(expr: &Expr, schema: &DFSchema) -> Result<()> {
+    let kind = |value: &Expr| kind(value, schema);
+    if !is_call(expr, "array_element") {
+        expr.apply_children(|operand| whole_subscript(operand, schema))?;
+    }
+    match expr {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if is_comparison(*op) => compared([kind(left), kind(right)]),
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Modulo, right }) => {
+            [left, right].into_iter().try_for_each(|side| accept("%", kind(side), |kind| !is_float(kind)))
+        }
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::StringConcat, right }) => match [kind(left), kind(right)] {
+            [Type::Json, Type::Json] => accept("||", Type::Json, |_| false),
+            kinds if kinds.contains(&Type::Bytea) => alike(kinds),
+            _ => Ok(()),
+        },
+        Expr::Between(own) => compared([kind(&own.expr), kind(&own.low), kind(&own.high)]),
+        Expr::InList(own) => compared(once(&*own.expr).chain(&own.list).map(kind)),
+        Expr::InSubquery(InSubquery { expr, subquery, .. })
+        | Expr::SetComparison(SetComparison { expr, subquery, .. }) => compared(
+            subquery.subquery.schema().fields().iter().take(1).map(|item| Type::of_field(item)).chain([kind(expr)]),
+        ),
+        Expr::Like(like) => accept("LIKE", kind(&like.expr), |kind| !kind.is_json()),
+        Expr::Case(own) => {
+            let mut tests = own.when_then_expr.iter().map(|(test, _)| kind(test));
+            match &own.expr {
+                Some(value) => compared(tests.chain([kind(value)]))?,
+                None => tests.try_for_each(|test| accept("WHEN", test, |kind| *kind == Type::Bool))?,
+            }
+            alike(own.when_then_expr.iter().map(|(_, then)| then).chain(&own.else_expr).map(|value| kind(value)))
+        }
+        Expr::Cast(own) => cast(&kind(&own.expr), &Type::of(own.field.data_type())),
+        Expr::GroupingSet(sets) => keys(sets.distinct_expr(), schema),
+        Expr::ScalarFunction(call) => function(call, schema),
+        Expr::AggregateFunction(call) => {
+            let params = &call.params;
+            keys(sorted(&params.order_by).chain(params.args.iter().filter(|_| params.distinct)), schema)?;
+            arguments(call.func.name(), &params.args, schema)
+        }
+        Expr::WindowFunction(call) if call.params.distinct => {
+            Err(failure("0A000", "DISTINCT is not supported in a window function; group in a subquery"))
+        }
+        Expr::WindowFunction(call) => {
+            keys(sorted(&call.params.order_by).chain(&call.params.partition_by), schema)?;
+            frame(&call.params, schema)?;
+            arguments(call.fun.name(), &call.params.args, schema)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// `Null` for a string constant or a parameter, which fits every type.
+pub(super) fn kind(value: &Expr, schema: &DFSchema) -> Type {
+    if is_open(value) { Type::Null } else { Type::of_expr(value, schema) }
+}
+
+pub(super) fn compared(kinds: impl IntoIterator<Item = Type>) -> Result<()> {
+    let kinds = Vec::from_iter(kinds);
+    for kind in &kinds {
+        match element(kind) {
+            Type::Json => return Err(failure("42883", "json values cannot be compared; cast them to jsonb")),
+            Type::Jsonb if *kind != Type::Jsonb => {
+                return Err(failure(
+                    "0A000",
+                    "the elements of a jsonb[] cannot be compared; convert the array with to_jsonb",
+                ));
+            }
+            _ => {}
+        }
+    }
+    alike(kinds)
+}
+
+/// The types that are stored as strings have no common type with any other.
+pub(super) fn alike(kinds: impl IntoIterator<Item = Type>) -> Result<()> {
+    let mut kinds = kinds.into_iter().filter(|kind| *element(kind) != Type::Null);
+    let Some(first) = kinds.next() else { return Ok(()) };
+    let is_string = |kind: &Type| matches!(element(kind), Type::Text | Type::Json | Type::Jsonb);
+    match kinds.find(|other| element(other) != element(&first) && (is_string(other) || is_string(&first))) {
+        Some(other) => Err(failure("42804", format!("types {first} and {other} cannot be matched; add a cast"))),
+        None => Ok(()),
+    }
+}
+
+fn function(call: &ScalarFunction, schema: &DFSchema) -> Result<()> {
+    let (name, kinds) = (call.name(), call.args.iter().map(|value| kind(value, schema)).collect::<Vec<_>>());
+    check_texts(call, &kinds)?;
+    let is_nested = kinds.iter().any(has_dimensions);
+    match (name, &kinds[..]) {
+        ("coalesce" | "make_array" | "array_append" | "array_prepend" | "array_concat", _) => alike(kinds),
+        ("greatest" | "least" | "nullif" | "mode_of", _) => compared(kinds),
+        ("struct", _) if kinds.iter().any(|kind| element(kind).is_json()) => {
+            Err(failure("0A000", "a row value cannot contain JSON; use jsonb_build_array"))
+        }
+        ("round" | "trunc", [value, _]) if is_float(value) => {
+            Err(failure("42883", format!("{name} with a number of places does not accept {value}; cast it to numeric")))
+        }
+        ("array_dims", _) => Err(failure("0A000", "array_dims is not supported; use array_length")),
+        ("array_to_string", [array, ..]) => accept(name, array.clone(), |kind| *element(kind) != Type::Bytea),
+        ("array_slice", _) if is_nested && is_call(&call.args[0], name) => one_dimension("a second slice"),
+        ("array_upper" | "array_lower" | "generate_subscripts", [array, ..]) => {
+            accept(name, array.clone(), |kind| matches!(kind, Type::Array(_)) && !has_dimensions(kind))
+        }
+        ("array_min" | "array_max" | "array_remove_all" | "array_replace_all", [array, ..]) if has_intervals(array) => {
+            Err(failure("0A000", "this comparison of the elements of an interval[] is not supported; use unnest"))
+        }
+        _ if SEARCHING.contains(&name) && is_nested => one_dimension("searching"),
+        _ if SEARCHING.contains(&name) => compared(kinds.into_iter().take(2)),
+        _ => arguments(name, &call.args, schema),
+    }
+}
+
+fn arguments(name: &str, values: &[Expr], schema: &DFSchema) -> Result<()> {
+    let fits: fn(&Type) -> bool = match name {
+        "count" if values.len() > 1 => {
+            return Err(failure("42883", "count takes one argument; write count((a, b)) for a row"));
+        }
+        "min" | "max" => |kind| {
+            !matches!(kind, Type::Bool | Type::Bytea | Type::Record) && !element(kind).is_json() && !has_intervals(kind)
+        },
+        _ if OF_TEXT.contains(&name) => |kind| *kind == Type::Text,
+        _ if OF_TEXT_OR_BYTES.contains(&name) => |kind| matches!(kind, Type::Text | Type::Bytea),
+        _ => return Ok(()),
+    };
+    let shown = if name == "daybook_matches" { "~" } else { name };
+    values.first().map_or(Ok(()), |value| accept(shown, kind(value, schema), fits))
+}
+
+/// DataFusion would round the offset of a RANGE frame to the scale of the key.
+fn frame(window: &WindowFunctionParams, schema: &DFSchema) -> Result<()> {
+    let Some((_, scale)) = window.order_by.first().and_then(|key| digits(&type_of(&key.expr, schema))) else {
+        return Ok(());
+    };
+    for bound in [&window.window_frame.start_bound, &window.window_frame.end_bound] {
+        if let WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) = bound
+            && offset.to_string().split_once('.').is_some_and(|(_, places)| places.len() > scale as usize)
+        {
+            return Err(failure(
+                "0A000",
+                format!("the offset {offset} has more decimal places than the sort key; cast the key"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn cast(from: &Type, to: &Type) -> Result<()> {
+    let exists = match (from, to) {
+        (_, Type::Array(_)) => matches!(from, Type::Null | Type::Text | Type::Array(_)),
+        (Type::Bool, other) | (other, Type::Bool) => !is_float(other),
+        _ => true,
+    };
+    if exists { Ok(()) } else { Err(failure("42846", format!("cannot cast type {from} to {to}"))) }
+}
+
+/// `regexp_matches` returns a set of arrays, not an array with two dimensions.
+fn unnest(unnest: &Unnest) -> Result<()> {
+    let LogicalPlan::Projection(input) = &*unnest.input else { return Ok(()) };
+    for (at, _) in &unnest.list_type_columns {
+        if has_dimensions(&Type::of_field(input.schema.field(*at)))
+            && !input.expr[*at].exists(|part| Ok(is_call(part, "regexp_matches")))?
+        {
+            return one_dimension("unnest");
+        }
+    }
+    Ok(())
+}
+
+/// With fewer subscripts than dimensions, PostgreSQL returns NULL.
+fn whole_subscript(value: &Expr, schema: &DFSchema) -> Result<TreeNodeRecursion> {
+    if is_call(value, "array_element") && matches!(kind(value, schema), Type::Array(_)) {
+        return Err(failure("0A000", "an array needs one subscript for each of its dimensions"));
+    }
+    Ok(TreeNodeRecursion::Continue)
+}
+
+fn one_dimension(operation: &str) -> Result<()> {
+    Err(failure(
+        "0A000",
+        format!("{operation} is not supported for an array with several dimensions; convert it with to_jsonb"),
+    ))
+}
+
+fn accept(operation: &str, kind: Type, fits: fn(&Type) -> bool) -> Result<()> {
+    if kind == Type::Null || fits(&kind) {
+        Ok(())
+    } else {
+        Err(failure("42883", format!("{operation} does not accept {kind}; add a cast")))
+    }
+}
+
+fn keys<'a>(values: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> Result<()> {
+    values.into_iter().try_for_each(|value| compared([kind(value, schema)]))
+}
+
+fn sorted(order: &[SortExpr]) -> impl Iterator<Item = &Expr> {
+    order.iter().map(|key| &key.expr)
+}
+
+fn element(kind: &Type) -> &Type {
+    if let Type::Array(item) = kind { element(item) } else { kind }
+}
+
+fn has_dimensions(kind: &Type) -> bool {
+    matches!(kind, Type::Array(item) if matches!(**item, Type::Array(_)))
+}
+
+fn has_intervals(kind: &Type) -> bool {
+    matches!(kind, Type::Array(item) if **item == Type::Interval)
+}
+
+fn is_float(kind: &Type) -> bool {
+    matches!(kind, Type::Real | Type::Float)
+}
+
+fn is_call(value: &Expr, name: &str) -> bool {
+    matches!(value, Expr::ScalarFunction(call) if call.name() == name)
+}
