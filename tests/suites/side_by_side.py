@@ -25,8 +25,8 @@ from harness.servers import Postgres, end_all
 
 STATEMENT_SECONDS_MAX = 10
 FLOAT4, FLOAT8, JSON = 700, 701, 114
-SAME, BOTH_FAIL, NOTATION, DIFFERS, ACCEPTED, REFUSED, SKIPPED = OUTCOMES = (
-    "same", "both fail", "other notation", "differs silently", "only PostgreSQL fails", "refused", "not compared")
+SAME, BOTH_FAIL, NOTATION, ROW_ORDER, DIFFERS, ACCEPTED, REFUSED, SKIPPED = OUTCOMES = (
+    "same", "both fail", "other notation", "other row order", "differs silently", "only PostgreSQL fails", "refused", "not compared")
 
 Rows = collections.namedtuple("Rows", "rows types names")
 Failure = collections.namedtuple("Failure", "sqlstate message")
