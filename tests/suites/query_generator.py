@@ -170,6 +170,11 @@ class Generator:
         return f"({text}) {alias}", [(f"{alias}.c{at}", kind) for at, kind in enumerate(kinds)]
 
     def relation(self, depth):
+        # The optimizer treats a column that equals a constant specially.
+        if self.chance(0.1):
+            table, scope = self.table()
+            items = [self.pick(scope[:2]), self.column(scope)]
+            return self.derived(f"SELECT {select_list(items)} FROM {table} WHERE {items[0][0]} = {self.pick([1, 2])}", [kind for _, kind in items])
         return self.derived(*self.select(depth - 1)) if depth > 0 and self.chance(0.3) else self.table()
 
     def link(self, left, right, operators):
@@ -187,6 +192,10 @@ class Generator:
         value, kind = self.aggregate(scope) if is_aggregate else self.item(scope, 1)
         return f"(SELECT {value} AS c0 {source}{'' if is_aggregate else f' ORDER BY {scope[0][0]} LIMIT 1'})", kind
 
+    def array(self, outer):
+        source, scope = self.correlated(outer)
+        return f"ARRAY(SELECT {self.value('int', scope, 0)}::int AS c0 {source} ORDER BY {self.pick([1, scope[0][0]])}{self.direction()})", "ints"
+
     def dependent(self, outer):
         """A subquery with one column and any number of rows."""
         source, scope = self.correlated(outer)
@@ -195,6 +204,10 @@ class Generator:
                           (f"(SELECT {total} AS c0 {source} GROUP BY {key})", total_kind), (f"(SELECT rank() OVER (ORDER BY {key}) AS c0 {source})", "int")])
 
     def condition(self, scope):
+        # A repeated expression makes the optimizer add a projection, in which columns of different tables can have the same name.
+        if self.chance(0.1):
+            value, kind = self.item(scope, 1)
+            return f"({value} > {self.constant(kind)} OR {value} <= {self.constant(kind)} AND {self.value('bool', scope, 1)})"
         if self.chance(0.65):
             return self.value("bool", scope, 2)
         (source, inner), (value, kind), (scalar, scalar_kind) = self.correlated(scope), self.key(scope), self.scalar(scope)
@@ -206,8 +219,17 @@ class Generator:
                           f"{self.value(scalar_kind, scope, 0)} {op} {scalar}"])
         return f"({test} {self.pick(['AND', 'OR'])} {self.value('bool', scope, 1)})" if self.chance(0.3) else f"({test})"
 
+    def merged(self):
+        """A join with USING, whose sides can have different number types."""
+        kinds, sides = [self.pick(["int", "num"]) for _ in range(2)], []
+        for at, kind in enumerate(kinds, 1):
+            table, scope = self.table()
+            sides.append(f"(SELECT {self.value(kind, scope, 0)} AS c0, {scope[0][0]} AS c{at} FROM {table}) {self.alias()}")
+        kind, join = max(kinds), self.pick(["INNER", "LEFT", "RIGHT", "FULL"])
+        return self.derived(f"SELECT {normalized('c0', kind)} AS c0, c1, c2, sign(c0 / 4)::text AS c3 FROM {sides[0]} {join} JOIN {sides[1]} USING (c0)", [kind, "int", "int", "text"])
+
     def source(self, depth):
-        text, scope = self.relation(depth)
+        text, scope = self.merged() if self.chance(0.1) else self.relation(depth)
         for _ in range(self.pick([0, 0, 0, 1, 1, 2])):
             if self.chance(0.15):
                 rows, kind = self.dependent(scope)
@@ -224,12 +246,15 @@ class Generator:
         kind, template = self.pick(AGGREGATES if window else AGGREGATES + GROUP_AGGREGATES)
         if self.chance(0.3) and (own := self.kind(scope)) != "bool":
             kind, template = own, normalized(f"{self.pick(['min', 'max'])}(<{own}>)@", own)
+        elif not window and self.chance(0.1):
+            value = f"{self.column(scope)[0]}::text"
+            kind, template = "text", f"string_agg({self.pick(['', 'DISTINCT '])}{value}, ',' ORDER BY {value}{self.direction()})@"
         suffix = " FILTER (WHERE <bool>)" if self.chance(0.15) else ""
         return self.fill(template.replace("@", suffix + window), scope, self.pick([0, 0, 1])), kind
 
     def plain(self, depth):
         source, scope = self.source(depth)
-        forms = [lambda: self.item(scope, 2)] * 6 + [lambda: self.scalar(scope), lambda: (self.condition(scope), "bool")]
+        forms = [lambda: self.item(scope, 2)] * 6 + [lambda: self.scalar(scope), lambda: self.array(scope), lambda: (self.condition(scope), "bool")]
         return self.some(lambda: self.pick(forms)(), 3), source
 
     def grouped(self, depth):
@@ -259,6 +284,7 @@ class Generator:
                 return self.aggregate(scope, f" OVER ({self.pick(windows)})")
             return self.pick([(f"{self.pick(['rank', 'dense_rank'])}() OVER ({peers})", "int"), (f"{self.pick(['row_number()', 'ntile(3)'])} OVER ({total})", "int"),
                               (f"{self.pick(['percent_rank', 'cume_dist'])}() OVER ({peers})", "float"), (f"lag({value}) OVER ({total})", kind),
+                              (f"array_agg({scope[0][0]}) OVER (ORDER BY {scope[0][0]}{self.direction()} ROWS {frame})", "ints"),
                               (f"lead({value}, {self.rng.randint(-1, 2)}, {self.constant(kind)}) OVER ({total})", kind),
                               (self.pick(["first_value({})", "last_value({})", "nth_value({}, 2)"]).format(value) + f" OVER ({total} ROWS {frame})", kind)])
 
