@@ -56,7 +56,9 @@ async fn request_digests(shard: ShardHandle, interval: Duration) {
 
 impl Local {
     pub fn last_digest(&self) -> Option<StateDigest> {
-        self.shard.watch_digest().borrow().as_ref().map(to_wire)
+        // Cloned first, because the borrow blocks apply.
+        let digest = self.shard.watch_digest().borrow().clone();
+        digest.as_ref().map(to_wire)
     }
 
     /// Returns when this member's state differs, with the member ports of the majority.
@@ -72,9 +74,11 @@ impl Local {
     }
 
     async fn compare(&self, digest: &Digest) -> Option<Vec<String>> {
-        let (own, members) = (to_wire(digest), self.shard.members());
+        let (unread, mut newer) = (digest.clone(), self.shard.watch_digest());
+        let own = tokio::task::spawn_blocking(move || to_wire(&unread)).await.ok()?;
+        let members = self.shard.members();
         let mut missing: Vec<_> = members.iter().filter(|member| member.id != self.member.id).collect();
-        let (mut others, mut newer) = (Vec::new(), self.shard.watch_digest());
+        let mut others = Vec::new();
         for pause_ms in ASK_PAUSES_MS {
             if missing.is_empty() || timeout(Duration::from_millis(pause_ms), newer.changed()).await.is_ok() {
                 break;

@@ -4,6 +4,7 @@
 use core::net::IpAddr;
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use daybook_command::{Acl, Operation, PatternType, Permission, ResourceType};
 
@@ -13,11 +14,13 @@ const EVERY_USER: &str = "User:*";
 type Rules = Vec<(Acl, Option<IpAddr>)>;
 /// Keys are bytes because the search for prefixes cuts names inside of characters.
 type ByName = BTreeMap<Vec<u8>, Rules>;
+type Tables = BTreeMap<(ResourceType, PatternType), ByName>;
 
 /// A set of rules. No map in it is empty and every list is sorted, so equal sets have equal representations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclIndex {
-    by_principal: BTreeMap<String, BTreeMap<(ResourceType, PatternType), ByName>>,
+    /// If a reader holds the state while apply changes it, only the rules of the changed principals are copied.
+    by_principal: BTreeMap<String, Arc<Tables>>,
     count: usize,
 }
 
@@ -62,7 +65,7 @@ impl AclIndex {
 
     /// All rules, by principal.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
-        self.by_principal.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values).flatten().map(|(acl, _)| acl)
+        self.by_principal.values().flat_map(|own| own.values()).flat_map(BTreeMap::values).flatten().map(|(acl, _)| acl)
     }
 
     pub fn contains(&self, acl: &Acl) -> bool {
@@ -75,7 +78,7 @@ impl AclIndex {
     }
 
     pub(crate) fn insert(&mut self, acl: &Acl) {
-        let own = self.by_principal.entry(acl.principal.clone()).or_default();
+        let own = Arc::make_mut(self.by_principal.entry(acl.principal.clone()).or_default());
         let rules =
             own.entry((acl.resource_type, acl.pattern)).or_default().entry(acl.name.clone().into()).or_default();
         if let Err(at) = search(rules, acl) {
@@ -85,7 +88,7 @@ impl AclIndex {
     }
 
     pub(crate) fn remove(&mut self, acl: &Acl) -> Option<Acl> {
-        let own = self.by_principal.get_mut(&acl.principal)?;
+        let own = Arc::make_mut(self.by_principal.get_mut(&acl.principal)?);
         let table = own.get_mut(&(acl.resource_type, acl.pattern))?;
         let rules = table.get_mut(acl.name.as_bytes())?;
         let (removed, _) = rules.remove(search(rules, acl).ok()?);

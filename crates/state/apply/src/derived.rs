@@ -94,7 +94,8 @@ impl DerivedState {
     }
 
     pub fn group_offsets(&self, group: &GroupId) -> Option<GroupOffsets> {
-        self.groups.read().group(group).cloned()
+        let shared = self.groups.read().group(group).cloned();
+        shared.map(Arc::unwrap_or_clone)
     }
 
     /// Every group that has committed something, with its protocol type.

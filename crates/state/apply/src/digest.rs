@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, LazyLock};
 
 use daybook_types::{Lsn, RulesVersion};
 
@@ -10,21 +11,35 @@ use crate::kinds::KINDS;
 use crate::state::ShardState;
 
 /// One hash per kind of state, so that a difference shows which kind differs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Digest {
-    hashes: Vec<(&'static str, u64)>,
+    hashes: Arc<LazyLock<Hashes, FinishHashes>>,
     applied: Lsn,
 }
 
+type Hashes = Vec<(&'static str, u64)>;
+type FinishHashes = Box<dyn FnOnce() -> Hashes + Send>;
+type DeferredHash = Box<dyn FnOnce(&mut DefaultHasher) + Send>;
+
+/// The hasher of one kind. A large kind hashes a snapshot of itself later, on the thread that first reads the digest.
+#[derive(Default)]
+pub(crate) struct KindHasher {
+    hasher: DefaultHasher,
+    deferred: Vec<DeferredHash>,
+}
+
 impl ShardState {
-    /// Hashes every kind of state. Takes time proportional to the size of the state, not counting records.
+    /// The digest of the state as it is now. Offsets, users and rules are only hashed when the digest is read.
     pub fn digest(&self) -> Digest {
-        let hashes = KINDS.iter().map(|kind| {
-            let mut hasher = DefaultHasher::new();
+        let mut kinds = Vec::new();
+        for kind in KINDS {
+            let mut hasher = KindHasher::default();
             kind.digest(self, &mut hasher);
-            (kind.name(), hasher.finish())
-        });
-        Digest { hashes: hashes.collect(), applied: self.applied }
+            kinds.push((kind.name(), hasher));
+        }
+        let finish: FinishHashes =
+            Box::new(move || kinds.into_iter().map(|(name, hasher)| (name, hasher.complete())).collect());
+        Digest { hashes: Arc::new(LazyLock::new(finish)), applied: self.applied }
     }
 
     /// Applies `TakeDigest` in the entry `lsn`.
@@ -37,13 +52,13 @@ impl Digest {
     /// Identifies how this program computes digests: its release, its kinds of state and its hash function.
     pub fn program() -> u64 {
         let mut hasher = DefaultHasher::new();
-        (env!("CARGO_PKG_VERSION"), RulesVersion::LATEST, ShardState::empty().digest().hashes).hash(&mut hasher);
+        (env!("CARGO_PKG_VERSION"), RulesVersion::LATEST, ShardState::empty().digest().hashes()).hash(&mut hasher);
         hasher.finish()
     }
 
-    /// The name and the hash of each kind of state.
+    /// The name and the hash of each kind of state. The first call blocks for a time proportional to the state.
     pub fn hashes(&self) -> &[(&'static str, u64)] {
-        &self.hashes
+        self.hashes.as_slice()
     }
 
     /// The entry at which it was computed.
@@ -52,9 +67,40 @@ impl Digest {
     }
 }
 
+impl KindHasher {
+    pub fn defer(&mut self, hash: impl FnOnce(&mut DefaultHasher) + Send + 'static) {
+        self.deferred.push(Box::new(hash));
+    }
+
+    fn complete(mut self) -> u64 {
+        for hash in self.deferred {
+            hash(&mut self.hasher);
+        }
+        self.hasher.finish()
+    }
+}
+
+impl Hasher for KindHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.hasher.write(bytes);
+    }
+
+    fn finish(&self) -> u64 {
+        self.hasher.finish()
+    }
+}
+
+impl PartialEq for Digest {
+    fn eq(&self, other: &Self) -> bool {
+        self.hashes() == other.hashes() && self.applied == other.applied
+    }
+}
+
+impl Eq for Digest {}
+
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (name, hash) in &self.hashes {
+        for (name, hash) in self.hashes() {
             write!(f, "{name} {hash:016x}, ")?;
         }
         write!(f, "lsn {}", self.applied)

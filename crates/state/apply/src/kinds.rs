@@ -19,7 +19,7 @@ mod subscriptions;
 mod topics;
 mod transactions;
 
-use std::hash::{DefaultHasher, Hash};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,6 +28,7 @@ use daybook_kv::{Space, Store};
 use daybook_state_machine::CheckpointContent;
 
 use crate::RestoreError;
+use crate::digest::KindHasher;
 use crate::state::ShardState;
 use crate::stored::{Key, put_or_remove, scan};
 
@@ -62,7 +63,7 @@ pub(crate) trait Kind {
     /// Adds what changed since the last call to `content`.
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent);
     /// Hashes all of this kind, in a deterministic order.
-    fn digest(&self, state: &ShardState, out: &mut DefaultHasher);
+    fn digest(&self, state: &ShardState, out: &mut KindHasher);
 }
 
 /// A kind that maps keys to independent values and has one space of the index store to itself.
@@ -95,7 +96,7 @@ impl<M: MapKind> Kind for M {
         }
     }
 
-    fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
         M::for_each(state, |key, value| (key.encode(), value).hash(out));
     }
 }

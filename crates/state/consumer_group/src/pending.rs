@@ -137,6 +137,7 @@ impl Pending {
     }
 
     pub(crate) fn forget_partitions(&mut self, group: &GroupId, partitions: &[PartitionId]) {
+        let partitions: BTreeSet<_> = partitions.iter().copied().collect();
         self.drop_where(|_, partition, _| partitions.contains(&partition), |_, _| {}, Some(group));
     }
 

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use daybook_command::{DeleteShareState, PutSharePartition, SharePartitionState, ShareRefusal};
 use daybook_types::{GroupId, PartitionId, TopicId};
 
+use crate::groups::partitions_of;
+
 /// The stored state of one group, by partition.
 pub type SharePartitions = BTreeMap<PartitionId, SharePartitionState>;
 
@@ -67,18 +69,25 @@ impl ShareGroups {
     }
 
     pub fn delete(&mut self, delete: &DeleteShareState) -> Result<(), ShareRefusal> {
-        if !self.groups.contains_key(&delete.group) {
+        let Some(states) = self.groups.get_mut(&delete.group) else {
             return Err(ShareRefusal::UnknownGroup { group: delete.group.clone() });
+        };
+        let partitions = delete.partitions.clone().unwrap_or_else(|| states.keys().copied().collect());
+        let removed = partitions.into_iter().filter(|partition| states.remove(partition).is_some());
+        self.changed.extend(removed.map(|partition| (delete.group.clone(), partition)));
+        if states.is_empty() {
+            self.groups.remove(&delete.group);
         }
-        self.drop_states(|group, partition| {
-            *group == delete.group && delete.partitions.as_ref().is_none_or(|some| some.contains(&partition))
-        });
         Ok(())
     }
 
     /// Removes the state of a deleted topic.
     pub fn forget_topic(&mut self, topic: TopicId) {
-        self.drop_states(|_, partition| partition.topic == topic);
+        self.groups.retain(|group, states| {
+            let removed = states.extract_if(partitions_of(topic), |_, _| true);
+            self.changed.extend(removed.map(|(partition, _)| (group.clone(), partition)));
+            !states.is_empty()
+        });
     }
 
     /// What changed since the last call, in order.
@@ -91,20 +100,6 @@ impl ShareGroups {
                 ShareChange { group, partition, state }
             })
             .collect()
-    }
-
-    fn drop_states(&mut self, goes: impl Fn(&GroupId, PartitionId) -> bool) {
-        for (group, partitions) in &mut self.groups {
-            let changed = &mut self.changed;
-            partitions.retain(|partition, _| {
-                let goes = goes(group, *partition);
-                if goes {
-                    changed.insert((group.clone(), *partition));
-                }
-                !goes
-            });
-        }
-        self.groups.retain(|_, partitions| !partitions.is_empty());
     }
 }
 

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use daybook_command::{AlterGroupConfigs, CommitOffsets, DeleteGroup, DeleteOffsets, OffsetToCommit};
 use daybook_types::{GroupId, Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
@@ -25,11 +26,11 @@ fn the_last_commit_counts_and_its_metadata_is_kept() {
     let group = groups.group(&GroupId::new("g")).unwrap();
     let offset = &group.offsets[&partition(1, 0)];
     assert_eq!((offset.offset, offset.metadata.as_str(), offset.committed_at), (Offset(3), "m", TimestampMs(11)));
-    let changes = groups.take_changes();
+    let changes: Vec<_> = groups.take_changes().collect();
     assert_eq!(changes.len(), 1);
     let (kept, protocol_type) = changes[0].offset.clone().unwrap();
     assert_eq!(decode_offset(encode_offset(&kept, &protocol_type)).unwrap(), (kept, "consumer".to_owned()));
-    assert!(groups.take_changes().is_empty());
+    assert_eq!(groups.take_changes().count(), 0);
 }
 
 #[test]
@@ -39,10 +40,10 @@ fn deleting_a_topic_removes_its_offsets_and_empty_groups() {
     groups.commit(&commit("a", partition(2, 0), 6), TimestampMs(1), |_| true);
     groups.commit(&commit("b", partition(1, 1), 7), TimestampMs(1), |_| true);
     groups.commit(&commit("c", partition(3, 1), 7), TimestampMs(1), |_| false);
-    groups.take_changes();
+    assert_eq!(groups.take_changes().count(), 3);
     groups.forget_topic(TopicId::from_bytes([1; 16]));
     assert_eq!(groups.groups().map(|(id, _)| id.as_str()).collect::<Vec<_>>(), ["a"]);
-    let gone = groups.take_changes();
+    let gone: Vec<_> = groups.take_changes().collect();
     assert_eq!(gone.len(), 2);
     assert!(gone.iter().all(|change| change.offset.is_none()));
 }
@@ -89,7 +90,7 @@ fn a_changed_protocol_type_survives_a_restart() {
     {
         let command = CommitOffsets { protocol_type: protocol_type.into(), ..commit("g", partition(1, index), 5) };
         groups.commit(&command, TimestampMs(1), |_| true);
-        let changes = groups.take_changes();
+        let changes: Vec<_> = groups.take_changes().collect();
         stored.extend(changes.iter().map(|change| (change.partition, change.offset.clone().unwrap())));
 
         let mut restored = Groups::default();
@@ -99,4 +100,19 @@ fn a_changed_protocol_type_survives_a_restart() {
         assert_eq!(restored.group(&command.group), groups.group(&command.group));
         assert_eq!(changes.len(), changed, "other offsets are written only if the type changes");
     }
+}
+
+#[test]
+fn deletions_copy_no_other_group_and_do_not_affect_taken_changes() {
+    let mut groups = Groups::default();
+    for (group, topic) in [("a", 1), ("b", 2), ("other", 3)] {
+        groups.commit(&commit(group, partition(topic, 0), 5), TimestampMs(1), |_| true);
+    }
+    let other = Arc::clone(groups.group(&GroupId::new("other")).unwrap());
+    let taken = groups.take_changes();
+    groups.forget_topic(partition(1, 0).topic);
+    groups.delete_offsets(&DeleteOffsets { group: GroupId::new("b"), partitions: vec![partition(2, 0)] }).unwrap();
+    assert_eq!(groups.groups().map(|(_, group)| Arc::ptr_eq(group, &other)).collect::<Vec<_>>(), [true]);
+    assert_eq!(taken.filter(|change| change.offset.is_some()).count(), 3);
+    assert_eq!(groups.take_changes().map(|change| change.offset).collect::<Vec<_>>(), [None, None]);
 }

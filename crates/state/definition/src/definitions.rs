@@ -64,7 +64,8 @@ impl Definitions {
         let AlterDefinition { kind, name, text, uses } = alter;
         let found = self.find(*kind, name)?;
         self.check_uses(uses)?;
-        if uses.iter().any(|used| used == name || self.dependents(name).contains(used)) {
+        let dependents = self.dependents(name);
+        if uses.iter().any(|used| used == name || dependents.contains(used)) {
             return Err(DefinitionRefusal::Circular { name: name.clone() });
         }
         let altered = Definition { text: text.clone(), uses: uses.clone(), altered: lsn, ..(*found).clone() };
@@ -123,13 +124,18 @@ impl Definitions {
 
     /// The definitions that depend on `name`, directly or indirectly.
     fn dependents(&self, name: &str) -> BTreeSet<String> {
+        let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for definition in self.all() {
+            for used in &definition.uses {
+                users.entry(used.as_str()).or_default().push(definition.name.as_str());
+            }
+        }
         let mut found = BTreeSet::new();
-        let mut ahead = vec![name.to_owned()];
+        let mut ahead = vec![name];
         while let Some(next) = ahead.pop() {
-            for user in self.users(&next) {
-                if found.insert(user.name.clone()) {
-                    ahead.push(user.name.clone());
-                }
+            for user in users.remove(next).unwrap_or_default() {
+                found.insert(user.to_owned());
+                ahead.push(user);
             }
         }
         found

@@ -82,7 +82,7 @@ impl Memory {
 
 impl StreamIndex {
     pub(crate) fn new(kv: Option<Arc<Store>>, topics: EventTopics, end: Position) -> Self {
-        let building = topics.all().any(|(_, topic)| !topic.is_ready());
+        let building = topics.is_building();
         Self {
             building: watch::Sender::new(building),
             memory: RwLock::new(Memory { frozen: Vec::new(), active: Generation::new(end) }),
@@ -106,7 +106,7 @@ impl StreamIndex {
     pub(crate) fn change_topics<T>(&self, change: impl FnOnce(&mut EventTopics) -> T) -> T {
         let mut topics = self.topics.write();
         let changed = change(&mut topics);
-        self.building.send_replace(topics.all().any(|(_, topic)| !topic.is_ready()));
+        self.building.send_replace(topics.is_building());
         changed
     }
 

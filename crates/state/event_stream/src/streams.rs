@@ -167,11 +167,12 @@ impl EventStreams {
     /// Records of a partition up to `to` are indexed; `is_done`: from now on new ones are indexed as they are appended.
     pub fn advance(&mut self, id: TopicId, partition: PartitionIndex, to: Offset, is_done: bool) {
         self.index.change_topics(|topics| {
-            let Some(topic) = topics.get_mut(id) else { return };
+            let Some(mut topic) = topics.remove(id) else { return };
             match is_done {
                 true => topic.pending.remove(&partition),
                 false => topic.pending.insert(partition, to),
             };
+            topics.put(id, topic);
         });
         self.changed_topics.insert(id);
     }

@@ -1,6 +1,6 @@
 //! The event topics and their indexing progress.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use daybook_codec::DecodeError;
@@ -49,6 +49,8 @@ impl EventTopic {
 pub(crate) struct EventTopics {
     by_id: BTreeMap<TopicId, EventTopic>,
     ids: BTreeMap<TopicNumber, TopicId>,
+    /// The topics that are not ready.
+    building: BTreeSet<TopicId>,
 }
 
 impl EventTopics {
@@ -56,21 +58,26 @@ impl EventTopics {
         self.by_id.get(&id)
     }
 
-    pub fn get_mut(&mut self, id: TopicId) -> Option<&mut EventTopic> {
-        self.by_id.get_mut(&id)
+    pub fn is_building(&self) -> bool {
+        !self.building.is_empty()
     }
 
     pub fn id(&self, number: TopicNumber) -> Option<TopicId> {
         self.ids.get(&number).copied()
     }
 
+    /// Adds a topic that is not in the set.
     pub fn put(&mut self, id: TopicId, topic: EventTopic) {
+        if !topic.is_ready() {
+            self.building.insert(id);
+        }
         self.ids.insert(topic.number, id);
         self.by_id.insert(id, topic);
     }
 
     pub fn remove(&mut self, id: TopicId) -> Option<EventTopic> {
         let topic = self.by_id.remove(&id)?;
+        self.building.remove(&id);
         self.ids.remove(&topic.number);
         Some(topic)
     }

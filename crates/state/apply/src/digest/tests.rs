@@ -6,12 +6,11 @@ use crate::ShardState;
 use crate::kinds::KINDS;
 
 #[test]
-fn the_text_shows_a_difference_in_any_kind() {
+fn the_text_shows_the_hash_of_every_kind() {
     let digest = ShardState::empty().digest();
     for (index, kind) in KINDS.iter().enumerate() {
-        let mut other = digest.clone();
-        other.hashes[index].1 = 7;
-        assert!(other.to_string().contains(&format!("{} 0000000000000007", kind.name())), "{other}");
+        let expected = format!("{} {:016x}", kind.name(), digest.hashes()[index].1);
+        assert!(digest.to_string().contains(&expected), "{digest}");
     }
 }
 

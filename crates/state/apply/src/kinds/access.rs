@@ -1,30 +1,40 @@
 //! Users, API tokens and access rules.
 
-use bytes::Bytes;
-use daybook_codec::DecodeError;
-use daybook_kv::Space;
+use std::hash::Hash;
+use std::sync::Arc;
 
-use super::MapKind;
+use bytes::Bytes;
+use daybook_kv::{Space, Store};
+use daybook_state_machine::CheckpointContent;
+
+use super::Kind;
+use crate::RestoreError;
+use crate::digest::KindHasher;
 use crate::state::ShardState;
+use crate::stored::{put_or_remove, scan};
 
 pub(super) struct AccessKind;
 
-impl MapKind for AccessKind {
-    const NAME: &'static str = "access";
-    const SPACE: Space = Space::Access;
-    type Key = Bytes;
-
-    fn restore_value(state: &mut ShardState, key: Bytes, value: Bytes) -> Result<(), DecodeError> {
-        state.change_access(|access, _| access.restore(key, value))
+impl Kind for AccessKind {
+    fn name(&self) -> &'static str {
+        "access"
     }
 
-    fn take_changes(state: &mut ShardState) -> Vec<(Bytes, Option<Bytes>)> {
-        std::mem::take(&mut state.changed.access).0.into_iter().collect()
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        scan(kv, Space::Access, |key: Bytes, value| state.change_access(|access, _| access.restore(key, value)))
     }
 
-    fn for_each(state: &ShardState, mut visit: impl FnMut(Bytes, Bytes)) {
-        for (key, value) in state.derived.access().encode().0 {
-            visit(key, value.unwrap_or_default());
-        }
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        let changes = std::mem::take(&mut state.changed.access).0;
+        content.ops.extend(changes.into_iter().map(|(key, value)| put_or_remove(Space::Access, &key, value)));
+    }
+
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
+        let access = state.derived.access();
+        out.defer(move |out| {
+            for (key, value) in access.encode().0 {
+                (key, value.unwrap_or_default()).hash(out);
+            }
+        });
     }
 }

@@ -1,46 +1,51 @@
-//! Committed offsets of consumer groups, by group and partition.
+//! Committed offsets of consumer groups, by group and partition. There can be millions, so apply does not encode them.
 
-use bytes::Bytes;
-use daybook_codec::DecodeError;
+use std::hash::Hash;
+use std::sync::Arc;
+
 use daybook_consumer_group::{decode_offset, encode_offset};
-use daybook_kv::Space;
+use daybook_kv::{Space, Store};
+use daybook_state_machine::CheckpointContent;
 
-use super::MapKind;
+use super::Kind;
+use crate::RestoreError;
+use crate::digest::KindHasher;
 use crate::state::ShardState;
-use crate::stored::GroupPartition;
+use crate::stored::{GroupPartition, Key, put_or_remove, scan};
 
 pub(super) struct CommittedOffsetsKind;
 
-impl MapKind for CommittedOffsetsKind {
-    const NAME: &'static str = "committed offsets";
-    const SPACE: Space = Space::Groups;
-    type Key = GroupPartition;
-
-    fn restore_value(
-        state: &mut ShardState,
-        GroupPartition(group, partition): Self::Key,
-        value: Bytes,
-    ) -> Result<(), DecodeError> {
-        let (offset, protocol_type) = decode_offset(value)?;
-        state.derived.groups.write().restore(group, partition, offset, protocol_type);
-        Ok(())
+impl Kind for CommittedOffsetsKind {
+    fn name(&self) -> &'static str {
+        "committed offsets"
     }
 
-    fn take_changes(state: &mut ShardState) -> Vec<(Self::Key, Option<Bytes>)> {
-        let changes = state.derived.groups.write().take_changes().into_iter();
-        changes
-            .map(|change| {
-                let value = change.offset.map(|(offset, protocol_type)| encode_offset(&offset, &protocol_type));
-                (GroupPartition(change.group, change.partition), value)
-            })
-            .collect()
+    fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
+        scan(kv, Space::Groups, |GroupPartition(group, partition), value| {
+            let (offset, protocol_type) = decode_offset(value)?;
+            state.derived.groups.write().restore(group, partition, offset, protocol_type);
+            Ok(())
+        })
     }
 
-    fn for_each(state: &ShardState, mut visit: impl FnMut(Self::Key, Bytes)) {
-        for (group, offsets) in state.derived.groups.read().groups() {
-            for (partition, offset) in &offsets.offsets {
-                visit(GroupPartition(group.clone(), *partition), encode_offset(offset, &offsets.protocol_type));
+    fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
+        let ops = state.derived.groups.write().take_changes().map(|change| {
+            let value = change.offset.map(|(offset, protocol_type)| encode_offset(&offset, &protocol_type));
+            put_or_remove(Space::Groups, &GroupPartition(change.group, change.partition), value)
+        });
+        content.deferred_ops.push(Box::new(move |_| Ok(ops.collect())));
+    }
+
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
+        let groups: Vec<_> =
+            state.derived.groups.read().groups().map(|(id, group)| (id.clone(), Arc::clone(group))).collect();
+        out.defer(move |out| {
+            for (id, group) in groups {
+                for (partition, offset) in &group.offsets {
+                    let key = GroupPartition(id.clone(), *partition);
+                    (key.encode(), encode_offset(offset, &group.protocol_type)).hash(out);
+                }
             }
-        }
+        });
     }
 }

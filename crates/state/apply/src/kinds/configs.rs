@@ -1,7 +1,7 @@
 //! Configs of brokers, client metrics and quotas, by resource. They are restored together, because they determine the
 //! defaults of topics.
 
-use std::hash::{DefaultHasher, Hash};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use daybook_catalog::DynamicConfigs;
@@ -10,6 +10,7 @@ use daybook_state_machine::CheckpointContent;
 
 use super::Kind;
 use crate::RestoreError;
+use crate::digest::KindHasher;
 use crate::state::ShardState;
 use crate::stored::{Key, put_or_remove, scan};
 
@@ -34,7 +35,7 @@ impl Kind for ConfigsKind {
         }
     }
 
-    fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
         for (resource, configs) in state.derived.catalog().dynamic_configs().all() {
             (resource.encode(), configs).hash(out);
         }

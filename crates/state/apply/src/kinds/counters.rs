@@ -1,6 +1,6 @@
 //! The LSN of the last applied entry, and the next producer id.
 
-use std::hash::{DefaultHasher, Hash};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use daybook_types::Lsn;
 
 use super::Kind;
 use crate::RestoreError;
+use crate::digest::KindHasher;
 use crate::state::ShardState;
 use crate::stored::{get_meta, put_meta};
 
@@ -41,7 +42,7 @@ impl Kind for CountersKind {
         content.ops.push(put_meta(KEY, value));
     }
 
-    fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
         state.counters.next_producer_id.hash(out);
     }
 }

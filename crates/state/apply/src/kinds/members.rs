@@ -1,6 +1,6 @@
 //! The members of the cluster, as one value. A node that was never part of a cluster stores nothing.
 
-use std::hash::{DefaultHasher, Hash};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use daybook_catalog::Members;
@@ -9,6 +9,7 @@ use daybook_state_machine::CheckpointContent;
 
 use super::Kind;
 use crate::RestoreError;
+use crate::digest::KindHasher;
 use crate::state::ShardState;
 use crate::stored::{get_meta, put_meta};
 
@@ -34,7 +35,7 @@ impl Kind for MembersKind {
         }
     }
 
-    fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
         state.derived.members().encode().hash(out);
     }
 }

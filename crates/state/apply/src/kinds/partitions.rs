@@ -1,7 +1,7 @@
 //! Partitions: offsets, compaction progress, producer windows, aborted transactions, and the records not yet in files.
 
 use std::collections::{BTreeMap, HashMap};
-use std::hash::{DefaultHasher, Hash};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use daybook_catalog::Topic;
@@ -17,6 +17,7 @@ use daybook_types::{Offset, PartitionId, ProducerId};
 
 use super::Kind;
 use crate::RestoreError;
+use crate::digest::KindHasher;
 use crate::state::ShardState;
 use crate::stored::{put_or_remove, scan};
 
@@ -92,7 +93,7 @@ impl Kind for PartitionsKind {
         }
     }
 
-    fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
         for (id, partition) in state.partitions.iter().collect::<BTreeMap<_, _>>() {
             (id, partition.stored().encode(), partition.compaction().encode()).hash(out);
             for (producer, window) in partition.producers() {

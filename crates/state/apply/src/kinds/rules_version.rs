@@ -1,6 +1,6 @@
 //! The version of the apply rules. The initial version is not stored.
 
-use std::hash::{DefaultHasher, Hash};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use daybook_codec::Reader;
@@ -10,6 +10,7 @@ use daybook_types::RulesVersion;
 
 use super::Kind;
 use crate::RestoreError;
+use crate::digest::KindHasher;
 use crate::state::ShardState;
 use crate::stored::{get_meta, put_meta};
 
@@ -37,7 +38,7 @@ impl Kind for RulesVersionKind {
         }
     }
 
-    fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
         state.rules().hash(out);
     }
 }

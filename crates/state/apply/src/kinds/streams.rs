@@ -1,6 +1,6 @@
 //! The stream index. Most of it stays in the index store; `daybook-event-stream` defines its keys and values.
 
-use std::hash::{DefaultHasher, Hash};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use daybook_event_stream::EventStreams;
@@ -9,6 +9,7 @@ use daybook_state_machine::CheckpointContent;
 
 use super::Kind;
 use crate::RestoreError;
+use crate::digest::KindHasher;
 use crate::state::ShardState;
 
 pub(super) struct StreamsKind;
@@ -32,7 +33,7 @@ impl Kind for StreamsKind {
         content.on_published.push(Box::new(move || frozen.release_memory()));
     }
 
-    fn digest(&self, state: &ShardState, out: &mut DefaultHasher) {
+    fn digest(&self, state: &ShardState, out: &mut KindHasher) {
         state.streams.digest().hash(out);
     }
 }

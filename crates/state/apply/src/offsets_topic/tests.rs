@@ -126,7 +126,27 @@ fn replay_from_any_checkpoint_writes_the_same_records() {
     for checkpoint in 1..=log.len() {
         let dir = tempfile::tempdir().unwrap();
         let kv = Arc::new(Store::open(dir.path(), Options::default()).unwrap());
-        kv.commit(run(ShardState::empty(), &log[..checkpoint]).take_checkpoint().ops).unwrap();
+        let mut content = run(ShardState::empty(), &log[..checkpoint]).take_checkpoint();
+        content.ops.extend(content.deferred_ops.into_iter().flat_map(|ops| ops(&kv).unwrap()));
+        kv.commit(content.ops).unwrap();
         assert_eq!(run(ShardState::restore(&kv).unwrap(), &log[checkpoint..]).digest(), expected);
     }
+}
+
+#[test]
+fn checkpoints_and_digests_leave_the_encoding_of_offsets_to_other_threads() {
+    let with_groups = |count: usize| {
+        let mut state = ShardState::empty();
+        apply(&mut state, &[create(ORDERS)]);
+        apply(&mut state, &Vec::from_iter((0..count).map(|group| commit(&group.to_string()))));
+        state
+    };
+    assert_eq!(with_groups(100).take_checkpoint().ops.len(), with_groups(0).take_checkpoint().ops.len());
+
+    let mut state = with_groups(100);
+    let unread = state.digest();
+    assert!(state.derived.groups.read().groups().all(|(_, group)| Arc::strong_count(group) == 2));
+    apply(&mut state, &[delete(ORDERS)]);
+    assert_eq!(unread, with_groups(100).digest());
+    assert_ne!(unread, with_groups(99).digest());
 }
