@@ -1,7 +1,7 @@
 //! The parts of a record that the stream index needs.
 
 use bytes::Bytes;
-use daybook_record::{BatchError, Record, records};
+use daybook_record::{BatchError, Record, Records, records};
 use daybook_types::StreamVersion;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
@@ -70,7 +70,11 @@ impl Facts {
 
     /// The facts of a batch's records, each with its distance from the first offset.
     pub fn of_batch(batch: &Bytes) -> Result<Vec<(i64, Self)>, BatchFactsFault> {
-        let mut records = records(batch)?;
+        Self::of_records(records(batch)?)
+    }
+
+    /// Like [`Self::of_batch`], for a batch that is already decompressed.
+    pub fn of_records(mut records: Records) -> Result<Vec<(i64, Self)>, BatchFactsFault> {
         let (base, body) = (records.header().base_offset, records.body().clone());
         // The count is untrusted input.
         let count = usize::try_from(records.header().record_count).unwrap_or_default();

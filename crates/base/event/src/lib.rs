@@ -7,6 +7,8 @@
 
 /// Maximum total bytes of an event's id, type, data and metadata, chosen so that the whole event fits in one append.
 pub const EVENT_BYTES_MAX: usize = 15 * 1024 * 1024;
+/// The events of one append or one batch, plus their tags. All other writers wait while they are indexed.
+pub const INDEX_ENTRIES_MAX: usize = 100_000;
 
 mod event;
 pub mod header;

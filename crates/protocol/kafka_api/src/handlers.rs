@@ -40,6 +40,7 @@ mod describe_user_scram_credentials;
 mod dispatch;
 mod elect_leaders;
 mod end_txn;
+mod entry_parts;
 mod fetch;
 mod find_coordinator;
 mod get_telemetry_subscriptions;

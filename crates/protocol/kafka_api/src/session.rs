@@ -217,7 +217,7 @@ impl Session {
             trace!(peer = %self.peer, correlation_id = head.correlation_id, commands = commands.len(), "propose");
             let broker = Arc::clone(&self.broker);
             let shard = waiting.shard(&broker);
-            waiting.proposed(self.while_answering(shard.submit_all(commands)).await?);
+            self.while_answering(waiting.propose(&shard, commands)).await?;
         }
         self.in_flight.push_back(InFlight { head, busy, bytes, read_at, waiting });
         Ok(())

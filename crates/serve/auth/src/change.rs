@@ -15,6 +15,8 @@ use crate::{Denied, Identity, Resource, SCRAM_ITERATIONS};
 const SALT_BYTES_MAX: usize = 256;
 /// Bounds the size of a log entry.
 const ACL_CHANGE_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// All other writers wait while a change is applied.
+const ACL_CHANGES_MAX: usize = 10_000;
 
 /// Why users, tokens or rules were not changed. After `Propose(Unknown)` they may have been.
 #[derive(Clone, Debug, Error)]
@@ -88,6 +90,12 @@ impl Identity {
     /// Deletes and creates rules in one step. Requires ALTER on the cluster.
     pub async fn alter_acls(&self, remove: Vec<Acl>, create: Vec<Acl>) -> Result<(), ChangeError> {
         self.authorize(Operation::Alter, Resource::CLUSTER)?;
+        let count = remove.len() + create.len();
+        if count > ACL_CHANGES_MAX {
+            let reason =
+                format!("this request changes {count} rules, the maximum is {ACL_CHANGES_MAX}; split the request");
+            return Err(AccessRefusal::Invalid { reason }.into());
+        }
         let changes = remove.iter().map(|acl| ("delete_acl", acl)).chain(create.iter().map(|acl| ("create_acl", acl)));
         let (mut events, mut bytes) = (Vec::new(), 0);
         for (action, acl) in changes {

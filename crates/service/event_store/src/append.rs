@@ -1,6 +1,7 @@
 //! Append to streams, delete streams.
 
-use std::collections::HashSet;
+mod check;
+
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -16,6 +17,7 @@ use daybook_record::{BatchBuilder, Compression, partition_of_key};
 use daybook_types::{Lsn, PartitionId, Position, StreamVersion, TimestampMs, TopicId, TopicName};
 use thiserror::Error;
 
+use self::check::check;
 use crate::authorize::EventScope;
 use crate::store::EventStore;
 
@@ -143,6 +145,8 @@ pub enum AppendError {
     RepeatedStream { stream: StreamName },
     #[error("the append has {bytes} bytes, the maximum is {bytes_max}; send it in parts")]
     TooLarge { bytes: usize, bytes_max: usize },
+    #[error("the append has {count} {what}, the maximum is {max}; send it in parts")]
+    TooMany { what: &'static str, count: usize, max: usize },
     #[error("the condition has {terms} types and tags, the maximum is {terms_max}; use a more general query")]
     ConditionTooLarge { terms: usize, terms_max: usize },
     #[error("the header {name} is reserved; set the event's field instead")]
@@ -275,10 +279,12 @@ impl EventStore {
             true => Some(self.event_topic(&streamless_topic()).await?),
             false => None,
         };
+        // The payloads are in the order of the checks, so each search continues after the previous one.
+        let mut remaining = checks.iter().zip(&topics);
         let place = |stream: Option<&StreamName>| {
             let (topic, key) = match stream {
                 Some(stream) => {
-                    (checks.iter().position(|(name, _)| name == stream).map(|at| &topics[at]), stream.partition_key())
+                    (remaining.find(|((name, _), _)| name == stream).map(|(_, topic)| topic), stream.partition_key())
                 }
                 None => (streamless.as_ref(), &[][..]),
             };
@@ -433,40 +439,6 @@ impl EventStore {
     }
 }
 
-/// Runs the checks that need no state, and assigns ids to events that have none.
-fn check(append: &mut Append) -> Result<(), AppendError> {
-    let mut names = HashSet::new();
-    for StreamAppend { stream, events, .. } in &mut append.streams {
-        if !names.insert(stream.clone()) {
-            return Err(AppendError::RepeatedStream { stream: stream.clone() });
-        }
-        check_events(events)?;
-        if stream.described().is_some() {
-            for event in events.iter().filter(|event| event.event_type == header::METADATA_TYPE) {
-                StreamSettings::parse(&event.data)
-                    .map_err(|fault| AppendError::Metadata { cause: fault.to_string() })?;
-            }
-        }
-    }
-    check_events(&mut append.events)
-}
-
-fn check_events(events: &mut [NewEvent]) -> Result<(), AppendError> {
-    for event in &mut *events {
-        if event.id.is_empty() {
-            event.id = new_event_id();
-        }
-        if let Some((name, _)) = event.headers.iter().find(|(name, _)| header::is_reserved(name)) {
-            return Err(AppendError::ReservedHeader { name: name.clone() });
-        }
-    }
-    let mut ids = HashSet::with_capacity(events.len());
-    match events.iter().find(|event| !ids.insert(event.id.as_str())) {
-        Some(event) => Err(AppendError::RepeatedId { id: event.id.clone() }),
-        None => Ok(()),
-    }
-}
-
 /// Every event of an append with its stream, in order.
 fn payloads(append: &Append) -> Result<Vec<(Option<&StreamName>, Payload<'_>)>, AppendError> {
     let of_streams = append
@@ -480,7 +452,7 @@ fn payloads(append: &Append) -> Result<Vec<(Option<&StreamName>, Payload<'_>)>, 
 /// Builds batches in event order. A new batch starts when the partition changes or the current batch is full.
 fn gather(
     payloads: &[(Option<&StreamName>, Payload<'_>)],
-    place: impl Fn(Option<&StreamName>) -> PartitionId,
+    mut place: impl FnMut(Option<&StreamName>) -> PartitionId,
 ) -> Result<Vec<EventBatch>, AppendError> {
     let now = now();
     let mut batches: Vec<(PartitionId, BatchBuilder)> = Vec::new();

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daybook_command::IndexRecords;
-use daybook_record::batches;
+use daybook_record::{BatchError, BatchHeader, batches, filter_batch};
 use daybook_shards::{Service, ShardHandle, StopSignal};
 use daybook_types::{Offset, PartitionId};
 
 /// Bytes read and proposed per step.
 const STEP_BYTES: usize = 512 * 1024;
+/// Records indexed per step. All other writers wait meanwhile, and compressed bytes can hold millions of records.
+const STEP_RECORDS: usize = 4096;
 /// Delay after a failed step.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -74,13 +76,37 @@ fn step(shard: &ShardHandle, partition: PartitionId, from: Offset) -> Result<Vec
     }
     let fetched = shard.read(partition, from, STEP_BYTES, true).map_err(|error| error.to_string())?;
     let whole = fetched.to_bytes().map_err(|error| error.to_string())?;
-    let mut commands = Vec::new();
-    let mut at = from;
+    commands(partition, from, whole).map_err(|error| error.to_string())
+}
+
+/// The commands for at most [`STEP_RECORDS`] records of the batches in `whole`, beginning at `from`.
+fn commands(partition: PartitionId, mut from: Offset, whole: Bytes) -> Result<Vec<IndexRecords>, BatchError> {
+    let (mut commands, mut records) = (Vec::new(), 0);
     for batch in batches(whole) {
-        let (header, batch) = batch.map_err(|error| error.to_string())?;
-        let to = Offset(header.base_offset.0 + i64::from(header.last_offset_delta) + 1);
-        commands.push(IndexRecords { partition, from: at, to, batch });
-        at = to;
+        let (header, batch) = batch?;
+        let command = IndexRecords { partition, from, to: header.next_offset(), batch };
+        records += header.record_count.unsigned_abs() as usize;
+        if records > STEP_RECORDS {
+            if commands.is_empty() {
+                // Apply skips a batch that it cannot read.
+                commands.push(first_records(&command).unwrap_or(command));
+            }
+            break;
+        }
+        from = command.to;
+        commands.push(command);
     }
     Ok(commands)
 }
+
+/// Reduces a command to [`STEP_RECORDS`] records, which keep their offsets.
+fn first_records(whole: &IndexRecords) -> Result<IndexRecords, BatchError> {
+    let to =
+        whole.to.min(Offset(whole.from.0.max(BatchHeader::read(&whole.batch)?.base_offset.0) + STEP_RECORDS as i64));
+    let part = filter_batch::<BatchError>(&whole.batch, |record| Ok((whole.from..to).contains(&record.offset)))?;
+    let batch = if part.kept_records() == 0 { Bytes::new() } else { part.build()? };
+    Ok(IndexRecords { partition: whole.partition, from: whole.from, to, batch })
+}
+
+#[cfg(test)]
+mod tests;

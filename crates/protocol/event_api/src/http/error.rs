@@ -36,6 +36,7 @@ impl From<AppendError> for Problem {
             AppendError::Indexing { topic } => indexing(detail, &topic),
             AppendError::Empty
             | AppendError::ConditionTooLarge { .. }
+            | AppendError::TooMany { .. }
             | AppendError::Name(_)
             | AppendError::Metadata { .. } => Self::unprocessable(detail),
             AppendError::Propose(error) => error.into(),

@@ -148,6 +148,7 @@ pub(crate) fn of_append(operation: &str, error: &AppendError) -> Status {
         | AppendError::RepeatedStream { .. }
         | AppendError::Empty
         | AppendError::ConditionTooLarge { .. }
+        | AppendError::TooMany { .. }
         | AppendError::Name(_)
         | AppendError::ReservedHeader { .. }
         | AppendError::Metadata { .. } => invalid(error.to_string()),

@@ -42,6 +42,7 @@ pub(super) fn of_append(error: AppendError) -> Status {
         | AppendError::ReservedHeader { .. }
         | AppendError::Empty
         | AppendError::ConditionTooLarge { .. }
+        | AppendError::TooMany { .. }
         | AppendError::Name(_)
         | AppendError::Metadata { .. } => invalid_argument(error.to_string()),
         AppendError::Denied(error) => denied(&error),

@@ -84,7 +84,7 @@ macro_rules! reported {
 }
 pub(super) use reported;
 
-/// Alters what `asked` names, all in one entry; with `validate_only` it only checks.
+/// Alters what `asked` names; with `validate_only` it only checks.
 pub(super) async fn alter(
     broker: &Broker,
     caller: &Caller,

@@ -1,7 +1,7 @@
 //! Produce: batches are checked here and handed to the log; the answer comes at the requested stage.
 //!
-//! All partitions of a request are proposed together and so are in one entry. As in Kafka, a partition that fails
-//! validation does not affect the others.
+//! All partitions of a request are in one entry, unless they have very many events to index. As in Kafka, a partition
+//! that fails validation does not affect the others.
 
 mod check;
 pub(super) mod stage;
@@ -23,6 +23,7 @@ use crate::cluster::{Cluster, check_leads, leading};
 use crate::error_code::{self, ErrorCode};
 use crate::frame::Head;
 use crate::handlers::RequestError;
+use crate::handlers::entry_parts::EntryParts;
 use crate::handlers::produce::check::{CheckedBatch, Refusal, check};
 use crate::session::End;
 use crate::topic_ref::TopicRef;
@@ -51,6 +52,9 @@ const LEADER_FROM: i16 = 10;
 pub(crate) struct Waiting {
     acks: i16,
     topics: Vec<TopicSlots>,
+    parts: EntryParts,
+    /// The outcomes of the parts before `proposal`.
+    earlier: Vec<Outcome>,
     proposal: Proposal,
     /// Members that must have the entry, if that is more than a majority.
     replicas: Option<usize>,
@@ -80,10 +84,11 @@ struct Slot {
 pub(crate) struct Produced {
     acks: i16,
     topics: Vec<TopicSlots>,
+    earlier: Vec<Outcome>,
     applied: Result<Acknowledged<Vec<Outcome>>, ProposeError>,
 }
 
-/// Checks a request. The caller must propose the commands, if any, and then call [`Waiting::proposed`].
+/// Checks a request. The caller must pass the commands, if any, to [`Waiting::propose`].
 pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -> (Vec<Command>, Waiting) {
     let catalog = broker.shards.catalog();
     let shard = broker.shards.of_whole_request();
@@ -102,7 +107,7 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
     let now = now();
 
     let joins = caller.version >= JOINS_FROM;
-    let mut commands = Vec::new();
+    let (mut commands, mut parts) = (Vec::new(), EntryParts::default());
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for asked in request.topic_data {
         let named = if caller.version >= BY_ID_FROM {
@@ -126,6 +131,7 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
                     .ok_or_else(|| ErrorCode::UnknownTopicOrPartition.into())
                     .and_then(|partition| check(topic, data.records, caller, now).map(|batch| (partition, batch))),
             };
+            let index_work = checked.as_ref().map_or(0, |(_, batch)| batch.index_work);
             let refusal = match checked.inspect(|(_, batch)| stage = stage.and(batch.stage)) {
                 Ok((partition, CheckedBatch { batch, is_transactional: false, .. })) => {
                     commands.push(Command::AppendBatch(AppendBatch { partition, batch }));
@@ -144,11 +150,17 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
                 },
                 Err(refusal) => Some(refusal),
             };
+            if refusal.is_none() {
+                parts.add(index_work);
+            }
             partitions.push(Slot { index: data.index, refusal });
         }
         topics.push(TopicSlots { name: asked.name, id: asked.topic_id, partitions });
     }
-    (commands, Waiting { acks: request.acks, topics, proposal: Proposal::None, replicas, stage })
+    (
+        commands,
+        Waiting { acks: request.acks, topics, parts, earlier: Vec::new(), proposal: Proposal::None, replicas, stage },
+    )
 }
 
 /// `min.insync.replicas`, if it asks for more than a commit does. As in Kafka, it is limited to the number of replicas.
@@ -178,8 +190,20 @@ impl Waiting {
         }
     }
 
-    pub fn proposed(&mut self, proposed: Result<Pending, ProposeError>) {
-        self.proposal = match proposed {
+    /// Waits until all parts but the last are applied, and the last is queued.
+    pub async fn propose(&mut self, shard: &ShardHandle, mut commands: Vec<Command>) {
+        for length in std::mem::take(&mut self.parts.earlier) {
+            let part: Vec<_> = commands.drain(..length).collect();
+            match shard.propose_all(part).await {
+                // The handle may add a command of its own.
+                Ok(outcomes) => self.earlier.extend(outcomes.into_iter().take(length)),
+                Err(error) => {
+                    self.proposal = Proposal::Refused(error);
+                    return;
+                }
+            }
+        }
+        self.proposal = match shard.submit_all(commands).await {
             Ok(pending) => Proposal::Pending(pending),
             Err(error) => Proposal::Refused(error),
         };
@@ -192,7 +216,12 @@ impl Waiting {
             Proposal::Pending(pending) => pending.reached(self.stage).await,
             Proposal::Refused(error) => Err(error.clone()),
         };
-        Produced { acks: self.acks, topics: std::mem::take(&mut self.topics), applied }
+        Produced {
+            acks: self.acks,
+            topics: std::mem::take(&mut self.topics),
+            earlier: std::mem::take(&mut self.earlier),
+            applied,
+        }
     }
 }
 
@@ -203,7 +232,8 @@ pub(crate) fn answer(
     produced: Produced,
     throttle_ms: u32,
 ) -> Result<Option<Answer>, End> {
-    let Produced { acks, topics, applied } = produced;
+    let Produced { acks, topics, earlier, applied } = produced;
+    let mut earlier = earlier.into_iter();
     let version = head.version;
     let mut outcomes = applied.map(|acknowledged| match acknowledged {
         Acknowledged::Early(_) => None,
@@ -216,6 +246,7 @@ pub(crate) fn answer(
         for slot in topic.partitions {
             let result = match (slot.refusal, &mut outcomes) {
                 (Some(refusal), _) => Err(refusal),
+                (None, _) if !earlier.as_slice().is_empty() => appended(version, earlier.next()).map(Some),
                 (None, Ok(None)) => Ok(None),
                 (None, Ok(Some(outcomes))) => appended(version, outcomes.next()).map(Some),
                 (None, Err(error)) => Err(Refusal::new(error_code::of_propose(error), error.to_string())),

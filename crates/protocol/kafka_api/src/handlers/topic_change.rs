@@ -11,12 +11,13 @@ use uuid::Uuid;
 use crate::broker::{Broker, Caller};
 use crate::error_code::{self, ErrorCode};
 use crate::handlers::config_change;
+use crate::handlers::entry_parts::{ENTRY_WORK_MAX, EntryParts};
 use crate::handlers::refusal::Refusal;
 
 /// Maximum topics that one request may create automatically.
 const TOPICS_PER_REQUEST_MAX: usize = 1_000;
 
-/// Applies `commands` in one entry, so that they become visible together. Audits and returns the result of each.
+/// Applies `commands` in order, in one entry unless they are much work. Audits and returns the result of each.
 pub(super) async fn apply(broker: &Broker, caller: &Caller, commands: Vec<Command>) -> Vec<Result<(), Refusal>> {
     let count = commands.len();
     if count == 0 {
@@ -24,19 +25,43 @@ pub(super) async fn apply(broker: &Broker, caller: &Caller, commands: Vec<Comman
     }
     // Taken first, because it has the names of the topics that are deleted.
     let catalog = broker.shards.catalog();
-    let results: Vec<_> = match broker.shards.of_metadata().propose_all(commands.clone()).await {
-        Ok(outcomes) => outcomes.into_iter().map(outcome).collect(),
-        Err(error) => {
-            let refusal = Refusal::new(error_code::of_propose_to_controller(&error), error.to_string());
-            vec![Err(refusal); count]
+    let mut parts = EntryParts::default();
+    commands.iter().for_each(|command| parts.add(work(&catalog, command)));
+    let mut results = Vec::with_capacity(count);
+    for length in parts.earlier.into_iter().chain([parts.last]) {
+        let part = commands[results.len()..][..length].to_vec();
+        match broker.shards.of_metadata().propose_all(part).await {
+            Ok(outcomes) => results.extend(outcomes.into_iter().map(outcome)),
+            Err(error) => {
+                results
+                    .resize(count, Err(Refusal::new(error_code::of_propose_to_controller(&error), error.to_string())));
+                break;
+            }
         }
-    };
+    }
     for (command, result) in commands.iter().zip(&results) {
         let (action, resource) = audited_as(&catalog, command);
         // Only the code, because a message may quote the value of a config.
         caller.audit(action, resource, &result.as_ref().map_err(|refusal| refusal.error));
     }
     results
+}
+
+/// An estimate for [`EntryParts`].
+fn work(catalog: &Catalog, command: &Command) -> usize {
+    /// Parsing the configs of a topic.
+    const COMMAND: usize = 16;
+    let partitions = |id| catalog.topic_by_id(id).map_or(0, |topic| topic.partitions as usize);
+    match command {
+        Command::CreateTopic(create) => COMMAND + create.partitions as usize,
+        Command::CreatePartitions(create) => COMMAND + create.total as usize,
+        Command::AlterTopicConfigs(alter) => COMMAND + partitions(alter.id),
+        // Each deletion also looks for the topic in every group.
+        Command::DeleteTopic(delete) => ENTRY_WORK_MAX / 16 + partitions(delete.id),
+        // A default applies to every topic.
+        Command::AlterConfigs(alter) if alter.resource.kind == ResourceKind::Broker => ENTRY_WORK_MAX / 4,
+        _ => COMMAND,
+    }
 }
 
 fn audited_as<'a>(catalog: &'a Catalog, command: &'a Command) -> (&'static str, Resource<'a>) {

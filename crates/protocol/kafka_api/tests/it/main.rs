@@ -8,6 +8,7 @@ mod every_version;
 mod fetching;
 mod group_kinds;
 mod harness;
+mod large_requests;
 mod misbehaving_clients;
 mod producing;
 mod requests;

@@ -55,6 +55,14 @@ async fn managing_users_does_not_lead_to_an_administrator() {
 }
 
 #[tokio::test]
+async fn one_request_changes_a_limited_number_of_rules() {
+    let (_shard, access) = secured(AccessOptions::default()).await;
+    let rules = vec![Resource::topic("t").allow("bob", Operation::Read); 5001];
+    let error = access.internal().alter_acls(rules.clone(), rules).await.unwrap_err();
+    assert!(error.to_string().contains("changes 10002 rules"), "{error}");
+}
+
+#[tokio::test]
 async fn deleting_a_user_removes_its_grants_and_keeps_its_denials() {
     let (_shard, access) = secured(AccessOptions::default()).await;
     let denial = Acl { permission: Permission::Deny, ..Resource::category("pay").allow("bob", Operation::Read) };

@@ -28,6 +28,7 @@ pub(super) fn of_append(error: &AppendError) -> Status {
         | AppendError::RepeatedStream { .. }
         | AppendError::Empty
         | AppendError::ConditionTooLarge { .. }
+        | AppendError::TooMany { .. }
         | AppendError::Name(_)
         | AppendError::Metadata { .. }
         | AppendError::ReservedHeader { .. }

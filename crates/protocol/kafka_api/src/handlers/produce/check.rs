@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use daybook_catalog::{TimestampKind, Topic, TopicSettings};
 use daybook_command::{AppendRefusal, Stage};
-use daybook_event::{BatchFactsFault, Facts};
+use daybook_event::{BatchFactsFault, Facts, INDEX_ENTRIES_MAX};
 use daybook_record::{
     BatchHeader, CheckedRecords, Compression, RECORDS_BYTES_MAX, TimestampType, batches, check_records,
     with_max_timestamp,
@@ -45,6 +45,8 @@ pub(super) struct CheckedBatch {
     pub batch: Bytes,
     pub is_transactional: bool,
     pub stage: Stage,
+    /// For an event topic: its events, tags and KiB after decompression.
+    pub index_work: usize,
 }
 
 pub(super) fn check(
@@ -76,15 +78,17 @@ pub(super) fn check(
         return Err(Refusal::new(ErrorCode::UnsupportedCompressionType, message));
     }
     let (batch, header, has_headers) = look_at_records(settings, batch, header)?;
+    let mut index_work = 0;
     if settings.streams {
-        check_events(&batch)?;
+        let (_, work) = check_events(&batch, &header)?;
+        index_work = work;
     }
     check_timestamps(settings, &header, now)?;
     let mut stage = stage::of_client(&caller.client_id)?;
     if has_headers && header.compression() == Compression::None {
         stage = stage::of_records(&batch, stage)?;
     }
-    Ok(CheckedBatch { batch, is_transactional: header.is_transactional(), stage })
+    Ok(CheckedBatch { batch, is_transactional: header.is_transactional(), stage, index_work })
 }
 
 fn only_batch(records: Option<Bytes>) -> Result<(usize, Bytes), Refusal> {
@@ -138,14 +142,34 @@ fn look_at_records(
 }
 
 /// Every record of an event topic is indexed, so the record and its expected version must be readable.
-fn check_events(batch: &Bytes) -> Result<(), Refusal> {
-    Facts::of_batch(batch).map(drop).map_err(|fault| match &fault {
+/// Also returns [`CheckedBatch::index_work`].
+fn check_events(batch: &Bytes, header: &BatchHeader) -> Result<(Vec<(i64, Facts)>, usize), Refusal> {
+    let limit = |entries: usize| {
+        if entries <= INDEX_ENTRIES_MAX {
+            return Ok(entries);
+        }
+        let message = format!(
+            "the batch has at least {entries} events and tags, the maximum is {INDEX_ENTRIES_MAX}; send smaller batches"
+        );
+        Err(Refusal::new(ErrorCode::MessageTooLarge, message))
+    };
+    // Checked first, because the facts of a small compressed batch could fill gigabytes.
+    limit(header.record_count.unsigned_abs() as usize)?;
+    let records = daybook_record::records(batch).map_err(|fault| unreadable(&fault.into()))?;
+    let kib = records.body().len() / 1024;
+    let facts = Facts::of_records(records).map_err(|fault| unreadable(&fault))?;
+    let entries = limit(facts.iter().map(|(_, event)| 1 + event.tags.len()).sum())?;
+    Ok((facts, entries + kib))
+}
+
+fn unreadable(fault: &BatchFactsFault) -> Refusal {
+    match fault {
         BatchFactsFault::Batch(batch) => Refusal::new(error_code::of_batch(batch), fault.to_string()),
         BatchFactsFault::Record { record, fault } => {
             let (error, message) = (ErrorCode::InvalidRecord, Some(fault.to_string()));
             Refusal { error, message, records: vec![*record] }
         }
-    })
+    }
 }
 
 fn check_timestamps(settings: &TopicSettings, header: &BatchHeader, now: TimestampMs) -> Result<(), Refusal> {
