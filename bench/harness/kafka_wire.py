@@ -1,7 +1,9 @@
 """Pieces of Kafka's wire format, for measurements that a client library would distort."""
 
 import asyncio
+import gzip
 import struct
+import time
 
 
 def text(value):
@@ -83,3 +85,25 @@ class Connection:
 
     def close(self):
         self.writer.close()
+
+
+def array(items):
+    items = list(items)
+    return struct.pack(">i", len(items)) + b"".join(items)
+
+
+def batch(keys, compressed=False):
+    """A record batch with empty values and no producer."""
+    bodies = (b"\0\0" + varint(2 * number) + varint(2 * len(key)) + key + b"\0\0" for number, key in enumerate(keys))
+    records, now = b"".join(varint(2 * len(body)) + body for body in bodies), int(time.time() * 1000)
+    checked = struct.pack(">hiqqqhii", compressed, len(keys) - 1, now, now, -1, -1, -1, len(keys)) + (gzip.compress(records, 1) if compressed else records)
+    return struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, crc32c(checked)) + checked
+
+
+def crc32c(data):
+    table, crc = range(256), 0xFFFFFFFF
+    for _ in range(8):
+        table = [entry >> 1 ^ 0x82F63B78 * (entry & 1) for entry in table]
+    for byte in data:
+        crc = table[(crc ^ byte) & 0xFF] ^ crc >> 8
+    return crc ^ 0xFFFFFFFF
