@@ -46,6 +46,8 @@ pub(crate) struct Assembly {
     pub has_column_change: bool,
     /// Tables as the change stream described them; `None` if the table is not captured.
     described: HashMap<u32, Option<Arc<Table>>>,
+    /// The relation that the previous message described. The first change in a partition follows its description.
+    last_described: Option<u32>,
     open: Option<Transaction>,
     /// The output of complete transactions.
     whole: Gathered,
@@ -120,6 +122,7 @@ impl Assembly {
             is_catalog_stale: false,
             has_column_change: false,
             described: HashMap::new(),
+            last_described: None,
             open: None,
             whole: Gathered::default(),
             part: Gathered::default(),
@@ -218,6 +221,7 @@ impl Assembly {
             }
             Message::Change { lsn, change } => (lsn, change),
         };
+        let described = if let M::Relation { relation_id, .. } = *change { Some(relation_id) } else { None };
         match *change {
             M::Begin { final_lsn, timestamp, xid } => {
                 self.open = Some(Transaction {
@@ -248,6 +252,7 @@ impl Assembly {
             // Types are looked up in the catalogue, origins make no difference.
             _ => {}
         }
+        self.last_described = described;
         if self.part.bytes < STEP_BYTES {
             return Ok(None);
         }
@@ -455,10 +460,21 @@ impl Assembly {
         let Some(row) = after.or(before) else { return Ok(()) };
         if self.is_ours(table, row)? {
             self.measure(table, row);
+            self.note_partition(table.oid);
             let place = self.place(table.oid, lsn);
             self.part.push(self.envelope.record(table, operation, before, after, place));
         }
         Ok(())
+    }
+
+    /// Remembers a new partition of the table, because it can be dropped before the catalog is read again.
+    fn note_partition(&mut self, root: u32) {
+        if let Some(partition) = self.last_described.filter(|oid| *oid != root)
+            && self.tables.get(&root).is_some_and(|table| !table.partitions.contains_key(&partition))
+            && let Some(progress) = self.progress.tables.get_mut(&root)
+        {
+            progress.unchecked_partitions.insert(partition);
+        }
     }
 
     /// Whether a change must be emitted here because the copy of its table does not include it.

@@ -337,10 +337,14 @@ impl Capture {
         for (oid, table) in tables.iter().filter(|(_, table)| !publication::is_outbox(&self.source, table)) {
             let Some(known) = progress.tables.get_mut(oid) else { continue };
             let layout = Layout::of(table);
-            let Some(before) = known.layout.replace(layout).filter(|before| *before != layout) else { continue };
+            let unchecked = std::mem::take(&mut known.unchecked_partitions);
+            let lost_partition = unchecked.iter().any(|oid| !table.partitions.contains_key(oid));
+            let before = known.layout.replace(layout).filter(|before| lost_partition || *before != layout);
+            let Some(before) = before else { continue };
             *has_column_change = true;
             self.copier.discard(*oid);
-            let outdated = before.outdated(table);
+            let may_be_truncated = !self.source.skip.truncate && before.has_replaced_partition_file(table);
+            let outdated = if lost_partition || may_be_truncated { Outdated::Keys } else { before.outdated(table) };
             if outdated == Outdated::Nothing {
                 continue;
             }

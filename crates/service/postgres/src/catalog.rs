@@ -32,8 +32,8 @@ pub(crate) struct CatalogTable {
     pub files: String,
     /// The highest column number, including generated and dropped columns.
     pub last_column: u32,
-    /// The oids of the partitions that can hold rows.
-    pub partitions: Vec<u32>,
+    /// The partitions that can hold rows: the number of each one's file, by its oid.
+    pub partitions: BTreeMap<u32, u32>,
     /// In table order, without generated columns, which the change stream omits too.
     pub columns: Vec<CatalogColumn>,
 }
@@ -110,7 +110,9 @@ const TABLES: &str = "SELECT c.oid, n.nspname, c.relname, c.relkind, c.relreplid
                  FROM pg_catalog.pg_partition_tree(c.oid) part JOIN pg_catalog.pg_class leaf ON leaf.oid = part.relid),
                 c.relfilenode::bigint),
        c.relnatts,
-       (SELECT string_agg(relid::oid::text, ',') FROM pg_catalog.pg_partition_tree(c.oid) WHERE isleaf)
+       (SELECT string_agg(leaf.oid::text || ':' || leaf.relfilenode::text, ',')
+        FROM pg_catalog.pg_partition_tree(c.oid) part JOIN pg_catalog.pg_class leaf ON leaf.oid = part.relid
+        WHERE part.isleaf)
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition
   AND n.nspname NOT IN ('pg_catalog', 'information_schema')";
@@ -186,6 +188,7 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
     let only = |column: &str| if which.is_empty() { String::new() } else { format!(" AND {column}{which}") };
     let number = |cell: &Option<String>| cell.as_ref().and_then(|text| text.parse::<u32>().ok());
     let text = |cell: &Option<String>| cell.clone().unwrap_or_default();
+    let partition = |text: &str| text.split_once(':').and_then(|(oid, file)| oid.parse().ok().zip(file.parse().ok()));
     let mut tables = BTreeMap::new();
     for row in connection.rows(&format!("{TABLES}{}", only("c.oid")))? {
         let [oid, schema, table, kind, identity, of_partitions, own, files, last_column, partitions] = &row[..] else {
@@ -202,7 +205,7 @@ fn read(connection: &mut Connection, which: &str) -> Result<BTreeMap<u32, Catalo
             rows_about: text(rows).parse().unwrap_or_default(),
             files: text(files),
             last_column: number(last_column).unwrap_or_default(),
-            partitions: text(partitions).split(',').filter_map(|oid| oid.parse().ok()).collect(),
+            partitions: text(partitions).split(',').filter_map(partition).collect(),
             columns: Vec::new(),
         };
         tables.insert(oid, found);

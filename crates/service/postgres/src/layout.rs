@@ -26,11 +26,19 @@ pub(crate) struct Layout {
     last_label: u32,
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
     partitions: Option<Partitions>,
+    /// The same, but with the file of each partition in its hash.
+    #[serde(rename = "q", default, skip_serializing_if = "Option::is_none")]
+    partition_files: Option<Partitions>,
 }
 
-/// The highest oid of a table's partitions, and the sum of the hashes of all their oids.
+/// The highest oid of a table's partitions, and the sum of their hashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Partitions(u32, u32);
+
+/// Hashes a partition, given its oid and the number of its file.
+type PartitionHash = fn((&u32, &u32)) -> u32;
+const BY_OID: PartitionHash = |(oid, _)| fingerprint(&oid.to_string());
+const BY_FILE: PartitionHash = |(oid, file)| fingerprint(&format!("{oid}:{file}"));
 
 /// For a list of columns: the hash of their names and types, and the hash of the transactions that last altered them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,14 +58,22 @@ impl Layout {
     pub fn of(table: &CatalogTable) -> Self {
         let parts = table.columns.iter().flat_map(|column| &column.type_parts);
         let last_label = parts.map(|(oid, _)| *oid).max().unwrap_or_default();
+        let partitions = |hash| table.partitions.keys().next_back().map(|last| Partitions::upto(table, *last, hash));
         Self {
             last: table.last_column,
             last_label,
-            partitions: table.partitions.iter().max().map(|last| Partitions::upto(table, *last)),
+            partitions: partitions(BY_OID),
+            partition_files: partitions(BY_FILE),
             columns: Hashes::of(table, &table.columns, last_label),
             key: Hashes::of(table, table.key(), last_label),
             files: fingerprint(&table.files),
         }
+    }
+
+    /// Whether a partition may have been truncated since this layout. The change stream omits that, and the catalog does
+    /// not distinguish it from a rewrite that keeps the rows.
+    pub fn has_replaced_partition_file(&self, table: &CatalogTable) -> bool {
+        self.partition_files.is_some_and(|files| !files.remain_in(table, BY_FILE))
     }
 
     /// Compares this earlier layout with the current table.
@@ -69,7 +85,7 @@ impl Layout {
         let has_new_values = differ(Hashes::of(table, old, self.last_label), self.columns)
             || added.iter().any(|column| is_rewritten || column.has_initial_value);
         if differ(Hashes::of(table, table.key(), self.last_label), self.key)
-            || self.partitions.is_some_and(|partitions| !partitions.remain_in(table))
+            || self.partitions.is_some_and(|partitions| !partitions.remain_in(table, BY_OID))
             || (has_new_values && table.key().is_empty())
         {
             Outdated::Keys
@@ -82,18 +98,14 @@ impl Layout {
 }
 
 impl Partitions {
-    fn upto(table: &CatalogTable, last: u32) -> Self {
-        Self(last, table.partitions.iter().filter(|oid| **oid <= last).map(Self::hash).fold(0, u32::wrapping_add))
+    fn upto(table: &CatalogTable, last: u32, hash: PartitionHash) -> Self {
+        Self(last, table.partitions.range(..=last).map(hash).fold(0, u32::wrapping_add))
     }
 
-    /// Whether none was detached or dropped. Also false if several older tables were attached, which costs only a copy.
-    fn remain_in(self, table: &CatalogTable) -> bool {
-        let added = Self::upto(table, self.0).1.wrapping_sub(self.1);
-        added == 0 || table.partitions.iter().any(|oid| Self::hash(oid) == added)
-    }
-
-    fn hash(oid: &u32) -> u32 {
-        fingerprint(&oid.to_string())
+    /// Whether all still exist with their hashes. Also false if several older tables were attached, which costs only a copy.
+    fn remain_in(self, table: &CatalogTable, hash: PartitionHash) -> bool {
+        let added = Self::upto(table, self.0, hash).1.wrapping_sub(self.1);
+        added == 0 || table.partitions.iter().any(|partition| hash(partition) == added)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The state that a capture needs to resume. It is stored as JSON with every step, so it must be small.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -52,6 +52,9 @@ pub(crate) struct TableProgress {
     /// The definition of the table at the last check.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub layout: Option<Layout>,
+    /// The oids of partitions that have had changes, but did not exist at the last check.
+    #[serde(rename = "p", default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unchecked_partitions: BTreeSet<u32>,
     /// By column name; only those that differ from the default.
     #[serde(rename = "x", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extents: BTreeMap<String, Extent>,

@@ -69,3 +69,18 @@ async fn a_renamed_column_does_not_lose_its_mask() {
     rows(&pair.here, "CREATE TABLE records (secret TEXT PATH '$.after.secret') FROM TOPIC shop.public.t").await;
     pair.expect("SELECT DISTINCT secret FROM records", &["****", "NULL"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_leave_with_their_partition_do_not_remain() {
+    let setup = "CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id);
+        CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2);
+        INSERT INTO t VALUES (1), (2)";
+    let Some(pair) = Pair::start(setup, "").await else { return };
+    rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
+    for change in
+        ["CREATE TABLE t3 PARTITION OF t FOR VALUES IN (3); INSERT INTO t VALUES (3); DROP TABLE t3", "TRUNCATE t1"]
+    {
+        pair.change(change).await;
+        pair.agree("SELECT * FROM t").await;
+    }
+}
