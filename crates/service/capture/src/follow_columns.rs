@@ -63,12 +63,15 @@ impl ColumnFollower {
         for (definition, table) in self.pending(&definitions).into_iter().filter(|(table, _)| table.created <= newest) {
             let by_name = upstream.iter().find(|found| found.name == table.upstream);
             let found = by_name.or_else(|| upstream.iter().find(|found| found.oid == table.oid));
-            let Some(found) = found.filter(|found| !found.columns.is_empty()) else { continue };
+            let found = found.filter(|found| !found.columns.is_empty());
             let name = &definition.name;
             let views = definitions.users(name).map(|view| view.text.as_str()).collect();
             let usage = TableUsage { altered: definition.altered.0, latest, views };
-            let Some(next) = table.follow(found, &usage) else { continue };
-            crate::writer::topic(&self.shard, &self.source, &found.topic).await?;
+            let next = found.map_or_else(|| table.mark_missing(&usage), |found| table.follow(found, &usage));
+            let Some(next) = next else { continue };
+            if let Some(found) = found {
+                crate::writer::topic(&self.shard, &self.source, &found.topic).await?;
+            }
             let alter = AlterDefinition {
                 kind: DefinitionKind::Table,
                 name: name.clone(),

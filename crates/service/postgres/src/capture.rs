@@ -313,6 +313,7 @@ impl Capture {
                 }
             }
         }
+        assembly.has_column_change |= assembly.progress.tables.keys().any(|oid| !taken.tables.contains_key(oid));
         assembly.progress.tables.retain(|oid, _| taken.tables.contains_key(oid));
         assembly.tables = taken.tables;
         assembly.is_catalog_stale = false;

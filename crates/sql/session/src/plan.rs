@@ -35,6 +35,8 @@ pub(crate) struct Planned {
     pub schema: SchemaRef,
     pub parameters: Vec<FieldRef>,
     pub uses: Uses,
+    /// Sent with every result.
+    pub notices: Vec<SqlError>,
     /// Whether the plan can be reused.
     pub keep: bool,
     /// Replaces the plan if the query reads one key of a view.
@@ -154,7 +156,8 @@ pub(crate) fn plan(
         }
     };
     let lookup = KeyLookup::compile(&plan, &parameters, context.state());
-    Ok(Planned { plan, schema, parameters, uses, keep, lookup })
+    let notices = crate::omitted_records::of_uncaptured_tables(&uses.definitions, &names.definitions);
+    Ok(Planned { plan, schema, parameters, uses, notices, keep, lookup })
 }
 
 /// The planned columns with their final types, after coercion across all branches.

@@ -22,7 +22,10 @@ pub struct CapturedTable {
     pub upstream: TableName,
     /// The oid of the upstream table.
     pub oid: u32,
-    /// If the latest changes only added columns: the LSN of the definition before them.
+    /// Whether the source no longer captures the upstream table, so that the rows can be out of date.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_missing: bool,
+    /// If the latest changes do not affect existing views: the LSN of the definition before them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extends: Option<u64>,
     topic: String,
@@ -77,6 +80,7 @@ impl CapturedTable {
             source: source.to_owned(),
             upstream: table.name.clone(),
             oid: table.oid,
+            is_missing: false,
             extends: None,
             topic: table.topic.clone(),
             columns,
@@ -114,11 +118,20 @@ impl CapturedTable {
         self
     }
 
+    /// The table marked as no longer captured, or `None` if it already is.
+    pub fn mark_missing(&self, usage: &TableUsage<'_>) -> Option<Self> {
+        (!self.is_missing).then(|| Self {
+            is_missing: true,
+            extends: self.extends.or(Some(usage.altered)),
+            ..self.clone()
+        })
+    }
+
     /// The table with the current upstream columns, or `None` if it already has them.
     pub fn follow(&self, table: &UpstreamTable, usage: &TableUsage<'_>) -> Option<Self> {
         let known: Vec<_> = self.columns.iter().map(|column| column.upstream.clone()).collect();
         let is_same_table = self.oid == table.oid && self.upstream == table.name && self.topic == table.topic;
-        if is_same_table && known == table.columns {
+        if is_same_table && known == table.columns && !self.is_missing {
             return None;
         }
         let names = self.columns.iter().flat_map(|column| column.aliases.iter().chain([&column.upstream.name]));
@@ -129,7 +142,7 @@ impl CapturedTable {
             added_after: is_addition(column).then_some(usage.latest),
             ..CapturedColumn::new(column)
         };
-        let mut next = self.clone();
+        let mut next = Self { is_missing: false, ..self.clone() };
         if let Some(more) = table.columns.strip_prefix(&known[..])
             && is_same_table
             && more.iter().all(|new| is_addition(new) && self.columns.iter().all(|old| !old.former.contains(&new.name)))

@@ -14,12 +14,12 @@ use daybook_types::Lsn;
 /// earlier versions.
 pub(crate) fn version(view: &Definition, definitions: &Definitions) -> Lsn {
     let changed = |used: &Definition| captured(used).and_then(|table| table.extends).map_or(used.altered, Lsn);
-    dependencies(view, definitions).into_iter().map(changed).fold(view.altered, Lsn::max)
+    dependencies(&view.uses, definitions).into_iter().map(changed).fold(view.altered, Lsn::max)
 }
 
 /// The definitions as the view sees them.
 pub(crate) fn visible_to(view: &Definition, definitions: &Arc<Definitions>) -> Arc<Definitions> {
-    let used = dependencies(view, definitions);
+    let used = dependencies(&view.uses, definitions);
     let queries = used.iter().filter(|used| used.kind != DefinitionKind::Table);
     let defined = queries.map(|used| used.altered).fold(view.altered, Lsn::max);
     let mut visible = Arc::clone(definitions);
@@ -32,13 +32,18 @@ pub(crate) fn visible_to(view: &Definition, definitions: &Arc<Definitions>) -> A
     visible
 }
 
+/// The captured tables that a query of the relations `names` reads, directly or through views.
+pub fn captured_inputs(names: &[String], definitions: &Definitions) -> Vec<CapturedTable> {
+    dependencies(names, definitions).into_iter().filter_map(captured).collect()
+}
+
 fn captured(definition: &Definition) -> Option<CapturedTable> {
     CapturedTable::parse(&definition.text).filter(|_| definition.kind == DefinitionKind::Table)
 }
 
-/// The direct and indirect dependencies.
-fn dependencies<'d>(view: &'d Definition, definitions: &'d Definitions) -> Vec<&'d Definition> {
-    let (mut ahead, mut found) = (Vec::from_iter(&view.uses), BTreeMap::new());
+/// The definitions with these names, and their direct and indirect dependencies.
+fn dependencies<'d>(names: &'d [String], definitions: &'d Definitions) -> Vec<&'d Definition> {
+    let (mut ahead, mut found) = (Vec::from_iter(names), BTreeMap::new());
     while let Some(name) = ahead.pop() {
         if let Some(used) = definitions.get(name)
             && found.insert(name, &**used).is_none()

@@ -139,6 +139,7 @@ impl Session {
                 self.at.notices.push(omitted_records::of_view(Some(name), &summary, &self.privileges));
             }
         }
+        planned.notices.iter().for_each(|notice| self.at.notices.push(notice.clone()));
     }
 
     /// Prepares the query for a position where everything it reads can be read.

@@ -80,6 +80,7 @@ impl Session {
                 None
             }
         };
+        planned.notices.iter().for_each(|notice| self.at.notices.push(notice.clone()));
         let schema = schema(&planned.schema);
         let changes = Changes {
             schema: Arc::clone(&schema),

@@ -84,3 +84,20 @@ async fn rows_that_leave_with_their_partition_do_not_remain() {
         pair.agree("SELECT * FROM t").await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_report_a_table_that_is_no_longer_captured() {
+    let Some(pair) = Pair::start(SETUP, "").await else { return };
+    rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
+    rows(&pair.here, "CREATE MATERIALIZED VIEW total AS SELECT sum(n) FROM t").await;
+    pair.expect("SELECT * FROM total", &["30"]).await;
+    let state = pair.view_directories();
+    pair.change("DROP TABLE t").await;
+    for name in ["t", "total"] {
+        let notice = format!("\"{name}\" has the last rows of a PostgreSQL table that is no longer captured");
+        pair.expect_notices(&format!("SELECT * FROM {name}"), &[&notice]).await;
+    }
+    assert_eq!(pair.view_directories(), state, "the view is not rebuilt");
+    pair.change(SETUP).await;
+    pair.expect_notices("SELECT * FROM total", &[]).await;
+}

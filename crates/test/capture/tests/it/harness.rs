@@ -158,6 +158,30 @@ impl Pair {
         rows(&self.there, &sql.replace("MATERIALIZED ", "")).await;
     }
 
+    /// Waits until a query sends exactly these notices.
+    pub async fn expect_notices(&self, sql: &str, expected: &[&str]) {
+        let deadline = tokio::time::Instant::now() + TEST_TIMEOUT / 4;
+        loop {
+            let url = format!("postgresql://test@{}/daybook", self.server.sql());
+            let (client, mut connection) = tokio_postgres::connect(&url, NoTls).await.unwrap();
+            let mut found = Vec::new();
+            let listen = async {
+                while let Some(Ok(message)) = std::future::poll_fn(|context| connection.poll_message(context)).await {
+                    if let tokio_postgres::AsyncMessage::Notice(notice) = message {
+                        found.push(notice.message().to_owned());
+                    }
+                }
+            };
+            let query = async move { try_rows(&client, sql).await };
+            let (answer, ()) = tokio::join!(query, listen);
+            if answer.is_ok() && found == expected {
+                return;
+            }
+            assert!(tokio::time::Instant::now() < deadline, "{sql}: {answer:?} with {found:?}, expected {expected:?}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
     /// Waits until a query has the same rows on both sides.
     pub async fn agree(&self, sql: &str) {
         self.expect(sql, &rows(&self.there, sql).await).await;
