@@ -8,7 +8,7 @@
 //! Only the leader writes. Other members maintain the view without writing: see [`follower`].
 
 mod follower;
-mod stale_keys;
+mod reconcile;
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -17,7 +17,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use daybook_command::{AppendBatch, AppendRefusal, Appended, CreateTopic, ProposeError, TopicRefusal};
 use daybook_record::{BatchBuilder, Compression, Record, RecordHeader, batches, partition_of_key, records};
 use daybook_shards::ShardHandle;
-use daybook_types::{Lsn, Offset, PartitionId, Term, TimestampMs, TopicId, TopicName};
+use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, Term, TimestampMs, TopicId, TopicName};
 use daybook_value::{JsonRows, JsonStyle};
 
 use crate::position::Position;
@@ -50,6 +50,8 @@ pub(crate) struct Changelog {
     ahead: Option<Emitted>,
     /// When a checkpoint last had to be skipped because the topic was behind.
     postponed: Option<Instant>,
+    /// Whether the topic can contain rows from before a rebuild: see [`reconcile`].
+    may_differ: bool,
 }
 
 struct Writer {
@@ -57,8 +59,6 @@ struct Writer {
     /// Fenced to `term`.
     shard: ShardHandle,
     topic: TopicId,
-    /// The keys of an earlier version of the view that this version has not written yet.
-    stale: stale_keys::StaleKeys,
 }
 
 /// The view progress recorded in a changelog entry.
@@ -74,17 +74,12 @@ impl Changelog {
     /// The leader creates the topic if needed and finds its last position.
     pub fn open(runner: &Runner, name: &str, partitions: i32, emitted: u64) -> Result<Self, RunError> {
         let (name, version) = (name.to_owned(), runner.version);
-        let mut changelog = Self { writer: None, name, partitions, version, emitted, ahead: None, postponed: None };
+        let mut changelog =
+            Self { writer: None, name, partitions, version, emitted, ahead: None, postponed: None, may_differ: false };
         if changelog.start_writing(runner)? {
             changelog.ahead = changelog.last_entry(runner)?.filter(|last| last.sequence > emitted);
         }
-        if let Some(writer) = &mut changelog.writer
-            && emitted == 0
-            && changelog.ahead.is_none()
-        {
-            writer.stale = stale_keys::read(runner, writer.topic)
-                .map_err(|cause| RunError::Blocked(format!("its changelog topic can't be read: {cause}")))?;
-        }
+        changelog.may_differ = was_redefined(runner) || (emitted == 0 && changelog.last_entry(runner)?.is_some());
         Ok(changelog)
     }
 
@@ -95,7 +90,7 @@ impl Changelog {
         let shard = runner.shard.fenced(term);
         let Some(topic) = make_topic(&shard, &self.name, self.partitions)? else { return Ok(false) };
         self.partitions = shard.catalog().topic_by_id(topic).ok_or_else(|| self.gone())?.partitions;
-        self.writer = Some(Writer { term, shard, topic, stale: stale_keys::StaleKeys::new() });
+        self.writer = Some(Writer { term, shard, topic });
         Ok(true)
     }
 
@@ -190,21 +185,24 @@ impl Live<'_> {
 
     /// Writes what a step changed, if the view has a topic.
     pub fn emit(&mut self, changes: &EncodedChanges, is_exact: bool) -> Result<(), RunError> {
-        let writer = self.changelog.as_ref().and_then(|changelog| changelog.writer.as_ref());
-        let Some(&Writer { topic, .. }) = writer.filter(|_| !changes.batch.is_empty()) else { return Ok(()) };
-        let rows = self.last_rows(changes)?;
-        let changelog = self.changelog.as_mut().expect("it was there above");
+        let changelog =
+            self.changelog.as_ref().filter(|changelog| changelog.writer.is_some() && !changes.batch.is_empty());
+        let Some(&Changelog { partitions, .. }) = changelog else { return Ok(()) };
+        let rows = self.last_rows(changes)?.into_iter().map(|row| (partition_of_key(&row.key, partitions), row));
+        self.write_rows(rows.collect(), is_exact)
+    }
+
+    /// Writes the rows as one entry, unless the term has ended.
+    fn write_rows(&mut self, rows: Vec<(PartitionIndex, LastRow)>, is_exact: bool) -> Result<(), RunError> {
+        let Some(changelog) = self.changelog.as_mut().filter(|_| !rows.is_empty()) else { return Ok(()) };
+        let Some(Writer { topic, .. }) = changelog.writer else { return Ok(()) };
         changelog.emitted += 1;
         let position = changelog.header(&self.position, is_exact);
         let time = if self.position.time > TimestampMs(0) { self.position.time } else { self.runner.now() };
         let lsn = is_exact.then(|| Bytes::from(self.position.lsn.to_string()));
         let mut out: BTreeMap<PartitionId, BatchBuilder> = BTreeMap::new();
-        for row in rows {
-            let index = partition_of_key(row.key.as_bytes(), changelog.partitions);
+        for (index, row) in rows {
             let partition = PartitionId { topic, index };
-            if let Some(writer) = changelog.writer.as_mut().filter(|writer| !writer.stale.is_empty()) {
-                writer.stale.remove(&(partition, row.key.clone().into()));
-            }
             let batch = out.entry(partition).or_insert_with(|| BatchBuilder::new(Compression::None));
             let mut headers: Vec<RecordHeader> = Vec::new();
             if let Some(lsn) = &lsn {
@@ -217,7 +215,7 @@ impl Live<'_> {
                 headers.push((Bytes::from_static(VIEW_HEADER), Some(position.clone())));
             }
             let value = (row.count > 0).then_some(row.value.as_bytes());
-            batch.push(time, Some(row.key.as_bytes()), value, &headers);
+            batch.push(time, Some(&row.key[..]), value, &headers);
         }
         let mut commands = Vec::with_capacity(out.len());
         for (partition, batch) in out {
@@ -258,17 +256,22 @@ impl Live<'_> {
             let count = own.map_or(0, |(_, count)| *count);
             let key = keys.object(index).map_err(cannot_encode)?;
             let value = if count > 0 { values.object(index).map_err(cannot_encode)? } else { String::new() };
-            rows.insert(place, LastRow { key, value, count });
+            rows.insert(place, LastRow { key: key.into(), value, count });
         }
         Ok(rows.into_values().collect())
     }
 }
 
 struct LastRow {
-    key: String,
+    key: Bytes,
     value: String,
     /// The row's multiplicity; 0 means deleted.
     count: i64,
+}
+
+/// Whether a dependency of the view has changed since the view was created.
+fn was_redefined(runner: &Runner) -> bool {
+    runner.shard.definitions().get(&runner.shared.name).is_some_and(|view| view.created < runner.version)
 }
 
 fn check_appended(

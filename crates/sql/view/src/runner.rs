@@ -144,6 +144,7 @@ impl Runner {
             let began = Instant::now();
             live.follow_leadership()?;
             let has_moved = live.pass()?;
+            live.reconcile_changelog()?;
             if self.shared.wants_checkpoint.swap(false, Ordering::AcqRel) || live.is_checkpoint_due() {
                 live.checkpoint()?;
             }

@@ -264,8 +264,7 @@ impl Live<'_> {
             self.tick();
         }
         self.runner.shared.lsn.send_replace(lsn);
-        self.emit(&changes, true)?;
-        self.changelog.as_mut().map_or(Ok(()), |changelog| changelog.delete_stale_keys(self.runner, &self.position))
+        self.emit(&changes, true)
     }
 
     /// Applies part of a step. The view is unreadable until the step completes.

@@ -125,3 +125,33 @@ async fn a_new_term_continues_the_topic_without_reading_the_input_again() {
     assert_eq!(records.len(), 5);
     assert_eq!(table(&records), [r#"{"customer":"ada","n":1,"total":5}"#]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuilt_view_corrects_its_topic() {
+    let node = Node::start(options()).await;
+    let (orders, changes) = (node.topic("orders", 1).await, node.topic("changes", 1).await);
+    node.append(changes, 0, &[("earlier", Some("not from the view"))]).await;
+    node.table(ORDERS).await;
+    node.view(&with_topic(SPEND)).await;
+    for (key, customer) in [("1", "ada"), ("2", "bob"), ("3", "eve")] {
+        node.append(orders, 0, &[(key, Some(&order(customer, 1)))]).await;
+    }
+    node.rows("spend").await;
+    // These simulate the result of an earlier release.
+    let wrong =
+        [(r#"{"customer":"ada"}"#, Some("{}")), (r#"{"customer":"bob"}"#, None), (r#"{"customer":"x"}"#, Some("{}"))];
+    let lose_state = async |node: &Node| {
+        node.append(changes, 0, &wrong).await;
+        std::fs::remove_dir_all(node.views_dir()).unwrap();
+    };
+    let node = node.without_views(options(), lose_state).await;
+    // The comparison precedes the second step.
+    for _ in 0..2 {
+        node.append(orders, 0, &[("4", None)]).await;
+        node.rows("spend").await;
+    }
+    let row = |customer| format!(r#"{{"customer":"{customer}","n":1,"total":1}}"#);
+    let records = written(&node, "changes");
+    assert_eq!(table(&records), ["not from the view".to_owned(), row("ada"), row("bob"), row("eve")]);
+    assert_eq!(records.len(), 1 + 3 + 2 * wrong.len(), "only the differences are written");
+}
