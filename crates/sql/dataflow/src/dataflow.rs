@@ -133,6 +133,15 @@ impl Dataflow {
         Ok(change)
     }
 
+    /// The keyed changes of the last step that had no effect, because their key has a later timestamp in another partition.
+    pub fn outranked(&self) -> impl Iterator<Item = (SourceId, &crate::KeyedChange)> {
+        let sources = self.nodes.iter().filter_map(|running| match &running.node.operator {
+            NodeOperator::Source(source) => Some(source),
+            NodeOperator::Other(_) => None,
+        });
+        sources.flat_map(|source| source.outranked.iter().map(|change| (source.id, change)))
+    }
+
     fn run(&mut self, inputs: Vec<(SourceId, Input)>) -> Result<ZBatch, DataflowError> {
         let first = !self.started;
         let mut given: HashMap<SourceId, Vec<Input>> = HashMap::new();
@@ -212,6 +221,7 @@ impl RunningNode {
     ) -> Result<Option<ZBatch>, DataflowError> {
         let change = match &mut self.node.operator {
             NodeOperator::Source(source) => {
+                source.outranked.clear();
                 let Some(inputs) = given.remove(&source.id) else { return Ok(None) };
                 let parts = inputs.into_iter().map(|input| source.take_in(input)).collect::<Result<_, _>>()?;
                 ZBatch::concat(&source.schema, parts)?

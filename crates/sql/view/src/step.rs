@@ -131,7 +131,7 @@ impl Live<'_> {
             self.is_dirty = true;
         }
         if !step.inputs.is_empty() || !self.has_stepped {
-            self.step_dataflow(&mut step)?;
+            self.step_dataflow(goal, &mut step)?;
         }
         self.note_ends(changed.iter().map(|(partition, _, to)| (*partition, to.end)));
         if goal.is_exact { self.publish_step(goal, step) } else { self.publish_part(goal, &mut step) }
@@ -157,7 +157,7 @@ impl Live<'_> {
             if step.records < runner.options.chunk_records {
                 continue;
             }
-            self.step_dataflow(step)?;
+            self.step_dataflow(goal, step)?;
             // Below that offset, read and unread records are interleaved, which a position cannot represent.
             if next >= from.end {
                 self.position.read_up_to(partition, next, to);
@@ -221,15 +221,36 @@ impl Live<'_> {
         Ok(())
     }
 
-    fn step_dataflow(&mut self, step: &mut Step) -> Result<(), RunError> {
+    fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut Step) -> Result<(), RunError> {
         step.records = 0;
         let changes = self.dataflow.step(std::mem::take(&mut step.inputs)).map_err(step_failed)?;
         self.has_stepped = true;
+        // Otherwise the partitions are read one after another, and not in the order of the writes.
+        if !goal.skips_lsns {
+            self.reject_outranked();
+        }
         if !changes.is_empty() {
             step.changes_bytes += changes.rows.get_array_memory_size();
             step.changes.push(changes);
         }
         Ok(())
+    }
+
+    /// Reports the records that were written after the row of their key, but did not replace it.
+    fn reject_outranked(&self) {
+        for (SourceId(input), change) in self.dataflow.outranked() {
+            let Some((topic, _)) = self.topics.iter().find(|(_, inputs)| inputs.contains(&input)) else { continue };
+            self.runner.shared.rejected.lock().push(RejectedRecord {
+                table: table_name(&self.inputs[input].relation),
+                partition: PartitionId { topic: *topic, index: daybook_types::PartitionIndex(change.partition) },
+                offset: Offset(change.offset),
+                time: daybook_types::TimestampMs(change.time_ms),
+                reason: "its key has the same or a later timestamp in another partition; write it again with a later \
+                         timestamp, or set the topic config message.timestamp.type=LogAppendTime"
+                    .to_owned(),
+                value: None,
+            });
+        }
     }
 
     /// Completes the step and makes the view readable at its goal.
@@ -384,11 +405,15 @@ impl Live<'_> {
     }
 }
 
-fn reject(runner: &Runner, relation: &Relation, decoded: &Decoded) {
-    let table = match relation {
+fn table_name(relation: &Relation) -> String {
+    match relation {
         Relation::Table { definition, .. } => definition.name.clone(),
         Relation::Events { .. } => relation.id().to_string(),
-    };
+    }
+}
+
+fn reject(runner: &Runner, relation: &Relation, decoded: &Decoded) {
+    let table = table_name(relation);
     let mut rejected = runner.shared.rejected.lock();
     for record in &decoded.rejected {
         rejected.push(RejectedRecord {

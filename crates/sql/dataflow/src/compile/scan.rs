@@ -54,7 +54,8 @@ impl Compiler<'_> {
         };
         let place = |column: &usize| columns.iter().position(|other| other == column);
         let key = source.key.and_then(|key| key.iter().map(place).collect());
-        let operator = SourceOperator { id: source.id, columns, schema: Arc::clone(&schema), kind };
+        let operator =
+            SourceOperator { id: source.id, columns, schema: Arc::clone(&schema), kind, outranked: Vec::new() };
         self.scanned.insert(source.id, self.nodes.len());
         self.nodes.push(Node {
             operator: NodeOperator::Source(operator),

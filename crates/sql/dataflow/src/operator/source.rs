@@ -17,6 +17,8 @@ pub(crate) struct SourceOperator {
     /// The schema of these columns.
     pub schema: SchemaRef,
     pub kind: SourceKind,
+    /// The changes of the last step that had no effect, because another partition determines their row.
+    pub outranked: Vec<KeyedChange>,
 }
 
 pub(crate) enum SourceKind {
@@ -40,7 +42,7 @@ impl SourceOperator {
                 Ok(ZBatch { rows: project(&changes.rows)?, weights: changes.weights })
             }
             (Input::Keyed { rows, keys }, SourceKind::Keyed { codec, rows: last }) => {
-                replace(&project(&rows)?, &keys, columns, codec, last)
+                replace(&project(&rows)?, &keys, columns, codec, last, &mut self.outranked)
             }
             (Input::Changes(_), _) => Err(self.wrong("changes", "rows by key")),
             (Input::Keyed { .. }, _) => Err(self.wrong("rows by key", "changes")),
@@ -59,6 +61,7 @@ fn replace(
     columns: &[usize],
     codec: &RowCodec,
     last: &mut Cache<LastRow>,
+    outranked: &mut Vec<KeyedChange>,
 ) -> Result<ZBatch, DataflowError> {
     let encoded = codec.encode(rows.columns())?;
     let mut gone: Vec<Box<[u8]>> = Vec::new();
@@ -78,6 +81,9 @@ fn replace(
             (index, _) => index.map(|index| encoded.row(index).into()),
         };
         let before = last.set(RowVersion { partition, offset, time_ms, row });
+        if !change.clears && last.is_outranked(partition) {
+            outranked.push(change.clone());
+        }
         if before.as_deref() != last.row() {
             gone.extend(before);
             match (last.row(), change.row) {

@@ -30,6 +30,11 @@ impl LastRow {
         self.versions().find(|version| version.partition == partition)
     }
 
+    /// Whether the row comes from another partition and differs from the version of this one.
+    pub fn is_outranked(&self, partition: i32) -> bool {
+        self.superseded.iter().any(|version| version.partition == partition && version.row.as_deref() != self.row())
+    }
+
     /// Replaces the version of a partition. Returns what [`Self::row`] was before.
     pub fn set(&mut self, version: RowVersion) -> Option<Box<[u8]>> {
         if self.versions().all(|known| known.partition == version.partition) {

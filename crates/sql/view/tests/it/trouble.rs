@@ -130,3 +130,19 @@ async fn invalid_views_are_refused_with_the_cause() {
     assert!(refused("CREATE MATERIALIZED VIEW v WITH (topic = 'orders') AS SELECT id FROM orders").contains("itself"));
     assert!(refused("CREATE MATERIALIZED VIEW v WITH (retain = 'long') AS SELECT 1").contains("10 minutes"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_correction_that_loses_to_another_partition_is_reported() {
+    let node = Node::start(options()).await;
+    let orders = node.topic("orders", 3).await;
+    node.table(ORDERS).await;
+    let view = node.view(SPEND).await;
+    node.rows("spend").await;
+    // All records have the same timestamp, so the highest partition determines the row.
+    for (partition, amount) in [(1, 1), (2, 2), (0, 2), (0, 3)] {
+        node.append(orders, partition, &[("1", Some(&order("ada", amount)))]).await;
+    }
+    node.rows("spend").await;
+    let rejected = view.rejected_summary().unwrap();
+    assert_eq!((rejected.total, rejected.oldest.partition.index.0, rejected.oldest.offset.0), (1, 0, 1));
+}
