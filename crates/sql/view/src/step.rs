@@ -146,6 +146,7 @@ impl Live<'_> {
         step: &mut Step,
     ) -> Result<(), RunError> {
         let runner = self.runner;
+        self.check_first_read(partition, from)?;
         let mut visible = runner.shard.visible(partition, from, to);
         while let Some(records) = visible.next() {
             let records = records.map_err(|error| self.unreadable(error))?;
@@ -176,6 +177,22 @@ impl Live<'_> {
             }
         }
         self.note_missed(visible.take_missed())
+    }
+
+    /// A read from the beginning skips trimmed records. That is wrong for a view that has already seen the partition
+    /// empty. Only an event topic can become an input when it has records.
+    fn check_first_read(&self, partition: PartitionId, from: &PartitionCut) -> Result<(), RunError> {
+        if !self.was_exact || !from.is_beginning() {
+            return Ok(());
+        }
+        let mut inputs = self.topics.get(&partition.topic).into_iter().flatten();
+        let is_table = inputs.any(|index| matches!(*self.inputs[*index].relation, Relation::Table { .. }));
+        match self.runner.shard.partition(partition).map(|ends| ends.start_offset) {
+            Some(start) if is_table && start > from.end => {
+                Err(self.unreadable(VisibleError::Trimmed { partition, wanted: from.end, start }))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Stores the progress since the last checkpoint, if possible.

@@ -146,3 +146,18 @@ async fn a_correction_that_loses_to_another_partition_is_reported() {
     let rejected = view.rejected_summary().unwrap();
     assert_eq!((rejected.total, rejected.oldest.partition.index.0, rejected.oldest.offset.0), (1, 0, 1));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_records_of_a_partition_are_not_skipped_silently() {
+    let node = Node::start(options()).await;
+    let orders = node.topic("orders", 1).await;
+    node.table(ORDERS).await;
+    node.view(SPEND).await;
+    let node = node
+        .without_views(options(), async |node| {
+            node.append(orders, 0, &[("1", Some(&order("ada", 1)))]).await;
+            node.propose(TrimPartition { partition: id(orders, 0), to: None }.into()).await;
+        })
+        .await;
+    assert!(node.stalled("spend").await.contains("the view needs offset 0"));
+}
