@@ -11,6 +11,7 @@ mod follower;
 mod reconcile;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -80,6 +81,7 @@ impl Changelog {
             changelog.ahead = changelog.last_entry(runner)?.filter(|last| last.sequence > emitted);
         }
         changelog.may_differ = was_redefined(runner) || (emitted == 0 && changelog.last_entry(runner)?.is_some());
+        changelog.may_differ |= runner.shared.copies.load(Ordering::Acquire) > 0;
         Ok(changelog)
     }
 

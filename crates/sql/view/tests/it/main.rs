@@ -7,6 +7,7 @@ mod changelog;
 mod equal;
 mod follow;
 mod harness;
+mod other_members;
 mod past;
 mod restart;
 mod trouble;

@@ -1,0 +1,64 @@
+//! A view that was built from incomplete input while the member with the complete state was down.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use daybook_command::{MemberInfo, PutMember, TrimPartition};
+use daybook_shards::MemberReport;
+use daybook_types::{NodeId, Offset, RulesVersion};
+use daybook_view::{OtherMembers, ViewOptions};
+use tokio::sync::mpsc;
+
+use crate::harness::{CLICKS, Node, TEST_TIMEOUT, id, options};
+
+const OTHER: NodeId = NodeId(9);
+
+#[derive(Debug)]
+struct Dumped(Vec<Result<Bytes, String>>);
+
+impl OtherMembers for Dumped {
+    fn fetch(&self, _: NodeId, _: String) -> mpsc::Receiver<Result<Bytes, String>> {
+        let (sender, receiver) = mpsc::channel(self.0.len() + 1);
+        self.0.iter().cloned().chain([Ok(Bytes::new())]).for_each(|page| sender.try_send(page).unwrap());
+        receiver
+    }
+}
+
+async fn wait_for_changelog(node: &Node, value: &str) {
+    let has_value = || node.records(node.topic_id("changes"), 0).pop().unwrap().value.is_some_and(|last| last == value);
+    let mut applied = node.shard.watch_applied();
+    while !has_value() {
+        tokio::time::timeout(TEST_TIMEOUT, applied.changed()).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_view_and_its_changelog_are_corrected_and_its_subscriptions_end() {
+    let node = Node::start(options()).await;
+    for member in [node.shard.node(), OTHER] {
+        let (version, rules_max) = (String::new(), RulesVersion::LATEST);
+        node.propose(
+            PutMember(MemberInfo { node: member, incarnation: 0, listeners: None, rack: None, version, rules_max })
+                .into(),
+        )
+        .await;
+    }
+    let clicks = node.topic("clicks", 1).await;
+    node.table(CLICKS).await;
+    node.append(clicks, 0, &[("", Some("{}")); 3]).await;
+    node.view("CREATE MATERIALIZED VIEW seen WITH (topic = 'changes') AS SELECT count(*) AS n FROM clicks").await;
+    let other: Arc<dyn OtherMembers> = Arc::new(Dumped(node.views.dump(None).await.unwrap().collect()));
+    let report = MemberReport { views: node.views.reports().into_iter().collect(), ..MemberReport::default() };
+
+    node.shard.set_member_reports([(OTHER, report.clone())].into());
+    node.propose(TrimPartition { partition: id(clicks, 0), to: Some(Offset(2)) }.into()).await;
+    let options = ViewOptions { other_members: Some(other), ..options() };
+    let node = node.without_views(options, async |node| std::fs::remove_dir_all(node.views_dir()).unwrap()).await;
+    wait_for_changelog(&node, r#"{"n":1}"#).await;
+    let (_, mut subscription) = node.views.view("seen").unwrap().snapshot_and_subscribe().unwrap();
+
+    node.shard.set_member_reports([(OTHER, MemberReport { in_sync: true, ..report })].into());
+    wait_for_changelog(&node, r#"{"n":3}"#).await;
+    assert_eq!(node.rows("seen").await, ["3"]);
+    assert!(subscription.next().await.is_err());
+}
