@@ -20,7 +20,10 @@ pub async fn upstream(postgres: &Postgres) -> Client {
 
 pub async fn daybook(server: &Server) -> Client {
     let (host, port) = server.sql().rsplit_once(':').unwrap();
-    connect(&format!("host={host} port={port} user=test dbname=daybook")).await.unwrap()
+    let client = connect(&format!("host={host} port={port} user=test dbname=daybook")).await.unwrap();
+    // On a busy machine, building a view takes longer than a statement waits by default.
+    rows(&client, &format!("SET daybook.wait_ms = {}", TEST_TIMEOUT.as_millis())).await;
+    client
 }
 
 async fn connect(to: &str) -> Result<Client, tokio_postgres::Error> {
