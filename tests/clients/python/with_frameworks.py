@@ -16,6 +16,7 @@ import confluent_kafka as ck
 
 import scenario
 from client import Record, ServerError
+from list_offsets_relay import relay
 from scenario import Wrong, equal, that
 from with_confluent_kafka import Confluent
 
@@ -218,8 +219,8 @@ def from_kafka(job):
     equal(set(), want ^ got, "topic configs that differ from Kafka's")
 
 
-def commits_decoded(job):
-    """Checks Burrow's log. Version 1.2 cannot compute the lag, because it needs ListOffsets 0, which Kafka 4 removed."""
+def consumer_lag(job):
+    """Burrow 1.2 needs the relay to read end offsets from Daybook, as from Kafka 4."""
     topic, group, port, zookeeper = job.topic(2), job.name(), free_port(), free_port()
     job.write_numbers(topic, range(100))
     job.reset_group(group, topic, 0, 20)
@@ -228,29 +229,28 @@ def commits_decoded(job):
     job.wait(True, lambda: "Using checkIntervalMs" in job.log.read_text(), "ZooKeeper runs")
     kafka = {"class-name": "kafka", "servers": [job.bootstrap], "client-profile": "test"}
     (job.directory / "burrow.json").write_text(json.dumps({
-        "logging": {"level": "debug"},
         "zookeeper": {"servers": [f"127.0.0.1:{zookeeper}"]},
         "httpserver": {"test": {"address": f"127.0.0.1:{port}"}},
         "client-profile": {"test": {"kafka-version": "2.1.0"}},
-        "cluster": {"test": kafka},
+        "cluster": {"test": kafka | {"servers": [job.cleanup.enter_context(relay(job.bootstrap))], "offset-refresh": 1}},
         "consumer": {"test": kafka | {"cluster": "test"}},
     }))
     job.start(INSTALLED / "burrow" / "usr" / "bin" / "Burrow", "--config-dir", job.directory)
 
-    def decoded():
-        lines = job.log.read_text().split("\n")[:-1]
-        commits = [json.loads(line) for line in lines if '"msg":"consumer offset"' in line]
-        return [(commit["topic"], commit["partition"], commit["offset"]) for commit in commits if commit["group"] == group]
+    def lags():
+        partitions = http(port, f"/v3/kafka/test/consumer/{group}").get("topics", {}).get(topic, [])
+        return [partition["current-lag"] for partition in partitions]
 
-    job.wait([(topic, 0, 20)], decoded, "a commit from before Burrow started")
+    job.wait([30], lambda: lags()[:1], "the lag of a commit from before Burrow started")
     job.reset_group(group, topic, 1, 45)
-    job.wait([(topic, 0, 20), (topic, 1, 45)], decoded, "a later commit")
+    job.write_numbers(topic, range(4))
+    job.wait([32, 7], lags, "the lag after a later commit and more records")
 
 
 FRAMEWORKS = {
     "java-2.1": transactional_copy, "spring": dead_letter, "nestjs": request_reply, "celery": task_retry,
     "clickhouse": table_engine, "spark": resumed_query, "connect-dist": worker_replaced, "mirrormaker": from_kafka,
-    "burrow": commits_decoded,
+    "burrow": consumer_lag,
 }
 
 if __name__ == "__main__":
