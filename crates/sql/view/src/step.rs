@@ -180,15 +180,16 @@ impl Live<'_> {
     }
 
     /// A read from the beginning skips trimmed records. That is wrong for a view that has already seen the partition
-    /// empty. Only an event topic can become an input when it has records.
+    /// empty. Only a view of all event topics can gain an input that already has records.
     fn check_first_read(&self, partition: PartitionId, from: &PartitionCut) -> Result<(), RunError> {
         if !self.was_exact || !from.is_beginning() {
             return Ok(());
         }
         let mut inputs = self.topics.get(&partition.topic).into_iter().flatten();
-        let is_table = inputs.any(|index| matches!(*self.inputs[*index].relation, Relation::Table { .. }));
+        let is_named =
+            inputs.any(|index| !matches!(*self.inputs[*index].relation, Relation::Events { topic: None, .. }));
         match self.runner.shard.partition(partition).map(|ends| ends.start_offset) {
-            Some(start) if is_table && start > from.end => {
+            Some(start) if is_named && start > from.end => {
                 Err(self.unreadable(VisibleError::Trimmed { partition, wanted: from.end, start }))
             }
             _ => Ok(()),
