@@ -384,15 +384,14 @@ impl Capture {
             if before.sees(xid) || !now.sees(xid) || will_be_copied {
                 continue;
             }
+            let after = fence(connection)?;
             if table.key().is_empty() {
-                let (source, table) = (&self.source.name, table.name.to_string());
-                warn!(
-                    source,
-                    table, partition, "existing rows of the attached partition are not captured: the table has no key"
-                );
-                continue;
+                // Rows that were already streamed cannot be recognized in a copy, so all rows are replaced.
+                self.copier.discard(root);
+                known.copying = Some(Copying::new(Vec::new(), after));
+            } else {
+                known.again.push(Recopy { partition: Some(partition), after, ..Recopy::default() });
             }
-            known.again.push(Recopy { partition: Some(partition), after: fence(connection)?, ..Recopy::default() });
         }
         Ok(())
     }

@@ -86,6 +86,16 @@ async fn rows_that_leave_with_their_partition_do_not_remain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_table_without_a_key_gets_the_rows_of_an_attached_partition() {
+    let setup = "CREATE TABLE t (n int) PARTITION BY LIST (n); CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1);
+        INSERT INTO t VALUES (1); CREATE TABLE t2 (n int); INSERT INTO t2 VALUES (2), (2)";
+    let Some(pair) = Pair::start(setup, ", tables = 't'").await else { return };
+    rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
+    pair.change("ALTER TABLE t ATTACH PARTITION t2 FOR VALUES IN (2); INSERT INTO t VALUES (2)").await;
+    pair.agree("SELECT * FROM t").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn queries_report_a_table_that_is_no_longer_captured() {
     let Some(pair) = Pair::start(SETUP, "").await else { return };
     rows(&pair.here, "CREATE TABLE t FROM SOURCE shop TABLE t").await;
