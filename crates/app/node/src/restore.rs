@@ -17,6 +17,8 @@ use daybook_shard::{MemberId, Storage};
 use daybook_snapshot::{Backup, Origin};
 use daybook_tier::{BucketRestore, RestoreTarget};
 use daybook_types::NodeId;
+use daybook_wal::Salvage;
+use daybook_world::{Disk, RealDisk};
 
 use crate::sql_frontend::VIEWS_DIR;
 
@@ -75,6 +77,10 @@ fn restore_with<T>(
     let (kv, result) = fill(&data, &staged_shard)?;
     kv.commit(vec![Op::Remove { space: Space::Meta, key: MEMBERS_KEY.into() }])?;
     Storage::make_sole_voter(&kv, MemberId { node: NodeId(node_id), incarnation: 0 })?;
+    // The log begins after the checkpoint, so that a start notices if the index store loses it.
+    let (disk, wal) = (RealDisk::open(&staging)?, Storage::wal_dir(&Storage::shard_dir(SHARD)));
+    disk.create_dir_all(&wal)?;
+    Salvage::plan(&disk, &wal, Storage::checkpoint_id(&kv)?)?.rewrite(&disk)?;
     drop((kv, data));
 
     for (from, to) in [(staged_shard, shard), (staged_node, node)] {
