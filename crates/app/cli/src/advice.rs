@@ -33,6 +33,9 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
             "check that the server uses TLS, that --ca names its CA, and that it accepts your --client-cert, if it needs one",
         );
     }
+    if daybook_node::repair::is_index_damage(error) {
+        return Some("run `daybook log repair` to see whether the index store can be rebuilt");
+    }
     for cause in error.chain() {
         if let Some(error) = cause.downcast_ref::<HttpError>() {
             return for_http(error);

@@ -4,9 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
+use bytes::Bytes;
 use daybook::{DataDir, SHARD};
 use daybook_apply::{DerivedState, ShardState};
-use daybook_command::{Command, Entry};
+use daybook_command::{AppendEvents, Command, Entry};
 use daybook_kv::{Space, Store};
 use daybook_segment::{PartitionStore, ReadError};
 use daybook_settings::TierSettings;
@@ -14,7 +15,7 @@ use daybook_shard::{OpenStorageError, Storage, record_kind};
 use daybook_shards::Order;
 use daybook_state_machine::{EntryId, StateMachine};
 use daybook_tier::{DamagedChunks, offline_disk};
-use daybook_types::{Lsn, Position, StreamVersion, Term, TimestampMs};
+use daybook_types::{Lsn, PartitionId, Position, StreamVersion, Term, TimestampMs};
 use daybook_wal::{Content, Record, scan};
 use daybook_world::{Disk, RealDisk};
 
@@ -267,16 +268,8 @@ pub(crate) fn decode(record: Record) -> anyhow::Result<Said> {
     Ok(match record.kind {
         record_kind::COMMANDS => {
             let entry = Entry::decode(record.payload)?;
-            for command in &entry.commands {
-                match command {
-                    Command::AppendBatch(append) => drop(daybook_record::verify(&append.batch)?),
-                    Command::AppendEvents(append) => {
-                        for batch in &append.batches {
-                            daybook_record::verify(&batch.batch)?;
-                        }
-                    }
-                    _ => {}
-                }
+            for (_, batch) in entry.commands.iter().flat_map(appended_batches) {
+                daybook_record::verify(batch)?;
             }
             Said::Commands(entry)
         }
@@ -284,4 +277,21 @@ pub(crate) fn decode(record: Record) -> anyhow::Result<Said> {
         record_kind::MEMBERSHIP => Said::Members,
         kind => anyhow::bail!("the entry is of kind {kind}, which this version of daybook does not support"),
     })
+}
+
+/// The batches that a client or a source appends with a command.
+pub(crate) fn appended_batches(command: &Command) -> Vec<(PartitionId, &Bytes)> {
+    fn of_events(append: &AppendEvents) -> impl Iterator<Item = (PartitionId, &Bytes)> {
+        append.batches.iter().map(|events| (events.partition, &events.batch))
+    }
+    match command {
+        Command::AppendBatch(append) => vec![(append.partition, &append.batch)],
+        Command::AppendToTransaction(append) => vec![(append.partition, &append.batch)],
+        Command::AppendEvents(append) => of_events(append).collect(),
+        Command::AdvanceSource(step) => {
+            let records = step.batches.iter().map(|append| (append.partition, &append.batch));
+            records.chain(step.events.iter().flat_map(of_events)).collect()
+        }
+        _ => Vec::new(),
+    }
 }

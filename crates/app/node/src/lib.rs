@@ -4,6 +4,7 @@ mod access;
 mod backup_routes;
 mod declare_sources;
 mod event_routes;
+pub mod export;
 pub mod inspect;
 mod node;
 mod node_metrics;

@@ -1,20 +1,20 @@
-//! Offline repair of a data directory: finds all damage in the log and the segments, and removes it.
+//! Offline repair of a data directory: finds all damage in the log, the index store and the segments, and removes it.
 //!
 //! Nothing changes before the whole loss is known and accepted. The damaged files are kept by hard links. Each step is
 //! atomic, so an interrupted repair can be repeated.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use daybook::{DAMAGED_PREFIX, DataDir, SHARD};
-use daybook_apply::ShardState;
-use daybook_command::Command;
-use daybook_kv::{Op, Space, Store};
-use daybook_segment::{FileEnds, PartitionStore};
+use daybook_apply::{RestoreError, ShardState};
+use daybook_kv::{KvError, Op, Space, Store};
+use daybook_segment::{FileEnds, PARTITIONS_DIR, PartitionStore};
 use daybook_settings::TierSettings;
 use daybook_shard::{OpenStorageError, Storage};
 use daybook_tier::{DamagedChunks, offline_disk};
@@ -22,20 +22,27 @@ use daybook_types::{Offset, PartitionId, PartitionIndex};
 pub use daybook_wal::Loss;
 use daybook_wal::Salvage;
 use daybook_world::{Clock, Disk, RealClock};
+use rustix::io::Errno;
 
-use crate::inspect::{Said, Verified, apply, decode, read_index, read_log};
-
-const NO_INDEX: &str = "the index store cannot be repaired; restore a backup with `daybook restore`";
+use crate::inspect::{Said, Verified, appended_batches, apply, decode, read_index, read_log};
 
 /// The damage that was found.
 #[derive(Debug, Default)]
 pub struct Report {
+    pub index: Option<IndexDamage>,
     pub log: Option<LogDamage>,
     pub segments: Vec<SegmentDamage>,
     /// The node has other members, so it must get lost data from them instead of continuing without it.
     pub is_in_cluster: bool,
     /// The directory with the damaged files. `None` if nothing was changed.
     pub saved_in: Option<PathBuf>,
+}
+
+#[derive(Debug)]
+pub struct IndexDamage {
+    pub cause: String,
+    /// The log has all entries since LSN 0. Otherwise no repair is possible, and other damage is not examined.
+    pub can_be_rebuilt: bool,
 }
 
 #[derive(Debug)]
@@ -58,7 +65,7 @@ pub struct SegmentDamage {
 
 impl Report {
     pub fn is_damaged(&self) -> bool {
-        self.log.is_some() || !self.segments.is_empty()
+        self.index.is_some() || self.log.is_some() || !self.segments.is_empty()
     }
 
     fn loses_data(&self) -> bool {
@@ -68,7 +75,7 @@ impl Report {
 }
 
 /// Repairs the directory of a stopped node. If data would be lost, it only reports that, unless `accept_loss` is set and
-/// the node is not in a cluster. `progress` receives byte counts. Fails if the index store is damaged.
+/// the node is not in a cluster. `progress` receives byte counts.
 pub fn repair(
     path: &Path,
     tier: &TierSettings,
@@ -78,12 +85,18 @@ pub fn repair(
     let data = DataDir::open_existing(path)?;
     let disk = offline_disk(tier, &data, DamagedChunks::ReadAsZeros)?;
     let shard = Storage::shard_dir(SHARD);
-    let kv =
-        Arc::new(Storage::open_index(&disk, &data.path, &shard, daybook_kv::Options::default()).context(NO_INDEX)?);
-    let mut state = read_index(&kv).context(NO_INDEX)?;
-    let catalog = state.derived().catalog();
     let mut report = Report::default();
+    let (kv, mut state) = examine_index(&disk, &data, &mut report)?;
+    let catalog = state.derived().catalog();
+    let checkpoint = *state.derived().applied().borrow();
     let salvage = examine_log(&*disk, &kv, &mut state, &mut report)?;
+    if let Some(index) = &mut report.index {
+        // An incomplete log was not applied. An empty one does not show what the checkpoint contained.
+        index.can_be_rebuilt = *state.derived().applied().borrow() > checkpoint;
+        if !index.can_be_rebuilt {
+            return Ok(report);
+        }
+    }
     report.is_in_cluster = state.derived().members().iter().count() > 1;
 
     let files = PartitionStore::open(Arc::clone(&disk), &shard)?;
@@ -114,6 +127,12 @@ pub fn repair(
     if let Some(salvage) = salvage {
         rewrite_log(&*disk, &salvage, &saved)?;
     }
+    if report.index.is_some() {
+        // The next start applies the whole log.
+        saved.keep(&shard.join(PARTITIONS_DIR))?;
+        saved.keep(&shard.join("index"))?;
+        disk.sync_dir(&shard)?;
+    }
     for (id, (mut ends, numbers)) in damaged {
         for number in numbers {
             let Some(found) = files.repair(id, ends.segments[number], true)? else { continue };
@@ -126,6 +145,45 @@ pub fn repair(
     Ok(report)
 }
 
+/// Whether an error reports damage in the index store, as opposed to, for example, missing permissions or a full disk.
+pub fn is_index_damage(error: &anyhow::Error) -> bool {
+    let is_from_index = error.chain().any(|cause| match (cause.downcast_ref(), cause.downcast_ref()) {
+        (Some(OpenStorageError::Index(KvError::Locked { .. })), _) | (_, Some(RestoreError::Rules(_))) => false,
+        (Some(OpenStorageError::Index(_) | OpenStorageError::Ends { .. }), _) | (_, Some(_)) => true,
+        _ => cause.is::<KvError>(),
+    });
+    let code = error.chain().find_map(|cause| Errno::from_io_error(cause.downcast_ref::<io::Error>()?));
+    // If the engine's version file is missing, it tries to create files that exist.
+    is_from_index && code.is_none_or(|code| [Errno::NOENT, Errno::EXIST, Errno::IO].contains(&code))
+}
+
+/// Returns the checkpoint, or an empty store in memory if the index store is damaged.
+fn examine_index(
+    disk: &Arc<dyn Disk>,
+    data: &DataDir,
+    report: &mut Report,
+) -> anyhow::Result<(Arc<Store>, ShardState)> {
+    let read = |kv: Store| {
+        let kv = Arc::new(kv);
+        Storage::checkpoint_id(&kv)?;
+        Storage::file_ends(&kv)?;
+        read_index(&kv).map(|state| (kv, state))
+    };
+    let opened = Storage::open_index(disk, &data.path, &Storage::shard_dir(SHARD), daybook_kv::Options::default());
+    match opened.map_err(anyhow::Error::from).and_then(read) {
+        Err(error) if is_index_damage(&error) => {
+            report.index = Some(IndexDamage { cause: error.to_string(), can_be_rebuilt: false });
+            read(Store::in_memory())
+        }
+        found => found,
+    }
+}
+
+fn has_partitions(disk: &dyn Disk) -> anyhow::Result<bool> {
+    let dir = Storage::shard_dir(SHARD).join(PARTITIONS_DIR);
+    Ok(disk.exists(&dir)? && !disk.list(&dir)?.is_empty())
+}
+
 /// Applies the entries that can be kept to `state`. Returns a plan if the log is damaged.
 fn examine_log(
     disk: &dyn Disk,
@@ -133,7 +191,7 @@ fn examine_log(
     state: &mut ShardState,
     report: &mut Report,
 ) -> anyhow::Result<Option<Salvage>> {
-    let checkpoint = Storage::checkpoint_id(kv).context(NO_INDEX)?;
+    let checkpoint = Storage::checkpoint_id(kv)?;
     let cause = match read_log(disk, checkpoint, &mut Verified::default(), &mut |_| {}) {
         Ok(entries) => return entries.into_iter().try_for_each(|entry| apply(state, entry).map(drop)).map(|()| None),
         Err(OpenStorageError::Damaged { damage }) => damage.to_string(),
@@ -141,8 +199,18 @@ fn examine_log(
         Err(error) => return Err(error.into()),
     };
     let salvage = Salvage::plan(disk, &Storage::wal_dir(&Storage::shard_dir(SHARD)), checkpoint)?;
-    if let (Some(loss), Some(purged)) = (salvage.loss, salvage.purged) {
-        ensure!(purged < loss.first, "the checkpoint at LSN {purged} is missing; {NO_INDEX}");
+    if let Some(Loss { first, .. }) = salvage.loss {
+        // The engine of the index store drops checkpoints without an error if its journal is damaged. Continuing from an
+        // earlier one would truncate the only copy of records.
+        let had_checkpoint = checkpoint.is_none() && has_partitions(disk)?;
+        if report.index.is_some() || had_checkpoint || salvage.purged >= Some(first) {
+            let index = report
+                .index
+                .take()
+                .map_or("the index store has lost its last checkpoint".to_owned(), |index| index.cause);
+            report.index = Some(IndexDamage { cause: format!("{index}; {cause}"), can_be_rebuilt: false });
+            return Ok(None);
+        }
     }
     let mut kept_until_ms = Storage::checkpoint_time(kv)?.0;
     for entry in salvage.entries() {
@@ -152,12 +220,7 @@ fn examine_log(
     for entry in salvage.lost_entries() {
         let Said::Commands(entry) = decode(entry?)? else { continue };
         for command in &entry.commands {
-            let topic = match command {
-                Command::AppendBatch(append) => Some(append.partition.topic),
-                Command::AppendToTransaction(append) => Some(append.partition.topic),
-                Command::AppendEvents(append) => append.batches.first().map(|batch| batch.partition.topic),
-                _ => None,
-            };
+            let topic = appended_batches(command).first().map(|(partition, _)| partition.topic);
             let topic = topic.and_then(|id| catalog.topic_by_id(id)).map(|topic| format!(" to topic {}", topic.name));
             *lost_commands.entry(format!("{}{}", command.name(), topic.unwrap_or_default())).or_default() += 1;
         }

@@ -1,5 +1,6 @@
 //! `daybook log`: inspect and repair the data directory of a stopped node.
 
+mod export;
 mod repair;
 
 use std::path::PathBuf;
@@ -24,9 +25,11 @@ pub struct LogArguments {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Check that a server can start and read all records, and report the first damage with file, byte and LSN.
-    Verify(VerifyArguments),
-    /// Remove damage from the write-ahead log and the segments, and report what is lost.
+    Verify(ReadArguments),
+    /// Remove damage from the write-ahead log, the index store and the segments, and report what is lost.
     Repair(repair::RepairArguments),
+    /// Print all readable records as JSON lines, even if the directory cannot be repaired.
+    Export(ReadArguments),
     /// Print the log's entries: LSN, term, commands.
     Dump(DumpArguments),
 }
@@ -39,7 +42,7 @@ struct DataArgument {
 }
 
 #[derive(Debug, Args)]
-struct VerifyArguments {
+struct ReadArguments {
     #[command(flatten)]
     data: DataArgument,
     #[command(flatten)]
@@ -62,11 +65,12 @@ pub fn run(session: &Session, arguments: &LogArguments) -> anyhow::Result<()> {
     match &arguments.action {
         Action::Verify(arguments) => verify(session, arguments),
         Action::Repair(arguments) => repair::run(session, arguments),
+        Action::Export(arguments) => export::run(arguments),
         Action::Dump(arguments) => dump(session, arguments),
     }
 }
 
-fn verify(session: &Session, arguments: &VerifyArguments) -> anyhow::Result<()> {
+fn verify(session: &Session, arguments: &ReadArguments) -> anyhow::Result<()> {
     let mut progress = ProgressDisplay::new(Unit::Bytes, None);
     let verified = inspect::verify(&arguments.data.data, &arguments.tier.resolve()?, |bytes| progress.advance(bytes));
     progress.finish();

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
+use daybook_record::{BatchBuilder, Compression, Marker, MarkerKind};
+use daybook_types::{ProducerEpoch, ProducerId, TimestampMs};
 use rustix::process::Signal;
 
 use crate::harness::{Server, daybook, dir, output};
@@ -145,6 +147,75 @@ fn a_lost_checkpoint_is_reported_before_any_segment_is_removed() {
     // The purged entries are still in the log's first file.
     assert_contains(&run(&["log", "repair", "--data"], data).unwrap(), "lost: nothing");
     assert_eq!(start(data).run(&["consume", "lines"]), lines(0..3));
+}
+
+#[test]
+fn a_damaged_index_store_is_rebuilt_from_a_complete_log() {
+    let data = dir();
+    let data = data.path();
+    let server = start(data);
+    produce(&server, 0..3);
+    server.run(&["consume", "lines", "--group", "readers", "--count", "2"]);
+    stop(server);
+    produce(&start(data), 3..4);
+    damage(&data.join("shard-0/index"), "readers");
+    for command in [&["log", "verify", "--data"][..], &["serve", "--data"]] {
+        assert_contains(&run(command, data).unwrap_err(), "daybook log repair");
+    }
+    assert_contains(&run(&["log", "repair", "--data"], data).unwrap(), "the log is complete");
+    assert_eq!(start(data).run(&["consume", "lines", "--group", "readers"]), lines(2..4));
+}
+
+#[test]
+fn records_are_kept_and_can_be_exported_if_the_index_store_cannot_be_rebuilt() {
+    let (data, backup, unused, used) = (dir(), dir(), dir(), dir());
+    let (backup, unused, used) = (backup.path().to_str().unwrap(), unused.path(), used.path());
+    let server = start(data.path());
+    produce(&server, 0..3);
+    server.run(&["backup", backup, "--http", &server.http]);
+    for copy in [unused, used] {
+        run(&["restore", backup, "--data"], copy).unwrap();
+    }
+    fs::remove_dir_all(unused.join("shard-0/index")).unwrap();
+    produce(&start(used), 3..4);
+    damage(&used.join("shard-0/index"), "lines");
+    for copy in [unused, used] {
+        run(&["log", "verify", "--data"], copy).unwrap_err();
+        assert_contains(&run(&["log", "repair", "--accept-loss", "--data"], copy).unwrap_err(), "daybook restore");
+    }
+    assert_eq!(run(&["log", "export", "--data"], unused).unwrap().lines().count(), 3);
+
+    damage(&used.join("shard-0/partitions"), "line-001");
+    let exported = run(&["log", "export", "--data"], used).unwrap_err();
+    assert_contains(&exported, "omits 1 damaged part");
+    let records = exported.lines().flat_map(serde_json::from_str::<serde_json::Value>);
+    let found: Vec<_> =
+        records.map(|line| format!("{} {} {}", line["offset"], line["value"], line["status"])).collect();
+    assert_eq!(found, [r#"0 "line-000" "committed""#, r#"2 "line-002" "committed""#, r#"-1 "line-003" "proposed""#]);
+}
+
+#[test]
+fn an_export_shows_how_each_transaction_ended() {
+    let data = dir();
+    let (producer_epoch, time) = (ProducerEpoch(0), TimestampMs(0));
+    let write = |id| {
+        let mut batch =
+            BatchBuilder::new(Compression::None).producer(ProducerId(id), producer_epoch, 0).transactional(true);
+        batch.push(time, None, None, &[]);
+        batch.build().unwrap()
+    };
+    let end = |kind| Marker { kind, producer_id: ProducerId(2), producer_epoch, coordinator_epoch: 0 }.to_batch(time);
+    stop(start(data.path()));
+    let partition = data.path().join("shard-0/partitions/t-0");
+    fs::create_dir_all(&partition).unwrap();
+    for (offset, batch) in
+        (0_i64..).zip([write(1), write(2), end(MarkerKind::Abort), write(2), end(MarkerKind::Commit)])
+    {
+        fs::write(partition.join(format!("{offset}.seg")), [&offset.to_be_bytes()[..], &batch[8..]].concat()).unwrap();
+    }
+    let exported = run(&["log", "export", "--data"], data.path()).unwrap();
+    let records = exported.lines().flat_map(serde_json::from_str::<serde_json::Value>);
+    assert_eq!(records.map(|line| line["status"].clone()).collect::<Vec<_>>(), ["undecided", "aborted", "committed"]);
 }
 
 #[test]

@@ -99,8 +99,9 @@ impl Format {
     }
 }
 
+/// The JSON form of a record.
 #[derive(Serialize)]
-struct RecordLine<'a> {
+pub(crate) struct RecordLine<'a> {
     topic: &'a str,
     partition: i32,
     offset: i64,
@@ -131,21 +132,26 @@ fn data(bytes: &Bytes) -> Data {
     }
 }
 
+impl<'a> RecordLine<'a> {
+    pub fn new(topic: &'a str, partition: i32, record: &Record) -> Self {
+        let header = |(name, value): &(Bytes, Option<Bytes>)| HeaderLine {
+            name: String::from_utf8_lossy(name).into_owned(),
+            value: value.as_ref().map(data),
+        };
+        Self {
+            topic,
+            partition,
+            offset: record.offset.0,
+            timestamp: record.timestamp.0,
+            key: record.key.as_ref().map(data),
+            value: record.value.as_ref().map(data),
+            headers: record.headers.iter().map(header).collect(),
+        }
+    }
+}
+
 /// One line of JSON.
 pub fn write_json(out: &mut impl Write, partition: &TopicPartition, record: &Record) -> io::Result<()> {
-    let header = |(name, value): &(Bytes, Option<Bytes>)| HeaderLine {
-        name: String::from_utf8_lossy(name).into_owned(),
-        value: value.as_ref().map(data),
-    };
-    let line = RecordLine {
-        topic: &partition.topic,
-        partition: partition.partition.0,
-        offset: record.offset.0,
-        timestamp: record.timestamp.0,
-        key: record.key.as_ref().map(data),
-        value: record.value.as_ref().map(data),
-        headers: record.headers.iter().map(header).collect(),
-    };
-    serde_json::to_writer(&mut *out, &line)?;
+    serde_json::to_writer(&mut *out, &RecordLine::new(&partition.topic, partition.partition.0, record))?;
     out.write_all(b"\n")
 }

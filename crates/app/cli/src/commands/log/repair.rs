@@ -5,7 +5,7 @@ use std::ops::Range;
 use anyhow::{Context, bail};
 use clap::Args;
 use daybook_node::inspect;
-use daybook_node::repair::{LogDamage, Loss, Report, SegmentDamage, repair};
+use daybook_node::repair::{IndexDamage, LogDamage, Loss, Report, SegmentDamage, repair};
 use daybook_types::Offset;
 use serde_json::{Value, json};
 
@@ -36,12 +36,18 @@ pub fn run(session: &Session, arguments: &RepairArguments) -> anyhow::Result<()>
     if session.is_json {
         print_json(&to_json(&report))?;
     } else {
-        let mut lines = report.log.iter().flat_map(log_lines).chain(report.segments.iter().flat_map(segment_lines));
+        let lines = report.index.iter().flat_map(index_lines).chain(report.log.iter().flat_map(log_lines));
+        let mut lines = lines.chain(report.segments.iter().flat_map(segment_lines));
         lines.try_for_each(|line| print_line(&line))?;
     }
     let result = match &report.saved_in {
         Some(dir) => format!("repaired; the damaged files are in {}, which you can delete", dir.display()),
         None if !report.is_damaged() => "no damage found".to_owned(),
+        None if report.index.as_ref().is_some_and(|index| !index.can_be_rebuilt) => bail!(
+            "the directory cannot be repaired. In a cluster, remove this node with `daybook cluster remove`, and join again with \
+             an empty directory. Otherwise, run `daybook restore` with a backup or the bucket. `daybook log export` prints \
+             the records that are still here"
+        ),
         None if report.is_in_cluster => {
             bail!(
                 "nothing was changed, because this node is in a cluster; remove it with `daybook cluster remove`, and join again with an empty directory"
@@ -54,6 +60,14 @@ pub fn run(session: &Session, arguments: &RepairArguments) -> anyhow::Result<()>
     inspect::verify(data, &tier, |_| {})
         .context("the directory has damage that cannot be repaired; restore a backup")?;
     if session.is_json { Ok(()) } else { print_line(&result) }
+}
+
+fn index_lines(index: &IndexDamage) -> [String; 2] {
+    let result = match index.can_be_rebuilt {
+        true => "  lost: nothing, because the log is complete",
+        false => "  the log does not have all entries that are needed to rebuild the index store",
+    };
+    [index.cause.clone(), result.to_owned()]
 }
 
 fn log_lines(log: &LogDamage) -> Vec<String> {
@@ -95,6 +109,7 @@ fn to_json(report: &Report) -> Value {
         json!({ "cause": found.cause, "topic": found.topic, "partition": found.partition.0, "lost_offsets": lost })
     };
     json!({
+        "index": report.index.as_ref().map(|index| json!({ "cause": index.cause, "can_be_rebuilt": index.can_be_rebuilt })),
         "log": log,
         "segments": report.segments.iter().map(segment).collect::<Vec<_>>(),
         "repaired": report.saved_in.is_some(),

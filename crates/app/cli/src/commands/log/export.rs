@@ -1,0 +1,44 @@
+//! `daybook log export`.
+
+use std::io::{self, BufWriter, Write};
+
+use anyhow::ensure;
+use daybook_node::export::{Exported, Status, export};
+use serde::Serialize;
+
+use super::ReadArguments;
+use crate::commands::consume::format::RecordLine;
+use crate::output::counted;
+
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    record: RecordLine<'a>,
+    status: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lsn: Option<u64>,
+}
+
+pub(super) fn run(arguments: &ReadArguments) -> anyhow::Result<()> {
+    let (mut out, mut damaged) = (BufWriter::new(io::stdout().lock()), 0);
+    export(&arguments.data.data, &arguments.tier.resolve()?, &mut |found| match found {
+        Exported::Damage(damage) => {
+            damaged += 1;
+            Ok(writeln!(io::stderr(), "{damage}")?)
+        }
+        Exported::Record { topic, partition, record, status } => {
+            let (status, lsn) = match status {
+                Status::Committed => ("committed", None),
+                Status::Aborted => ("aborted", None),
+                Status::Undecided => ("undecided", None),
+                Status::Proposed(lsn) => ("proposed", Some(lsn.0)),
+            };
+            let line = Line { record: RecordLine::new(topic, partition, &record), status, lsn };
+            serde_json::to_writer(&mut out, &line).map_err(io::Error::from)?;
+            Ok(writeln!(out)?)
+        }
+    })?;
+    out.flush()?;
+    ensure!(damaged == 0, "the export omits {}; all other records were printed", counted(damaged, "damaged part"));
+    Ok(())
+}
