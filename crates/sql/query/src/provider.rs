@@ -158,6 +158,16 @@ fn on_own_stack<T: Send>(plan: impl FnOnce() -> Result<T, SqlError> + Send) -> R
     })
 }
 
+/// The inputs of a view are authorized when it is created, so a setting or the time must not be able to select them.
+fn is_fixed_text(expr: &Expr) -> bool {
+    match expr {
+        Expr::Literal(ScalarValue::Utf8(_), _) => true,
+        Expr::Cast(cast) => *cast.field.data_type() == DataType::Utf8 && is_fixed_text(&cast.expr),
+        Expr::BinaryExpr(both) => is_fixed_text(&both.left) && is_fixed_text(&both.right),
+        _ => false,
+    }
+}
+
 fn field_names(relation: &dyn TableProvider) -> Vec<String> {
     relation.schema().fields().iter().map(|field| field.name().clone()).collect()
 }
@@ -176,6 +186,9 @@ impl ContextProvider for Provider<'_> {
 
     fn get_table_function_source(&self, name: &str, args: Vec<Expr>) -> Result<Arc<dyn TableSource>> {
         if name == "events" {
+            if !args.iter().all(is_fixed_text) {
+                return plan_err!("events() takes the name of an event topic as a string constant, or no argument");
+            }
             return Ok(provider_as_source(self.events(&self.simplified(args)?)?));
         }
         let state = self.context.state();
