@@ -78,6 +78,12 @@ fn is_simple(plan: &LogicalPlan) -> bool {
     let passes_rows = match plan {
         LogicalPlan::Projection(own) => !own.expr.iter().any(Expr::contains_outer),
         LogicalPlan::Filter(_) | LogicalPlan::SubqueryAlias(_) => true,
+        // DataFusion removes a limit that it finds after a correlated condition, even on the other side of a join.
+        LogicalPlan::Join(own)
+            if own.right.exists(|node| Ok(matches!(node, LogicalPlan::Limit(_)))).unwrap_or(true) =>
+        {
+            false
+        }
         LogicalPlan::Join(own) => own.join_type == JoinType::Inner && !own.filter.iter().any(Expr::contains_outer),
         _ => false,
     };

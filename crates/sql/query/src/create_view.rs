@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use daybook_text::{Token, TokenCursor, is_keyword, tokenize};
+use daybook_text::{Token, TokenCursor, is_keyword, quote_identifier, tokenize};
 
 use crate::as_of::cut_as_of;
 use crate::{SqlError, parse_query};
@@ -15,7 +15,7 @@ pub struct CreateView {
     pub or_replace: bool,
     pub if_not_exists: bool,
     pub options: BTreeMap<String, String>,
-    /// The text of the SELECT, rewritten to include any column list.
+    /// The text of the SELECT, rewritten to include any column list and the option `security_barrier`.
     pub select: String,
     /// The character offset of the SELECT in the statement, unless it was rewritten.
     pub select_offset: Option<usize>,
@@ -38,7 +38,7 @@ impl CreateView {
         let name = words.relation_name()?;
         let has_columns = words.peek().is_some_and(|word| word.token == Token::LParen);
         let columns = if has_columns { Some(words.parenthesized()?.0.to_owned()) } else { None };
-        let options = if words.accept(&["WITH"]) { options(&mut words)? } else { BTreeMap::new() };
+        let mut options = if words.accept(&["WITH"]) { options(&mut words)? } else { BTreeMap::new() };
         words.expect("AS")?;
         let start = words.byte();
         let before = words.text[..start].chars().count();
@@ -46,11 +46,22 @@ impl CreateView {
         refuse_as_of(select).map_err(|error| error.moved_by(before))?;
         parse_query(select).map_err(|error| error.moved_by(before))?;
         let (select, select_offset) = match columns {
-            Some(columns) => (format!("SELECT * FROM ({select}) AS \"{name}\" ({columns})"), None),
+            Some(columns) => (format!("SELECT * FROM ({select}) AS {} ({columns})", quote_identifier(&name)), None),
             None => (select.to_owned(), Some(before)),
         };
+        let (select, select_offset) = match options
+            .remove("security_barrier")
+            .map(|value| value.to_lowercase())
+            .as_deref()
+        {
+            Some("true" | "on") => (format!("SELECT * FROM ({select}) AS {} OFFSET 0", quote_identifier(&name)), None),
+            Some("false" | "off") | None => (select, select_offset),
+            Some(other) => {
+                return Err(SqlError::invalid_parameter(format!("security_barrier: {other:?} is not true or false")));
+            }
+        };
         if !materialized && !options.is_empty() {
-            return Err(SqlError::unsupported("only a materialized view can have options"));
+            return Err(SqlError::unsupported("only a materialized view can have options other than security_barrier"));
         }
         Ok(Self { name, materialized, or_replace, if_not_exists, options, select, select_offset })
     }

@@ -17,6 +17,7 @@ mod except_intersect;
 mod functions;
 mod guarded_calls;
 mod in_subqueries;
+mod late_projections;
 mod names;
 mod nested_keys;
 mod offsets;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{JoinType, NullEquality, Result};
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
+use datafusion::logical_expr::{Expr, ExprSchemable, FetchType, LogicalPlan, SkipType};
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
@@ -22,6 +22,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
         match rule.name() {
             "eliminate_cross_join" => rules.push(Arc::new(Restricted { rule, skips: has_inner_join_of_nulls })),
             "extract_equijoin_predicate" => rules.push(Arc::new(Restricted { rule, skips: joins_nulls })),
+            "eliminate_limit" => rules.push(Arc::new(Restricted { rule, skips: is_barrier })),
             "push_down_filter" => rules.push(Arc::new(Restricted { rule, skips: filters_a_total })),
             "common_sub_expression_eliminate" => {
                 rules.push(Arc::new(Restricted { rule, skips: repeats_a_window_call }))
@@ -49,7 +50,7 @@ pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Syn
     rules.retain(|rule| rule.name() != "LimitPushPastWindows");
     let joins = rules.iter().position(|rule| rule.name() == "join_selection");
     rules.insert(joins.map_or(0, |at| at + 1), Arc::new(crate::outer_joins::HideConstants));
-    rules
+    rules.into_iter().map(crate::late_projections::restrict).collect()
 }
 
 /// Calls can become equal when constants are folded. They would be moved into a projection, which cannot compute them.
@@ -62,6 +63,14 @@ fn repeats_a_window_call(plan: &LogicalPlan) -> bool {
         }
         (1..calls.len()).any(|at| calls[..at].contains(&calls[at]))
     })
+}
+
+/// As in PostgreSQL, no condition is moved below `OFFSET 0`. Views with `security_barrier` depend on this.
+fn is_barrier(plan: &LogicalPlan) -> bool {
+    let LogicalPlan::Limit(limit) = plan else { return false };
+    matches!((limit.get_skip_type(), limit.get_fetch_type()), (Ok(SkipType::Literal(0)), Ok(FetchType::Literal(None))))
+        && limit.skip.is_some()
+        && plan.all_out_ref_exprs().is_empty()
 }
 
 /// A join treats NULL alike in all its keys, so one on IS NOT DISTINCT FROM must not get further keys.

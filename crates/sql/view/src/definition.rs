@@ -42,7 +42,7 @@ impl ViewDefinition {
                 }
                 other => {
                     return Err(SqlError::invalid_parameter(format!("materialized views have no option \"{other}\""))
-                        .with_hint("the options are retain, topic and partitions"));
+                        .with_hint("the options are retain, topic, partitions and security_barrier"));
                 }
             }
         }

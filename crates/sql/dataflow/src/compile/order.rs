@@ -109,6 +109,9 @@ impl Compiler<'_> {
         else {
             return Err(CompileError::unsupported("LIMIT or OFFSET", "its value isn't a constant"));
         };
+        if skip == 0 && fetch.is_none() {
+            return self.plan(&limit.input);
+        }
         let span = RowRange { skip, fetch: fetch.unwrap_or(usize::MAX) };
         self.limited(&limit.input, span)
     }
