@@ -13,7 +13,7 @@ pub const METADATA_PREFIX: &str = "$$";
 pub const STREAM_NAME_BYTES_MAX: usize = 1024;
 
 /// Topic for streams whose name is a UUID, or whose category is not a valid topic name.
-const OTHER_STREAMS_TOPIC: &str = "_streams";
+pub const OTHER_STREAMS_TOPIC: &str = "_streams";
 
 /// A legal name of a stream: 1 to 1,024 bytes of UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -165,6 +165,11 @@ impl Access {
         }
     }
 
+    /// Records a sign-in whose message cannot be used, and returns its error.
+    pub fn malformed(&self, from: Origin, reason: &'static str) -> SignInError {
+        self.refuse(from, "", SignInError::Malformed { reason }, &reason)
+    }
+
     pub(crate) fn is_open_in(&self, state: &AccessState) -> bool {
         self.0.options.open_without_users && !self.has_identities_in(state)
     }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use daybook_access::{AccessState, AclIndex, AclQuery};
 use daybook_catalog::AUDIT_TOPIC;
-use daybook_command::{Acl, Operation, Permission, ResourceType, ScramMechanism, ScramVerifier};
+use daybook_command::{Acl, Operation, PatternType, Permission, ResourceType, ScramMechanism, ScramVerifier};
+use daybook_event::{OTHER_STREAMS_TOPIC, StreamName};
 use daybook_types::TimestampMs;
 use thiserror::Error;
 
@@ -105,24 +106,24 @@ impl Identity {
     }
 
     /// For data that has several names: whether a rule allows the operation on one of them, and no rule denies it on any.
+    /// A topic stands for all its records, so the denials for the categories in it apply too.
     pub fn allows_either(&self, operation: Operation, resources: &[Resource<'_>]) -> bool {
         self.decide(|acls| {
-            let mut is_allowed = false;
-            for resource in resources {
-                match acls.decide(self.query(operation, resource.resource_type), resource.name) {
-                    _ if changes_audit_topic(operation, *resource) => return false,
-                    Some(Permission::Deny) => return false,
-                    Some(Permission::Allow) => is_allowed = true,
-                    None => {}
-                }
-            }
-            is_allowed
+            let mut topics = resources.iter().filter(|resource| resource.resource_type == ResourceType::Topic);
+            self.rules_allow(acls, operation, resources)
+                && !topics.any(|topic| self.denies_category_in(acls, operation, topic.name))
         })
     }
 
     /// For the streams of a category, which `topic` stores.
     pub fn allows_stream(&self, operation: Operation, category: &str, topic: &str) -> bool {
-        self.allows_either(operation, &[Resource::category(category), Resource::topic(topic)])
+        self.decide(|acls| self.rules_allow(acls, operation, &[Resource::category(category), Resource::topic(topic)]))
+    }
+
+    /// Answers `question` for `user`, as if it had signed in from this client's address. Requires DESCRIBE on the cluster.
+    pub fn ask_about(&self, user: &str, question: impl FnOnce(&Identity) -> bool) -> Result<bool, Denied> {
+        self.authorize(Operation::Describe, Resource::CLUSTER)?;
+        Ok(question(&Self::new(self.access(), self.origin(), user, Proof::Certificate)))
     }
 
     /// Whether the operation is allowed on at least one possible resource of the type.
@@ -224,6 +225,36 @@ impl Identity {
             && (access.names_administrator(&state, self.name()) || by_rules(state.acl_index()))
     }
 
+    fn rules_allow(&self, acls: &AclIndex, operation: Operation, resources: &[Resource<'_>]) -> bool {
+        let mut is_allowed = false;
+        for resource in resources {
+            match acls.decide(self.query(operation, resource.resource_type), resource.name) {
+                _ if changes_audit_topic(operation, *resource) => return false,
+                Some(Permission::Deny) => return false,
+                Some(Permission::Allow) => is_allowed = true,
+                None => {}
+            }
+        }
+        is_allowed
+    }
+
+    /// Whether a rule denies the operation on a category that the event topic `topic` can contain.
+    fn denies_category_in(&self, acls: &AclIndex, operation: Operation, topic: &str) -> bool {
+        let denies = |operation| {
+            let query = self.query(operation, ResourceType::Category);
+            match topic {
+                OTHER_STREAMS_TOPIC => acls.denials(query).any(covers_other_streams),
+                _ => acls.decide(query, topic) == Some(Permission::Deny),
+            }
+        };
+        let is_denied = match operation {
+            // Turning `daybook.streams` off would end these denials.
+            Operation::AlterConfigs => [Operation::Read, Operation::Write, Operation::Delete].into_iter().any(denies),
+            _ => denies(operation),
+        };
+        is_denied && self.access().0.shard.catalog().topic(topic).is_some_and(|topic| topic.settings.streams)
+    }
+
     fn check_in(&self, state: &AccessState) -> Result<(), SignInError> {
         let access = self.access();
         let current = |mechanism| state.user(self.name())?.verifiers.get(mechanism);
@@ -251,4 +282,10 @@ impl Identity {
 fn changes_audit_topic(operation: Operation, resource: Resource<'_>) -> bool {
     resource == Resource::topic(AUDIT_TOPIC)
         && !matches!(operation, Operation::Read | Operation::Describe | Operation::DescribeConfigs)
+}
+
+/// Whether a rule for categories can apply to one that has no topic of its own. Every prefix can.
+fn covers_other_streams(acl: &Acl) -> bool {
+    acl.pattern == PatternType::Prefixed
+        || StreamName::new(&acl.name).is_ok_and(|name| name.category_topic().as_str() == OTHER_STREAMS_TOPIC)
 }

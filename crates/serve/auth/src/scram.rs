@@ -78,10 +78,6 @@ impl Access {
         };
         Ok((exchange, server_first))
     }
-
-    fn malformed(&self, from: Origin, reason: &'static str) -> SignInError {
-        self.refuse(from, "", SignInError::Malformed { reason }, &reason)
-    }
 }
 
 impl ScramExchange {

@@ -4,6 +4,7 @@
 //! have the same name, because a Kafka producer can give a record any key. `docs/security.md` lists the rules for users.
 
 use daybook_auth::{Denied, Identity, Operation};
+pub(crate) use daybook_event::OTHER_STREAMS_TOPIC;
 use daybook_event::StreamName;
 
 use crate::append::STREAMLESS_TOPIC;
@@ -14,8 +15,6 @@ use crate::subscribe::Target;
 
 /// The category that permits operations across categories. It gives access to no event by itself.
 const ALL: &str = "$all";
-/// The topic that several categories share.
-pub(crate) const OTHER_STREAMS_TOPIC: &str = "_streams";
 
 /// What an operation of the event store applies to.
 #[derive(Clone, Copy, Debug)]

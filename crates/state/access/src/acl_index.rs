@@ -55,7 +55,12 @@ impl AclIndex {
 
     /// Whether the operation is denied on at least one possible name.
     pub fn denies_any(&self, query: AclQuery<'_>) -> bool {
-        self.applicable(query).any(|acl| acl.permission == Permission::Deny)
+        self.denials(query).next().is_some()
+    }
+
+    /// The rules that deny the operation on some name.
+    pub fn denials(&self, query: AclQuery<'_>) -> impl Iterator<Item = &Acl> {
+        self.applicable(query).filter(|acl| acl.permission == Permission::Deny)
     }
 
     /// Whether the operation is allowed on every possible name.
