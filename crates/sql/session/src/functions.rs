@@ -1,5 +1,7 @@
 //! Session functions: settings, identity, and the functions that clients call in catalog queries.
 
+mod has_privilege;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -41,6 +43,7 @@ enum Kind {
     /// Whether a relation can be named without its schema.
     Visible(Arc<SessionNames>),
     PrettySize,
+    HasPrivilege(Arc<SessionNames>, has_privilege::Object),
 }
 
 pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<ScalarUDF>> {
@@ -67,6 +70,10 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
         function("pg_backend_pid", &[0], DataType::Int32, Kind::Value(ScalarValue::Int32(Some(process)))),
         function("pg_table_size", &[1], DataType::Int64, Kind::Value(ScalarValue::Int64(Some(0)))),
     ];
+    for (name, object) in has_privilege::FUNCTIONS {
+        let arguments = [object.arguments(), object.arguments() + 1];
+        functions.push(function(name, &arguments, DataType::Boolean, Kind::HasPrivilege(Arc::clone(names), object)));
+    }
     let none = ScalarValue::Utf8(None);
     for (name, arguments) in NO_TEXT {
         functions.push(function(name, arguments, DataType::Utf8, Kind::Value(none.clone())));
@@ -104,11 +111,6 @@ const FLAGS: &[(&str, &[usize], bool)] = &[
     ("pg_function_is_visible", &[1], true),
     ("pg_is_other_temp_schema", &[1], false),
     ("pg_relation_is_publishable", &[1], false),
-    ("has_table_privilege", &[2, 3], true),
-    ("has_schema_privilege", &[2, 3], true),
-    ("has_database_privilege", &[2, 3], true),
-    ("has_column_privilege", &[3, 4], true),
-    ("has_any_column_privilege", &[2, 3], true),
     ("has_function_privilege", &[2, 3], true),
     ("pg_has_role", &[2, 3], true),
 ];
@@ -218,6 +220,7 @@ impl ScalarUDFImpl for SessionFunction {
                 let numbers = array(0, &DataType::Int32)?;
                 Arc::new(numbers.as_primitive::<Int32Type>().iter().map(visible).collect::<BooleanArray>())
             }
+            Kind::HasPrivilege(names, object) => Arc::new(has_privilege::call(&names.now(), *object, &args)?),
             Kind::PrettySize => {
                 let sizes = array(0, &DataType::Int64)?;
                 Arc::new(

@@ -11,7 +11,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use daybook_auth::{Denied, Identity, Operation, Resource};
 use daybook_query::{SqlError, to_sql_error};
 use daybook_relation::Relation;
-use daybook_shards::{Definition, DefinitionKind};
+use daybook_shards::{Definition, DefinitionKind, Definitions};
 use daybook_types::PartitionId;
 use futures::{StreamExt, TryStreamExt};
 
@@ -146,6 +146,33 @@ impl Privileges {
             }
         });
         Box::pin(RecordBatchStreamAdapter::new(schema, changes.fuse()))
+    }
+
+    /// Ends a subscription at its next change if one of `names` no longer has its definition in `planned_with`. The right to
+    /// read a name must not continue to apply to a query that was dropped or replaced.
+    pub fn while_defined(
+        &self,
+        changes: SendableRecordBatchStream,
+        planned_with: Arc<Definitions>,
+        names: Vec<String>,
+    ) -> SendableRecordBatchStream {
+        let (Self { identity, shared }, schema) = (self.clone(), changes.schema());
+        let check = move |change| {
+            if identity.is_administrator() {
+                return Ok(change);
+            }
+            let current = shared.shard.definitions();
+            let is_same = |name: &String| {
+                planned_with.get(name).zip(current.get(name)).is_some_and(|(old, new)| old.text == new.text)
+            };
+            if names.iter().all(is_same) {
+                return Ok(change);
+            }
+            let error =
+                SqlError::new("55000", "a table or view of this subscription was dropped, replaced or not committed");
+            Err(DataFusionError::External(Box::new(error.with_hint("subscribe again"))))
+        };
+        Box::pin(RecordBatchStreamAdapter::new(schema, changes.map(move |change| change.and_then(&check))))
     }
 
     /// Fails if the user is no longer signed in.

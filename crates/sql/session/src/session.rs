@@ -15,7 +15,7 @@ use crate::engine::Shared;
 use crate::execute::pending::Pending;
 use crate::names::SessionNames;
 use crate::plan::Plans;
-use crate::privileges::Privileges;
+use crate::privileges::{Privileges, Readable};
 use crate::read_at::ReadAt;
 use crate::settings::Settings;
 use crate::statement::Kind;
@@ -50,6 +50,8 @@ pub(crate) struct Transaction {
     /// Each with the number of changes that were pending when it was set.
     pub savepoints: Vec<(String, usize)>,
     pub pending: Vec<Pending>,
+    /// What its tables and views read. No administrator can see or drop them yet, so each statement checks this again.
+    pub inputs: Vec<Readable>,
 }
 
 impl Transaction {
@@ -60,6 +62,7 @@ impl Transaction {
             outer_settings: None,
             savepoints: vec![],
             pending: vec![],
+            inputs: vec![],
         }
     }
 }

@@ -6,19 +6,22 @@ use daybook_query::{CreateView, SqlError};
 use daybook_relation::{TableDefinition, TableWithoutColumns};
 use daybook_shards::Definitions;
 
-use crate::Statement;
 use crate::privileges::{INSUFFICIENT_PRIVILEGE, Readable, permission_denied};
 use crate::session::Session;
 use crate::statement::Kind;
+use crate::{Statement, TransactionState};
 
 impl Session {
     /// The match has no wildcard, so that a new kind of statement needs a decision here.
-    pub(super) fn authorize(&self, statement: &Statement) -> Result<(), SqlError> {
+    pub(super) fn authorize(&mut self, statement: &Statement) -> Result<(), SqlError> {
         let privileges = &self.privileges;
         if privileges.identity.is_administrator() {
             return Ok(());
         }
         privileges.admit()?;
+        if !matches!(&*statement.kind, Kind::Transaction(_)) {
+            privileges.authorize_reads(&self.transaction.inputs)?;
+        }
         match &*statement.kind {
             Kind::CreateTable => self.authorize_table(&statement.text),
             Kind::CreateView(view) => {
@@ -66,17 +69,27 @@ impl Session {
         }
     }
 
-    fn authorize_table(&self, text: &str) -> Result<(), SqlError> {
+    fn authorize_table(&mut self, text: &str) -> Result<(), SqlError> {
         let table = match TableWithoutColumns::parse(text)? {
             Some(table) => table.definition().clone(),
             None => TableDefinition::parse(text)?,
         };
         self.privileges.authorize(Operation::Create, Resource::view(&table.name))?;
-        self.privileges.authorize_reads(&[Readable::Topic(table.topic)])
+        self.authorize_inputs(vec![Readable::Topic(table.topic)])
     }
 
-    fn authorize_inputs_and_changelog(&self, view: &CreateView) -> Result<(), SqlError> {
-        self.names().uses_of(&view.select).map_err(|error| SqlError { position: None, ..error })?;
+    fn authorize_inputs(&mut self, mut inputs: Vec<Readable>) -> Result<(), SqlError> {
+        self.privileges.authorize_reads(&inputs)?;
+        if self.transaction.state != TransactionState::Idle {
+            inputs.retain(|input| !self.transaction.inputs.contains(input));
+            self.transaction.inputs.extend(inputs);
+        }
+        Ok(())
+    }
+
+    fn authorize_inputs_and_changelog(&mut self, view: &CreateView) -> Result<(), SqlError> {
+        let uses = self.names().uses_of(&view.select).map_err(|error| SqlError { position: None, ..error })?;
+        self.authorize_inputs(uses.reads)?;
         let Some(topic) = view.options.get("topic") else { return Ok(()) };
         self.privileges.authorize(Operation::Write, Resource::topic(topic))?;
         // Also if the topic exists: the view creates it again after a deletion.

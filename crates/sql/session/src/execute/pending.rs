@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use daybook_auth::{Operation, Resource};
 use daybook_command::{
     AlterDefinition, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal,
     DropDefinition,
@@ -135,9 +136,16 @@ impl Session {
         }
         let changes = commands(pending);
         for change in &changes {
-            // Before COMMIT, other users can have added dependent views.
-            if let DefinitionChange::Drop(drop) = change {
-                self.authorize_drop(&trial, &drop.name, drop.cascade)?;
+            match change {
+                DefinitionChange::Create(create) => {
+                    self.privileges.authorize(Operation::Create, Resource::view(&create.name))?
+                }
+                // Also after a rename: the views of other users then read the new query.
+                DefinitionChange::Alter(alter) => {
+                    self.privileges.authorize(Operation::Alter, Resource::view(&alter.name))?
+                }
+                // Before COMMIT, other users can have added dependent views.
+                DefinitionChange::Drop(drop) => self.authorize_drop(&trial, &drop.name, drop.cascade)?,
             }
             trial.change(change, UNCOMMITTED, TimestampMs(-1)).map_err(|error| refusal(&error))?;
         }

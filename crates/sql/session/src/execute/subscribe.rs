@@ -42,6 +42,7 @@ impl Session {
         subscribe: &Subscribe,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
+        let definitions = self.definitions();
         let planned = self.planned(kind, &subscribe.query, &[])?;
         if !planned.parameters.is_empty() {
             return Err(SqlError::unsupported("a SUBSCRIBE cannot have parameters")
@@ -106,6 +107,7 @@ impl Session {
         });
         let rows = Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), stream));
         let rows = self.privileges.redact_rows(rows, &uses.view_inputs);
+        let rows = self.privileges.while_defined(rows, definitions, uses.definitions);
         Ok(Answer::Changes { schema, rows: self.privileges.while_allowed(rows, uses.reads) })
     }
 }

@@ -29,8 +29,10 @@ impl Session {
             TransactionStatement::Commit { chain } => {
                 let failed = self.transaction.state == TransactionState::Failed;
                 let pending = self.take_pending(0);
+                let inputs = std::mem::take(&mut self.transaction.inputs);
                 self.end(false);
                 if !failed {
+                    self.privileges.authorize_reads(&inputs)?;
                     self.commit_pending(pending).await?;
                 }
                 if *chain {

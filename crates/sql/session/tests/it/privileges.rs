@@ -194,3 +194,112 @@ async fn a_revocation_reaches_cached_plans_and_subscriptions() {
     let recorded = admin.sorted("SELECT action, resource, result, count FROM audit WHERE \"user\" = 'bob'").await;
     assert_eq!(recorded, ["READ|spend|denied|2", "drop_materialized_view|spend|ok|1"]);
 }
+
+#[tokio::test]
+async fn a_session_cannot_select_the_input_of_a_view() {
+    let (node, _, mut admin) = secured().await;
+    admin.done("GRANT ALL ON v TO bob; GRANT READ ON CATEGORY account TO bob").await;
+    let mut bob = user(&node, "bob");
+    bob.done("SET application_name = account").await;
+    for topic in ["current_setting('application_name')", "CASE WHEN now() < '2999-01-01' THEN 'account' ELSE 'pay' END"]
+    {
+        let error = bob.error(&format!("CREATE VIEW v AS SELECT * FROM events({topic})")).await;
+        assert!(error.message.contains("string constant"), "{error:?}");
+    }
+    bob.done("CREATE VIEW v AS SELECT * FROM events('account'::text)").await;
+}
+
+#[tokio::test]
+async fn an_open_transaction_does_not_keep_a_revoked_right() {
+    let (node, _, mut admin) = secured().await;
+    for (right, next) in
+        [("SELECT ON orders", "SELECT * FROM v"), ("SELECT ON orders", "COMMIT"), ("CREATE ON v", "COMMIT")]
+    {
+        admin.done("GRANT ALL ON v, orders TO bob").await;
+        let mut bob = user(&node, "bob");
+        bob.done("BEGIN; CREATE VIEW v AS SELECT id FROM orders").await;
+        admin.done(&format!("REVOKE {right} FROM bob")).await;
+        assert_eq!(outcome(bob, next).await, "42501", "{next} without {right}");
+    }
+    admin.done("GRANT SELECT, CREATE, DROP ON v, large TO bob").await;
+    let replace = "BEGIN; ALTER VIEW large RENAME TO v; CREATE VIEW large AS SELECT id, customer FROM orders; COMMIT";
+    assert!(user(&node, "bob").error(replace).await.message.contains("ALTER"));
+}
+
+#[tokio::test]
+async fn a_subscription_ends_with_the_view_that_allowed_it() {
+    let (node, topic, mut admin) = secured().await;
+    admin.done("CREATE VIEW v AS SELECT * FROM spend; GRANT SELECT ON v, large TO bob").await;
+    let narrow = "CREATE OR REPLACE VIEW large AS SELECT id, customer FROM orders WHERE id < 5";
+    for (id, view, change) in [(10, "v", "DROP VIEW v"), (11, "large", narrow)] {
+        let mut bob = user(&node, "bob");
+        let Ok(Answer::Changes { mut rows, .. }) = bob.answer(&format!("SUBSCRIBE {view}"), &[]).await else {
+            panic!()
+        };
+        rows.next().await.unwrap().unwrap();
+        admin.done(change).await;
+        node.order(topic, id, "later", "5").await;
+        assert_eq!(to_sql_error(rows.next().await.unwrap().unwrap_err()).sqlstate, "55000");
+    }
+}
+
+#[tokio::test]
+async fn no_expression_of_a_reader_sees_the_rows_behind_a_security_barrier() {
+    let (node, topic, mut admin) = secured().await;
+    node.order(topic, 8, "hidden", "0.01").await;
+    let visible = "SELECT id, customer, amount FROM orders WHERE id IN (SELECT id FROM large)";
+    admin.done(&format!("CREATE VIEW open AS {visible}; CREATE VIEW a WITH (security_barrier) AS {visible}")).await;
+    admin
+        .done(
+            "CREATE VIEW b WITH (security_barrier = true) AS SELECT id, customer, amount FROM orders WHERE amount > 1",
+        )
+        .await;
+    admin.done("GRANT ALL ON open, a, b, ma, mb TO bob").await;
+    let (mut bob, probe) = (user(&node, "bob"), "length(customer) / (id - 8)");
+    assert_eq!(bob.error(&format!("SELECT id FROM open WHERE {probe} < 9")).await.sqlstate, "22012");
+    let count = bob.rows("SELECT id FROM open").await.len();
+    for view in ["a", "b"] {
+        for query in [
+            format!("SELECT id FROM {view} WHERE {probe} < 9"),
+            format!(
+                "SELECT id FROM open o WHERE EXISTS (SELECT FROM (SELECT x FROM generate_series(1, 9) x WHERE x = o.id) x \
+                     JOIN {view} ON id = x WHERE {probe} < 9)"
+            ),
+            format!("SELECT amount, {probe} FROM {view}"),
+            format!("SELECT id FROM (SELECT * FROM {view} LIMIT NULL) v WHERE {probe} < 9"),
+            format!("SELECT id FROM {view} ORDER BY {probe} LIMIT 9"),
+            format!(
+                "SELECT x FROM generate_series(1, 9) x WHERE EXISTS (SELECT FROM {view} WHERE id = x AND {probe} < 9)"
+            ),
+            format!(
+                "CREATE MATERIALIZED VIEW m{view} AS SELECT id FROM {view} WHERE {probe} < 9; SELECT * FROM m{view}"
+            ),
+        ] {
+            assert_eq!(bob.rows(&query).await.len(), count, "{query}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn privilege_functions_follow_the_rules() {
+    let (node, _, mut admin) = secured().await;
+    admin.done("GRANT SELECT ON large TO bob; GRANT DESCRIBE ON spend TO bob").await;
+    let mut bob = user(&node, "bob");
+    for (call, holds) in [
+        (r#"table_privilege('"public".LARGE', 'insert, select')"#, true),
+        ("table_privilege('large', 'INSERT')", false),
+        ("table_privilege('spend', 'SELECT')", false),
+        ("table_privilege('orders', 'SELECT')", false),
+        ("table_privilege('absent', 'SELECT')", false),
+        ("table_privilege('pg_class', 'SELECT')", true),
+        ("column_privilege('bob', 'large', 'id', 'SELECT')", true),
+        ("schema_privilege('public', 'USAGE')", true),
+        ("schema_privilege('public', 'CREATE')", false),
+    ] {
+        assert_eq!(bob.rows(&format!("SELECT 1 WHERE has_{call}")).await.len(), usize::from(holds), "{call}");
+    }
+    let readable =
+        "SELECT relname FROM pg_class WHERE relnamespace = 2200 AND has_table_privilege('bob', oid, 'SELECT')";
+    assert_eq!(admin.rows(readable).await, ["large"]);
+    assert_eq!(outcome(bob, "SELECT has_table_privilege('admin', 'large', 'SELECT')").await, "42501");
+}
