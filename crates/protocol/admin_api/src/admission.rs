@@ -10,13 +10,13 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::Request;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use daybook_auth::{Access, Identity, Origin, Resource, SignInError};
 use daybook_listen::Remote;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tower::ServiceExt;
 
@@ -43,7 +43,9 @@ pub(crate) struct Admission {
     remote: Remote,
     anonymous: Identity,
     public_requests: Semaphore,
-    has_request: AtomicBool,
+    has_signed_in: AtomicBool,
+    /// The requests of HTTP/2 before the first sign-in. HTTP/1.1 has only one at a time.
+    early_requests: watch::Sender<u32>,
 }
 
 impl Admission {
@@ -54,16 +56,23 @@ impl Admission {
             remote,
             anonymous,
             public_requests: Semaphore::new(PUBLIC_REQUESTS_MAX),
-            has_request: false.into(),
+            has_signed_in: false.into(),
+            early_requests: watch::Sender::new(0),
         }
     }
 
-    pub fn has_request(&self) -> bool {
-        self.has_request.load(Ordering::Relaxed)
+    /// Resolves if the client has not signed in after `time`, or after starting `requests` requests of HTTP/2. Otherwise never.
+    pub async fn exceeds_without_sign_in(&self, time: Duration, requests: u32) {
+        let _ = timeout(time, self.early_requests.subscribe().wait_for(|started| *started >= requests)).await;
+        if self.has_signed_in.load(Ordering::Relaxed) {
+            std::future::pending().await
+        }
     }
 
     pub async fn respond(self: Arc<Self>, request: Request) -> Response {
-        self.has_request.store(true, Ordering::Relaxed);
+        if request.version() == Version::HTTP_2 && !self.has_signed_in.load(Ordering::Relaxed) {
+            self.early_requests.send_modify(|started| *started += 1);
+        }
         let is_grpc = is_grpc(request.headers());
         self.admit(request).await.unwrap_or_else(|refusal| refusal.into_response(is_grpc))
     }
@@ -78,6 +87,7 @@ impl Admission {
         let caller = self.sign_in(authorization).await?;
         caller.admit()?;
         self.remote.signed_in();
+        self.has_signed_in.store(true, Ordering::Relaxed);
         if caller.is_anonymous() && !self.remote.is_encrypted {
             self.site.hosts.check(&request)?;
         }
@@ -106,14 +116,14 @@ impl Admission {
             };
         };
         let malformed =
-            SignInError::Malformed { reason: "expected Basic with user:password in base64, or Bearer with a token" };
+            || access.malformed(from, "expected Basic with user:password in base64, or Bearer with a token");
         let (scheme, value) = authorization.to_str().unwrap_or_default().split_once(' ').unwrap_or_default();
         if scheme.eq_ignore_ascii_case("Bearer") {
             return access.sign_in_bearer(from, value.trim()).await;
         }
         let decoded = BASE64_STANDARD.decode(value.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("Basic"));
         let pair = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
-        let (user, password) = pair.split_once(':').ok_or(malformed)?;
+        let (user, password) = pair.split_once(':').ok_or_else(malformed)?;
         access.sign_in_password(from, user, password).await
     }
 

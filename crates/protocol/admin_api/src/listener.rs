@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +15,8 @@ use daybook_auth::Access;
 use daybook_listen::{Connection, Limits, Listener, Protocol, Task, Transport};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
-use tokio::time::sleep;
+use tokio::sync::watch;
 use tracing::debug;
 
 use crate::admission::{Admission, Site};
@@ -25,6 +25,12 @@ use crate::origin_and_host::HostPolicy;
 /// Maximum concurrent requests per HTTP/2 connection; a subscription counts as one. Most gRPC clients use a single
 /// connection and wait without an error at this limit, so it is far above what an application needs.
 const CONNECTION_REQUESTS_MAX: u32 = 65_536;
+/// A connection that starts this many requests without a sign-in is asked to finish. Each of them occupies memory for as
+/// long as the client does not read its response.
+const EARLY_REQUESTS_MAX: u32 = 128;
+/// It is closed at this many, or after this further time.
+const CLOSING_REQUESTS_MAX: u32 = 512;
+const CLOSING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The HTTP/2 flow-control window of a connection, in bytes.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 /// The flow-control window of one request.
@@ -41,7 +47,7 @@ const TLS_REQUIRED: &str = concat!(
 pub struct PortOptions {
     /// Maximum concurrent connections; additional ones are closed immediately.
     pub connections_max: usize,
-    /// How long to wait for a complete HTTP/1.1 request head, and for the first request of a new connection.
+    /// How long to wait for a complete HTTP/1.1 request head, and for the first sign-in on a new connection.
     pub head_timeout: Duration,
     /// How long requests in flight may continue after shutdown begins.
     pub shutdown_grace: Duration,
@@ -85,17 +91,17 @@ impl HttpPort {
     /// Streams still open after that are closed.
     pub async fn run(self, router: Router, access: Access, shutdown: impl Future<Output = ()>) {
         let site = Arc::new(Site { router, access, hosts: HostPolicy(self.options.host_names.clone()) });
-        let http = Http { site, options: self.options, graceful: GracefulShutdown::new() };
+        let http = Http { site, options: self.options, stopping: watch::Sender::new(false) };
         let open = self.listener.accept_until(&http, shutdown).await;
-        // The first future asks the connections to finish. It resolves when all have ended, which the second one guarantees.
-        tokio::join!(http.graceful.shutdown(), open.drain());
+        http.stopping.send_replace(true);
+        open.drain().await;
     }
 }
 
 struct Http {
     site: Arc<Site>,
     options: PortOptions,
-    graceful: GracefulShutdown,
+    stopping: watch::Sender<bool>,
 }
 
 impl Protocol for Http {
@@ -104,7 +110,7 @@ impl Protocol for Http {
     }
 
     fn serve(&self, connection: Connection) -> Task {
-        Box::pin(serve(connection, Arc::clone(&self.site), self.options.head_timeout, self.graceful.watcher()))
+        Box::pin(serve(connection, Arc::clone(&self.site), self.options.head_timeout, self.stopping.subscribe()))
     }
 
     fn refuse(&self, Connection { peer, .. }: Connection) -> Option<Task> {
@@ -119,7 +125,7 @@ impl Protocol for Http {
     }
 }
 
-async fn serve(connection: Connection, site: Arc<Site>, head_timeout: Duration, watcher: Watcher) {
+async fn serve(connection: Connection, site: Arc<Site>, head_timeout: Duration, mut stopping: watch::Receiver<bool>) {
     let peer = connection.peer;
     let Some((stream, remote)) = connection.open(&["h2", "http/1.1"], TLS_REQUIRED.as_bytes()).await else { return };
     let mut builder = auto::Builder::new(TokioExecutor::new());
@@ -140,18 +146,28 @@ async fn serve(connection: Connection, site: Arc<Site>, head_timeout: Duration, 
         async move { Ok::<_, Infallible>(admission.respond(request).await) }
     });
     let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
-    // No timeout of a protocol applies while the version of HTTP is unknown.
-    let unused = async {
-        sleep(head_timeout).await;
-        !admission.has_request()
+    let mut connection = pin!(connection.into_owned());
+    let must_finish = async {
+        tokio::select! {
+            _ = stopping.wait_for(|stopping| *stopping) => {}
+            () = admission.exceeds_without_sign_in(head_timeout, EARLY_REQUESTS_MAX) => {}
+        }
     };
-    tokio::select! {
+    let result = tokio::select! {
         biased;
-        result = watcher.watch(connection.into_owned()) => {
-            if let Err(fault) = result {
-                debug!(%peer, %fault, "closed an HTTP connection");
+        () = must_finish => {
+            connection.as_mut().graceful_shutdown();
+            tokio::select! {
+                biased;
+                () = admission.exceeds_without_sign_in(CLOSING_TIMEOUT.min(head_timeout), CLOSING_REQUESTS_MAX) => {
+                    Err("the client did not sign in".into())
+                }
+                result = connection.as_mut() => result,
             }
         }
-        true = unused => debug!(%peer, "closed an HTTP connection that sent no request"),
+        result = connection.as_mut() => result,
+    };
+    if let Err(fault) = result {
+        debug!(%peer, %fault, "closed an HTTP connection");
     }
 }

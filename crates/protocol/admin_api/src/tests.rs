@@ -281,3 +281,22 @@ async fn a_route_without_a_rule_is_closed() {
     }
     port.stop().await;
 }
+
+#[tokio::test]
+async fn a_client_that_does_not_sign_in_cannot_keep_requests_open() {
+    for (requests, head_timeout) in [(1_u32, Duration::from_millis(200)), (600, Duration::from_secs(3600))] {
+        let access = AccessOptions { open_without_users: false, ..AccessOptions::default() };
+        let port = start_with(Router::new(), PortOptions { head_timeout, ..PortOptions::default() }, access).await;
+        // The settings give each response a window of zero bytes.
+        let mut h2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+        h2.extend([0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0]);
+        for number in 0..requests {
+            h2.extend([&[0, 0, 3, 1, 5][..], &(2 * number + 1).to_be_bytes(), &[0x82, 0x86, 0x84]].concat());
+        }
+        let mut stream = port.send(&h2).await;
+        // An unanswered ping would close the connection only after 40 seconds.
+        let closed = tokio::time::timeout(Duration::from_secs(38), read_until(&mut stream, b"nothing that it says"));
+        closed.await.expect("the server closes the connection");
+        port.stop().await;
+    }
+}
