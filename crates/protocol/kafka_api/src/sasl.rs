@@ -113,16 +113,17 @@ impl Sasl {
     pub async fn exchange(&mut self, message: &[u8]) -> Result<String, SaslError> {
         let pending = self.pending.as_mut().ok_or(SaslError::IllegalState)?;
         let (access, origin, mechanism) = (self.identity.access(), self.identity.origin(), pending.mechanism);
+        let malformed = |reason| access.malformed(origin, reason);
         let (identity, reply) = match (mechanism, pending.scram.take()) {
             (Mechanism::Plain, _) => {
-                let (user, password) = parse_plain(message)?;
+                let (user, password) = parse_plain(message).map_err(malformed)?;
                 (access.sign_in_password(origin, user, password).await?, String::new())
             }
             (Mechanism::OAuthBearer, _) => {
-                let (acts_as, token) = parse_bearer(message).ok_or(MALFORMED_BEARER)?;
+                let (acts_as, token) = parse_bearer(message).ok_or_else(|| malformed(MALFORMED_BEARER))?;
                 let identity = access.sign_in_bearer(origin, token).await?;
                 if !acts_as.is_empty() && acts_as != identity.name() && !identity.is_anonymous() {
-                    return Err(OTHER_USER.into());
+                    return Err(malformed(OTHER_USER).into());
                 }
                 (identity, String::new())
             }
@@ -150,17 +151,16 @@ impl Sasl {
     }
 }
 
-const OTHER_USER: SignInError = SignInError::Malformed { reason: "the authorization id differs from the user" };
-const MALFORMED_BEARER: SignInError =
-    SignInError::Malformed { reason: "an OAUTHBEARER message needs auth=Bearer TOKEN" };
+const OTHER_USER: &str = "the authorization id differs from the user";
+const MALFORMED_BEARER: &str = "an OAUTHBEARER message needs auth=Bearer TOKEN";
 
 /// Returns the user and password of `[authzid] NUL user NUL password` (RFC 4616).
-fn parse_plain(message: &[u8]) -> Result<(&str, &str), SignInError> {
+fn parse_plain(message: &[u8]) -> Result<(&str, &str), &'static str> {
     let fields: Vec<&str> = str::from_utf8(message).unwrap_or_default().splitn(4, '\0').collect();
     match fields[..] {
         [acts_as, user, password] if acts_as.is_empty() || acts_as == user => Ok((user, password)),
         [_, _, _] => Err(OTHER_USER),
-        _ => Err(SignInError::Malformed { reason: "a PLAIN message needs three fields of UTF-8" }),
+        _ => Err("a PLAIN message needs three fields of UTF-8"),
     }
 }
 

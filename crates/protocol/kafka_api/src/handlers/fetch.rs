@@ -17,7 +17,7 @@ use crate::error_code::ErrorCode;
 use crate::fetch_session::{Ask, Fetching, Found, PartitionFetch};
 use crate::handler_time::{Handled, busy};
 use crate::handlers::fetch::encode::{ReportedPartition, encode, encode_error, encode_throttled};
-use crate::handlers::fetch::read_partitions::{Limits, PartitionReadResult, Target, gather, targets};
+use crate::handlers::fetch::read_partitions::{Limits, PartitionReadResult, Target, gather, targets, withhold_revoked};
 use crate::isolation;
 use crate::quota::Measure;
 use crate::topic_ref::{PartitionRef, TopicRef};
@@ -54,13 +54,14 @@ pub(super) async fn answer(
     };
     let mut targets = targets(caller, &broker.shards.catalog(), &limits, &fetching.partitions);
     let near = route(broker, &rack, &mut targets).await;
-    let Handled { output: gathered, busy } = match near {
+    let Handled { output: mut gathered, busy } = match near {
         Some(replica) => {
             let redirect = |target| PartitionReadResult::redirect(broker.shards.of_whole_request(), target, replica);
             Handled { output: targets.iter().map(redirect).collect(), busy: Duration::ZERO }
         }
         None => busy(wait_for_records(broker, targets, limits, bytes_min, wait_max)).await,
     };
+    withhold_revoked(caller, &broker.shards.catalog(), &fetching.partitions, &mut gathered);
     let throttle_ms = throttle(broker, caller, gathered.iter().map(|gathered| gathered.bytes).sum(), busy);
     if throttle_ms > 0 {
         // As in Kafka, a throttled response has no records. An existing session keeps its state, and no new one is

@@ -5,6 +5,7 @@
 
 mod check;
 pub(super) mod stage;
+mod streams;
 
 use std::borrow::Cow;
 
@@ -126,10 +127,11 @@ pub(crate) fn begin(broker: &Broker, caller: &Caller, request: ProduceRequest) -
             let checked = match (request_refusal, &topic) {
                 (Some(error), _) => Err(error.into()),
                 (None, Err(error)) => Err((*error).into()),
-                (None, Ok(topic)) => topic
-                    .partition(data.index)
-                    .ok_or_else(|| ErrorCode::UnknownTopicOrPartition.into())
-                    .and_then(|partition| check(topic, data.records, caller, now).map(|batch| (partition, batch))),
+                (None, Ok(topic)) => {
+                    topic.partition(data.index).ok_or_else(|| ErrorCode::UnknownTopicOrPartition.into()).and_then(
+                        |partition| check(&catalog, topic, data.records, caller, now).map(|batch| (partition, batch)),
+                    )
+                }
             };
             let index_work = checked.as_ref().map_or(0, |(_, batch)| batch.index_work);
             let refusal = match checked.inspect(|(_, batch)| stage = stage.and(batch.stage)) {

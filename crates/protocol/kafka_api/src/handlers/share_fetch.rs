@@ -97,7 +97,11 @@ async fn handle(
         };
         for fetched in share.fetch(&fetch, broker.stopping.clone()).await {
             let entry = reported.entry(fetched.partition).or_default();
-            add_fetched(broker, entry, fetched);
+            // READ can have been revoked during the wait. The records are then delivered again when their locks expire.
+            match caller.check_read_by_id(&catalog, fetched.partition.topic) {
+                Ok(()) => add_fetched(broker, entry, fetched),
+                Err(error) => entry.error = Some(error),
+            }
         }
     }
     Ok((settings.rules.lock_ms, reported))

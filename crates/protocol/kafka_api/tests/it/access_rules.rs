@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use daybook_auth::Operation::{Create, Describe, Read, Write};
-use daybook_auth::{AccessOptions, Resource};
+use daybook_auth::Operation::{All, Create, Describe, Read, Write};
+use daybook_auth::{AccessOptions, Acl, Permission, Resource};
 use daybook_kafka_api::Options;
+use daybook_record::{BatchBuilder, Compression};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::*;
 use uuid::Uuid;
 
 use crate::fetching::fetch_request;
-use crate::harness::{Client, Node, batch, options, produce_request, text, topic_name, values};
+use crate::harness::{Client, Node, batch, now, options, produce_request, text, topic_name, values};
 
 const DENIED: i16 = 29;
 
@@ -208,5 +209,77 @@ async fn changes_and_denials_are_audited() {
         assert!(words.iter().all(|word| record.contains(word)), "{about_topic:#?}");
     }
     writer.abort();
+    node.stop().await;
+}
+
+const STREAMS: &[(&str, &str)] = &[("daybook.streams", "true")];
+
+#[tokio::test]
+async fn a_denied_category_cannot_be_reached_through_its_topic() {
+    let (node, mut admin, mut alice, _) = start().await;
+    let topics = ["pay", "_streams", "mine"];
+    for topic in &topics[..2] {
+        admin.create_topic(topic, 1, STREAMS).await;
+    }
+    for (category, codes) in [("pay", [DENIED, 0, 0]), ("pay slip", [0, DENIED, 0]), ("*", [DENIED, DENIED, 0])] {
+        let deny =
+            |operation| Acl { permission: Permission::Deny, ..Resource::category(category).allow("alice", operation) };
+        node.set_acls(vec![Resource::topic("*").allow("alice", All), deny(Read), deny(Write)]).await;
+        for (topic, code) in topics.into_iter().zip(codes) {
+            assert_eq!(alice.produce(topic, 0, batch(&[b"x"])).await.error_code, code, "{category} {topic}");
+            let fetched = alice.call(11, &fetch_request(topic, &[(0, 0)])).await;
+            assert_eq!(fetched.responses[0].partitions[0].error_code, code);
+            let reset = alter_configs_request::AlterConfigsResource::default()
+                .with_resource_type(2)
+                .with_resource_name(text(topic));
+            let alter = AlterConfigsRequest::default().with_resources(vec![reset]).with_validate_only(true);
+            assert_eq!(alice.call(2, &alter).await.responses[0].error_code, code);
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_producer_cannot_forge_or_delete_streams() {
+    let (node, mut admin, mut alice, _) = start().await;
+    for topic in ["cart", "pay"] {
+        admin.create_topic(topic, 1, STREAMS).await;
+    }
+    for (granted, refusal) in [("other", DENIED), ("*", 0)] {
+        node.set_acls(vec![
+            Resource::topic("cart").allow("alice", Write),
+            Resource::category(granted).allow("alice", All),
+        ])
+        .await;
+        for (key, event_type, code) in [
+            ("cart-1", "t", 0),
+            ("42", "t", 0),
+            ("4f48e5cb-b652-435c-998e-6e4c11a1d6a8", "t", 0),
+            ("pay-1", "t", refusal),
+            ("pay", "t", refusal),
+            ("carton-1", "t", refusal),
+            ("$$cart-1", "$metadata", refusal),
+            ("cart-1", "$streamDeleted", refusal),
+            ("42", "$streamDeleted", refusal),
+        ] {
+            let mut records = BatchBuilder::new(Compression::None);
+            records.push(now(), Some(key.as_bytes()), None, &[("ce_type".into(), Some(event_type.into()))]);
+            assert_eq!(alice.produce("cart", 0, records.build().unwrap()).await.error_code, code, "{key} {event_type}");
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_waiting_fetch_gets_nothing_that_was_written_after_a_revocation() {
+    let (node, mut admin, mut alice, _) = start().await;
+    let fetch = fetch_request("mine", &[(0, 0)]).with_min_bytes(1).with_max_wait_ms(60_000);
+    let (mut fetched, _) = tokio::join!(alice.call(11, &fetch), async {
+        admin.topic_names().await;
+        node.set_acls(Vec::new()).await;
+        admin.produce("mine", 0, batch(&[b"later"])).await
+    });
+    let fetched = fetched.responses.remove(0).partitions.remove(0);
+    assert_eq!((fetched.error_code, values(fetched.records)), (DENIED, Vec::new()));
     node.stop().await;
 }

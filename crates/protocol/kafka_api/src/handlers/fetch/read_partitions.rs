@@ -113,6 +113,23 @@ pub(super) fn targets(
     targets
 }
 
+/// Checks READ again, because a request can wait for minutes and must not get what was written after a revocation.
+pub(super) fn withhold_revoked(
+    caller: &Caller,
+    catalog: &Catalog,
+    partitions: &[(PartitionRef, PartitionFetch)],
+    results: &mut [PartitionReadResult],
+) {
+    if caller.identity.is_administrator() {
+        return;
+    }
+    for ((at, _), result) in partitions.iter().zip(results).filter(|(_, result)| result.bytes > 0) {
+        if let Err(error) = at.topic.authorized(catalog, caller, Operation::Read) {
+            *result = PartitionReadResult::nothing(error);
+        }
+    }
+}
+
 fn find(
     topic: &Topic,
     leader_epoch: LeaderEpoch,

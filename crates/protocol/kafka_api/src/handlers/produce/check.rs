@@ -2,7 +2,7 @@
 //! records. Records are inspected only if the topic or the batch requires it.
 
 use bytes::Bytes;
-use daybook_catalog::{TimestampKind, Topic, TopicSettings};
+use daybook_catalog::{Catalog, TimestampKind, Topic, TopicSettings};
 use daybook_command::{AppendRefusal, Stage};
 use daybook_event::{BatchFactsFault, Facts, INDEX_ENTRIES_MAX};
 use daybook_record::{
@@ -11,7 +11,7 @@ use daybook_record::{
 };
 use daybook_types::TimestampMs;
 
-use super::stage;
+use super::{stage, streams};
 use crate::broker::Caller;
 use crate::error_code::{self, ErrorCode};
 
@@ -50,6 +50,7 @@ pub(super) struct CheckedBatch {
 }
 
 pub(super) fn check(
+    catalog: &Catalog,
     topic: &Topic,
     records: Option<Bytes>,
     caller: &Caller,
@@ -80,7 +81,8 @@ pub(super) fn check(
     let (batch, header, has_headers) = look_at_records(settings, batch, header)?;
     let mut index_work = 0;
     if settings.streams {
-        let (_, work) = check_events(&batch, &header)?;
+        let (facts, work) = check_events(&batch, &header)?;
+        streams::authorize(&caller.identity, catalog, topic, &facts)?;
         index_work = work;
     }
     check_timestamps(settings, &header, now)?;

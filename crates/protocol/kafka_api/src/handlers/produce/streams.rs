@@ -1,0 +1,50 @@
+//! The rights for the records of an event topic, beyond WRITE on the topic.
+//!
+//! `$all` shows a record's key as its stream, and a record can delete a stream. A producer therefore needs the rights of an
+//! append with the same effect.
+
+use daybook_auth::{Denied, Identity, Operation};
+use daybook_catalog::{Catalog, Topic};
+use daybook_event::{Facts, OTHER_STREAMS_TOPIC, StreamName};
+
+use super::check::Refusal;
+use crate::error_code::ErrorCode;
+
+pub(super) fn authorize(
+    producer: &Identity,
+    catalog: &Catalog,
+    topic: &Topic,
+    records: &[(i64, Facts)],
+) -> Result<(), Refusal> {
+    if producer.is_administrator() {
+        return Ok(());
+    }
+    records.iter().enumerate().try_for_each(|(index, (_, facts))| {
+        authorize_record(producer, catalog, topic.name.as_str(), facts).map_err(|denied| {
+            let message = format!("the key of record {index} is the name of a stream, and {denied}");
+            Refusal::new(ErrorCode::TopicAuthorizationFailed, message)
+        })
+    })
+}
+
+fn authorize_record(producer: &Identity, catalog: &Catalog, topic: &str, facts: &Facts) -> Result<(), Denied> {
+    let Some(key) = &facts.stream else { return Ok(()) };
+    let deletes = facts.is_tombstone() || facts.described().is_some();
+    if !deletes && key.split(|byte| *byte == b'-').next() == Some(topic.as_bytes()) {
+        return Ok(());
+    }
+    let stream = StreamName::new(&String::from_utf8_lossy(facts.described().unwrap_or(key))).ok();
+    // A plain id, such as a number or a UUID, claims no category.
+    let names_category = |stream: &StreamName| {
+        let is_event_topic = || catalog.topic(stream.as_str()).is_some_and(|topic| topic.settings.streams);
+        !stream.is_uuid() && (topic == OTHER_STREAMS_TOPIC || stream.as_str().contains('-') || is_event_topic())
+    };
+    if let Some(stream) = stream.filter(names_category) {
+        let operation = if deletes { Operation::Delete } else { Operation::Write };
+        producer.authorize_stream(operation, stream.category(), stream.topic().as_str())?;
+        if stream.topic().as_str() == topic {
+            return Ok(());
+        }
+    }
+    if deletes { producer.authorize_stream(Operation::Delete, topic, topic) } else { Ok(()) }
+}
