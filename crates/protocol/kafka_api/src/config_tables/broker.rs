@@ -34,6 +34,7 @@ const OWN: &[Definition] = table! {
     "num.replica.fetchers" = "1", Int, COUNT, "";
     "producer.id.expiration.ms" = "86400000", Int, COUNT, "";
     "replica.alter.log.dirs.io.max.bytes.per.second" = "9223372036854775807", Long, BYTES, "";
+    "sasl.kerberos.min.time.before.relogin" = "60000", Long, BYTES, "";
     "transaction.partition.verification.enable" = "true", Boolean, Accepts::Boolean, "";
 };
 
@@ -226,7 +227,6 @@ const FIXED: &[&str] = &[
     "sasl.enabled.mechanisms",
     "sasl.jaas.config",
     "sasl.kerberos.kinit.cmd",
-    "sasl.kerberos.min.time.before.relogin",
     "sasl.kerberos.principal.to.local.rules",
     "sasl.kerberos.service.name",
     "sasl.kerberos.ticket.renew.jitter",
