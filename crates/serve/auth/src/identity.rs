@@ -11,9 +11,11 @@ use daybook_catalog::AUDIT_TOPIC;
 use daybook_command::{Acl, Operation, PatternType, Permission, ResourceType, ScramMechanism, ScramVerifier};
 use daybook_event::{OTHER_STREAMS_TOPIC, StreamName};
 use daybook_types::TimestampMs;
+use parking_lot::Mutex;
 use thiserror::Error;
 
 use crate::audit::{AuditEvent, AuditResult};
+use crate::topic_decisions::TopicDecisions;
 use crate::{Access, Origin, Resource, SignInError};
 
 /// Limits how late a subscription notices its expiry if the system time jumps.
@@ -30,6 +32,7 @@ struct SignIn {
     name: String,
     principal: String,
     proof: Proof,
+    decisions: Mutex<TopicDecisions>,
 }
 
 /// How a client signed in. It stays signed in for as long as this is valid.
@@ -54,7 +57,7 @@ impl Identity {
     pub(crate) fn new(access: &Access, from: Origin, name: &str, proof: Proof) -> Self {
         let origin = Origin { address: from.address.to_canonical(), ..from };
         let (name, principal) = (name.to_owned(), Acl::principal_of(name));
-        Self(Arc::new(SignIn { access: access.clone(), origin, name, principal, proof }))
+        Self(Arc::new(SignIn { access: access.clone(), origin, name, principal, proof, decisions: Mutex::default() }))
     }
 
     pub fn name(&self) -> &str {
@@ -108,16 +111,16 @@ impl Identity {
     /// For data that has several names: whether a rule allows the operation on one of them, and no rule denies it on any.
     /// A topic stands for all its records, so the denials for the categories in it apply too.
     pub fn allows_either(&self, operation: Operation, resources: &[Resource<'_>]) -> bool {
-        self.decide(|acls| {
+        self.decide(|state| {
             let mut topics = resources.iter().filter(|resource| resource.resource_type == ResourceType::Topic);
-            self.rules_allow(acls, operation, resources)
-                && !topics.any(|topic| self.denies_category_in(acls, operation, topic.name))
+            self.rules_allow(state, operation, resources)
+                && !topics.any(|topic| self.denies_category_in(state.acl_index(), operation, topic.name))
         })
     }
 
     /// For the streams of a category, which `topic` stores.
     pub fn allows_stream(&self, operation: Operation, category: &str, topic: &str) -> bool {
-        self.decide(|acls| self.rules_allow(acls, operation, &[Resource::category(category), Resource::topic(topic)]))
+        self.decide(|state| self.rules_allow(state, operation, &[Resource::category(category), Resource::topic(topic)]))
     }
 
     /// Answers `question` for `user`, as if it had signed in from this client's address. Requires DESCRIBE on the cluster.
@@ -128,18 +131,19 @@ impl Identity {
 
     /// Whether the operation is allowed on at least one possible resource of the type.
     pub fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
-        self.decide(|acls| acls.allows_any(self.query(operation, resource_type)))
+        self.decide(|state| state.acl_index().allows_any(self.query(operation, resource_type)))
     }
 
     /// Whether the operation is allowed on every possible resource of the type.
     pub fn allows_all(&self, operation: Operation, resource_type: ResourceType) -> bool {
-        self.decide(|acls| acls.allows_all(self.query(operation, resource_type)))
+        self.decide(|state| state.acl_index().allows_all(self.query(operation, resource_type)))
     }
 
     /// Whether the operation is allowed on the streams of every possible category.
     pub fn allows_all_streams(&self, operation: Operation) -> bool {
         let queries = [ResourceType::Category, ResourceType::Topic].map(|each| self.query(operation, each));
-        self.decide(|acls| {
+        self.decide(|state| {
+            let acls = state.acl_index();
             queries.iter().any(|query| acls.allows_all(*query)) && !queries.iter().any(|query| acls.denies_any(*query))
         })
     }
@@ -216,19 +220,18 @@ impl Identity {
         Denied { message }
     }
 
-    fn decide(&self, by_rules: impl FnOnce(&AclIndex) -> bool) -> bool {
+    fn decide(&self, by_rules: impl FnOnce(&Arc<AccessState>) -> bool) -> bool {
         let (access, state) = (self.access(), self.access().state());
         if access.is_open_in(&state) || matches!(self.0.proof, Proof::Internal) {
             return true;
         }
-        self.check_in(&state).is_ok()
-            && (access.names_administrator(&state, self.name()) || by_rules(state.acl_index()))
+        self.check_in(&state).is_ok() && (access.names_administrator(&state, self.name()) || by_rules(&state))
     }
 
-    fn rules_allow(&self, acls: &AclIndex, operation: Operation, resources: &[Resource<'_>]) -> bool {
+    fn rules_allow(&self, state: &Arc<AccessState>, operation: Operation, resources: &[Resource<'_>]) -> bool {
         let mut is_allowed = false;
         for resource in resources {
-            match acls.decide(self.query(operation, resource.resource_type), resource.name) {
+            match self.0.decisions.lock().decide(state, self.query(operation, resource.resource_type), resource.name) {
                 _ if changes_audit_topic(operation, *resource) => return false,
                 Some(Permission::Deny) => return false,
                 Some(Permission::Allow) => is_allowed = true,

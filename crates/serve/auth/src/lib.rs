@@ -13,6 +13,7 @@ mod jwt;
 mod password;
 mod resource;
 mod scram;
+mod topic_decisions;
 
 pub use access::{Access, AccessOptions, Origin, SignInError};
 pub use api_token::NewApiToken;

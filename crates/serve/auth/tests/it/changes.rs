@@ -78,3 +78,17 @@ async fn deleting_a_user_removes_its_grants_and_keeps_its_denials() {
     assert_eq!(bob.check(), Err(SignInError::Revoked));
     assert_eq!(access.state().acls().collect::<Vec<_>>(), [&denial]);
 }
+
+#[tokio::test]
+async fn a_decision_is_not_reused_for_other_rules_or_operations() {
+    let (_shard, access) = secured(AccessOptions::default()).await;
+    let (bob, topic, operations) = (bob(&access).await, Resource::topic("t"), [Operation::Read, Operation::Write]);
+    for granted in operations.repeat(2) {
+        let before = access.state().acls().cloned().collect();
+        access.internal().alter_acls(before, vec![topic.allow("bob", granted)]).await.unwrap();
+        for asked in operations.repeat(2) {
+            assert_eq!(bob.allows(asked, topic), asked == granted);
+            assert!(!bob.allows(asked, Resource::group("t")) && !bob.allows(asked, Resource::topic("u")));
+        }
+    }
+}
