@@ -61,16 +61,20 @@ impl Admission {
         }
     }
 
+    pub fn has_signed_in(&self) -> bool {
+        self.has_signed_in.load(Ordering::Relaxed)
+    }
+
     /// Resolves if the client has not signed in after `time`, or after starting `requests` requests of HTTP/2. Otherwise never.
     pub async fn exceeds_without_sign_in(&self, time: Duration, requests: u32) {
         let _ = timeout(time, self.early_requests.subscribe().wait_for(|started| *started >= requests)).await;
-        if self.has_signed_in.load(Ordering::Relaxed) {
+        if self.has_signed_in() {
             std::future::pending().await
         }
     }
 
     pub async fn respond(self: Arc<Self>, request: Request) -> Response {
-        if request.version() == Version::HTTP_2 && !self.has_signed_in.load(Ordering::Relaxed) {
+        if request.version() == Version::HTTP_2 && !self.has_signed_in() {
             self.early_requests.send_modify(|started| *started += 1);
         }
         let is_grpc = is_grpc(request.headers());

@@ -12,6 +12,7 @@ mod listener;
 mod metric_help;
 mod not_found;
 mod origin_and_host;
+mod paced_stream;
 mod refusal;
 mod route_rules;
 

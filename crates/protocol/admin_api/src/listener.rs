@@ -21,6 +21,7 @@ use tracing::debug;
 
 use crate::admission::{Admission, Site};
 use crate::origin_and_host::HostPolicy;
+use crate::paced_stream::PacedStream;
 
 /// Maximum concurrent requests per HTTP/2 connection; a subscription counts as one. Most gRPC clients use a single
 /// connection and wait without an error at this limit, so it is far above what an application needs.
@@ -145,6 +146,7 @@ async fn serve(connection: Connection, site: Arc<Site>, head_timeout: Duration, 
         let (admission, request) = (Arc::clone(&shared), request.map(Body::new));
         async move { Ok::<_, Infallible>(admission.respond(request).await) }
     });
+    let stream = PacedStream::new(stream, Arc::clone(&admission));
     let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
     let mut connection = pin!(connection.into_owned());
     let must_finish = async {
