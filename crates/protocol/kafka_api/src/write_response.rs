@@ -20,6 +20,10 @@ const SENDFILE_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes read at a time without sendfile. They stay in the processor's cache until they are encrypted.
 const READ_BYTES_MAX: usize = 256 * 1024;
 
+/// TLS copies each record to just after the start of a page. On some AMD processors, that copy is many times slower if its
+/// source is at the start of a page, as a large allocation is.
+const READ_OFFSET_BYTES: usize = 320;
+
 /// Writes all pieces in order. Fails if the peer reads nothing for `stall_max`.
 pub(crate) async fn transmit(stream: &mut Stream, pieces: &[AnswerPiece], stall_max: Duration) -> io::Result<()> {
     let mut left = pieces;
@@ -106,11 +110,12 @@ fn sendfile(stream: &TcpStream, file: BorrowedFd<'_>, at: u64, bytes: usize) -> 
 
 /// For TLS, and for the simulated disks of tests.
 async fn write_copy(stream: &mut Stream, range: &FileRange, stall_max: Duration) -> io::Result<()> {
-    let mut buffer = vec![0; range.bytes.min(READ_BYTES_MAX)];
+    let mut memory = vec![0; READ_OFFSET_BYTES + range.bytes.min(READ_BYTES_MAX)];
     let mut done = 0;
     while done < range.bytes {
-        buffer.truncate(range.bytes - done);
-        let read = range.file.read_at(&mut buffer, range.at + done as u64).map_err(io::Error::other)?;
+        memory.truncate(READ_OFFSET_BYTES + range.bytes - done);
+        let buffer = &mut memory[READ_OFFSET_BYTES..];
+        let read = range.file.read_at(buffer, range.at + done as u64).map_err(io::Error::other)?;
         if read == 0 {
             return Err(file_ended());
         }
