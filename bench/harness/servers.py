@@ -89,8 +89,8 @@ def memory_mb(pid, peak=False):
 
 
 def processor_s(pid):
-    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    """Reads the clock of clock_getcpuclockid(3), which is more precise than the ticks in /proc."""
+    return time.clock_gettime(~int(pid) << 3 | 2)
 
 
 def retry(action):
