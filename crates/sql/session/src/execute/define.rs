@@ -65,7 +65,8 @@ impl Session {
         let uses = if view.materialized {
             let checked = self.shared.views.check_with(view, self.definitions()).map_err(moved)?;
             // Operand types are checked only in queries, because existing views must continue to run.
-            self.check_select(&view.select).map_err(moved)?;
+            let context = self.context();
+            context.with_names(Arc::new(self.names())).plan(&view.select).map_err(moved)?;
             checked.uses
         } else {
             self.check_select(&view.select).map_err(moved)?
