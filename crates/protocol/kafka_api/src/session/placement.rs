@@ -10,7 +10,7 @@ use super::{End, Session};
 use crate::wire::ApiKey;
 
 /// Connections on the shard's thread. Further ones stay on the other threads, so that they use the other processors.
-pub(crate) const ON_SHARD_CONNECTIONS_MAX: usize = 64;
+pub(crate) const ON_SHARD_CONNECTIONS_MAX: usize = 256;
 const SMALL_REQUEST_BYTES_MAX: usize = 4096;
 /// Small produce requests in a row after which a connection moves.
 const SMALL_REQUESTS_MIN: u32 = 16;
