@@ -5,7 +5,6 @@
 
 mod fault;
 mod ident;
-mod interval;
 mod position;
 mod rules_version;
 mod time;
@@ -16,7 +15,6 @@ pub use ident::{
     GroupId, IllegalName, NodeId, PartitionId, PartitionIndex, ProducerEpoch, ProducerId, ShardId, TopicId, TopicName,
     TransactionalId,
 };
-pub use interval::interval_in_words;
 pub use position::{LeaderEpoch, Lsn, Offset, Position, StreamVersion, Term};
 pub use rules_version::{RulesVersion, UnsupportedRules};
 pub use time::TimestampMs;
