@@ -210,7 +210,12 @@ impl Session {
 
     async fn produce(&mut self, head: Head, body: Bytes, bytes: usize, read_at: Instant) -> Result<(), End> {
         let begun = Instant::now();
-        let request = handlers::decode(&head, body).map_err(RequestError::from)?;
+        let request = self
+            .placement
+            .decoded
+            .take()
+            .map_or_else(|| handlers::decode(&head, body), Ok)
+            .map_err(RequestError::from)?;
         let (commands, mut waiting) = produce::begin(&self.broker, &self.caller(&head), request);
         let busy = begun.elapsed();
         if !commands.is_empty() {
