@@ -65,7 +65,8 @@ fn write(
         recorded.push(ends);
         unsynced.push(partition.take_unsynced());
     }
-    flusher.set_paused(false);
+    // A flush would append to a last segment that is about to be removed, and so keep its deleted records.
+    flusher.set_paused(recorded.iter().any(|ends| ends.segments.is_empty()));
 
     for (partition, unsynced) in touched.values().zip(unsynced) {
         partition.sync_taken(unsynced).map_err(|error| fail(&error))?;
@@ -92,5 +93,6 @@ fn write(
             tracing::warn!(%partition, %error, "can't remove the files of a deleted partition yet");
         }
     }
+    flusher.set_paused(false);
     Ok(bytes)
 }

@@ -53,7 +53,7 @@ impl Flusher {
     /// Appends the tails as of `lsn`, unless the disk is nearly full. An error would stop the shard.
     pub fn flush(&self, lsn: Lsn, appends: Vec<PartitionAppend>) -> Result<(), DiskError> {
         let bytes = appends.iter().flat_map(|append| &append.batches).map(|batch| batch.bytes.len() as u64).sum();
-        if self.files.bytes_free()? / 2 > bytes {
+        if self.files.bytes_free().is_ok_and(|free| free / 2 > bytes) {
             self.append(appends)?;
             self.state.lock().flushes.push_back((lsn, bytes));
         }

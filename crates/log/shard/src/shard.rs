@@ -214,6 +214,8 @@ async fn begin(
     let (sender, inbox) = ProposalSender::new(options.in_flight_bytes_max);
     let Storage { kv, files, wal, space, archived, raft_meta, log_time } = storage;
     let (flusher, checkpoint_bytes) = (Flusher::new(files, wal.sync_policy()), options.checkpoint_wal_bytes);
+    // A repair takes partition files as proof that there was a checkpoint.
+    flusher.set_paused(raft_meta.is_none());
     let parts = Parts {
         node: options.node,
         wal: Arc::clone(&wal),

@@ -206,10 +206,10 @@ impl ShardHandle {
         if found.is_some() {
             return Ok(found);
         }
-        // That record was deleted. Search the remaining records in files and in memory.
-        let in_files = self.files.get(id).map(|files| files.max_timestamp(start)).transpose()?.flatten();
+        // That record was deleted. Search the remaining records, first in memory, because they can move to the files.
         let left = |batch: &&TailBatch| batch.next_offset > start;
         let batches = log.look(|tail| tail.batches.iter().filter(left).cloned().collect::<Vec<_>>());
+        let in_files = self.files.get(id).map(|files| files.max_timestamp(start)).transpose()?.flatten();
         let latest = batches.iter().map(|batch| batch.max_timestamp).max();
         let in_memory = latest.map(|latest| first_at(&batches, start, latest)).transpose()?.flatten();
         // On a tie, prefer the earlier record.
