@@ -48,7 +48,8 @@ pub(crate) struct Transaction {
     /// Settings as they were before SET LOCAL.
     pub outer_settings: Option<Settings>,
     /// Each with the number of changes that were pending when it was set.
-    pub savepoints: Vec<(String, usize)>,
+    /// The last number is the length of `inputs` at that point.
+    pub savepoints: Vec<(String, usize, usize)>,
     pub pending: Vec<Pending>,
     /// What its tables and views read. No administrator can see or drop them yet, so each statement checks this again.
     pub inputs: Vec<Readable>,

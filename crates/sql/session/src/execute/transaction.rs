@@ -54,7 +54,11 @@ impl Session {
                         format!("the limit of {SAVEPOINTS_MAX} savepoints has been reached"),
                     ));
                 }
-                self.transaction.savepoints.push((name.clone(), self.transaction.pending.len()));
+                self.transaction.savepoints.push((
+                    name.clone(),
+                    self.transaction.pending.len(),
+                    self.transaction.inputs.len(),
+                ));
                 Ok(done("SAVEPOINT"))
             }
             TransactionStatement::Release(name) => {
@@ -66,6 +70,7 @@ impl Session {
                 let at = self.savepoint(name)?;
                 self.transaction.savepoints.truncate(at + 1);
                 self.take_pending(self.transaction.savepoints[at].1);
+                self.transaction.inputs.truncate(self.transaction.savepoints[at].2);
                 self.transaction.state = TransactionState::Open;
                 Ok(done("ROLLBACK"))
             }
@@ -73,7 +78,7 @@ impl Session {
     }
 
     fn savepoint(&self, name: &str) -> Result<usize, SqlError> {
-        let found = self.transaction.savepoints.iter().rposition(|(known, _)| known == name);
+        let found = self.transaction.savepoints.iter().rposition(|(known, ..)| known == name);
         found.ok_or_else(|| SqlError::new("3B001", format!("savepoint \"{name}\" does not exist")))
     }
 
