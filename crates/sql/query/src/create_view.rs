@@ -45,6 +45,8 @@ impl CreateView {
         let select = select(&words);
         refuse_as_of(select).map_err(|error| error.moved_by(before))?;
         parse_query(select).map_err(|error| error.moved_by(before))?;
+        // A line comment would hide the rest of an enclosing query.
+        let select = &*if select.contains("--") { format!("{select}\n") } else { select.to_owned() };
         let (select, select_offset) = match columns {
             Some(columns) => (format!("SELECT * FROM ({select}) AS {} ({columns})", quote_identifier(&name)), None),
             None => (select.to_owned(), Some(before)),
