@@ -316,18 +316,24 @@ impl Inner {
     }
 
     /// Views can have the same version, so a name that a file name cannot represent gets a hash. Earlier releases omitted it.
-    fn state_dir(&self, name: &str, version: Lsn) -> PathBuf {
+    fn state_dir(&self, name: &str, version: Lsn, definitions: &Definitions) -> PathBuf {
         let short = file_name(name);
         let plain = self.dir.join(format!("{short}-{version}"));
         if short == name && !name.contains('-') {
             return plain;
         }
         let hashed = self.dir.join(format!("{short}-{:016x}-{version}", xxhash_rust::xxh3::xxh3_64(name.as_bytes())));
-        if plain.exists() && !hashed.exists() && std::fs::rename(&plain, &hashed).is_err() { plain } else { hashed }
+        let is_of_another =
+            !short.contains('-') && definitions.get(&short).is_some_and(|other| other.created == version);
+        if !is_of_another && plain.exists() && !hashed.exists() && std::fs::rename(&plain, &hashed).is_err() {
+            plain
+        } else {
+            hashed
+        }
     }
 
     fn start_view(&self, definition: &Definition, version: Lsn, definitions: &Arc<Definitions>) -> Running {
-        let dir = self.state_dir(&definition.name, version);
+        let dir = self.state_dir(&definition.name, version, definitions);
         let planned = ViewDefinition::parse(&definition.text, self.options.retain).and_then(|view| {
             let compiled = Compiled::plan(&view.select, visible_to(definition, definitions))?;
             let shape = compiled.shape()?;
