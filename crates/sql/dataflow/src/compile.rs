@@ -52,7 +52,7 @@ pub(crate) struct Node {
 }
 
 pub(crate) enum NodeOperator {
-    Source(SourceOperator),
+    Source(Box<SourceOperator>),
     Other(Box<dyn Operator>),
 }
 

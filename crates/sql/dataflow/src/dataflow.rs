@@ -136,7 +136,7 @@ impl Dataflow {
     /// The keyed changes of the last step that had no effect, because their key has a later timestamp in another partition.
     pub fn outranked(&self) -> impl Iterator<Item = (SourceId, &crate::KeyedChange)> {
         let sources = self.nodes.iter().filter_map(|running| match &running.node.operator {
-            NodeOperator::Source(source) => Some(source),
+            NodeOperator::Source(source) => Some(&**source),
             NodeOperator::Other(_) => None,
         });
         sources.flat_map(|source| source.outranked.iter().map(|change| (source.id, change)))
@@ -244,14 +244,14 @@ impl RunningNode {
 
     fn states(&self) -> Vec<&dyn State> {
         match &self.node.operator {
-            NodeOperator::Source(source) => crate::operator::Operator::states(source),
+            NodeOperator::Source(source) => crate::operator::Operator::states(&**source),
             NodeOperator::Other(operator) => operator.states(),
         }
     }
 
     fn states_mut(&mut self) -> Vec<&mut dyn State> {
         match &mut self.node.operator {
-            NodeOperator::Source(source) => crate::operator::Operator::states_mut(source),
+            NodeOperator::Source(source) => crate::operator::Operator::states_mut(&mut **source),
             NodeOperator::Other(operator) => operator.states_mut(),
         }
     }

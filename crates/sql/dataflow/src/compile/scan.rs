@@ -58,7 +58,7 @@ impl Compiler<'_> {
             SourceOperator { id: source.id, columns, schema: Arc::clone(&schema), kind, outranked: Vec::new() };
         self.scanned.insert(source.id, self.nodes.len());
         self.nodes.push(Node {
-            operator: NodeOperator::Source(operator),
+            operator: NodeOperator::Source(Box::new(operator)),
             inputs: Vec::new(),
             schema,
             key,
