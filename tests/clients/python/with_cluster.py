@@ -379,8 +379,8 @@ def follower_knows_the_members(cluster):
     eventually("the replicas in sync", lambda: follower.call(3, 0, struct.pack(">ih6s", 1, 6, b"health")).endswith(in_sync))
     equal((ck.KafkaError.NOT_COORDINATOR,), struct.unpack_from(">h", follower.call(65, 0, b"\0\2\2t\0"), 6), "DescribeTransactions")
     try:
-        KurrentDBClient(f"kurrentdb://{follower.addresses['http']}?Tls=false").get_stream("any-1")
-        that(False, "a follower served a call that requires the leader")
+        KurrentDBClient(f"kurrentdb://{follower.addresses['http']}?Tls=false").create_subscription_to_all("any")
+        that(False, "a follower served a persistent subscription")
     except NodeIsNotLeaderError as error:
         equal(leader.addresses["http"], f"{error.host}:{error.port}", "the leader in the error")
 
