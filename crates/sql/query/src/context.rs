@@ -191,7 +191,6 @@ impl QueryContext {
     /// The physical plan of an optimized one.
     pub async fn physical(&self, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         let plan = crate::nested_keys::as_columns(optimized.clone()).map_err(to_sql_error)?.data;
-        let plan = crate::offsets::protect(plan).map_err(to_sql_error)?.data;
         self.state.query_planner().create_physical_plan(&plan, &*self.state).await.map_err(to_sql_error)
     }
 

@@ -49,7 +49,7 @@ pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Syn
     // This omits rows that `lag` with a negative offset reads.
     rules.retain(|rule| rule.name() != "LimitPushPastWindows");
     let joins = rules.iter().position(|rule| rule.name() == "join_selection");
-    rules.insert(joins.map_or(0, |at| at + 1), Arc::new(crate::outer_joins::HideConstants));
+    rules.insert(joins.map_or(0, |at| at + 1), Arc::new(crate::barriers::AddBarriers));
     rules.into_iter().map(crate::late_projections::restrict).collect()
 }
 

@@ -1,29 +1,33 @@
-//! Hides what is known about the values of an input that an outer join extends with NULLs.
+//! Barriers in a physical plan, at the places where DataFusion would move or omit a sort and so change the result:
 //!
-//! DataFusion assumes that a column that is constant before such a join is constant after it, and omits sorts by it.
+//! - Above an `OFFSET`. An outer sort would be moved below it, so that other rows are skipped, or too few are kept.
+//! - Above an input that an outer join extends with NULLs. A column that is constant before the join would count as
+//!   constant after it, and sorts by it would be omitted.
 
 use std::fmt;
 use std::sync::Arc;
 
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::common::{JoinType, Result};
+use datafusion::common::{JoinType, Result, Statistics};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::execution_plan::{ChildrenPropertiesMode, ReplaceChildrenOptions};
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec};
+use datafusion::physical_plan::limit::GlobalLimitExec;
+use datafusion::physical_plan::statistics::{ChildStats, StatisticsArgs};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 
 type Plan = Arc<dyn ExecutionPlan>;
 
 /// Must run after the sides of joins are chosen by their statistics, and before sorts are placed.
 #[derive(Debug)]
-pub(crate) struct HideConstants;
+pub(crate) struct AddBarriers;
 
-impl PhysicalOptimizerRule for HideConstants {
+impl PhysicalOptimizerRule for AddBarriers {
     fn name(&self) -> &str {
-        "hide_constants"
+        "add_barriers"
     }
 
     fn schema_check(&self) -> bool {
@@ -31,7 +35,10 @@ impl PhysicalOptimizerRule for HideConstants {
     }
 
     fn optimize(&self, plan: Plan, _: &ConfigOptions) -> Result<Plan> {
-        let hidden = plan.transform_up(|node| {
+        let added = plan.transform_up(|node| {
+            if node.downcast_ref::<GlobalLimitExec>().is_some_and(|limit| limit.skip() > 0) {
+                return Ok(Transformed::yes(barrier(node, Values::Known)));
+            }
             let by_hash = node.downcast_ref::<HashJoinExec>().map(HashJoinExec::join_type);
             let sides = match by_hash
                 .or_else(|| node.downcast_ref::<NestedLoopJoinExec>().map(NestedLoopJoinExec::join_type))
@@ -44,38 +51,50 @@ impl PhysicalOptimizerRule for HideConstants {
             let mut inputs: Vec<Plan> = node.children().into_iter().cloned().collect();
             for input in &mut inputs[sides] {
                 if !input.properties().equivalence_properties().eq_group().is_empty() {
-                    *input = opaque(Arc::clone(input));
+                    *input = barrier(Arc::clone(input), Values::Hidden);
                 }
             }
             node.replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute))
                 .map(Transformed::yes)
         });
-        Ok(hidden?.data)
+        Ok(added?.data)
     }
 }
 
-fn opaque(input: Plan) -> Plan {
-    let properties =
-        PlanProperties::clone(input.properties()).with_eq_properties(EquivalenceProperties::new(input.schema()));
-    Arc::new(OpaqueExec { input, properties: Arc::new(properties) })
+/// Whether the nodes above a barrier can use the order, the constants and the statistics of its input.
+#[derive(Clone, Copy, Debug)]
+enum Values {
+    Known,
+    Hidden,
 }
 
-/// Passes on the rows of its input.
+fn barrier(input: Plan, values: Values) -> Plan {
+    let properties = match values {
+        Values::Known => Arc::clone(input.properties()),
+        Values::Hidden => Arc::new(
+            PlanProperties::clone(input.properties()).with_eq_properties(EquivalenceProperties::new(input.schema())),
+        ),
+    };
+    Arc::new(BarrierExec { input, values, properties })
+}
+
+/// Passes on the rows of its input. No sort or limit is moved through it, because it does not declare that this is possible.
 #[derive(Debug)]
-struct OpaqueExec {
+struct BarrierExec {
     input: Plan,
+    values: Values,
     properties: Arc<PlanProperties>,
 }
 
-impl DisplayAs for OpaqueExec {
+impl DisplayAs for BarrierExec {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl ExecutionPlan for OpaqueExec {
+impl ExecutionPlan for BarrierExec {
     fn name(&self) -> &str {
-        "OpaqueExec"
+        "BarrierExec"
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {
@@ -91,11 +110,22 @@ impl ExecutionPlan for OpaqueExec {
     }
 
     fn with_new_children(self: Arc<Self>, mut children: Vec<Plan>) -> Result<Plan> {
-        Ok(opaque(children.swap_remove(0)))
+        Ok(barrier(children.swap_remove(0), self.values))
     }
 
     fn replace_children(self: Arc<Self>, mut children: Vec<Plan>, _: ReplaceChildrenOptions) -> Result<Plan> {
-        Ok(opaque(children.swap_remove(0)))
+        Ok(barrier(children.swap_remove(0), self.values))
+    }
+
+    fn child_stats_requests(&self, partition: Option<usize>) -> Vec<ChildStats> {
+        vec![ChildStats::At(partition)]
+    }
+
+    fn statistics_from_inputs(&self, inputs: &[Arc<Statistics>], _: &StatisticsArgs) -> Result<Arc<Statistics>> {
+        Ok(match self.values {
+            Values::Known => Arc::clone(&inputs[0]),
+            Values::Hidden => Arc::new(Statistics::new_unknown(&self.schema())),
+        })
     }
 
     fn apply_expressions(
