@@ -2,13 +2,13 @@
 //!
 //! `{1,NULL,"a \"b\"",{2}}`: elements are unquoted or quoted; inside quotes a backslash escapes the next character.
 
-use crate::value_to_json::Shape;
+use crate::value_to_json::{DIMENSIONS_MAX, Shape};
 
 /// Returns `false` if JSON cannot represent the array because it has an explicit lower bound. The caller must then
 /// discard the output.
 pub(crate) fn write(element: &Shape, delimiter: u8, text: &[u8], out: &mut Vec<u8>) -> bool {
     let mut reader = Reader { text, at: 0, delimiter };
-    text.first() == Some(&b'{') && reader.array(element, out).is_some() && reader.at == text.len()
+    text.first() == Some(&b'{') && reader.array(element, 1, out).is_some() && reader.at == text.len()
 }
 
 struct Reader<'t> {
@@ -18,7 +18,7 @@ struct Reader<'t> {
 }
 
 impl Reader<'_> {
-    fn array(&mut self, element: &Shape, out: &mut Vec<u8>) -> Option<()> {
+    fn array(&mut self, element: &Shape, dimension: usize, out: &mut Vec<u8>) -> Option<()> {
         let mut item = Vec::new();
         self.at += 1;
         out.push(b'[');
@@ -29,7 +29,8 @@ impl Reader<'_> {
         }
         loop {
             match self.text.get(self.at)? {
-                b'{' => self.array(element, out)?,
+                b'{' if dimension == DIMENSIONS_MAX => return None,
+                b'{' => self.array(element, dimension + 1, out)?,
                 b'"' => {
                     self.quoted(&mut item)?;
                     element.write(&item, out);

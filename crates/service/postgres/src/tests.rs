@@ -49,9 +49,19 @@ fn a_change_is_emitted_once_by_its_piece_or_by_itself() {
 fn arrays_that_json_cannot_show_stay_texts() {
     let ints = Shape::Array { element: Box::new(Shape::Integer(32)), delimiter: b',' };
     assert_eq!(json(&ints, "{{1,2},{3,NULL}}"), "[[1,2],[3,null]]");
-    for odd in ["[2:3]={1,2}", "{1", "{1}}", "", "{"] {
+    for odd in ["[2:3]={1,2}", "{1", "{1}}", "", "{", &"{".repeat(1_000_000)] {
         assert_eq!(json(&ints, odd), serde_json::to_string(odd).unwrap());
     }
+}
+
+#[test]
+fn malformed_numbers_and_times_stay_texts() {
+    for shape in [Shape::Integer(32), Shape::Float(64), Shape::Timestamp, Shape::TimestampTz] {
+        for odd in [" \u{0}0", r#"", "other": 1"#, "1,2", "01", ""] {
+            assert_eq!(json(&shape, odd), serde_json::to_string(odd).unwrap());
+        }
+    }
+    assert_eq!(json(&Shape::Float(64), "-1.7976931348623157e+308"), "-1.7976931348623157e+308");
 }
 
 proptest! {
@@ -68,8 +78,6 @@ proptest! {
         let text_array = Shape::Array { element: Box::new(Shape::Text), delimiter: b';' };
         let mut shapes = vec![Shape::Text, Shape::Float(64), Shape::TimestampTz, Shape::Bytes, text_array];
         let shape = shapes.swap_remove(which);
-        // Numbers come from PostgreSQL and are assumed to be valid.
-        prop_assume!(which != 1 || !text.ends_with(|last: char| last.is_ascii_digit()));
-        prop_assert!(serde_json::from_str::<serde_json::Value>(&json(&shape, &text)).is_ok());
+        prop_assert!(serde_json::from_str::<serde::de::IgnoredAny>(&json(&shape, &text)).is_ok());
     }
 }

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use serde::de::IgnoredAny;
 
 use crate::CaptureError;
 use crate::array_to_json;
@@ -13,7 +14,7 @@ use crate::connection::Connection;
 use crate::extent::{Extent, numeric};
 
 /// PostgreSQL's limit for arrays.
-const DIMENSIONS_MAX: usize = 6;
+pub(crate) const DIMENSIONS_MAX: usize = 6;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
@@ -149,13 +150,12 @@ impl Shape {
     pub fn write(&self, text: &[u8], out: &mut Vec<u8>) {
         match self {
             Self::Boolean => out.extend_from_slice(if text == b"t" { b"true" } else { b"false" }),
-            Self::Integer(_) => out.extend_from_slice(text),
-            Self::Float(_) if text.last().is_some_and(u8::is_ascii_digit) => out.extend_from_slice(text),
+            Self::Integer(_) | Self::Float(_) if is_number(text) => out.extend_from_slice(text),
             // The escape distinguishes this text from Debezium's placeholder for an omitted value.
             Self::Text if text == b"__debezium_unavailable_value" => {
                 out.extend_from_slice(br#""\u005f_debezium_unavailable_value""#);
             }
-            Self::Float(_) | Self::Text => string(text, out),
+            Self::Integer(_) | Self::Float(_) | Self::Text => string(text, out),
             Self::Timestamp | Self::TimestampTz => timestamp(text, out),
             Self::Bytes => bytes(text, out),
             Self::Array { element, delimiter } => {
@@ -170,6 +170,11 @@ impl Shape {
     }
 }
 
+/// Whether `text` has the syntax of a JSON number.
+fn is_number(text: &[u8]) -> bool {
+    text.last().is_some_and(u8::is_ascii_digit) && serde_json::from_slice::<IgnoredAny>(text).is_ok()
+}
+
 /// A text as JSON. The connection's encoding is UTF-8, so that nothing is replaced.
 pub(crate) fn string(text: &[u8], out: &mut Vec<u8>) {
     serde_json::to_writer(out, &*String::from_utf8_lossy(text)).expect("writing to a Vec cannot fail");
@@ -178,7 +183,8 @@ pub(crate) fn string(text: &[u8], out: &mut Vec<u8>) {
 /// `2026-01-31 12:00:00.5+00` becomes `2026-01-31T12:00:00.5Z`.
 fn timestamp(text: &[u8], out: &mut Vec<u8>) {
     let space = text.iter().position(|byte| *byte == b' ');
-    let Some(space) = space.filter(|_| text.last().is_some_and(u8::is_ascii_digit)) else { return string(text, out) };
+    let is_plain = text.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'-' | b' ' | b':' | b'.' | b'+'));
+    let Some(space) = space.filter(|_| is_plain) else { return string(text, out) };
     out.push(b'"');
     out.extend_from_slice(&text[..space]);
     out.push(b'T');
