@@ -39,6 +39,7 @@ fn correction(name: &str) -> Option<Correction> {
         "trunc" => truncate,
         "array_length" => array_length,
         "array_remove_all" => array_remove,
+        "coalesce" => original,
         "decode" => decode,
         "encode" => encode,
         "chr" => positive,
@@ -64,7 +65,18 @@ impl ScalarUDFImpl for Corrected {
     }
 
     fn coerce_types(&self, arguments: &[DataType]) -> Result<Vec<DataType>> {
-        self.0.coerce_types(arguments)
+        // The typing pass reads the string in `coalesce(tags, '{}')` as an array.
+        let array = arguments.iter().find(|kind| self.name() == "coalesce" && matches!(kind, DataType::List(_)));
+        let kinds = arguments.iter().map(|kind| array.filter(|_| kind.is_string()).unwrap_or(kind));
+        self.0.coerce_types(&kinds.cloned().collect::<Vec<_>>())
+    }
+
+    fn short_circuits(&self) -> bool {
+        self.0.short_circuits()
+    }
+
+    fn conditional_arguments<'a>(&self, args: &'a [Expr]) -> Option<(Vec<&'a Expr>, Vec<&'a Expr>)> {
+        self.0.conditional_arguments(args)
     }
 
     fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {

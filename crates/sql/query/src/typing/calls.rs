@@ -10,9 +10,10 @@ use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, cast, lit, when};
 use daybook_value::NUMERIC;
 
-use super::expressions::{keyed_type, operands};
+use super::expressions::{self, keyed_type, operands};
 use super::numbers::{
-    Class, class, common, convert, convert_all, decimal, digits, for_operator, narrowed, number_types, type_of, unify,
+    Class, class, common, convert, convert_all, decimal, digits, for_operator, is_untyped, narrowed, number_types,
+    type_of, unify,
 };
 use super::{element, with_element};
 use crate::functions::{chosen_by_key, comparison_key, failure, has_key, numeric_call, rectangular, round_to_even};
@@ -59,6 +60,16 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
         }
         "to_hex" if matches!(&args[..], [value] if type_of(&narrowed(value.clone()), schema) == Int32) => {
             args[0] = cast(take(&mut args[0]), DataType::Int64) & lit(i64::from(u32::MAX));
+        }
+        "coalesce" if let Some(array) = kinds.iter().find(|kind| matches!(kind, DataType::List(_))) => {
+            let array = if element(array).is_decimal() { with_element(array, &NUMERIC) } else { array.clone() };
+            for (value, _) in args.iter_mut().zip(&kinds).filter(|(_, kind)| kind.is_string()) {
+                if !is_untyped(value) {
+                    return Err(failure("42804", "coalesce cannot choose between text and an array; add a cast"));
+                }
+                *value = expressions::typed(cast(take(value), array.clone()), schema)?;
+            }
+            unify(&mut operands(args, schema))?
         }
         "coalesce" | "nvl" | "make_array" | "array_append" | "array_prepend" | "array_concat" => {
             unify(&mut operands(args, schema))?
