@@ -92,6 +92,11 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
                     "replacing array elements requires numbers of one scale; cast them to numeric(p,s)",
                 ));
             }
+            // These functions compare bits, so each zero needs a call of its own.
+            if let Some(value) = args.get(1).filter(|value| type_of(value, schema).is_floating()).cloned() {
+                args[0] = call.func.call(args.clone());
+                args[1] = when(value.clone().eq(lit(0)), -value.clone()).otherwise(value)?;
+            }
         }
         "concat" | "concat_ws" | "array_to_string" | "quote_literal" | "quote_nullable" => {
             args.iter_mut().try_for_each(|value| as_text(value, schema))?;
