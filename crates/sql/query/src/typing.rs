@@ -16,6 +16,7 @@ mod refusals;
 mod sets;
 mod stand_in;
 mod times;
+mod uuids;
 
 use std::sync::Arc;
 
@@ -29,7 +30,6 @@ use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, Join, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, TableScan, Union,
 };
 
-use crate::constants::keep_uuid;
 use crate::subquery_order::Destination;
 use crate::walk_plan::transform_expr;
 use expressions::{comparable, key, order_keys};
@@ -229,7 +229,7 @@ impl Typing {
             }
             let part = json::operators(padded::operands(part, schema)?, schema)?;
             let part = json::annotated(expressions::typed(part, schema)?, schema)?;
-            Ok(Transformed::yes(lists::hidden(keep_uuid(part, schema))))
+            Ok(Transformed::yes(lists::hidden(uuids::annotated(part, schema))))
         })?;
         Ok(typed.data)
     }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{BinaryBuilder, StringArray};
+use datafusion::arrow::array::{ArrayRef, AsArray, BinaryBuilder, ListArray, StringArray};
+use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{Result, exec_datafusion_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
@@ -25,24 +26,38 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     ]
 }
 
+/// Also takes an array of texts.
 pub(crate) fn uuid_input() -> Arc<ScalarUDF> {
     Function::new(
         "uuid_in",
         Signature::any(1, Volatility::Immutable),
-        |_, _| Ok(Arc::new(uuid_field("uuid"))),
-        |args, _| uuid_in(&args),
+        |args, _| Ok(Arc::new(uuids_like("uuid", args.arg_fields[0].data_type()))),
+        |args, _| uuid_in(&args.args[0].to_array(args.number_rows)?).map(ColumnarValue::Array),
     )
     .build()
 }
 
-fn uuid_in(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
+/// A field of UUIDs with the dimensions of `kind`.
+fn uuids_like(name: &str, kind: &DataType) -> Field {
+    match kind {
+        DataType::List(item) => Field::new_list(name, uuids_like("item", item.data_type()), true),
+        _ => uuid_field(name),
+    }
+}
+
+fn uuid_in(values: &ArrayRef) -> Result<ArrayRef> {
+    if let Some(lists) = values.as_list_opt::<i32>() {
+        let (item, offsets, items, nulls) = lists.clone().into_parts();
+        let item = Arc::new(uuids_like("item", item.data_type()));
+        return Ok(Arc::new(ListArray::try_new(item, offsets, uuid_in(&items)?, nulls)?));
+    }
     let read = |text: &str| {
         let read = uuid_of_text(text).map(|uuid| uuid.to_string());
         read.ok_or_else(|| exec_datafusion_err!("invalid input syntax for type uuid: {}", shortened(text)))
     };
-    let read: StringArray =
-        texts_of(args, 0)?.iter().map(|text| text.map(read).transpose()).collect::<Result<Vec<_>>>()?.into();
-    Ok(ColumnarValue::Array(Arc::new(read)))
+    let texts = cast(values, &DataType::Utf8)?;
+    let read = texts.as_string::<i32>().iter().map(|text| text.map(read).transpose());
+    Ok(Arc::new(read.collect::<Result<StringArray>>()?))
 }
 
 fn bytea_in(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {

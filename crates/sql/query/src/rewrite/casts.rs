@@ -16,7 +16,7 @@ pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
     }
     // The planner would neither parse nor truncate these elements.
     if let Expr::Cast { expr: inner, data_type: DataType::Array(ArrayElemTypeDef::SquareBracket(item, _)), .. } = expr
-        && (matches!(**item, DataType::Uuid | DataType::Bytea) || length(item).is_some())
+        && (**item == DataType::Bytea || length(item).is_some())
     {
         match &mut **inner {
             Expr::Array(array) if !array.elem.iter().any(|element| matches!(element, Expr::Array(_))) => {
@@ -25,7 +25,7 @@ pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
                     rewrite(element);
                 }
             }
-            other if is_literal(other) || **item == DataType::Uuid => {}
+            other if is_literal(other) => {}
             _ => {
                 return Err(SqlError::unsupported(format!("only ARRAY[…] can be cast to {item}[]"))
                     .with_hint("cast each element"));
@@ -33,9 +33,9 @@ pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
         }
     }
     if let Expr::Cast { data_type: DataType::Array(ArrayElemTypeDef::SquareBracket(item, _)), .. } = &*expr
-        && matches!(**item, DataType::JSON | DataType::JSONB)
+        && let Some(function) = input_of_elements(item)
     {
-        *expr = call(&format!("{item}_items").to_lowercase(), vec![expr.clone()]);
+        *expr = call(function, vec![expr.clone()]);
     }
     if let Expr::TypedString(typed) = expr
         && let Some(function) = input(&typed.data_type)
@@ -136,6 +136,15 @@ fn input(data_type: &DataType) -> Option<&'static str> {
         DataType::JSONB => Some("jsonb_in"),
         DataType::Uuid => Some("uuid_in"),
         DataType::Bytea => Some("bytea_in"),
+        _ => None,
+    }
+}
+
+fn input_of_elements(item: &DataType) -> Option<&'static str> {
+    match item {
+        DataType::JSON => Some("json_items"),
+        DataType::JSONB => Some("jsonb_items"),
+        DataType::Uuid => Some("uuid_in"),
         _ => None,
     }
 }

@@ -16,9 +16,9 @@ use daybook_value::NUMERIC;
 
 use super::expressions::{key, operands, order_keys};
 use super::numbers::{Class, class, convert, decimal, digits, narrowed, type_of, unify};
+use super::uuids::holds_uuids;
 use super::{json, named};
 use crate::aggregates::{NUMERIC_SUM, accurate, spread};
-use crate::constants::is_uuid;
 use crate::functions::{
     Type, checked_operator, failure, float_of_sortable, has_sort_key, interval_of_sortable, number_cast, numeric_call,
     rectangular, sortable_float, sortable_interval, sorted_elements, sum_of_array, uuid_input,
@@ -80,7 +80,10 @@ impl<'a> Calls<'a> {
                     json::with_type(all, &Type::Array(given.into()))
                 });
             }
-            ("lag" | "lead" | "first_value" | "last_value" | "nth_value", _) if is_uuid(&value, schema) => {
+            ("lag" | "lead" | "first_value" | "last_value" | "nth_value", _) if holds_uuids(&value, schema) => {
+                return Ok(uuid_input().call(vec![self.part(call, column)]));
+            }
+            ("array_agg", _) if given == Type::Text && holds_uuids(&value, schema) => {
                 return Ok(uuid_input().call(vec![self.part(call, column)]));
             }
             ("array_agg", _) if given.is_json() => {

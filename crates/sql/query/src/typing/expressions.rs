@@ -17,7 +17,7 @@ use super::numbers::{
     Class, Operand, class, common, convert, convert_all, decimal, digits, for_operator, needs_own_cast, number_types,
     type_of, unify,
 };
-use super::{STAND_IN, calls, columns, element, json, times, with_element};
+use super::{STAND_IN, calls, columns, element, json, times, uuids, with_element};
 use crate::constants::{is_comparison, read_strings};
 use crate::functions::{
     checked_operator, converted, failure, has_key, has_sort_key, numeric_call, overloaded, sort_key,
@@ -125,6 +125,7 @@ pub(super) fn operands<'a>(values: impl IntoIterator<Item = &'a mut Expr>, schem
 /// Replaces the operands of a comparison by values whose order in Arrow is their order in PostgreSQL.
 pub(super) fn comparable(operands: &mut [Operand<'_>]) -> Result<()> {
     read_strings(operands)?;
+    uuids::read_constants(operands)?;
     times::unify(operands)?;
     json::comparable(operands)?;
     if let Some(kinds) = number_types(operands)? {

@@ -9,8 +9,8 @@ use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, lit, whe
 use daybook_value::NUMERIC;
 
 use super::numbers::{Operand, convert};
-use super::{columns, project};
-use crate::functions::{Type, bind, failure, overloaded};
+use super::{columns, project, uuids};
+use crate::functions::{Type, bind, failure, overloaded, uuid_input};
 
 const GETTERS: [&str; 4] = ["json_get", "json_get_text", "json_get_path", "json_get_path_text"];
 
@@ -119,16 +119,17 @@ pub(super) fn unify(operands: &mut [Operand<'_>]) {
     }
 }
 
-/// Annotates the elements that an unnest takes from arrays of JSON.
+/// Annotates the elements that an unnest takes from arrays of JSON or of UUIDs.
 pub(super) fn unnested(plan: LogicalPlan) -> Result<LogicalPlan> {
     let LogicalPlan::Unnest(unnest) = &plan else { return Ok(plan) };
     let (mut values, names) = (columns(&plan), Arc::clone(plan.schema()));
     for (at, list) in &unnest.list_type_columns {
-        if let Type::Array(item) = Type::of_field(unnest.input.schema().field(*at))
-            && item.is_json()
-        {
-            let value = &mut values[names.index_of_column(&list.output_column)?];
-            *value = with_type(take(value), &item);
+        let (array, value) =
+            (unnest.input.schema().field(*at), &mut values[names.index_of_column(&list.output_column)?]);
+        match Type::of_field(array) {
+            Type::Array(item) if item.is_json() => *value = with_type(take(value), &item),
+            _ if uuids::is_annotated(array) => *value = uuid_input().call(vec![take(value)]),
+            _ => {}
         }
     }
     if values == columns(&plan) { Ok(plan) } else { project(Arc::new(plan), values, names.columns()) }

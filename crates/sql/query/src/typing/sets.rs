@@ -10,8 +10,8 @@ use daybook_value::NUMERIC;
 
 use super::expressions::operands;
 use super::numbers::{Class, class, convert, is_untyped, type_of, unify};
+use super::uuids::holds_uuids;
 use super::{Typing, columns, element, json, padded, project, refusals, with_element};
-use crate::constants::is_uuid;
 use crate::functions::{Type, failure};
 use crate::rewrite::OPTIONAL;
 
@@ -29,7 +29,7 @@ impl Typing {
         let mut values: Vec<_> = inputs.iter().map(|input| columns(input)).collect();
         for at in 0..values.iter().map(Vec::len).min().unwrap_or(0) {
             let is_text = values.iter().zip(&*inputs).all(|(row, input)| {
-                Type::of_expr(&row[at], input.schema()) <= Type::Text && !is_uuid(&row[at], input.schema())
+                Type::of_expr(&row[at], input.schema()) <= Type::Text && !holds_uuids(&row[at], input.schema())
             });
             let mut column = Vec::new();
             for (row, input) in values.iter_mut().zip(&*inputs) {

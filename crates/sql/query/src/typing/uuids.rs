@@ -1,0 +1,93 @@
+//! Tells `uuid` and `uuid[]` from text. They differ only in an annotation of the field, which DataFusion often loses.
+//!
+//! A UUID is stored in lower case with hyphens, so a constant must get that form before it is compared with one.
+
+use std::mem::take;
+
+use datafusion::arrow::datatypes::{DataType, Field};
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
+use daybook_types::uuid_of_text;
+
+use super::numbers::{Operand, is_untyped, type_of};
+use crate::functions::{failure, uuid_input};
+use crate::types::PG_TYPE_KEY;
+
+/// The result of these consists of their arguments, or of the elements of their arguments.
+const COMBINING: &[&str] = &[
+    "array_append",
+    "array_concat",
+    "array_prepend",
+    "array_remove_all",
+    "array_replace_all",
+    "coalesce",
+    "greatest",
+    "least",
+    "make_array",
+    "nullif",
+];
+
+/// Reads the constants among `operands` as UUIDs if another operand holds UUIDs.
+pub(super) fn read_constants(operands: &mut [Operand<'_>]) -> Result<()> {
+    if !operands.iter().any(|(value, _)| is_constant(value)) {
+        return Ok(());
+    }
+    let other = operands.iter().find(|(value, _)| !is_constant(value));
+    let Some((other, schema)) = other.filter(|(other, schema)| holds_uuids(other, schema)) else { return Ok(()) };
+    let is_array = type_of(other, schema).is_nested();
+    for (value, _) in operands.iter_mut().filter(|(value, _)| is_constant(value)) {
+        **value = match &**value {
+            Expr::Literal(ScalarValue::Utf8(Some(text)), _) if is_array && text.trim_start().starts_with('{') => {
+                uuid_input().call(vec![cast(take(*value), DataType::new_list(DataType::Utf8, true))])
+            }
+            Expr::Literal(ScalarValue::Utf8(Some(text)), _) => {
+                let invalid = || failure("22P02", format!("invalid input syntax for type uuid: \"{text:.80}\""));
+                lit(uuid_of_text(text).ok_or_else(invalid)?.to_string())
+            }
+            Expr::Literal(..) => continue,
+            _ => uuid_input().call(vec![take(*value)]),
+        };
+    }
+    Ok(())
+}
+
+/// Annotates a value that is chosen or built from UUIDs.
+pub(super) fn annotated(expr: Expr, schema: &DFSchema) -> Expr {
+    let mut sources: Vec<&Expr> = match &expr {
+        Expr::Case(case) => {
+            case.when_then_expr.iter().map(|(_, then)| &**then).chain(case.else_expr.as_deref()).collect()
+        }
+        Expr::ScalarFunction(call) if COMBINING.contains(&call.name()) => call.args.iter().collect(),
+        Expr::ScalarFunction(call) if matches!(call.name(), "array_element" | "array_slice") => {
+            call.args.iter().take(1).collect()
+        }
+        _ => return expr,
+    };
+    sources.retain(|value| !is_untyped(value));
+    if !sources.is_empty() && sources.iter().all(|value| holds_uuids(value, schema)) {
+        uuid_input().call(vec![expr])
+    } else {
+        expr
+    }
+}
+
+/// Whether the value is a UUID or an array of them.
+pub(super) fn holds_uuids(value: &Expr, schema: &DFSchema) -> bool {
+    value.to_field(schema).is_ok_and(|(_, field)| is_annotated(&field))
+}
+
+pub(super) fn is_annotated(field: &Field) -> bool {
+    match field.data_type() {
+        DataType::List(item) => is_annotated(item),
+        _ => field.metadata().get(PG_TYPE_KEY).is_some_and(|kind| kind == "uuid"),
+    }
+}
+
+/// A string, an array of strings, or a string to which an operator has given the type of an array.
+fn is_constant(value: &Expr) -> bool {
+    match value {
+        Expr::Cast(own) if own.field.data_type().is_nested() => is_untyped(&own.expr),
+        Expr::ScalarFunction(call) if call.name() == "make_array" => call.args.iter().all(is_constant),
+        _ => is_untyped(value),
+    }
+}
