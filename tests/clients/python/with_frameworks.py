@@ -4,7 +4,9 @@ checks. The first argument is the framework's name in `../run`. The programs are
 
 import contextlib
 import json
+import os
 import pathlib
+import re
 import socket
 import subprocess
 import sys
@@ -39,13 +41,19 @@ class Job(Confluent):
         self.log.touch()
         self.processes = []
 
-    def start(self, *words):
+    def start(self, *words, **variables):
+        environment = os.environ | {name: str(value) for name, value in variables.items()}
         with self.log.open("a") as log:
-            process = subprocess.Popen([str(word) for word in words], cwd=self.directory, stdout=log, stderr=log)
+            process = subprocess.Popen([str(word) for word in words], cwd=self.directory, env=environment, stdout=log, stderr=log)
         self.processes.append(process)
         self.cleanup.callback(process.wait)
         self.cleanup.callback(process.kill)
         return process
+
+    def stop(self, process):
+        self.processes.remove(process)
+        process.terminate()
+        process.wait()
 
     def run(self, *words):
         process = self.start(*words)
@@ -99,15 +107,19 @@ def free_port():
         return listener.getsockname()[1]
 
 
-def http(port, path, put=None):
-    """The JSON response, or an empty dictionary if the server is not ready."""
-    request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", put and json.dumps(put).encode(),
-                                     {"Content-Type": "application/json"}, method="PUT" if put else "GET")
+def http_text(port, path, method="GET", body=None):
+    """The response, or an empty string if the server is not ready or refuses the request."""
+    request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", body and json.dumps(body).encode(),
+                                     {"Content-Type": "application/json"}, method=method)
     try:
         with urllib.request.urlopen(request, timeout=scenario.PATIENCE_S) as response:
-            return json.load(response)
+            return response.read().decode()
     except OSError:
-        return {}
+        return ""
+
+
+def http(*request):
+    return json.loads(http_text(*request) or "{}")
 
 
 def transactional_copy(job):
@@ -180,11 +192,9 @@ def worker_replaced(job):
             print(*numbers, sep="\n", file=source)
         worker = job.start(*java("connect", "org.apache.kafka.connect.cli.ConnectDistributed", job.properties(settings)))
         for name, config in created.items():
-            job.wait(name, lambda: http(port, f"/connectors/{name}/config", config).get("name"), "the connector")
+            job.wait(name, lambda: http(port, f"/connectors/{name}/config", "PUT", config).get("name"), "the connector")
         job.wait(list(range(numbers.stop)), lambda: job.numbers_in_file("sink"), "the sink's file")
-        job.processes.remove(worker)
-        worker.terminate()
-        worker.wait()
+        job.stop(worker)
     equal(list(range(150)), job.numbers(topic), "the topic")
 
 
@@ -247,10 +257,51 @@ def consumer_lag(job):
     job.wait([32, 7], lags, "the lag after a later commit and more records")
 
 
+def exported_metrics(job):
+    topic, group = job.topic(2), job.name()
+    job.write_numbers(topic, range(100))
+    job.reset_group(group, topic, 0, 20)
+    for mode, committed in [("adminApi", 45), ("offsetsTopic", 48)]:
+        port, config = free_port(), job.directory / "kminion.yaml"
+        config.write_text(json.dumps({
+            "kafka": {"brokers": [job.bootstrap]}, "exporter": {"host": "127.0.0.1", "port": port},
+            "minion": {"consumerGroups": {"scrapeMode": mode}, "endToEnd": {"enabled": True, "topicManagement": {"name": job.name()}}},
+        }))
+        exporter = job.start("kminion", CONFIG_FILEPATH=config)
+
+        def metric(name, label=""):
+            """The values of the series that have the label, sorted."""
+            series = re.findall(rf"(?m)^kminion_{name}(\S*) (\S+)$", http_text(port, "/metrics"))
+            return sorted(float(value) for labels, value in series if label in labels)
+
+        job.wait([50, 50], lambda: metric("kafka_topic_partition_high_water_mark", f'"{topic}"'), "the end offsets")
+        job.reset_group(group, topic, 1, committed)
+        job.wait([50 - committed, 30], lambda: metric("kafka_consumer_group_topic_partition_lag", f'"{group}"'), f"the lag by {mode}")
+        for name in ["kafka_broker_log_dir_size_total_bytes", "end_to_end_messages_received_total", "end_to_end_offset_commits_total"]:
+            job.wait(True, lambda: sum(metric(name)) > 0, name)
+        equal(0, sum(metric("end_to_end_(?:messages_lost|messages_produced_failed)_total")), "lost and failed probes")
+        job.stop(exporter)
+
+
+def schemas_kept(job):
+    """The registry stores its schemas in a compacted topic, and elects its leader with a group protocol of its own."""
+    port, fields = free_port(), []
+    settings = {"KARAPACE_BOOTSTRAP_URI": job.bootstrap, "KARAPACE_HOST": "127.0.0.1", "KARAPACE_PORT": port, "KARAPACE_GROUP_ID": job.name(),
+                "KARAPACE_TOPIC_NAME": job.name(), "KARAPACE_KARAPACE_REGISTRY": "true", "KARAPACE_LOG_LEVEL": "WARNING"}
+    # The second process has only the topic from which to learn the first version.
+    for version in 1, 2:
+        registry = job.start("karapace", **settings)
+        fields.append({"name": f"field{version}", "type": "int", "default": 0})
+        schema = {"schema": json.dumps({"type": "record", "name": "Order", "fields": fields})}
+        job.wait({"id": version}, lambda: http(port, "/subjects/orders/versions", "POST", schema), "the id of the new schema")
+        equal(list(range(1, version + 1)), http(port, "/subjects/orders/versions"), "the versions")
+        job.stop(registry)
+
+
 FRAMEWORKS = {
     "java-2.1": transactional_copy, "spring": dead_letter, "nestjs": request_reply, "celery": task_retry,
     "clickhouse": table_engine, "spark": resumed_query, "connect-dist": worker_replaced, "mirrormaker": from_kafka,
-    "burrow": consumer_lag,
+    "burrow": consumer_lag, "kminion": exported_metrics, "karapace": schemas_kept,
 }
 
 if __name__ == "__main__":
