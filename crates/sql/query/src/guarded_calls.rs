@@ -1,7 +1,7 @@
 //! Keeps functions that fail on some values from seeing the rows that a condition excludes.
 //!
 //! DataFusion evaluates both operands of AND and OR, and the arguments of an aggregate with FILTER, for all rows. This rule
-//! turns `x > 0 AND ln(x) > 1` into `x > 0 AND ln(CASE WHEN x > 0 IS NOT FALSE THEN x END) > 1`.
+//! turns `x > 0 AND ln(x) > 1` into `x > 0 AND ln(CASE x > 0 IS NOT FALSE WHEN true THEN x END) > 1`.
 
 use std::cell::Cell;
 
@@ -11,7 +11,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{conjunction, merge_schema, split_binary};
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator, when};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator, case, lit};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use daybook_value::NUMERIC;
 
@@ -121,7 +121,9 @@ fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Ex
         if let Some(first) = first.filter(|first| !matches!(first, Expr::Case(case) if case.else_expr.is_none()))
             && let Some(condition) = conjunction(guards)
         {
-            *first = when(condition, first.clone()).end()?;
+            // With `CASE WHEN`, DataFusion would analyze the condition to find out whether the result can be NULL. That takes
+            // exponential time in the depth of nested guards.
+            *first = case(condition).when(lit(true), first.clone()).end()?;
             return Ok(Transformed::yes(expr));
         }
         Ok(Transformed::no(expr))
