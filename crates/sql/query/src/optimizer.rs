@@ -1,10 +1,12 @@
 //! DataFusion's optimizer rules, without the cases in which they change a result or its type.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{JoinType, NullEquality, Result};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, ExprSchemable, FetchType, LogicalPlan, SkipType};
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
@@ -38,6 +40,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
             _ => rules.push(rule),
         }
     }
+    rules.push(Arc::new(UniqueSortKeys));
     rules
 }
 
@@ -104,6 +107,39 @@ fn has_narrow_sum(plan: &LogicalPlan) -> bool {
                 Ok(DataType::Decimal128(..DECIMAL128_MAX_PRECISION, _))
             )
     })
+}
+
+/// Sort keys can become equal when they are simplified. `first_value`, with which `DISTINCT ON` is computed, would panic.
+#[derive(Debug)]
+struct UniqueSortKeys;
+
+impl OptimizerRule for UniqueSortKeys {
+    fn name(&self) -> &str {
+        "unique_sort_keys"
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        Some(ApplyOrder::TopDown)
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        if !matches!(plan, LogicalPlan::Aggregate(_)) {
+            return Ok(Transformed::no(plan));
+        }
+        let names = NamePreserver::new(&plan);
+        plan.map_expressions(|value| {
+            let name = names.save(&value);
+            let unique = value.transform_down(|mut part| {
+                let Expr::AggregateFunction(call) = &mut part else { return Ok(Transformed::no(part)) };
+                let (keys, mut seen) = (&mut call.params.order_by, HashSet::new());
+                let before = keys.len();
+                keys.retain(|key| seen.insert(key.expr.clone().unalias()));
+                let has_changed = keys.len() < before;
+                Ok(Transformed::new_transformed(part, has_changed))
+            })?;
+            Ok(unique.update_data(|value| name.restore(value)))
+        })
+    }
 }
 
 #[derive(Debug)]
