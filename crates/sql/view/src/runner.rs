@@ -87,7 +87,10 @@ impl Runner {
                 format!("internal error: {text}. Restart the server; if it happens again, report it")
             }
         };
-        tracing::error!(view = %name, %reason, "view stalled");
+        // A dropped view can see the deletion of its topic before it is stopped. A temporary one reports to its client.
+        if self.shard.definitions().get(name).is_some() {
+            tracing::error!(view = %name, %reason, "view stalled");
+        }
         self.shared.set_state(ViewState::Stalled { reason });
     }
 
