@@ -26,7 +26,7 @@ const PIECE_BYTES: usize = 256 * 1024;
 /// …and synced after this many pieces, so that syncs of records do not wait behind a long queue.
 const PIECES_PER_SYNC: usize = 16;
 /// The length of segments on a nearly full disk, and of the segment that begins an erasure.
-const SHORT_SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
+pub(crate) const SHORT_SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
 /// A disk is nearly full if it has no room for this many segments. Checkpoints need the remaining space.
 const FREE_SEGMENTS_MIN: u64 = 4;
 

@@ -21,7 +21,7 @@ use crate::format::{
 };
 use crate::index::{Index, SegmentFile};
 use crate::options::SyncPolicy;
-use crate::preallocate_and_recycle::{Spare, Spares};
+use crate::preallocate_and_recycle::{SHORT_SEGMENT_BYTES, Spare, Spares};
 use crate::provisional;
 use crate::sync::{Syncer, Written};
 
@@ -276,7 +276,9 @@ impl Writer {
     /// Continues in a new segment with room for a record of at least `least` bytes.
     fn next_segment(&mut self, least: u64) -> Result<(), Failure> {
         let bytes = self.shared.spares.next_bytes().max(SEGMENT_HEADER_BYTES + least);
-        let spare = (self.wants_zeros() || self.shared.spares.is_ready()).then(|| self.shared.spares.take(bytes));
+        // The writer waits only for a short file of zeros. It changes to a long one when that is ready.
+        let waits = self.wants_zeros() && bytes <= SHORT_SEGMENT_BYTES;
+        let spare = (waits || self.shared.spares.is_ready()).then(|| self.shared.spares.take(bytes));
         let spare = spare.transpose().map_err(|error| self.shared.syncer.fail(error))?;
         self.continue_in(spare, bytes).map(drop)
     }

@@ -85,3 +85,18 @@ fn only_small_writes_get_files_of_zeros() {
     assert_eq!(append(&records[7..]), (5, 0), "the log moves to a prepared file before the new one is full");
     assert_eq!(all(&open(&disk.power_cut(1)).0), records);
 }
+
+#[test]
+fn an_append_does_not_wait_for_a_long_file_of_zeros() {
+    let disk = FaultDisk::new();
+    let options = Options { segment_bytes: 5 << 20, ..options() };
+    let (wal, background) = Wal::open_without_threads(Arc::new(disk.clone()), dir(), options).unwrap();
+    let (records, syncs) = ([0, 1, 2].map(|lsn| record(1, lsn, 1500)), disk.syncs());
+    append_later(&wal, &records[..2]);
+    assert_eq!(disk.syncs(), syncs);
+    background.run();
+    append_later(&wal, &records[2..]);
+    background.run();
+    assert_eq!((segment_files(&disk).len(), spare_files(&disk).len()), (3, 0));
+    assert_eq!(all(&open(&disk.power_cut(1)).0), records);
+}
