@@ -33,11 +33,14 @@ pub(crate) struct Touched {
     pub places: Vec<EventLocation>,
 }
 
+/// The values are boxed, because all writers wait while the table grows.
+type TouchedByName = HashMap<Box<[u8]>, Box<Touched>>;
+
 #[derive(Debug)]
 pub(crate) struct Generation {
     /// Position of the first event it may hold.
     pub from: Position,
-    pub topics: HashMap<TopicNumber, HashMap<Box<[u8]>, Touched>>,
+    pub topics: HashMap<TopicNumber, TouchedByName>,
     pub runs: Vec<Run>,
     /// Version in its stream of each event, in the order of positions.
     pub versions: Vec<Option<StreamVersion>>,
@@ -60,7 +63,7 @@ impl Generation {
     }
 
     pub fn touched(&self, topic: TopicNumber, name: &[u8]) -> Option<&Touched> {
-        self.topics.get(&topic)?.get(name)
+        self.topics.get(&topic)?.get(name).map(Box::as_ref)
     }
 
     /// Records the location of the next event.

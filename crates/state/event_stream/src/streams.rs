@@ -298,12 +298,15 @@ impl EventStreams {
         topic: TopicId,
         facts: &[(i64, Facts)],
     ) -> Result<Result<(), AppendRefusal>, KvError> {
+        let Some(last) = facts.iter().rposition(|(_, fact)| fact.expected.is_some()) else { return Ok(Ok(())) };
         let Some(found) = self.index.topic(topic) else { return Ok(Ok(())) };
         let mut written: BTreeMap<&[u8], u64> = BTreeMap::new();
-        for (record, (_, fact)) in facts.iter().enumerate() {
+        for (record, (_, fact)) in facts[..=last].iter().enumerate() {
             let Some(name) = fact.stream.as_deref() else { continue };
-            let before = written.entry(name).or_default();
-            let already = std::mem::replace(before, *before + 1);
+            let already = written.get(name).copied().unwrap_or(0);
+            if record < last {
+                written.insert(name, already + 1);
+            }
             let Some(expected) = fact.expected else { continue };
             if !found.is_ready() {
                 return Ok(Err(AppendRefusal::Indexing { topic }));
@@ -415,7 +418,7 @@ impl EventStreams {
             self.counters.next_stream += 1;
             Stream::new(id)
         });
-        Ok(slot.insert(Touched { from: stream.next, stream, places: Vec::new() }))
+        Ok(slot.insert(Box::new(Touched { from: stream.next, stream, places: Vec::with_capacity(1) })))
     }
 
     fn chain(&mut self, words: &[u64]) {
