@@ -83,7 +83,11 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().writer().poll_write_vectored(context, parts)
+        match parts {
+            // send is cheaper than writev, which passes through the file layer.
+            [bytes] => self.poll_write(context, bytes),
+            _ => self.get_mut().writer().poll_write_vectored(context, parts),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -1,7 +1,10 @@
 //! The acknowledgement stage of a produce request (`docs/cluster.md`).
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use daybook_command::{Stage, UnknownStage};
+use memchr::memmem::Finder;
 
 use super::check::Refusal;
 use crate::error_code::ErrorCode;
@@ -19,8 +22,12 @@ pub(crate) fn is_durable(client_id: &str) -> bool {
     matches!(of_client(client_id), Ok(Stage::Durable))
 }
 
-/// The stage that satisfies all records of a valid batch.
+/// The stage that satisfies all records of a valid, uncompressed batch.
 pub(super) fn of_records(batch: &Bytes, default: Stage) -> Result<Stage, Refusal> {
+    static HEADER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(Stage::HEADER));
+    if HEADER.find(batch).is_none() {
+        return Ok(default);
+    }
     let Ok(mut records) = daybook_record::records(batch) else { return Ok(default) };
     let mut stage = Stage::Accepted;
     while let Some(Ok(record)) = records.next_borrowed() {
