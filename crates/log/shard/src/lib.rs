@@ -8,7 +8,6 @@
 //! The shard does not know the derived state: its caller provides a `StateMachine`.
 
 mod apply;
-mod busy_poll;
 mod checkpoint;
 mod checkpoint_trigger;
 mod control;

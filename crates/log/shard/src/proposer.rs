@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use daybook_command::{Entry, Inbox, Proposal, ProposeError};
-use daybook_consensus::{Execution, ROOM_CHECK_INTERVAL, Status, Stopped};
+use daybook_consensus::{ROOM_CHECK_INTERVAL, Status, Stopped};
 use daybook_types::{Term, TimestampMs};
 use daybook_world::Clock;
 use futures::future::{BoxFuture, OptionFuture};
@@ -14,7 +14,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::apply::Engine;
-use crate::busy_poll::BusyPoll;
 use crate::checkpoint_trigger::{CheckpointTrigger, checkpoint_now};
 use crate::control::{Completion, OPERATIONS_MAX, Operation};
 use crate::flight::InFlightEntries;
@@ -46,7 +45,6 @@ pub(crate) struct Accepted {
     time: Option<TimestampMs>,
     /// When a stop was requested. No more proposals are accepted.
     closed_at: Option<Instant>,
-    busy_poll: BusyPoll,
     meter: Meter,
 }
 
@@ -239,10 +237,6 @@ impl Proposer {
         self.work.meter.entries.increment(1);
         self.work.meter.commands.increment(commands.len() as u64);
         self.work.meter.bytes.increment(bytes as u64);
-        let waits_for_disk = self.status.is_alone && self.checkpoints.wal.syncs_every_append();
-        if waits_for_disk && matches!(self.consensus.options().execution, Execution::Thread) {
-            self.work.busy_poll.note_entry(bytes, std::time::Instant::now());
-        }
         let time = TimestampMs(self.clock.now_ms()).max(self.log_time.get());
         let time = *self.work.time.insert(self.work.time.map_or(time, |last| last.max(time)));
         let flight = Arc::clone(&self.work.flight);
