@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 /// Where writers wait for syncs of the WAL, a partition is synced after this many bytes, so that they do not wait behind a
 /// whole checkpoint.
-const BYTES_PER_SYNC: u64 = 16 * 1024 * 1024;
+const BYTES_PER_SYNC: u64 = 2 * 1024 * 1024;
 
 pub(crate) type Partitions = BTreeMap<PartitionId, Arc<PartitionFiles>>;
 

@@ -21,10 +21,9 @@ use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader, Seq};
 use crate::index::SegmentFile;
 use crate::sync::Syncer;
 
-/// Zeros are written in pieces of this length…
-const PIECE_BYTES: usize = 256 * 1024;
-/// …and synced after this many pieces, so that syncs of records do not wait behind a long queue.
-const PIECES_PER_SYNC: usize = 16;
+/// Zeros are written in pieces of this length. In the background each is synced, because a sync of records waits for the
+/// bytes that are ahead of it in the disk's queue.
+const PIECE_BYTES: usize = 512 * 1024;
 /// The length of segments on a nearly full disk, and of the segment that begins an erasure.
 pub(crate) const SHORT_SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
 /// A disk is nearly full if it has no room for this many segments. Checkpoints need the remaining space.
@@ -158,7 +157,7 @@ impl Spares {
             }
             state.number()
         };
-        self.make(number, bytes, || true).map(|spare| spare.expect("nothing stops it"))
+        self.make(number, bytes, |_| Ok(true)).map(|spare| spare.expect("nothing stops it"))
     }
 
     /// Requests a spare from the background thread if there is none.
@@ -254,14 +253,19 @@ impl Spares {
             );
             return Ok(None);
         }
-        self.make(number, self.segment_bytes, || !self.state.lock().stopping)
+        self.make(number, self.segment_bytes, |file| file.sync_data().map(|()| !self.state.lock().stopping))
     }
 
     /// Creates a zero-filled file; `None` if stopped. The file is removed after a stop or failure.
-    fn make(&self, number: u64, bytes: u64, should_continue: impl Fn() -> bool) -> Result<Option<Spare>, DiskError> {
+    fn make(
+        &self,
+        number: u64,
+        bytes: u64,
+        between_pieces: impl Fn(&dyn DiskFile) -> Result<bool, DiskError>,
+    ) -> Result<Option<Spare>, DiskError> {
         let path = spare_path(&self.dir, number);
         let file = self.disk.create(&path)?;
-        match write_zeros(&*file, bytes, should_continue) {
+        match write_zeros(&*file, bytes, between_pieces) {
             Ok(true) => Ok(Some(Spare { path, file })),
             stopped => {
                 if let Err(error) = self.disk.remove(&path) {
@@ -303,22 +307,21 @@ impl State {
     }
 }
 
-/// False if it was stopped.
-fn write_zeros(file: &dyn DiskFile, bytes: u64, should_continue: impl Fn() -> bool) -> Result<bool, DiskError> {
+/// False if `between_pieces` stopped it by returning false.
+fn write_zeros(
+    file: &dyn DiskFile,
+    bytes: u64,
+    between_pieces: impl Fn(&dyn DiskFile) -> Result<bool, DiskError>,
+) -> Result<bool, DiskError> {
     let zeros = vec![0; PIECE_BYTES.min(usize::try_from(bytes).unwrap_or(usize::MAX))];
     let mut at = 0;
-    let mut pieces = 0;
     while at < bytes {
-        if !should_continue() {
+        if at > 0 && !between_pieces(file)? {
             return Ok(false);
         }
         let count = zeros.len().min(usize::try_from(bytes - at).unwrap_or(usize::MAX));
         file.write_all_at(&[IoSlice::new(&zeros[..count])], at)?;
         at += count as u64;
-        pieces += 1;
-        if pieces % PIECES_PER_SYNC == 0 {
-            file.sync_data()?;
-        }
     }
     file.sync_data()?;
     Ok(true)
