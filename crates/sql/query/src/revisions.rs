@@ -52,7 +52,7 @@ fn is_revised(call: &ScalarFunction, node: &LogicalPlan) -> bool {
         "array_has" | "array_length" | "quote_literal" | "chr" | "make_date" => true,
         "ln" | "log" | "log10" | "exp" | "power" | "asin" | "acos" | "acosh" | "atanh" => true,
         name if name.starts_with("regexp_") => true,
-        "array_has_all" | "array_has_any" | "array_slice" => true,
+        "array_has_all" | "array_has_any" | "array_slice" | "array_append" | "array_prepend" => true,
         "mode_of" | "quote_ident" => true,
         "array_upper" | "array_lower" | "generate_subscripts" => may_be(1, |dimension| dimension != "1"),
         "array_element" => may_be(1, |subscript| subscript.starts_with('-')),

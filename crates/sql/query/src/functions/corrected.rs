@@ -32,6 +32,7 @@ type Correction = fn(&ScalarUDF, ScalarFunctionArgs) -> Result<ArrayRef>;
 
 fn correction(name: &str) -> Option<Correction> {
     Some(match name {
+        "array_append" | "array_prepend" => add_element,
         "array_has" => array_has,
         "array_has_all" | "array_has_any" => array_contains,
         "array_element" | "array_slice" | "lpad" | "rpad" => not_negative,
@@ -110,6 +111,21 @@ fn original(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
 
 fn doubles(array: &ArrayRef) -> Result<Vec<Option<f64>>> {
     Ok(cast(array, &DataType::Float64)?.as_primitive::<Float64Type>().iter().collect())
+}
+
+/// A NULL that results from CASE or `nullif` still refers to the elements of the array that it replaced. They are removed
+/// first, because these functions would copy them.
+fn add_element(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    for value in &mut args.args {
+        if let ColumnarValue::Array(lists) = value
+            && lists.data_type().is_nested()
+            && lists.null_count() > 0
+        {
+            let rows: UInt32Array = (0..lists.len()).map(|row| lists.is_valid(row).then_some(row as u32)).collect();
+            *lists = take(lists, &rows, None)?;
+        }
+    }
+    original(inner, args)
 }
 
 /// `x = ANY(array)` is false for an empty array, and NULL if nothing matches and an element is NULL.
