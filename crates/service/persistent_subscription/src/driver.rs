@@ -154,7 +154,7 @@ impl Subscriptions {
         let (answer, answered) = oneshot::channel();
         let request = Request::Join { slots, profile, answer };
         running.requests.send(request).await.map_err(|_| JoinError::Closed)?;
-        answered.await.map_err(|_| JoinError::Closed)?
+        answer_of(&running.requests, answered).await.ok_or(JoinError::Closed)?
     }
 
     pub async fn info(&self, name: &SubscriptionName) -> Result<Info, ManageError> {
@@ -281,7 +281,7 @@ impl Subscriptions {
         let running = self.running(name)?;
         let (answer, answered) = oneshot::channel();
         running.requests.send(request(answer)).await.map_err(|_| ManageError::Closed)?;
-        answered.await.map_err(|_| ManageError::Closed)
+        answer_of(&running.requests, answered).await.ok_or(ManageError::Closed)
     }
 
     fn running(&self, name: &SubscriptionName) -> Result<Running, ManageError> {
@@ -310,5 +310,16 @@ impl Subscriptions {
             Err(ReadError::NoStream { .. }) => Ok(0),
             Err(error) => Err(error.into()),
         }
+    }
+}
+
+/// Waits for the answer to a request. Returns `None` if the task ends without giving one.
+///
+/// A request that is sent while the task ends can stay in the channel until the last sender is dropped, so its oneshot
+/// alone might never close.
+pub(crate) async fn answer_of<R, T>(requests: &mpsc::Sender<R>, mut answered: oneshot::Receiver<T>) -> Option<T> {
+    tokio::select! {
+        answer = &mut answered => answer.ok(),
+        () = requests.closed() => answered.try_recv().ok(),
     }
 }

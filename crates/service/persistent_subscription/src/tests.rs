@@ -1,10 +1,29 @@
 use bytes::Bytes;
+use futures::FutureExt;
 use proptest::prelude::*;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::definition::{
     ConsumerStrategy, Definition, FilterText, Invalid, Settings, Source, StartFrom, is_parked_of_all,
 };
+use crate::driver::answer_of;
 use crate::stored_format::{BodyFault, Progress, decode, encode};
+
+/// At the end of a term, the service once waited permanently for a task that was ending by itself, and never started again.
+#[test]
+fn a_request_to_a_task_that_is_ending_does_not_wait() {
+    let (requests, inbox) = mpsc::channel(1);
+    let (answer, answered) = oneshot::channel::<()>();
+    // These are the two steps of `send`, with the end of the task between them.
+    let room = requests.try_reserve().unwrap();
+    drop(inbox);
+    room.send(answer);
+    assert_eq!(answer_of(&requests, answered).now_or_never(), Some(None));
+
+    let (answer, answered) = oneshot::channel();
+    answer.send(7).unwrap();
+    assert_eq!(answer_of(&requests, answered).now_or_never(), Some(Some(7)));
+}
 
 fn definition(source: Source) -> Definition {
     Definition { source, group: "g".into(), settings: Settings::default() }
