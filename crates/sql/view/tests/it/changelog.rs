@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use daybook_view::ViewOptions;
 
-use crate::harness::{CLICKS, Node, ORDERS, SPEND, options, order};
+use crate::harness::{CLICKS, Node, ORDERS, SPEND, TEST_TIMEOUT, options, order};
 
 /// The key, value and LSN of every record in the topic.
 fn written(node: &Node, topic: &str) -> Vec<(String, Option<String>, Option<String>)> {
@@ -112,6 +112,11 @@ async fn a_new_term_continues_the_topic_without_reading_the_input_again() {
     for amount in 1..=5 {
         node.append(orders, 0, &[("1", Some(&order("ada", amount)))]).await;
         node.rows("spend").await;
+        // A change that is not written before the term ends would be combined with the next one.
+        let mut applied = node.shard.watch_applied();
+        while node.shard.catalog().topic("changes").is_none() || written(&node, "changes").len() < amount as usize {
+            tokio::time::timeout(TEST_TIMEOUT, applied.changed()).await.unwrap().unwrap();
+        }
         if amount == 1 {
             view.checkpoint_and_wait().await;
         }
