@@ -143,8 +143,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
                         self.send_commit_notice();
                         continue;
                     };
-                    // openraft postpones a purge for as long as a slow member reads the range.
-                    if !request.entries.is_empty() && request.prev_log_id < self.link.log.purge_point() {
+                    // openraft postpones a purge for as long as a slow member reads the range. If the range is already
+                    // purged, it repeats an empty append, and ignores newer ranges until this call ends.
+                    let is_stream = self.link.purpose == Purpose::Replicate && self.sent > 0;
+                    if (is_stream || !request.entries.is_empty()) && request.prev_log_id < self.link.log.purge_point() {
                         return Some(Err(RPCError::Unreachable(unreachable("the member is too far behind"))));
                     }
                     if self.may_delay(&request) {

@@ -68,6 +68,13 @@ fn a_member_that_lacks_only_the_first_entry_pulls_a_snapshot() {
     assert!(report.violation.is_none(), "{report}");
 }
 
+/// In this run, the leader purges the range that it is still sending to a member, which then installs a snapshot.
+#[test]
+fn replication_continues_after_its_range_was_purged() {
+    let report = simulate(15_197, random_run());
+    assert!(report.violation.is_none(), "{report}");
+}
+
 pub async fn random_run() {
     let settings = Settings {
         voters: pick(&[3, 3, 5]),
