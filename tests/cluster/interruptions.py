@@ -5,9 +5,10 @@ import re
 # These libraries find the new leader by themselves, so no kill may make their scenarios fail.
 FAILING_OVER = {"kcat", "confluent", "java", "streams", "connect", "flink", "franz-go", "java-2.1"}
 
-# The exceptions, by their stack frames: requests that Java scenarios send on a plain socket, and franz-go's administration of
-# groups, which does not look for another coordinator after a refused connection.
-NOT_RETRIED = re.compile(r"daybook\.clients\.(Wire|VersionScenarios)\.|main\.\(\*franz\)\.(groups|describeGroup|committed|commit|deleteGroup|deleteOffsets)\(")
+# The exceptions, by their stack frames: requests that Java scenarios send on a plain socket, franz-go's administration of
+# groups, which does not look for another coordinator after a refused connection, and librdkafka's description of a group, which is not repeated.
+NOT_RETRIED = re.compile(r"daybook\.clients\.(Wire|VersionScenarios)\.|main\.\(\*franz\)\.(groups|describeGroup|committed|commit|deleteGroup|deleteOffsets)\("
+                         r"|admin\.describe_consumer_groups")
 
 # These scenarios check state that ends with its leader. Only followers are killed while they run.
 NEEDING_ONE_LEADER = {
@@ -19,7 +20,7 @@ NEEDING_ONE_LEADER = {
 LOST_CONNECTION = re.compile("|".join([
     r"ECONNREFUSED|ECONNRESET|EPIPE|[Cc]onnection ?([Rr]efused|[Rr]eset|[Dd]ropped|[Cc]losed|terminated|[Ee]rror)|[Bb]roken pipe|\bEOF(Exception)?\b",
     r"DisconnectException|NodeNotReadyError|UnknownBrokerIdError|RemoteDisconnected|UNAVAILABLE|Unavailable|transport (error|failure)|h2 protocol error",
-    r"server closed the connection|connection (to server )?(is|was) lost|fetch failed|received no bytes|broker not connected",
+    r"server closed the connection|connection (to server )?(is|was) lost|Request METADATA failed on brokers|fetch failed|received no bytes|broker not connected",
     r"(?i:not.?(the )?(leader|coordinator|controller)|(leader|coordinator).?(is )?not.?available|no leader|no contact with a leader)",
     # aiokafka, if a consumer is stopped while it waits to repeat a fetch.
     r"futures._base.CancelledError",

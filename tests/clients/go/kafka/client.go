@@ -176,7 +176,10 @@ func (m *member) give(partitions ...int32) {
 func (m *member) failed(err error) {
 	m.Lock()
 	defer m.Unlock()
-	if m.failure == nil && !m.patient {
+	if m.patient {
+		// Shown only if the scenario fails.
+		fmt.Println("| the member continues after:", err)
+	} else if m.failure == nil {
 		m.failure = err
 	}
 }

@@ -36,6 +36,10 @@ func (f *franz) join(options joining, seen *tally) *member {
 		fetches := cl.PollRecords(ctx, 100)
 		defer cl.AllowRebalance()
 		fetches.EachRecord(func(each *kgo.Record) { seen.note(each.Partition, each.Offset) })
+		// franz-go does not commit when a member leaves while it waits to repeat a failed heartbeat.
+		if options.patient && fetches.NumRecords() > 0 {
+			return errors.Join(fetches.Err(), cl.CommitUncommittedOffsets(f.ctx))
+		}
 		return fetches.Err()
 	}, cl.CloseAllowingRebalance)
 	f.closers = append(f.closers, func() { m.once.Do(m.end) })
