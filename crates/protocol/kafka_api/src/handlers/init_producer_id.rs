@@ -45,7 +45,8 @@ async fn init(
     let Some(transactional_id) = request.transactional_id else {
         // As in Kafka, a producer that already has an id gets a new one; only transactions need an epoch bump.
         let allocated = broker.shards.of_metadata().propose(AllocateProducerId).await;
-        return allocated.map_err(|error| error_code::of_propose_to_coordinator(&error));
+        // Such a producer has no coordinator. After NOT_COORDINATOR, kafka-python would look for one and never write.
+        return allocated.map_err(|_| ErrorCode::CoordinatorLoadInProgress);
     };
     if transactional_id.0.is_empty() {
         return Err(ErrorCode::InvalidRequest);

@@ -235,6 +235,18 @@ fn without_transactions() -> InitProducerIdRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_idempotent_producer_is_not_sent_to_a_coordinator_during_an_election() {
+    const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
+    let node = Node::start(options()).await;
+    let mut client = node.connect().await;
+    let request = without_transactions().with_producer_id((-1).into()).with_producer_epoch(-1);
+    node.log.step_down().await;
+    assert_eq!(client.call(4, &request).await.error_code, COORDINATOR_LOAD_IN_PROGRESS);
+    node.log.campaign().await;
+    assert_eq!(client.call(4, &request).await.error_code, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_idempotent_producers_batch_is_written_once() {
     let node = Node::start(options()).await;
     let mut client = node.connect().await;
