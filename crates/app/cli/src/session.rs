@@ -38,6 +38,6 @@ pub fn block_on<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("starting the runtime")?;
     let result = runtime.block_on(command);
     // A thread blocked on standard input cannot be stopped, so do not wait for it.
-    runtime.shutdown_background();
+    daybook_world::drop_in_background(runtime);
     result
 }

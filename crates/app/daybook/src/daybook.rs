@@ -467,7 +467,7 @@ impl Drop for Daybook {
             pins.release_all();
             drop(data);
         };
-        if let Err(error) = std::thread::Builder::new().name("daybook-end".to_owned()).spawn(end) {
+        if let Err(error) = daybook_world::spawn_detached("daybook-end", end) {
             tracing::error!(%error, "can't start the thread that stops the engine; recovery will replay its log");
         }
     }

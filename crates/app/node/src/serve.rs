@@ -107,8 +107,8 @@ pub fn stop_requested(on_end_of_input: bool) -> std::io::Result<impl Future<Outp
     let mut interrupt = signal(SignalKind::interrupt())?;
     let (sender, end_of_input) = oneshot::channel();
     if on_end_of_input {
-        let read = move || sender.send(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
-        std::thread::Builder::new().name("supervisor".to_owned()).spawn(read)?;
+        let read = move || drop(sender.send(std::io::copy(&mut std::io::stdin(), &mut std::io::sink())));
+        daybook_world::spawn_detached("supervisor", read)?;
     }
     Ok(async move {
         let signal = tokio::select! {

@@ -67,13 +67,13 @@ fn keep_awake(runtime: Handle, is_open: Weak<()>) -> std::io::Result<()> {
             runtime.spawn(async {});
         }
     };
-    std::thread::Builder::new().name("sql-awake".to_owned()).spawn(wake).map(drop)
+    daybook_world::spawn_detached("sql-awake", wake)
 }
 
 impl Drop for Threads {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
+            daybook_world::drop_in_background(runtime);
         }
     }
 }

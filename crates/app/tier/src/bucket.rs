@@ -206,11 +206,13 @@ pub(crate) fn in_parallel<T: Sync, R: Send>(
         }
     };
     thread::scope(|scope| {
-        for _ in 1..items.len().min(TRANSFERS_MAX) {
-            // Without further threads, this one does all the work.
-            let _ = thread::Builder::new().spawn_scoped(scope, work);
-        }
+        // Without further threads, this one does all the work.
+        let start = |_| thread::Builder::new().spawn_scoped(scope, work).ok();
+        let helpers: Vec<_> = (1..items.len().min(TRANSFERS_MAX)).filter_map(start).collect();
         work();
+        for helper in helpers {
+            helper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        }
     });
     let mut results = results.into_inner();
     results.sort_by_key(|(number, _)| *number);
@@ -231,7 +233,7 @@ fn last_part(path: &Path) -> String {
 impl RuntimeOwner {
     fn close(&self) {
         let runtime = self.0.lock().take();
-        runtime.into_iter().for_each(Runtime::shutdown_background);
+        runtime.into_iter().for_each(daybook_world::drop_in_background);
     }
 }
 

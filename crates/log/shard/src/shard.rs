@@ -191,7 +191,7 @@ fn spawn(tasks: Arc<TaskGroup>, main: BoxFuture<'static, ()>, thread_name: Optio
         tasks.close().await;
     };
     if let Some(name) = thread_name {
-        std::thread::Builder::new().name(name).spawn(move || {
+        daybook_world::spawn_detached(&name, move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let _ = ended_sender.send(runtime.map(|runtime| runtime.block_on(run)));
         })?;

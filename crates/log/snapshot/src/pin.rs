@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, SyncSender};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use std::{fmt, fs, thread};
+use std::{fmt, fs};
 
 use bytes::Bytes;
 use daybook_codec::DecodeError;
@@ -111,10 +111,7 @@ impl Pins {
                 tracing::warn!("released a pinned checkpoint because its receiver stopped reading");
             }
         };
-        thread::Builder::new()
-            .name("pin".to_owned())
-            .spawn(expire)
-            .map_err(cannot(Verb::Create, &checkpoint.links.0))?;
+        daybook_world::spawn_detached("pin", expire).map_err(cannot(Verb::Create, &checkpoint.links.0))?;
         pinned.insert(id, Pin { checkpoint, next_page: 0, views: None, used, _hold: Box::new(hold) });
         Ok(id)
     }

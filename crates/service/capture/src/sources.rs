@@ -107,7 +107,7 @@ impl Service for Sources {
 impl Drop for Inner {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
+            daybook_world::drop_in_background(runtime);
         }
     }
 }

@@ -11,7 +11,6 @@ mod filter;
 mod members;
 
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use daybook_catalog::Topic;
@@ -189,8 +188,8 @@ impl EventStore {
         let takeover = Takeover::new(shard, Handle::current(), self.scavenger.stop.clone());
         let request = self.shard.member_infos().scavenge_requested;
         let run = Run { store: self.clone(), is_origin, request, takeover, runtime: Handle::current() };
-        match thread::Builder::new().name("scavenge".to_owned()).spawn(move || run.run()) {
-            Ok(_) => Ok(new),
+        match daybook_world::spawn_detached("scavenge", move || run.run()) {
+            Ok(()) => Ok(new),
             Err(error) => {
                 let cause = error.to_string();
                 self.scavenger.report.send_modify(|report| *report = None);

@@ -304,7 +304,7 @@ impl Inner {
             let ending = set.views.remove(&name).and_then(end);
             set.ending.extend(ending);
         }
-        set.ending.retain(|thread| !thread.is_finished());
+        set.ending.extract_if(.., |thread| thread.is_finished()).for_each(|thread| drop(thread.join()));
         for (name, version) in wanted {
             if !set.views.contains_key(name) {
                 let definition = definitions.get(name).expect("it is one of the definitions");

@@ -37,24 +37,22 @@ impl Lines {
             None => Box::new(std::io::stdin()),
         };
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
-        std::thread::Builder::new()
-            .name("lines".to_owned())
-            .spawn(move || {
-                let mut source = BufReader::with_capacity(READ_BYTES, source);
-                let mut rest = BytesMut::new();
-                loop {
-                    let chunk = read_chunk(&mut source, &mut rest);
-                    let is_last = !matches!(chunk, Ok(Some(_)));
-                    let sent = match chunk.transpose() {
-                        Some(chunk) => sender.blocking_send(chunk).is_ok(),
-                        None => true,
-                    };
-                    if is_last || !sent {
-                        return;
-                    }
+        daybook_world::spawn_detached("lines", move || {
+            let mut source = BufReader::with_capacity(READ_BYTES, source);
+            let mut rest = BytesMut::new();
+            loop {
+                let chunk = read_chunk(&mut source, &mut rest);
+                let is_last = !matches!(chunk, Ok(Some(_)));
+                let sent = match chunk.transpose() {
+                    Some(chunk) => sender.blocking_send(chunk).is_ok(),
+                    None => true,
+                };
+                if is_last || !sent {
+                    return;
                 }
-            })
-            .context("starting the thread that reads lines")?;
+            }
+        })
+        .context("starting the thread that reads lines")?;
         Ok(Self { chunks })
     }
 
