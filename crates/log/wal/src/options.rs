@@ -21,16 +21,19 @@ pub enum SyncPolicy {
     /// Once an fdatasync covers it.
     Always,
     /// Once the operating system has it. A power failure may lose the latest writes; a process crash does not. The log is
-    /// synced in the background when eight segments are unsynced, and on request, truncation and close. A segment that is
-    /// purged earlier need not reach the disk.
+    /// synced in the background when sixteen segments are unsynced, and on request, truncation and close. A segment that
+    /// is purged earlier need not reach the disk.
     Os,
 }
 
 /// Under [`SyncPolicy::Os`], unsynced segments at which a sync starts in the background.
-pub(crate) const OS_SYNC_SEGMENTS: u64 = 8;
+///
+/// By default this is more than a shard lets the log grow beyond its last checkpoint. With less, a checkpoint that is behind
+/// would have to share the disk with a sync of the same records, and would fall further behind.
+pub(crate) const OS_SYNC_SEGMENTS: u64 = 16;
 
 /// Unsynced bytes beyond which an append first waits for the running sync. Under [`SyncPolicy::Os`], the limit is at least
-/// sixteen segments.
+/// 32 segments.
 pub const UNSYNCED_BYTES_MAX: u64 = 256 * MIB;
 
 /// Appends waiting for a sync beyond which one more first waits for the running sync.

@@ -69,6 +69,18 @@ fn under_os_no_append_syncs_and_purged_segments_never_reach_the_disk() {
 }
 
 #[test]
+fn under_os_the_log_is_synced_after_sixteen_segments() {
+    let options = Options { sync: SyncPolicy::Os, segment_bytes: 64 << 10, ..options() };
+    let (wal, background) = Wal::open_without_threads(Arc::new(FaultDisk::new()), dir(), options).unwrap();
+    for lsn in 0..17 {
+        assert_eq!(wal.durable(), None, "after {lsn} segments");
+        append_later(&wal, &[record(1, lsn, 63 << 10)]);
+        background.run();
+    }
+    assert_eq!(wal.durable(), Some(Lsn(16)));
+}
+
+#[test]
 fn only_small_writes_get_files_of_zeros() {
     let disk = FaultDisk::new();
     let options = Options { segment_bytes: 256 << 10, ..options() };
