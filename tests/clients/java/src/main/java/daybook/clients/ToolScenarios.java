@@ -46,7 +46,8 @@ final class ToolScenarios {
 
     private static void apiVersions(Session session) throws Exception {
         String versions = tool(session, "BrokerApiVersionsCommand");
-        Check.that(versions.startsWith(session.bootstrap + " (id: "), "which node: " + versions);
+        Check.that(session.admin.describeCluster().nodes().get().stream().anyMatch(
+                node -> versions.contains(node.host() + ":" + node.port() + " (id: " + node.id() + " ")), "which node: " + versions);
         for (String api : List.of("Produce(0)", "Fetch(1)", "ListOffsets(2)", "Metadata(3)", "OffsetCommit(8)",
                 "OffsetFetch(9)", "FindCoordinator(10)", "JoinGroup(11)", "Heartbeat(12)", "LeaveGroup(13)",
                 "SyncGroup(14)", "DescribeGroups(15)", "ListGroups(16)", "ApiVersions(18)", "CreateTopics(19)",
