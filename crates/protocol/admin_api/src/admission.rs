@@ -1,6 +1,7 @@
 //! Signs in each request, applies the rule of its route, and passes it to the router with an [`Identity`] as an extension.
 //!
-//! The body of a request is not read before its client has signed in, except for a few bytes on a public route.
+//! The body of a request is not read before its client has signed in, except for a few bytes on a public route. After a refusal it
+//! may be discarded.
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -15,6 +15,7 @@ mod origin_and_host;
 mod paced_stream;
 mod refusal;
 mod route_rules;
+mod unread_body;
 
 pub use health_and_metrics::{OperatorOptions, ShardView, routes};
 pub use home_page::Addresses;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::Request;
+use axum::http::{Request, Version};
 use daybook_auth::Access;
 use daybook_listen::{Connection, Limits, Listener, Protocol, Task, Transport};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -20,8 +20,10 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use crate::admission::{Admission, Site};
+use crate::not_found::is_grpc;
 use crate::origin_and_host::HostPolicy;
 use crate::paced_stream::PacedStream;
+use crate::unread_body::DiscardOnDrop;
 
 /// Maximum concurrent requests per HTTP/2 connection; a subscription counts as one. Most gRPC clients use a single
 /// connection and wait without an error at this limit, so it is far above what an application needs.
@@ -143,7 +145,13 @@ async fn serve(connection: Connection, site: Arc<Site>, head_timeout: Duration, 
     let shared = Arc::clone(&admission);
     // Not a layer of the router, which would allocate several times for each request.
     let service = tower::service_fn(move |request: Request<_>| {
-        let (admission, request) = (Arc::clone(&shared), request.map(Body::new));
+        // A gRPC client needs the reset, which ends its half of a streaming call.
+        let request = if request.version() == Version::HTTP_2 && !is_grpc(request.headers()) {
+            request.map(|body| Body::new(DiscardOnDrop::new(body)))
+        } else {
+            request.map(Body::new)
+        };
+        let admission = Arc::clone(&shared);
         async move { Ok::<_, Infallible>(admission.respond(request).await) }
     });
     let stream = PacedStream::new(stream, Arc::clone(&admission));

@@ -300,3 +300,21 @@ async fn a_client_that_does_not_sign_in_cannot_keep_requests_open() {
         port.stop().await;
     }
 }
+
+#[tokio::test]
+async fn a_request_that_is_answered_before_its_body_arrives_is_not_reset() {
+    const RESET: [u8; 9] = [0, 0, 4, 3, 0, 0, 0, 0, 1];
+    let port = start(Router::new().route("/", post(async || "early")), PortOptions::default()).await;
+    // The headers of POST /, without the end of the stream.
+    let mut h2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    h2.extend([0, 0, 0, 4, 0, 0, 0, 0, 0]);
+    h2.extend([&[0, 0, 14, 1, 4, 0, 0, 0, 1, 0x83, 0x86, 0x84, 0x41, 9][..], b"localhost"].concat());
+    let mut stream = port.send(&h2).await;
+    let mut answer = read_until(&mut stream, b"early").await;
+    // The body, and a ping whose answer follows any reset.
+    let rest = [&[0, 0, 1, 0, 1, 0, 0, 0, 1, b'x', 0, 0, 8, 6, 0, 0, 0, 0, 0][..], b"pingping"].concat();
+    stream.write_all(&rest).await.expect("it reads");
+    answer.extend(read_until(&mut stream, b"pingping").await);
+    assert!(answer.ends_with(b"pingping") && !answer.windows(9).any(|frame| frame == RESET), "{answer:?}");
+    port.stop().await;
+}
