@@ -80,13 +80,15 @@ impl ShardState {
         let mut keys = keys.into_iter().filter(|(group, _)| group.as_str().len() <= GROUP_NAME_BYTES_MAX).peekable();
         let mut batches = Vec::new();
         let mut batch = BatchBuilder::new(Compression::None);
+        let (mut key, mut value) = (Vec::new(), Vec::new());
         while let Some((group, partition)) = keys.next() {
             let Some(topic) = catalog.topic_by_id(partition.topic).map(Arc::as_ref).or(deleted) else { continue };
             let committed = groups.group(&group);
-            let value = committed.and_then(|committed| committed.offsets.get(&partition)).map(offset_value);
-            batch.push(time, Some(&offset_key(&group, topic, partition)), value.as_deref(), &[]);
+            let offset = committed.and_then(|committed| committed.offsets.get(&partition));
+            let value = offset.map(|offset| offset_value(offset, &mut value));
+            batch.push(time, Some(offset_key(&group, topic, partition, &mut key)), value, &[]);
             if committed.is_none() && keys.peek().is_none_or(|(next, _)| *next != group) {
-                batch.push(time, Some(&key_of_group(GROUP_KEY, &group)), None, &[]);
+                batch.push(time, Some(key_of_group(GROUP_KEY, &group, &mut key)), None, &[]);
             }
             if batch.bytes() >= BATCH_BYTES {
                 batches.push(std::mem::replace(&mut batch, BatchBuilder::new(Compression::None)));
@@ -101,24 +103,27 @@ impl ShardState {
     }
 }
 
-fn key_of_group(key_type: i16, group: &GroupId) -> Vec<u8> {
-    let mut key = key_type.to_be_bytes().to_vec();
-    put_string(&mut key, group.as_str());
+/// Like the two functions below, replaces the contents of a buffer. One entry can write hundreds of thousands of records.
+fn key_of_group<'a>(key_type: i16, group: &GroupId, key: &'a mut Vec<u8>) -> &'a [u8] {
+    key.clear();
+    key.put_i16(key_type);
+    put_string(key, group.as_str());
     key
 }
 
-fn offset_key(group: &GroupId, topic: &Topic, partition: PartitionId) -> Vec<u8> {
-    let mut key = key_of_group(OFFSET_KEY, group);
-    put_string(&mut key, topic.name.as_str());
+fn offset_key<'a>(group: &GroupId, topic: &Topic, partition: PartitionId, key: &'a mut Vec<u8>) -> &'a [u8] {
+    key_of_group(OFFSET_KEY, group, key);
+    put_string(key, topic.name.as_str());
     key.put_i32(partition.index.0);
     key
 }
 
-fn offset_value(committed: &CommittedOffset) -> Vec<u8> {
-    let mut value = OFFSET_VALUE_VERSION.to_be_bytes().to_vec();
+fn offset_value<'a>(committed: &CommittedOffset, value: &'a mut Vec<u8>) -> &'a [u8] {
+    value.clear();
+    value.put_i16(OFFSET_VALUE_VERSION);
     value.put_i64(committed.offset.0);
     value.put_i32(committed.leader_epoch);
-    put_string(&mut value, &committed.metadata);
+    put_string(value, &committed.metadata);
     value.put_i64(committed.committed_at.0);
     value
 }
