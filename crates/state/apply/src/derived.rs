@@ -1,6 +1,6 @@
 //! The part of a shard's state that readers share.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,6 +16,7 @@ use daybook_event_stream::StreamIndex;
 use daybook_partition::PartitionLog;
 use daybook_transaction::Transactions;
 use daybook_types::{GroupId, LeaderEpoch, Lsn, PartitionId, RulesVersion, Term};
+use hashbrown::HashMap;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 

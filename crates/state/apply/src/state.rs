@@ -1,6 +1,6 @@
 //! Dispatches each committed command to the state it changes.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_access::AccessChanges;
@@ -17,6 +17,7 @@ use daybook_state_machine::{ApplyError, CheckpointContent, EntryId, PartitionApp
 use daybook_types::{
     Lsn, Offset, PartitionId, ProducerEpoch, ProducerId, RulesVersion, TimestampMs, TopicId, UnsupportedRules,
 };
+use hashbrown::HashMap;
 
 use crate::derived::DerivedState;
 use crate::events::circumstances;
@@ -25,7 +26,8 @@ use crate::events::circumstances;
 #[derive(Debug)]
 pub struct ShardState {
     pub(crate) derived: Arc<DerivedState>,
-    pub(crate) partitions: HashMap<PartitionId, Partition>,
+    /// The values are boxed, because all writers wait while the table grows.
+    pub(crate) partitions: HashMap<PartitionId, Box<Partition>>,
     pub(crate) streams: EventStreams,
     pub(crate) counters: Counters,
     pub(crate) applied: Lsn,
@@ -393,7 +395,7 @@ impl ShardState {
         for id in ids {
             let partition = Partition::create(id);
             logs.insert(id, Arc::clone(partition.log()));
-            self.partitions.insert(id, partition);
+            self.partitions.insert(id, Box::new(partition));
             self.changed.append(id);
         }
     }

@@ -5,7 +5,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use daybook_catalog::Topic;
-use daybook_kv::{Space, Store};
+use daybook_kv::{Op, Space, Store};
 use daybook_partition::{
     AbortedIndex, AbortedTransaction, Compaction, Partition, PartitionChanges, ProducerWindow, StoredPartition,
     TailBatch,
@@ -18,7 +18,7 @@ use daybook_types::{Offset, PartitionId, ProducerId};
 use super::Kind;
 use crate::RestoreError;
 use crate::digest::KindHasher;
-use crate::state::ShardState;
+use crate::state::{Removed, ShardState};
 use crate::stored::{put_or_remove, scan};
 
 /// The last byte of the key of a partition's offsets. The shard uses 1 for the ends of its files.
@@ -66,31 +66,31 @@ impl Kind for PartitionsKind {
                 AbortedIndex::restore(aborted.remove(&id).unwrap_or_default()),
             );
             state.derived.logs.write().insert(id, Arc::clone(partition.log()));
-            state.partitions.insert(id, partition);
+            state.partitions.insert(id, Box::new(partition));
         }
         Ok(())
     }
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
-        for (id, removed) in std::mem::take(&mut state.changed.removed) {
-            for which in [STATE, COMPACTION] {
-                content.ops.push(put_or_remove(Space::Partitions, &(id, which), None));
-            }
-            for producer in removed.producers {
-                content.ops.push(put_or_remove(Space::Producers, &(id, producer), None));
-            }
-            for marker in removed.aborted {
-                content.ops.push(put_or_remove(Space::Aborted, &(id, marker), None));
-            }
-            content.removed.push(id);
-        }
+        let removed = std::mem::take(&mut state.changed.removed);
+        content.removed.extend(removed.keys());
         let catalog = state.derived.catalog();
+        let mut changed = Vec::with_capacity(state.changed.partitions.len());
         for id in std::mem::take(&mut state.changed.partitions) {
             let Some(partition) = state.partitions.get_mut(&id) else { continue };
             let Some(changes) = partition.take_changes() else { continue };
-            add_changes(id, changes, content);
+            if changes.is_trimmed {
+                content.trims.push((id, changes.stored.start));
+            }
+            changed.push((id, changes));
             content.appends.extend(catalog.topic_by_id(id.topic).and_then(|topic| tail_of(partition, topic, 0)));
         }
+        content.deferred_ops.push(Box::new(move |_| {
+            let mut ops = Vec::new();
+            removed.into_iter().for_each(|(id, removed)| remove_keys(id, removed, &mut ops));
+            changed.into_iter().for_each(|(id, changes)| put_changes(id, changes, &mut ops));
+            Ok(ops)
+        }));
     }
 
     fn digest(&self, state: &ShardState, out: &mut KindHasher) {
@@ -132,20 +132,29 @@ fn tail_of(partition: &Partition, topic: &Topic, bytes_min: usize) -> Option<Par
     })
 }
 
-fn add_changes(id: PartitionId, changes: PartitionChanges, content: &mut CheckpointContent) {
-    let PartitionChanges { stored, producers, aborted, compaction, is_trimmed } = changes;
-    if is_trimmed {
-        content.trims.push((id, stored.start));
+fn remove_keys(id: PartitionId, removed: Removed, ops: &mut Vec<Op>) {
+    for which in [STATE, COMPACTION] {
+        ops.push(put_or_remove(Space::Partitions, &(id, which), None));
     }
+    for producer in removed.producers {
+        ops.push(put_or_remove(Space::Producers, &(id, producer), None));
+    }
+    for marker in removed.aborted {
+        ops.push(put_or_remove(Space::Aborted, &(id, marker), None));
+    }
+}
+
+fn put_changes(id: PartitionId, changes: PartitionChanges, ops: &mut Vec<Op>) {
+    let PartitionChanges { stored, producers, aborted, compaction, is_trimmed: _ } = changes;
     if compaction.is_some() {
-        content.ops.push(put_or_remove(Space::Partitions, &(id, COMPACTION), compaction));
+        ops.push(put_or_remove(Space::Partitions, &(id, COMPACTION), compaction));
     }
-    content.ops.push(put_or_remove(Space::Partitions, &(id, STATE), Some(stored.encode())));
+    ops.push(put_or_remove(Space::Partitions, &(id, STATE), Some(stored.encode())));
     for (producer, window) in producers {
-        content.ops.push(put_or_remove(Space::Producers, &(id, producer), window));
+        ops.push(put_or_remove(Space::Producers, &(id, producer), window));
     }
     for (marker, transaction) in aborted {
-        content.ops.push(put_or_remove(Space::Aborted, &(id, marker), transaction));
+        ops.push(put_or_remove(Space::Aborted, &(id, marker), transaction));
     }
 }
 
@@ -164,3 +173,6 @@ fn stamped(batch: &TailBatch) -> Option<StampedBatch> {
     header.leader_epoch = batch.leader_epoch;
     Some(StampedBatch { head: batch.head(), header, bytes: batch.bytes.clone() })
 }
+
+#[cfg(test)]
+mod tests;
