@@ -47,7 +47,7 @@ pub struct ProduceArguments {
     /// Write empty values as null, which deletes the key in a compacted topic.
     #[arg(long)]
     empty_is_null: bool,
-    /// Send a batch when it has this many bytes, and whenever the input pauses.
+    /// Send a batch when it has this many bytes or 10,000 records, and whenever the input pauses.
     #[arg(long, default_value = "512KiB", value_name = "BYTES", value_parser = values::byte_size)]
     batch_bytes: u64,
 }

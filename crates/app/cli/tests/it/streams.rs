@@ -226,3 +226,18 @@ fn the_space_of_a_deleted_stream_is_reclaimed() {
     let consumed = server.run(&["consume", "order", "--format", r"%o %k\n"]);
     assert_eq!(consumed, "49 order-1\n50 order-2\n51 $$order-1\n");
 }
+
+#[test]
+fn produce_can_start_more_streams_than_one_batch_may_have() {
+    let data = dir();
+    let server = Server::start(data.path());
+    server.run_with(&["topic", "create", "t", "--config", "daybook.streams=true"], b"");
+    // From a file, because a batch is also sent when a pipe pauses.
+    let input = data.path().join("lines");
+    std::fs::write(&input, (0..26_000).map(|number| format!("t-{number}|1\n")).collect::<String>()).unwrap();
+    let mut produce = daybook();
+    produce.args(["produce", "t", "--key-separator", "|", "--bootstrap", &server.kafka]);
+    let produced = produce.stdin(std::fs::File::open(input).unwrap()).output().unwrap();
+    assert!(produced.status.success(), "{}", String::from_utf8_lossy(&produced.stderr));
+    assert_eq!(server.stream_ok(&["read", "t-25999", "--json"], b"").lines().count(), 1);
+}

@@ -10,6 +10,9 @@ use serde::Serialize;
 
 use crate::output::counted;
 
+/// The same as librdkafka's default. An event topic refuses a batch with too many streams.
+const BATCH_RECORDS_MAX: usize = 10_000;
+
 #[derive(Debug)]
 pub struct WriterOptions {
     pub acks: Acks,
@@ -90,7 +93,8 @@ impl<'a> RecordWriter<'a> {
             (None, None) => self.current,
         };
         let bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
-        let is_full = |batch: &BatchBuilder| batch.bytes() + bytes > self.options.batch_bytes;
+        let is_full =
+            |batch: &BatchBuilder| batch.bytes() + bytes > self.options.batch_bytes || batch.len() >= BATCH_RECORDS_MAX;
         if self.lanes[at].batch.as_ref().is_some_and(is_full) {
             self.send(at).await?;
         }
