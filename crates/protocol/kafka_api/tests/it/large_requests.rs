@@ -30,6 +30,21 @@ async fn many_events_are_indexed_in_several_entries_and_a_batch_is_limited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_streams_of_a_batch_are_limited_however_many_events_they_have() {
+    let node = Node::start(options()).await;
+    let mut client = node.connect().await;
+    client.create_topic("t", 1, &[("daybook.streams", "true")]).await;
+    for (streams, expected) in [(25_001, (MESSAGE_TOO_LARGE, -1)), (25_000, (0, 0))] {
+        let mut batch = BatchBuilder::new(Compression::Zstd);
+        for event in 0..30_000 {
+            batch.push(now(), Some(format!("t-{}", event % streams).as_bytes()), None, &[]);
+        }
+        let answer = client.produce("t", 0, batch.build().unwrap()).await;
+        assert_eq!((answer.error_code, answer.base_offset), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn topics_with_many_partitions_are_deleted_in_separate_entries() {
     let node = Node::start(options()).await;
     let mut client = node.connect().await;

@@ -1,6 +1,8 @@
 //! Validates a batch for a topic, with those checks of Kafka's `ProduceRequest` and `LogValidator` that need no decoded
 //! records. Records are inspected only if the topic or the batch requires it.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use daybook_catalog::{Catalog, TimestampKind, Topic, TopicSettings};
 use daybook_command::{AppendRefusal, Stage};
@@ -17,6 +19,9 @@ use crate::error_code::{self, ErrorCode};
 
 /// First version in which batches may be compressed with zstd (KIP-110).
 const ZSTD_FROM: i16 = 7;
+/// Apply looks up each stream in the index store, which costs far more than another event of the same stream. An
+/// uncompressed batch of 1 MiB has more only if its records are shorter than 42 bytes.
+const BATCH_STREAMS_MAX: usize = 25_000;
 
 /// Why the records for a partition were refused.
 #[derive(Debug)]
@@ -146,21 +151,24 @@ fn look_at_records(
 /// Every record of an event topic is indexed, so the record and its expected version must be readable.
 /// Also returns [`CheckedBatch::index_work`].
 fn check_events(batch: &Bytes, header: &BatchHeader) -> Result<(Vec<(i64, Facts)>, usize), Refusal> {
-    let limit = |entries: usize| {
-        if entries <= INDEX_ENTRIES_MAX {
-            return Ok(entries);
+    let limit = |count: usize, what: &str, max: usize| {
+        if count <= max {
+            return Ok(count);
         }
-        let message = format!(
-            "the batch has at least {entries} events and tags, the maximum is {INDEX_ENTRIES_MAX}; send smaller batches"
-        );
+        let message = format!("the batch has at least {count} {what}, the maximum is {max}; send smaller batches");
         Err(Refusal::new(ErrorCode::MessageTooLarge, message))
     };
     // Checked first, because the facts of a small compressed batch could fill gigabytes.
-    limit(header.record_count.unsigned_abs() as usize)?;
+    limit(header.record_count.unsigned_abs() as usize, "events and tags", INDEX_ENTRIES_MAX)?;
     let records = daybook_record::records(batch).map_err(|fault| unreadable(&fault.into()))?;
     let kib = records.body().len() / 1024;
     let facts = Facts::of_records(records).map_err(|fault| unreadable(&fault))?;
-    let entries = limit(facts.iter().map(|(_, event)| 1 + event.tags.len()).sum())?;
+    let entries = facts.iter().map(|(_, event)| 1 + event.tags.len()).sum();
+    limit(entries, "events and tags", INDEX_ENTRIES_MAX)?;
+    if facts.len() > BATCH_STREAMS_MAX {
+        let streams: HashSet<&[u8]> = facts.iter().filter_map(|(_, event)| event.stream.as_deref()).collect();
+        limit(streams.len(), "streams", BATCH_STREAMS_MAX)?;
+    }
     Ok((facts, entries + kib))
 }
 
