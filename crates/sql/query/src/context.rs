@@ -190,6 +190,7 @@ impl QueryContext {
 
     /// The physical plan of an optimized one.
     pub async fn physical(&self, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        crate::failing_constants::check(optimized, self.state.execution_props()).map_err(to_sql_error)?;
         let plan = crate::nested_keys::as_columns(optimized.clone()).map_err(to_sql_error)?.data;
         self.state.query_planner().create_physical_plan(&plan, &*self.state).await.map_err(to_sql_error)
     }

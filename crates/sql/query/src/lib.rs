@@ -15,6 +15,7 @@ mod create_view;
 mod dependencies;
 mod dialect;
 mod except_intersect;
+mod failing_constants;
 mod functions;
 mod guarded_calls;
 mod in_subqueries;

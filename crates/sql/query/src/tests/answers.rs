@@ -353,6 +353,18 @@ fn constants_take_the_type_of_the_other_operand() {
 }
 
 #[test]
+fn a_failing_constant_is_an_error_without_rows_unless_a_condition_excludes_it() {
+    check(&[("CASE WHEN a > 5 THEN 0 / 0.00 END, coalesce(1, 1 / 0) FROM t WHERE a = 1", "NULL|1")]);
+    for (value, sqlstate) in [("0 / 0.00", "22012"), ("a + (1 % 0.0)", "22012"), ("2147483647 + 1", "22003")] {
+        for tail in ["", "ORDER BY a LIMIT 1"] {
+            let query = format!("SELECT a, {value} FROM t WHERE a > 5 {tail}");
+            let error = rows_in(&context("UTC"), &query).expect_err(&query);
+            assert_eq!(error.sqlstate.to_string(), sqlstate, "{query}");
+        }
+    }
+}
+
+#[test]
 fn subqueries_and_joins_in_conditions() {
     let matched = "SELECT a FROM (VALUES (1), (2)) t(a) WHERE EXISTS (SELECT sum(b) FROM (VALUES (1)) u(b) WHERE b = a) ORDER BY a";
     assert_eq!(rows(matched), ["1", "2"]);
