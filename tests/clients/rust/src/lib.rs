@@ -63,7 +63,7 @@ pub fn main_lacking(scenarios: &[(&str, Scenario)], lacks: &[(&str, &str)]) -> E
         println!("RESULT {name} {verdict} {:.2}", start.elapsed().as_secs_f64());
     }
     // Connections may still be busy; nothing waits for them.
-    runtime.shutdown_background();
+    std::mem::forget(runtime);
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
