@@ -8,6 +8,7 @@ mod aggregates;
 mod as_of;
 mod ast;
 mod barriers;
+mod computed_lists;
 mod constants;
 mod context;
 mod correlated_subqueries;

@@ -12,6 +12,7 @@ use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRul
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
+use crate::computed_lists::ComputedLists;
 use crate::dependencies::WholeKeysOnly;
 use crate::guarded_calls::GuardedCalls;
 use crate::typing::has_node;
@@ -41,6 +42,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
         }
     }
     rules.push(Arc::new(UniqueSortKeys));
+    rules.push(Arc::new(ComputedLists));
     rules
 }
 

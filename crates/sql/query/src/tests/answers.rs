@@ -365,6 +365,19 @@ fn a_failing_constant_is_an_error_without_rows_unless_a_condition_excludes_it() 
 }
 
 #[test]
+fn the_items_of_a_list_are_computed_for_each_row() {
+    let item = "CASE WHEN b = 'x' THEN -7 ELSE a END";
+    for (query, expected) in [
+        (format!("SELECT a FROM t WHERE a + 0 IN ({item}, -1, -2, -3)"), vec!["2"]),
+        (format!("SELECT a FROM t WHERE a NOT IN ({item}, -1, -2, -3)"), vec!["1"]),
+        (format!("SELECT 2 IN (-1, {item}) FROM t"), vec!["false", "true", "NULL"]),
+        (format!("SELECT a FROM (SELECT a, {item} AS i FROM t) s WHERE 2 IN (i, -1)"), vec!["2"]),
+    ] {
+        assert_eq!(rows(&query), expected, "{query}");
+    }
+}
+
+#[test]
 fn subqueries_and_joins_in_conditions() {
     let matched = "SELECT a FROM (VALUES (1), (2)) t(a) WHERE EXISTS (SELECT sum(b) FROM (VALUES (1)) u(b) WHERE b = a) ORDER BY a";
     assert_eq!(rows(matched), ["1", "2"]);
