@@ -118,7 +118,9 @@ fn for_code(code: KafkaCode) -> Option<&'static str> {
         // NON_EMPTY_GROUP, UNKNOWN_MEMBER_ID, REBALANCE_IN_PROGRESS, ILLEGAL_GENERATION.
         KafkaCode(68 | 25 | 27 | 22) => Some("stop the group's members first: `daybook group describe` shows them"),
         // MESSAGE_TOO_LARGE.
-        KafkaCode(10) => Some("send smaller batches (--batch-bytes), or raise the topic's max.message.bytes"),
+        KafkaCode(10) => Some(
+            "send smaller batches (--batch-bytes); if the limit is one of bytes, you can also raise the topic's max.message.bytes",
+        ),
         _ => None,
     }
 }
