@@ -8,43 +8,24 @@ use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::{ColumnarValue, Expr, LogicalPlan, Signature, Volatility};
-use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
+use datafusion::logical_expr::{ColumnarValue, Expr, Signature, Volatility};
 
 use crate::functions::Function;
+use crate::node_rule::{NodeRule, rewrite_matching};
 
 const PER_ROW: &str = "daybook_per_row";
 
 /// Must run last, because other rules replace columns by expressions and make lists of comparisons.
-#[derive(Debug)]
-pub(crate) struct ComputedLists;
+pub(crate) const COMPUTED_LISTS: NodeRule = NodeRule("computed_lists", |node| {
+    let is_computed = |part: &Expr| matches!(part, Expr::InList(own) if item_to_wrap(&own.list).is_some());
+    rewrite_matching(node, &is_computed, &|value| value.transform_down(wrap_item))
+});
 
-impl OptimizerRule for ComputedLists {
-    fn name(&self) -> &str {
-        "computed_lists"
-    }
-
-    fn apply_order(&self) -> Option<ApplyOrder> {
-        Some(ApplyOrder::TopDown)
-    }
-
-    fn rewrite(&self, plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        let names = NamePreserver::new(&plan);
-        plan.map_expressions(|value| {
-            if !value.exists(|part| Ok(matches!(part, Expr::InList(own) if item_to_wrap(&own.list).is_some())))? {
-                return Ok(Transformed::no(value));
-            }
-            let name = names.save(&value);
-            let marked = value.transform_down(|mut part| {
-                let Expr::InList(own) = &mut part else { return Ok(Transformed::no(part)) };
-                let Some(at) = item_to_wrap(&own.list) else { return Ok(Transformed::no(part)) };
-                own.list[at] = per_row(take(&mut own.list[at]));
-                Ok(Transformed::yes(part))
-            })?;
-            Ok(marked.update_data(|value| name.restore(value)))
-        })
-    }
+fn wrap_item(mut part: Expr) -> Result<Transformed<Expr>> {
+    let Expr::InList(own) = &mut part else { return Ok(Transformed::no(part)) };
+    let Some(at) = item_to_wrap(&own.list) else { return Ok(Transformed::no(part)) };
+    own.list[at] = per_row(take(&mut own.list[at]));
+    Ok(Transformed::yes(part))
 }
 
 /// The first item that depends on the row, unless some item is certain to be an array.

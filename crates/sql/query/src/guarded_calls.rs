@@ -9,11 +9,11 @@ use datafusion::arrow::datatypes::DECIMAL128_MAX_PRECISION;
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{conjunction, merge_schema, split_binary};
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator, case, lit};
-use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
+use datafusion::logical_expr::{Expr, ExprSchemable, Operator, case, lit};
 use daybook_value::NUMERIC;
+
+use crate::node_rule::{NodeRule, rewrite_matching};
 
 /// Each of these returns NULL if its first argument is NULL.
 const FALLIBLE: &[&str] = &[
@@ -63,33 +63,16 @@ const GUARDS_MAX: usize = 16;
 const GUARD_PARTS_MAX: usize = 200;
 
 /// Must run after filters are merged, and before common subexpressions are moved out of their conditions.
-#[derive(Debug)]
-pub(crate) struct GuardedCalls;
-
-impl OptimizerRule for GuardedCalls {
-    fn name(&self) -> &str {
-        "guarded_calls"
-    }
-
-    fn apply_order(&self) -> Option<ApplyOrder> {
-        Some(ApplyOrder::TopDown)
-    }
-
-    fn rewrite(&self, plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        let (names, schema) = (NamePreserver::new(&plan), merge_schema(&plan.inputs()));
-        plan.map_expressions(|expr| {
-            if !has(&expr, &|part| is_fallible(part, &schema)) {
-                return Ok(Transformed::no(expr));
-            }
-            // As in PostgreSQL, this fails even in a branch that no row takes.
-            if has(&expr, &divides_constant_by_zero) {
-                return Err(ArrowError::DivideByZero.into());
-            }
-            let name = names.save(&expr);
-            Ok(guard(expr, &[], &schema)?.update_data(|expr| name.restore(expr)))
-        })
-    }
-}
+pub(crate) const GUARDED_CALLS: NodeRule = NodeRule("guarded_calls", |node| {
+    let schema = merge_schema(&node.inputs());
+    rewrite_matching(node, &|part| is_fallible(part, &schema), &|expr| {
+        // As in PostgreSQL, this fails even in a branch that no row takes.
+        if has(&expr, &divides_constant_by_zero) {
+            return Err(ArrowError::DivideByZero.into());
+        }
+        guard(expr, &[], &schema)
+    })
+});
 
 /// The value of `expr` matters only in rows for which all of `outer` are true.
 fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Expr>> {
@@ -183,8 +166,9 @@ fn is_fallible(expr: &Expr, schema: &DFSchema) -> bool {
 }
 
 fn divides_constant_by_zero(expr: &Expr) -> bool {
-    matches!(expr, Expr::ScalarFunction(call) if call.name() == "divided"
-&& matches!(&call.args[..], [Expr::Literal(value, _), Expr::Literal(divisor, _), _] if !value.is_null() && divisor.to_string() == "0"))
+    let Expr::ScalarFunction(call) = expr else { return false };
+    let [Expr::Literal(value, _), Expr::Literal(divisor, _), _] = &call.args[..] else { return false };
+    call.name() == "divided" && !value.is_null() && divisor.to_string() == "0"
 }
 
 fn cannot_be_copied(expr: &Expr) -> bool {

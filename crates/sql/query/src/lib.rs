@@ -23,6 +23,7 @@ mod in_subqueries;
 mod late_projections;
 mod names;
 mod nested_keys;
+mod node_rule;
 mod operator_chains;
 mod operators;
 mod optimizer;

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{JoinType, NullEquality, Result};
-use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, ExprSchemable, FetchType, LogicalPlan, SkipType};
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
-use crate::computed_lists::ComputedLists;
+use crate::computed_lists::COMPUTED_LISTS;
 use crate::dependencies::WholeKeysOnly;
-use crate::guarded_calls::GuardedCalls;
+use crate::guarded_calls::GUARDED_CALLS;
+use crate::node_rule::{NodeRule, rewrite_matching};
 use crate::typing::has_node;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
@@ -31,7 +31,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
                 rules.push(Arc::new(Restricted { rule, skips: repeats_a_window_call }))
             }
             "single_distinct_aggregation_to_group_by" => {
-                rules.push(Arc::new(GuardedCalls));
+                rules.push(Arc::new(GUARDED_CALLS));
                 rules.push(Arc::new(Restricted { rule, skips: has_narrow_sum }));
             }
             "replace_distinct_aggregate" | "eliminate_join" | "eliminate_duplicated_expr" | "optimize_projections" => {
@@ -41,8 +41,8 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
             _ => rules.push(rule),
         }
     }
-    rules.push(Arc::new(UniqueSortKeys));
-    rules.push(Arc::new(ComputedLists));
+    rules.push(Arc::new(UNIQUE_SORT_KEYS));
+    rules.push(Arc::new(COMPUTED_LISTS));
     rules
 }
 
@@ -112,36 +112,18 @@ fn has_narrow_sum(plan: &LogicalPlan) -> bool {
 }
 
 /// Sort keys can become equal when they are simplified. `first_value`, with which `DISTINCT ON` is computed, would panic.
-#[derive(Debug)]
-struct UniqueSortKeys;
+const UNIQUE_SORT_KEYS: NodeRule = NodeRule("unique_sort_keys", |node| {
+    let is_sorted = |part: &Expr| matches!(part, Expr::AggregateFunction(call) if call.params.order_by.len() > 1);
+    rewrite_matching(node, &is_sorted, &|value| value.transform_down(without_repeated_keys))
+});
 
-impl OptimizerRule for UniqueSortKeys {
-    fn name(&self) -> &str {
-        "unique_sort_keys"
-    }
-
-    fn apply_order(&self) -> Option<ApplyOrder> {
-        Some(ApplyOrder::TopDown)
-    }
-
-    fn rewrite(&self, plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        if !matches!(plan, LogicalPlan::Aggregate(_)) {
-            return Ok(Transformed::no(plan));
-        }
-        let names = NamePreserver::new(&plan);
-        plan.map_expressions(|value| {
-            let name = names.save(&value);
-            let unique = value.transform_down(|mut part| {
-                let Expr::AggregateFunction(call) = &mut part else { return Ok(Transformed::no(part)) };
-                let (keys, mut seen) = (&mut call.params.order_by, HashSet::new());
-                let before = keys.len();
-                keys.retain(|key| seen.insert(key.expr.clone().unalias()));
-                let has_changed = keys.len() < before;
-                Ok(Transformed::new_transformed(part, has_changed))
-            })?;
-            Ok(unique.update_data(|value| name.restore(value)))
-        })
-    }
+fn without_repeated_keys(mut part: Expr) -> Result<Transformed<Expr>> {
+    let Expr::AggregateFunction(call) = &mut part else { return Ok(Transformed::no(part)) };
+    let (keys, mut seen) = (&mut call.params.order_by, HashSet::new());
+    let before = keys.len();
+    keys.retain(|key| seen.insert(key.expr.clone().unalias()));
+    let has_changed = keys.len() < before;
+    Ok(Transformed::new_transformed(part, has_changed))
 }
 
 #[derive(Debug)]
