@@ -130,6 +130,22 @@ def stale_record(clients):
 
 
 @scenario
+def many_streams(clients):
+    """The default batches of librdkafka stay below the limit of 25,000 streams. A larger batch is refused as a whole."""
+    def send(topic, settings):
+        clients.create(topic, **{"daybook.streams": "true"})
+        producer, errors = ck.Producer(clients._config | {"linger.ms": 30_000} | settings), []
+        producer.list_topics(topic, PATIENCE_S)
+        for number in range(26_000):
+            producer.produce(topic, b"", str(number), partition=0, on_delivery=lambda error, _: errors.append(error and error.code()))
+        equal(0, producer.flush(PATIENCE_S), "records without an answer")
+        return set(errors)
+
+    equal({None}, send(clients.category, {}), "errors with the default batch size")
+    equal({ck.KafkaError.MSG_SIZE_TOO_LARGE}, send(f"{clients.category}large", {"batch.num.messages": 26_000}), "errors of one batch")
+
+
+@scenario
 def event_to_kafka(clients):
     """An event is a record of its category's topic: the stream is the key, the data the value, the rest headers."""
     stream, other = f"{clients.category}-1", f"{clients.category}-2"
