@@ -1,4 +1,4 @@
-//! Reports the error of a constant in the select list, such as `0 / 0.00`, even if the query has no rows.
+//! Reports the error of a constant, such as `0 / 0.00`, even if no row reaches it.
 //!
 //! PostgreSQL computes constants while it plans. DataFusion does too, but leaves a failing one for the first row.
 
@@ -13,41 +13,36 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
 use datafusion::physical_expr::create_physical_expr;
 
-/// Evaluates the constants that remain in the select list of an optimized plan, except those that a condition may exclude.
+use crate::walk_plan::visit_plan_expressions;
+
+/// Evaluates the constants that remain in an optimized plan and its subqueries, except those that a condition may exclude.
 pub(crate) fn check(plan: &LogicalPlan, props: &ExecutionProps) -> Result<()> {
-    let values = match plan {
-        LogicalPlan::Projection(projection) => &projection.expr,
-        LogicalPlan::Sort(sort) => return check(&sort.input, props),
-        LogicalPlan::Limit(limit) => return check(&limit.input, props),
-        _ => return Ok(()),
-    };
-    for value in values {
-        value.apply(|part| {
-            if !is_unconditional(part) {
-                return Ok(TreeNodeRecursion::Jump);
-            }
-            let mut has_only_literals = !matches!(part, Expr::Alias(_));
-            part.apply_children(|operand| {
-                has_only_literals &= matches!(operand, Expr::Literal(..));
-                Ok(TreeNodeRecursion::Continue)
-            })?;
-            if has_only_literals {
-                evaluate(part, props)?;
-            }
+    visit_plan_expressions(plan, &mut |_, part| {
+        if part.short_circuits() && !is_and_or(part) {
+            return Ok(TreeNodeRecursion::Jump);
+        }
+        let mut has_only_literals = is_immutable_operation(part);
+        part.apply_children(|operand| {
+            has_only_literals &= matches!(operand, Expr::Literal(..));
             Ok(TreeNodeRecursion::Continue)
         })?;
-    }
-    Ok(())
+        if has_only_literals {
+            evaluate(part, props)?;
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })
+    .map(drop)
 }
 
-/// Whether this is an immutable operation that always evaluates all its operands.
-fn is_unconditional(part: &Expr) -> bool {
+/// AND and OR exclude no constant: the optimizer has already removed those that a constant operand decides.
+fn is_and_or(part: &Expr) -> bool {
+    matches!(part, Expr::BinaryExpr(_))
+}
+
+fn is_immutable_operation(part: &Expr) -> bool {
     match part {
-        Expr::Alias(_) | Expr::Cast(_) | Expr::Negative(_) => true,
-        Expr::BinaryExpr(_) => !part.short_circuits(),
-        Expr::ScalarFunction(call) => {
-            !part.short_circuits() && call.func.signature().volatility == Volatility::Immutable
-        }
+        Expr::Cast(_) | Expr::Negative(_) | Expr::BinaryExpr(_) => true,
+        Expr::ScalarFunction(call) => call.func.signature().volatility == Volatility::Immutable,
         _ => false,
     }
 }

@@ -354,10 +354,21 @@ fn constants_take_the_type_of_the_other_operand() {
 
 #[test]
 fn a_failing_constant_is_an_error_without_rows_unless_a_condition_excludes_it() {
-    check(&[("CASE WHEN a > 5 THEN 0 / 0.00 END, coalesce(1, 1 / 0) FROM t WHERE a = 1", "NULL|1")]);
+    check(&[
+        ("CASE WHEN a > 5 THEN 0 / 0.00 END, coalesce(1, 1 / 0) FROM t WHERE a = 1", "NULL|1"),
+        ("a FROM t WHERE a = 1 AND (true OR 0 / 0.00 > 1)", "1"),
+        ("a FROM (SELECT a, 0 / 0.00 AS unused FROM t) s WHERE a = 1", "1"),
+    ]);
     for (value, sqlstate) in [("0 / 0.00", "22012"), ("a + (1 % 0.0)", "22012"), ("2147483647 + 1", "22003")] {
-        for tail in ["", "ORDER BY a LIMIT 1"] {
-            let query = format!("SELECT a, {value} FROM t WHERE a > 5 {tail}");
+        for query in [
+            format!("SELECT a, {value} FROM t WHERE a > 5"),
+            format!("SELECT a, {value} FROM t WHERE a > 5 ORDER BY a LIMIT 1"),
+            format!("SELECT a FROM t WHERE a > 5 AND a < {value}"),
+            format!("SELECT sum({value}) FROM t WHERE a > 5"),
+            format!("SELECT a FROM t WHERE a > 5 ORDER BY a + {value}"),
+            format!("SELECT a FROM t WHERE a IN (SELECT {value} FROM t WHERE a > 5)"),
+            format!("SELECT a FROM t UNION ALL SELECT {value} FROM t WHERE a > 5"),
+        ] {
             let error = rows_in(&context("UTC"), &query).expect_err(&query);
             assert_eq!(error.sqlstate.to_string(), sqlstate, "{query}");
         }
