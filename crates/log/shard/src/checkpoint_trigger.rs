@@ -23,6 +23,9 @@ const WAL_GROWTH_MAX: u64 = 3;
 const FLUSHED_WAL_GROWTH_MAX: u64 = 16;
 /// An entry is synced after one to two of these intervals, unless a checkpoint has made it durable.
 const SYNC_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval while the next checkpoint is due before the running one has ended. A sync would then write the same records
+/// as the checkpoints, so that both would take twice as long.
+const BACKLOG_SYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// For a member that is catching up, the log may grow to this multiple of `log_keep_bytes`.
 const LOG_KEEP_FACTOR_MAX: u64 = 4;
 
@@ -78,7 +81,9 @@ impl CheckpointTrigger {
 
     /// Limits the age of the entries that a power failure can lose with `wal.sync=os`.
     pub fn sync_old_entries(&mut self, checkpoint: Lsn, now: Instant) {
-        if now >= self.aging.1 + SYNC_INTERVAL {
+        let has_backlog =
+            self.is_requested && self.wal.bytes_after(checkpoint) / 2 >= self.options.checkpoint_wal_bytes;
+        if now >= self.aging.1 + if has_backlog { BACKLOG_SYNC_INTERVAL } else { SYNC_INTERVAL } {
             if self.aging.0 > self.wal.durable().max(Some(checkpoint)) {
                 self.wal.sync_in_background();
             }
