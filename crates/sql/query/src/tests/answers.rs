@@ -365,7 +365,7 @@ fn a_failing_constant_is_an_error_without_rows_unless_a_condition_excludes_it() 
             format!("SELECT a, {value} FROM t WHERE a > 5 ORDER BY a LIMIT 1"),
             format!("SELECT a FROM t WHERE a > 5 AND a < {value}"),
             format!("SELECT sum({value}) FROM t WHERE a > 5"),
-            format!("SELECT a FROM t WHERE a > 5 ORDER BY a + {value}"),
+            format!("SELECT a FROM t WHERE a > 5 ORDER BY a + ({value})"),
             format!("SELECT a FROM t WHERE a IN (SELECT {value} FROM t WHERE a > 5)"),
             format!("SELECT a FROM t UNION ALL SELECT {value} FROM t WHERE a > 5"),
         ] {
