@@ -268,7 +268,9 @@ class Generator:
                 keys = list(dict(self.column(scope) for _ in keys).items())
                 items = [(normalized(*key), key[1]) for key in keys] + [items[-1], (f"grouping({keys[0][0]})", "int")]
             source += " GROUP BY " + form.format(", ".join(key for key, _ in keys))
-        return items, source + (f" HAVING {self.value('bool', items, 1)}" if self.chance(0.2) else "")
+        # PostgreSQL merges `(a AND b) AND c` into one list, and then does not find the group key `a AND b` in it.
+        operands = [(f"coalesce({value})" if kind == "bool" and re.search(" (AND|OR) ", value) else value, kind) for value, kind in items]
+        return items, source + (f" HAVING {self.value('bool', operands, 1)}" if self.chance(0.2) else "")
 
     def windowed(self, _):
         table, scope = self.table()
