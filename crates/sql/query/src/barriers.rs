@@ -3,6 +3,9 @@
 //! - Above an `OFFSET`. An outer sort would be moved below it, so that other rows are skipped, or too few are kept.
 //! - Above an input that an outer join extends with NULLs. A column that is constant before the join would count as
 //!   constant after it, and sorts by it would be omitted.
+//! - Above a window with `min`, `max` or `count`. Their results would count as sorted, regardless of NULLs, partitions and the
+//!   direction of a moving frame.
+//! - Below `x OR NULL` and `x AND NULL`. They would count as sorted if `x` is, although some of its values become NULL.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,12 +14,16 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{JoinType, Result, Statistics};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::SetMonotonicity;
+use datafusion::physical_expr::expressions::{BinaryExpr, Literal};
+use datafusion::physical_expr::window::{PlainAggregateWindowExpr, SlidingAggregateWindowExpr};
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::execution_plan::{ChildrenPropertiesMode, ReplaceChildrenOptions};
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec};
 use datafusion::physical_plan::limit::GlobalLimitExec;
 use datafusion::physical_plan::statistics::{ChildStats, StatisticsArgs};
+use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -36,29 +43,63 @@ impl PhysicalOptimizerRule for AddBarriers {
 
     fn optimize(&self, plan: Plan, _: &ConfigOptions) -> Result<Plan> {
         let added = plan.transform_up(|node| {
-            if node.downcast_ref::<GlobalLimitExec>().is_some_and(|limit| limit.skip() > 0) {
-                return Ok(Transformed::yes(barrier(node, Values::Known)));
+            let node = hide_inputs(node)?;
+            if node.data.downcast_ref::<GlobalLimitExec>().is_some_and(|limit| limit.skip() > 0) {
+                Ok(Transformed::yes(barrier(node.data, Values::Known)))
+            } else if claims_sorted_results(&node.data) {
+                Ok(Transformed::yes(barrier(node.data, Values::Hidden)))
+            } else {
+                Ok(node)
             }
-            let by_hash = node.downcast_ref::<HashJoinExec>().map(HashJoinExec::join_type);
-            let sides = match by_hash
-                .or_else(|| node.downcast_ref::<NestedLoopJoinExec>().map(NestedLoopJoinExec::join_type))
-            {
-                Some(JoinType::Left) => 1..2,
-                Some(JoinType::Right) => 0..1,
-                Some(JoinType::Full) => 0..2,
-                _ => return Ok(Transformed::no(node)),
-            };
-            let mut inputs: Vec<Plan> = node.children().into_iter().cloned().collect();
-            for input in &mut inputs[sides] {
-                if !input.properties().equivalence_properties().eq_group().is_empty() {
-                    *input = barrier(Arc::clone(input), Values::Hidden);
-                }
-            }
-            node.replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute))
-                .map(Transformed::yes)
         });
         Ok(added?.data)
     }
+}
+
+/// Adds the barriers that belong below `node`.
+fn hide_inputs(node: Plan) -> Result<Transformed<Plan>> {
+    let by_hash = node.downcast_ref::<HashJoinExec>().map(HashJoinExec::join_type);
+    let extended =
+        match by_hash.or_else(|| node.downcast_ref::<NestedLoopJoinExec>().map(NestedLoopJoinExec::join_type)) {
+            Some(JoinType::Left) => 1..2,
+            Some(JoinType::Right) => 0..1,
+            Some(JoinType::Full) => 0..2,
+            _ => 0..0,
+        };
+    let mut hides_all = false;
+    node.apply_expressions(&mut |value| {
+        hides_all |= value.exists(|part| Ok(is_logic_with_null(part)))?;
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    if extended.is_empty() && !hides_all {
+        return Ok(Transformed::no(node));
+    }
+    let inputs = node.children().into_iter().enumerate().map(|(at, input)| {
+        let has_equalities = !input.properties().equivalence_properties().eq_group().is_empty();
+        let input = Arc::clone(input);
+        if hides_all || extended.contains(&at) && has_equalities { barrier(input, Values::Hidden) } else { input }
+    });
+    let inputs = inputs.collect();
+    node.replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute)).map(Transformed::yes)
+}
+
+fn is_logic_with_null(part: &Arc<dyn PhysicalExpr>) -> bool {
+    let is_null =
+        |operand: &&Arc<dyn PhysicalExpr>| operand.downcast_ref::<Literal>().is_some_and(|own| own.value().is_null());
+    part.downcast_ref::<BinaryExpr>()
+        .is_some_and(|own| own.op().is_logic_operator() && own.children().iter().any(is_null))
+}
+
+fn claims_sorted_results(node: &Plan) -> bool {
+    let bounded = node.downcast_ref::<BoundedWindowAggExec>().map(BoundedWindowAggExec::window_expr);
+    let calls = bounded.or_else(|| node.downcast_ref::<WindowAggExec>().map(WindowAggExec::window_expr));
+    calls.unwrap_or_default().iter().any(|call| {
+        let call = call.as_any();
+        let growing = call.downcast_ref::<PlainAggregateWindowExpr>().map(PlainAggregateWindowExpr::get_aggregate_expr);
+        let moving =
+            call.downcast_ref::<SlidingAggregateWindowExpr>().map(SlidingAggregateWindowExpr::get_aggregate_expr);
+        growing.or(moving).is_some_and(|aggregate| aggregate.set_monotonicity() != SetMonotonicity::NotMonotonic)
+    })
 }
 
 /// Whether the nodes above a barrier can use the order, the constants and the statistics of its input.

@@ -376,6 +376,31 @@ fn a_failing_constant_is_an_error_without_rows_unless_a_condition_excludes_it() 
 }
 
 #[test]
+fn the_results_of_a_window_are_sorted_like_any_other_value() {
+    let from = "FROM (VALUES (1, NULL), (2, 5), (3, 4), (4, 9)) s(a, b) ORDER BY 1";
+    check(&[
+        (&format!("max(b) OVER (ORDER BY a) {from}"), "5;5;9;NULL"),
+        (&format!("min(b) OVER (ORDER BY a) {from} DESC NULLS LAST"), "5;4;4;NULL"),
+        (&format!("max(a) OVER (ORDER BY a DESC ROWS 1 PRECEDING) {from}"), "2;3;4;4"),
+        (&format!("min(a) OVER (ORDER BY a ROWS 1 PRECEDING) {from} DESC NULLS LAST LIMIT 1"), "3"),
+        (
+            &format!("max(b) OVER (ORDER BY a ROWS BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWING) {from} DESC"),
+            "NULL;9;9;9",
+        ),
+    ]);
+}
+
+#[test]
+fn logic_with_null_does_not_keep_the_order_of_its_operand() {
+    let from = "FROM (SELECT a FROM t ORDER BY a LIMIT 9) s";
+    check(&[
+        (&format!("a > 1 OR NULL {from} ORDER BY 1"), "true;NULL;NULL"),
+        (&format!("a {from} ORDER BY a > 1 OR NULL LIMIT 1"), "2"),
+        (&format!("a < 2 AND NULL {from} ORDER BY 1 DESC NULLS LAST"), "false;NULL;NULL"),
+    ]);
+}
+
+#[test]
 fn the_items_of_a_list_are_computed_for_each_row() {
     let item = "CASE WHEN b = 'x' THEN -7 ELSE a END";
     for (query, expected) in [
