@@ -323,4 +323,8 @@ class Generator:
             text = self.fill(self.pick(TEMPLATES[self.pick(KINDS + ["bool"] * 3)]), scope, -1)
             return Query(f"SELECT {scope[0][0]}, {text} AS c0 FROM {table}", "NULL::" not in text)
         text, kinds = self.select(1)
-        return Query(text + (f" ORDER BY 1{self.direction()}" if kinds[0] not in NORMALIZED and self.chance(0.3) else ""), False)
+        if kinds[0] not in NORMALIZED and self.chance(0.3):
+            # The choice of the key uses no random number, so that the recorded seeds still give their queries.
+            keys = [at for at, kind in enumerate(kinds, 1) if kind not in NORMALIZED]
+            text += f" ORDER BY {keys[len(text) % len(keys)]}{self.direction()}"
+        return Query(text, False)
