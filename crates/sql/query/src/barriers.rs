@@ -1,6 +1,8 @@
 //! Barriers in a physical plan, at the places where DataFusion would move or omit a sort and so change the result:
 //!
 //! - Above an `OFFSET`. An outer sort would be moved below it, so that other rows are skipped, or too few are kept.
+//! - Above a sort with a `LIMIT`. If its rows are also in the order of an outer sort, it would get the keys of that sort, which
+//!   can keep other rows.
 //! - Above an input that an outer join extends with NULLs. A column that is constant before the join would count as
 //!   constant after it, and sorts by it would be omitted.
 //! - Above a window with `min`, `max` or `count`. Their results would count as sorted, regardless of NULLs, partitions and the
@@ -22,6 +24,7 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::execution_plan::{ChildrenPropertiesMode, ReplaceChildrenOptions};
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec};
 use datafusion::physical_plan::limit::GlobalLimitExec;
+use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::statistics::{ChildStats, StatisticsArgs};
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
@@ -44,7 +47,7 @@ impl PhysicalOptimizerRule for AddBarriers {
     fn optimize(&self, plan: Plan, _: &ConfigOptions) -> Result<Plan> {
         let added = plan.transform_up(|node| {
             let node = hide_inputs(node)?;
-            if node.data.downcast_ref::<GlobalLimitExec>().is_some_and(|limit| limit.skip() > 0) {
+            if selects_by_position(&node.data) {
                 Ok(Transformed::yes(barrier(node.data, Values::Known)))
             } else if claims_sorted_results(&node.data) {
                 Ok(Transformed::yes(barrier(node.data, Values::Hidden)))
@@ -88,6 +91,11 @@ fn is_logic_with_null(part: &Arc<dyn PhysicalExpr>) -> bool {
         |operand: &&Arc<dyn PhysicalExpr>| operand.downcast_ref::<Literal>().is_some_and(|own| own.value().is_null());
     part.downcast_ref::<BinaryExpr>()
         .is_some_and(|own| own.op().is_logic_operator() && own.children().iter().any(is_null))
+}
+
+fn selects_by_position(node: &Plan) -> bool {
+    node.downcast_ref::<GlobalLimitExec>().is_some_and(|limit| limit.skip() > 0)
+        || node.downcast_ref::<SortExec>().is_some_and(|sort| sort.fetch().is_some())
 }
 
 fn claims_sorted_results(node: &Plan) -> bool {

@@ -401,6 +401,12 @@ fn logic_with_null_does_not_keep_the_order_of_its_operand() {
 }
 
 #[test]
+fn an_outer_sort_does_not_change_which_rows_a_limit_keeps() {
+    let limited = "(SELECT * FROM (VALUES (5), (4), (3), (2), (1)) v(a) ORDER BY a LIMIT 1) s";
+    check(&[(&format!("a FROM {limited} ORDER BY a > 9"), "1")]);
+}
+
+#[test]
 fn the_items_of_a_list_are_computed_for_each_row() {
     let item = "CASE WHEN b = 'x' THEN -7 ELSE a END";
     for (query, expected) in [
