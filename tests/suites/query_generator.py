@@ -324,7 +324,7 @@ class Generator:
             return Query(f"SELECT {scope[0][0]}, {text} AS c0 FROM {table}", "NULL::" not in text)
         text, kinds = self.select(1)
         if kinds[0] not in NORMALIZED and self.chance(0.3):
-            # The choice of the key uses no random number, so that the recorded seeds still give their queries.
+            # The choice of the key uses no random number, so that the recorded seeds still give the rest of their queries.
             keys = [at for at, kind in enumerate(kinds, 1) if kind not in NORMALIZED]
             text += f" ORDER BY {keys[len(text) % len(keys)]}{self.direction()}"
         return Query(text, False)
