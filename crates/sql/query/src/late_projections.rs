@@ -9,6 +9,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::limit::GlobalLimitExec;
 
 type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
@@ -39,7 +40,7 @@ impl PhysicalOptimizerRule for LateProjections {
 fn filtered_widths(plan: &Arc<dyn ExecutionPlan>) -> Result<Vec<usize>> {
     let mut widths = Vec::new();
     plan.apply(|node| {
-        if node.downcast_ref::<FilterExec>().is_some() || node.fetch().is_some() {
+        if node.is::<FilterExec>() || node.is::<GlobalLimitExec>() || node.fetch().is_some() {
             widths.extend(node.children().iter().map(|input| input.schema().fields().len()));
         }
         Ok(TreeNodeRecursion::Continue)

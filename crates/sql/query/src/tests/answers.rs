@@ -403,7 +403,39 @@ fn logic_with_null_does_not_keep_the_order_of_its_operand() {
 #[test]
 fn an_outer_sort_does_not_change_which_rows_a_limit_keeps() {
     let limited = "(SELECT * FROM (VALUES (5), (4), (3), (2), (1)) v(a) ORDER BY a LIMIT 1) s";
-    check(&[(&format!("a FROM {limited} ORDER BY a > 9"), "1")]);
+    check(&[
+        (&format!("a FROM {limited} ORDER BY a > 9"), "1"),
+        (&format!("a, ARRAY[1] FROM {limited} ORDER BY 2"), "1|{1}"),
+    ]);
+}
+
+#[test]
+fn a_join_of_sorted_inputs_is_sorted_again() {
+    let left = "(SELECT * FROM (VALUES (1), (2)) v(k) ORDER BY k LIMIT 9) l";
+    let right = "(SELECT * FROM (VALUES (0, 2), (0, 1), (5, 1)) v(a, k) ORDER BY a, k DESC LIMIT 9) r";
+    let ties = "(SELECT * FROM (VALUES (0, 1), (0, 1), (5, 1)) v(a, k) ORDER BY a LIMIT 9) r";
+    check(&[
+        (&format!("r.a, l.k FROM {left} JOIN {right} ON l.k = r.k ORDER BY 1, 2"), "0|1;0|2;5|1"),
+        (&format!("r.a, l.k FROM {left} JOIN {ties} ON l.k * 0 + 1 = r.k ORDER BY 1, 2 LIMIT 2"), "0|1;0|1"),
+    ]);
+}
+
+#[test]
+fn an_expression_of_a_sorted_column_is_sorted_again() {
+    let sorted = |rows| format!("FROM (SELECT * FROM (VALUES {rows}) v(a) ORDER BY a LIMIT 9) s");
+    let times = sorted("(timestamp '2024-01-01 23:00'), ('2024-01-02 01:00'), ('2024-01-02 23:00')");
+    let floats = sorted("(1::float8), (2), ('NaN')");
+    check(&[
+        (&format!("a::time {times} ORDER BY 1"), "01:00:00;23:00:00;23:00:00"),
+        (&format!("count(*) {times} GROUP BY a::time ORDER BY 1"), "1;2"),
+        (&format!("-a {floats} ORDER BY 1 DESC NULLS LAST"), "NaN;-1;-2"),
+    ]);
+}
+
+#[test]
+fn nothing_is_computed_for_the_rows_that_an_offset_skips() {
+    let skipped = "(SELECT * FROM (VALUES (0, 5), (1, 5)) v(a, b) ORDER BY a OFFSET 1) s";
+    check(&[(&format!("b / a FROM {skipped}"), "5"), (&format!("b / a FROM {skipped} ORDER BY 1"), "5")]);
 }
 
 #[test]
