@@ -31,6 +31,7 @@ mod provider;
 mod revisions;
 mod rewrite;
 mod settings;
+mod sorted_limits;
 mod sqlstate;
 mod subquery_order;
 mod time_casts;

@@ -54,7 +54,9 @@ pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Syn
     // This omits rows that `lag` with a negative offset reads.
     rules.retain(|rule| rule.name() != "LimitPushPastWindows");
     let joins = rules.iter().position(|rule| rule.name() == "join_selection");
-    rules.insert(joins.map_or(0, |at| at + 1), Arc::new(crate::barriers::AddBarriers));
+    let after_joins = joins.map_or(0, |at| at + 1);
+    rules.insert(after_joins, Arc::new(crate::barriers::AddBarriers));
+    rules.insert(after_joins, Arc::new(crate::sorted_limits::LimitsBelowProjections));
     rules.into_iter().map(crate::late_projections::restrict).collect()
 }
 

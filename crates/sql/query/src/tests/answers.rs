@@ -439,6 +439,16 @@ fn nothing_is_computed_for_the_rows_that_an_offset_skips() {
 }
 
 #[test]
+fn an_offset_without_a_limit_keeps_its_sort() {
+    let rows = "FROM (VALUES (1, 30), (2, 10), (4, 20)) v(a, b) ORDER BY b";
+    check(&[
+        (&format!("sum(a) FROM (SELECT * {rows} OFFSET 1) s"), "5"),
+        (&format!("a FROM (SELECT * {rows} OFFSET 1) s ORDER BY a"), "1;4"),
+        (&format!("(SELECT a {rows} OFFSET 2)"), "1"),
+    ]);
+}
+
+#[test]
 fn the_items_of_a_list_are_computed_for_each_row() {
     let item = "CASE WHEN b = 'x' THEN -7 ELSE a END";
     for (query, expected) in [
