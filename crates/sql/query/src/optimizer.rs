@@ -26,6 +26,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
             "eliminate_cross_join" => rules.push(Arc::new(Restricted { rule, skips: has_inner_join_of_nulls })),
             "extract_equijoin_predicate" => rules.push(Arc::new(Restricted { rule, skips: joins_nulls })),
             "eliminate_limit" => rules.push(Arc::new(Restricted { rule, skips: is_barrier })),
+            "eliminate_group_by_constant" => rules.push(Arc::new(Restricted { rule, skips: repeats_a_key_name })),
             "push_down_filter" => rules.push(Arc::new(Restricted { rule, skips: filters_a_total })),
             "common_sub_expression_eliminate" => {
                 rules.push(Arc::new(Restricted { rule, skips: repeats_a_window_call }))
@@ -70,6 +71,13 @@ fn repeats_a_window_call(plan: &LogicalPlan) -> bool {
         }
         (1..calls.len()).any(|at| calls[..at].contains(&calls[at]))
     })
+}
+
+/// A cast has the name of its operand. `at` and `at::date` would be moved into a projection, which needs different names.
+fn repeats_a_key_name(plan: &LogicalPlan) -> bool {
+    let LogicalPlan::Aggregate(aggregate) = plan else { return false };
+    let mut names = HashSet::new();
+    !aggregate.group_expr.iter().all(|key| names.insert(key.schema_name().to_string()))
 }
 
 /// As in PostgreSQL, no condition is moved below `OFFSET 0`. Views with `security_barrier` depend on this.

@@ -449,6 +449,12 @@ fn an_offset_without_a_limit_keeps_its_sort() {
 }
 
 #[test]
+fn a_column_and_its_cast_can_both_be_group_keys() {
+    let times = "(VALUES (timestamp '2024-01-01 23:00'), ('2024-01-01 23:00')) v(at)";
+    check(&[(&format!("at::date, count(*) FROM {times} GROUP BY at, at::date"), "2024-01-01|2")]);
+}
+
+#[test]
 fn the_items_of_a_list_are_computed_for_each_row() {
     let item = "CASE WHEN b = 'x' THEN -7 ELSE a END";
     for (query, expected) in [
