@@ -3,6 +3,7 @@
 //! Such a subquery is computed once for every combination of the outer values that it refers to, and its results are joined to the outer
 //! rows by them.
 
+mod free_columns;
 mod outer;
 
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -17,6 +18,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::decorrelate_lateral_join::DecorrelateLateralJoin;
 use datafusion::optimizer::{OptimizerContext, OptimizerRule};
 
+use free_columns::free_columns;
 use outer::{Outer, Rows, conditions, key};
 
 use crate::walk_plan::{transform_expr, transform_plan};
@@ -258,9 +260,10 @@ fn lateral(join: &Join, number: usize) -> Result<Option<LogicalPlan>> {
 fn references(plan: &LogicalPlan, input: &LogicalPlan) -> (Vec<Column>, usize) {
     let mut columns = Vec::new();
     let mut further = 0;
+    let free = free_columns(plan, &[]);
     for reference in plan.all_out_ref_exprs() {
         match reference {
-            Expr::OuterReferenceColumn(_, column) if input.schema().has_column(&column) => {
+            Expr::OuterReferenceColumn(_, column) if input.schema().has_column(&column) && free.contains(&column) => {
                 if !columns.contains(&column) {
                     columns.push(column);
                 }

@@ -6,6 +6,7 @@ mod errors;
 mod functions;
 mod planning;
 mod queries;
+mod scopes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

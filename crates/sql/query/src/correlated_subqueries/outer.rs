@@ -15,6 +15,7 @@ use datafusion::logical_expr::{
     Union, Unnest, binary_expr, lit,
 };
 
+use super::free_columns::free_columns;
 use crate::walk_plan::transform_expr;
 
 /// The rows that a subquery is computed for.
@@ -56,7 +57,11 @@ impl Outer {
     }
 
     fn is_meant_by(&self, plan: &LogicalPlan) -> bool {
-        plan.all_out_ref_exprs().iter().any(|reference| self.place_of(reference).is_some())
+        self.count_references(plan, &[]) > 0
+    }
+
+    fn count_references(&self, plan: &LogicalPlan, before: &[&DFSchema]) -> usize {
+        free_columns(plan, before).iter().filter(|column| self.columns.contains(column)).count()
     }
 
     fn place_of(&self, expr: &Expr) -> Option<usize> {
@@ -221,8 +226,14 @@ impl Outer {
         let join_with = |left: LogicalPlan, right, condition| {
             LogicalPlanBuilder::from(left).join_on(right, join.join_type, condition)
         };
-        if !self.is_meant_by(&join.right) {
+        let of_right = self.count_references(&join.right, &[join.left.schema()]);
+        if of_right == 0 {
             return join_with(self.with(&join.left)?, (*join.right).clone(), condition)?.build();
+        }
+        if of_right < self.count_references(&join.right, &[]) {
+            return not_impl_err!(
+                "a LATERAL relation refers to a table with the same name as one in an outer query; give one of them another alias"
+            );
         }
         let columns = || self.own().chain(join.schema.columns().into_iter().map(Expr::Column));
         if join.join_type == JoinType::Inner && !self.is_meant_by(&join.left) {

@@ -1,0 +1,26 @@
+//! Names that more than one level of a query has.
+
+use super::{context, rows_in};
+
+/// Each query can read `n`, and gives its rows or its SQLSTATE.
+fn check(table: &[(&str, &str)]) {
+    for (query, wanted) in table {
+        let text = format!("WITH n(id, a) AS (VALUES (1, 1), (2, 3), (3, 2)) {query}");
+        let found =
+            rows_in(&context("UTC"), &text).map_or_else(|error| error.sqlstate.to_owned(), |rows| rows.join(";"));
+        assert_eq!(found, *wanted, "{query}");
+    }
+}
+
+#[test]
+fn a_lateral_relation_reads_the_nearest_table_of_a_name() {
+    check(&[
+        ("SELECT id FROM n WHERE a IN (SELECT u FROM n, generate_series(1, n.a) u WHERE id = 1)", "1"),
+        ("SELECT id FROM n WHERE a > ALL (SELECT u FROM n, LATERAL (SELECT n.a AS u) s WHERE id = 3)", "2"),
+        (
+            "SELECT id FROM n WHERE EXISTS \
+             (SELECT FROM (SELECT * FROM n AS i WHERE i.id = n.a) n, generate_series(3, n.a))",
+            "3",
+        ),
+    ]);
+}
