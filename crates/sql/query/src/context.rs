@@ -159,6 +159,7 @@ impl QueryContext {
         if naming == Naming::LabeledCasts {
             rewrite::label_casts(&mut query);
         }
+        rewrite::arrays_as_calls(&mut query);
         crate::dependencies::hide_from_planner(&mut query);
         let planner = SqlToRel::new_with_options(&provider, parser_options());
         let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());

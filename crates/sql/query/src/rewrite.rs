@@ -30,6 +30,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use crate::walk_ast::{EachRelation, Pass, visit_own_expressions, walk};
 use crate::{SqlError, operator_chains};
+pub(crate) use arrays::arrays_as_calls;
 pub(crate) use cast_labels::label_casts;
 pub(crate) use literals::array_elements;
 pub use parameters::cast_parameters;

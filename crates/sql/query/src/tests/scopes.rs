@@ -24,3 +24,11 @@ fn a_lateral_relation_reads_the_nearest_table_of_a_name() {
         ),
     ]);
 }
+
+#[test]
+fn the_elements_of_an_array_see_the_enclosing_queries() {
+    check(&[
+        (", t AS (SELECT 77 AS a) SELECT ARRAY[(SELECT max(a) FROM t)]", "{77}"),
+        ("SELECT u FROM n, unnest(ARRAY[id, a]) u WHERE id = 2 ORDER BY u", "2;3"),
+    ]);
+}
