@@ -1,5 +1,6 @@
 //! Resolves the column names that the planner would resolve differently from PostgreSQL: columns merged by `USING`,
-//! wildcards over them, and names in `ORDER BY` that are both an input and an output column.
+//! wildcards over them, names in `ORDER BY` that are both an input and an output column, and names that an enclosing query
+//! also has.
 //!
 //! All other names are left to the planner, which also reports unknown and ambiguous ones.
 
@@ -46,7 +47,7 @@ struct Resolver<'a> {
 }
 
 /// The columns of a FROM clause, or of a part of it.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Scope {
     /// In the order of `*`.
     columns: Vec<InputColumn>,
@@ -55,8 +56,11 @@ struct Scope {
     is_partial: bool,
     /// The planner would expand `*` to other columns.
     needs_expansion: bool,
+    /// These are the relations before a LATERAL one. The planner does not prefer them to those of the enclosing query.
+    is_before_lateral: bool,
 }
 
+#[derive(Clone)]
 struct InputColumn {
     name: String,
     value: Expr,
@@ -232,15 +236,26 @@ impl Resolver<'_> {
         walk(node, &mut References { resolver: self, depth: 0 }).break_value().map_or(Ok(()), Err)
     }
 
-    /// The value of the merged column that `name` refers to.
-    fn merged(&self, name: &str) -> Option<Expr> {
-        let scope = self.scopes.iter().rev().find(|scope| scope.is_partial || scope.has(name))?;
-        let column = &scope.columns[scope.position(name)?];
-        (column.origin != Origin::Relation).then(|| column.value.clone())
+    /// The value of the column that `name` refers to, if the planner would not find it.
+    fn resolved(&self, name: &str) -> Result<Option<Expr>, SqlError> {
+        let mut scopes = self.scopes.iter().rev();
+        let Some(scope) = scopes.find(|scope| scope.is_partial || scope.has(name)) else { return Ok(None) };
+        let hides_another = scopes.any(|outer| outer.has(name));
+        match scope.position(name).map(|at| &scope.columns[at]) {
+            Some(column) if column.origin != Origin::Relation || scope.is_before_lateral && hides_another => {
+                Ok(Some(column.value.clone()))
+            }
+            // The planner would take the column of the enclosing query.
+            None if scope.has(name) && hides_another => {
+                Err(SqlError::new("42702", format!("column reference \"{name}\" is ambiguous"))
+                    .with_hint("qualify it with the name of its table"))
+            }
+            _ => Ok(None),
+        }
     }
 }
 
-/// Replaces references to merged columns, and resolves subqueries.
+/// Replaces the names that the planner would resolve differently, and resolves subqueries.
 struct References<'r, 'a> {
     resolver: &'r mut Resolver<'a>,
     depth: usize,
@@ -265,9 +280,12 @@ impl Pass for References<'_, '_> {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         if self.depth == 0
             && let Expr::Identifier(name) = expr
-            && let Some(value) = self.resolver.merged(&folded(name))
         {
-            *expr = value;
+            match self.resolver.resolved(&folded(name)) {
+                Ok(Some(value)) => *expr = value,
+                Ok(None) => {}
+                Err(error) => return ControlFlow::Break(error),
+            }
         }
         ControlFlow::Continue(())
     }

@@ -32,3 +32,11 @@ fn the_elements_of_an_array_see_the_enclosing_queries() {
         ("SELECT u FROM n, unnest(ARRAY[id, a]) u WHERE id = 2 ORDER BY u", "2;3"),
     ]);
 }
+
+#[test]
+fn an_unqualified_name_belongs_to_the_nearest_level_that_has_it() {
+    check(&[
+        ("SELECT (SELECT count(*) FROM n AS i, generate_series(1, a)) FROM n WHERE id = 1", "6"),
+        ("SELECT (SELECT count(*) FROM (SELECT a FROM n AS x, n AS y) s) FROM n", "42702"),
+    ]);
+}

@@ -32,7 +32,7 @@ impl Resolver<'_> {
     pub(super) fn tables(&mut self, select: &mut Select, order: &mut [OrderByExpr]) -> Result<Scope, SqlError> {
         let mut scope = Scope::default();
         for table in &mut select.from {
-            let joined = self.joined(table, &mut scope)?;
+            let joined = self.joined(table, &scope)?;
             scope.append(joined);
         }
         scope.needs_expansion |= count_present_rows(select, order, &scope)?;
@@ -40,11 +40,11 @@ impl Resolver<'_> {
     }
 
     /// `before` has the preceding items of FROM, which a LATERAL relation can refer to.
-    fn joined(&mut self, table: &mut TableWithJoins, before: &mut Scope) -> Result<Scope, SqlError> {
+    fn joined(&mut self, table: &mut TableWithJoins, before: &Scope) -> Result<Scope, SqlError> {
         self.name_subqueries(table);
-        let mut left = self.factor(&mut table.relation, before, &mut Scope::default())?;
+        let mut left = self.factor(&mut table.relation, before, &Scope::default())?;
         for join in &mut table.joins {
-            let right = self.factor(&mut join.relation, before, &mut left)?;
+            let right = self.factor(&mut join.relation, before, &left)?;
             match constraint(&mut join.join_operator) {
                 Some((JoinConstraint::On(condition), _)) => {
                     left.append(right);
@@ -74,7 +74,7 @@ impl Resolver<'_> {
         }
     }
 
-    fn factor(&mut self, factor: &mut TableFactor, before: &mut Scope, left: &mut Scope) -> Result<Scope, SqlError> {
+    fn factor(&mut self, factor: &mut TableFactor, before: &Scope, left: &Scope) -> Result<Scope, SqlError> {
         let columns = match factor {
             TableFactor::Table { name, args: None, .. } => self.table(name)?,
             TableFactor::Derived { lateral: false, subquery, .. } => self.query(subquery, false)?,
@@ -89,7 +89,11 @@ impl Resolver<'_> {
                 }
                 inner.names()
             }
-            _ => self.within(before, &mut |this| this.within(left, &mut |this| this.lateral(factor)))?,
+            _ => {
+                let mut visible = Scope { is_before_lateral: true, ..before.clone() };
+                visible.append(left.clone());
+                self.within(&mut visible, &mut |this| this.lateral(factor))?
+            }
         };
         let Some((qualifier, alias)) = name_of(factor) else {
             return Ok(Scope { is_partial: true, ..Scope::default() });
@@ -101,7 +105,7 @@ impl Resolver<'_> {
         });
         let (columns, is_partial) = (columns.collect(), names.is_none());
         let relations = vec![(qualifier.last().map(folded).unwrap_or_default(), names)];
-        Ok(Scope { columns, relations, is_partial, needs_expansion: false })
+        Ok(Scope { columns, relations, is_partial, ..Scope::default() })
     }
 
     fn table(&self, name: &ObjectName) -> Result<ColumnNames, SqlError> {
