@@ -306,7 +306,7 @@ class Generator:
         table, scope = self.table()
         (key, _), items = self.key(scope), [scope[0], self.item(scope, 1)]
         rest = f"{select_list(items)} FROM {table} ORDER BY {key}{self.direction()}, {scope[0][0]}"
-        text = f"SELECT DISTINCT ON ({key}) {rest}" if self.chance(0.4) else f"SELECT {rest} LIMIT {self.rng.randint(0, 6)} OFFSET {self.pick([0, 0, 2])}"
+        text = f"SELECT DISTINCT ON ({key}) {rest}" if self.chance(0.4) else f"SELECT {rest} LIMIT {self.pick([0, 1, 2, 3, 4, 5, 'ALL'])} OFFSET {self.pick([0, 0, 2])}"
         text, scope = self.derived(text, [kind for _, kind in items])
         if self.chance(0.3):
             text, scope = self.derived(f"SELECT * FROM {text} ORDER BY 1, 2 LIMIT 2 OFFSET {self.pick([0, 1])}", [kind for _, kind in items])
@@ -324,7 +324,8 @@ class Generator:
             return Query(f"SELECT {scope[0][0]}, {text} AS c0 FROM {table}", "NULL::" not in text)
         text, kinds = self.select(1)
         if kinds[0] not in NORMALIZED and self.chance(0.3):
-            # The choice of the key uses no random number, so that the recorded seeds still give the rest of their queries.
+            # The choice of the keys uses no random number, so that the recorded seeds still give the rest of their queries.
             keys = [at for at, kind in enumerate(kinds, 1) if kind not in NORMALIZED]
-            text += f" ORDER BY {keys[len(text) % len(keys)]}{self.direction()}"
+            first, *others = keys[len(text) % len(keys):]
+            text += f" ORDER BY {first}{self.direction()}" + "".join(f", {key}" for key in others)
         return Query(text, False)
