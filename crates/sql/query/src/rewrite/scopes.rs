@@ -56,8 +56,10 @@ struct Scope {
     is_partial: bool,
     /// The planner would expand `*` to other columns.
     needs_expansion: bool,
-    /// These are the relations before a LATERAL one. The planner does not prefer them to those of the enclosing query.
+    /// These are the relations before a LATERAL one. The planner does not prefer them to those of enclosing queries.
     is_before_lateral: bool,
+    /// The aliases of the select list. In HAVING and ORDER BY, the planner prefers them to the columns of enclosing queries.
+    aliases: Vec<String>,
 }
 
 #[derive(Clone)]
@@ -187,6 +189,7 @@ impl Resolver<'_> {
     fn select(&mut self, select: &mut Select, order: &mut [OrderByExpr], is_lateral: bool) -> Result<Scope, SqlError> {
         named_windows::inline(select, order)?;
         let mut scope = self.tables(select, order)?;
+        scope.aliases = select.projection.iter().filter_map(item_name).collect();
         let is_outer =
             |item: &SelectItem| is_lateral && matches!(item, SelectItem::UnnamedExpr(expr) if scope.is_outer(expr));
         let items: Vec<_> = select.projection.iter().map(|item| (item_name(item), is_outer(item))).collect();
@@ -238,11 +241,14 @@ impl Resolver<'_> {
 
     /// The value of the column that `name` refers to, if the planner would not find it.
     fn resolved(&self, name: &str) -> Result<Option<Expr>, SqlError> {
-        let mut scopes = self.scopes.iter().rev();
-        let Some(scope) = scopes.find(|scope| scope.is_partial || scope.has(name)) else { return Ok(None) };
-        let hides_another = scopes.any(|outer| outer.has(name));
+        let Some(level) = self.scopes.iter().rposition(|scope| scope.is_partial || scope.has(name)) else {
+            return Ok(None);
+        };
+        let scope = &self.scopes[level];
+        let hides_another = self.scopes[..level].iter().any(|outer| outer.has(name));
+        let is_hidden = self.scopes[level + 1..].iter().flat_map(|inner| &inner.aliases).any(|alias| alias == name);
         match scope.position(name).map(|at| &scope.columns[at]) {
-            Some(column) if column.origin != Origin::Relation || scope.is_before_lateral && hides_another => {
+            Some(column) if column.origin != Origin::Relation || scope.is_before_lateral || is_hidden => {
                 Ok(Some(column.value.clone()))
             }
             // The planner would take the column of the enclosing query.

@@ -37,6 +37,17 @@ fn the_elements_of_an_array_see_the_enclosing_queries() {
 fn an_unqualified_name_belongs_to_the_nearest_level_that_has_it() {
     check(&[
         ("SELECT (SELECT count(*) FROM n AS i, generate_series(1, a)) FROM n WHERE id = 1", "6"),
+        ("SELECT count(*) FROM n AS l JOIN (SELECT u FROM n, generate_series(1, a) u) r ON l.id = r.u", "6"),
         ("SELECT (SELECT count(*) FROM (SELECT a FROM n AS x, n AS y) s) FROM n", "42702"),
+    ]);
+}
+
+#[test]
+fn an_alias_does_not_hide_an_outer_column_in_an_expression() {
+    let keys = "FROM (VALUES (3), (1)) v(k)";
+    check(&[
+        (&format!("SELECT id FROM n WHERE EXISTS (SELECT 9 AS a {keys} GROUP BY k HAVING k = a) ORDER BY id"), "1;2"),
+        (&format!("SELECT (SELECT k AS a {keys} ORDER BY abs(k - a), k LIMIT 1) FROM n ORDER BY id"), "1;3;1"),
+        (&format!("SELECT (SELECT -k AS a {keys} ORDER BY a LIMIT 1) FROM n WHERE id = 1"), "-3"),
     ]);
 }
