@@ -6,6 +6,7 @@
 
 mod joins;
 mod sort_keys;
+mod with_queries;
 
 use std::ops::ControlFlow;
 
@@ -19,6 +20,7 @@ use super::result_names::{folded, last};
 use crate::SqlError;
 use crate::provider::Provider;
 use crate::walk_ast::{Pass, walk};
+use with_queries::WithQuery;
 
 /// Expects that every computed column has an alias. `is_retry` is set if the planner has reported an ambiguous name.
 pub(crate) fn resolve_names(
@@ -27,7 +29,9 @@ pub(crate) fn resolve_names(
     is_retry: bool,
     widened: &[String],
 ) -> Result<(), SqlError> {
-    Resolver { provider, is_retry, widened, with: vec![], scopes: vec![], merges: 0 }.query(query, false).map(drop)
+    Resolver { provider, is_retry, widened, with: vec![], scopes: vec![], outermost_used: 0, merges: 0 }
+        .query(query, false)
+        .map(drop)
 }
 
 /// The names of a relation's columns, or `None` if only the planner can determine them.
@@ -39,9 +43,11 @@ struct Resolver<'a> {
     /// The names of the merged columns that must be converted to the common type of both sides.
     widened: &'a [String],
     /// The visible WITH queries, innermost last.
-    with: Vec<(String, ColumnNames)>,
+    with: Vec<WithQuery>,
     /// The visible FROM clauses, innermost last.
     scopes: Vec<Scope>,
+    /// The lowest index in `scopes` that the current WITH query has referred to.
+    outermost_used: usize,
     /// The number of joins with merged columns so far.
     merges: usize,
 }
@@ -135,20 +141,7 @@ impl Resolver<'_> {
     fn query(&mut self, query: &mut Query, is_lateral: bool) -> Result<ColumnNames, SqlError> {
         let outer = self.with.len();
         if let Some(with) = &mut query.with {
-            for named in &mut with.cte_tables {
-                let name = folded(&named.alias.name);
-                if with.recursive
-                    && let SetExpr::SetOperation { left, .. } = &*named.query.body
-                {
-                    let columns = match &**left {
-                        SetExpr::Select(first) => first.projection.iter().map(item_name).collect(),
-                        _ => None,
-                    };
-                    self.with.push((name.clone(), renamed(columns, Some(&named.alias))));
-                }
-                let columns = self.query(&mut named.query, false)?;
-                self.with.push((name, renamed(columns, Some(&named.alias))));
-            }
+            self.define(with)?;
         }
         let names = if let SetExpr::Select(select) = &mut *query.body {
             let order = match query.order_by.as_mut().map(|order| &mut order.kind) {
@@ -284,9 +277,11 @@ impl Pass for References<'_, '_> {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
-        if self.depth == 0
-            && let Expr::Identifier(name) = expr
-        {
+        if self.depth > 0 {
+            return ControlFlow::Continue(());
+        }
+        self.resolver.note_level(expr);
+        if let Expr::Identifier(name) = expr {
             match self.resolver.resolved(&folded(name)) {
                 Ok(Some(value)) => *expr = value,
                 Ok(None) => {}

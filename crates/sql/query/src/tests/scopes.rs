@@ -51,3 +51,14 @@ fn an_alias_does_not_hide_an_outer_column_in_an_expression() {
         (&format!("SELECT (SELECT -k AS a {keys} ORDER BY a LIMIT 1) FROM n WHERE id = 1"), "-3"),
     ]);
 }
+
+#[test]
+fn a_correlated_with_query_is_not_read_under_another_table_of_the_same_name() {
+    let query = |condition| {
+        format!(
+            "SELECT id FROM n WHERE EXISTS (WITH w AS (SELECT * FROM n AS i WHERE {condition}) \
+             SELECT FROM n WHERE EXISTS (SELECT FROM w WHERE w.id = 2)) ORDER BY id"
+        )
+    };
+    check(&[(&query("i.id = n.a"), "0A000"), (&query("i.id = 2"), "1;2;3")]);
+}

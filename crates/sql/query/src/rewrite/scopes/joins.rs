@@ -108,11 +108,11 @@ impl Resolver<'_> {
         Ok(Scope { columns, relations, is_partial, ..Scope::default() })
     }
 
-    fn table(&self, name: &ObjectName) -> Result<ColumnNames, SqlError> {
+    fn table(&mut self, name: &ObjectName) -> Result<ColumnNames, SqlError> {
         let parts: Vec<_> = name.0.iter().filter_map(|part| part.as_ident().map(folded)).collect();
         match &parts[..] {
-            [name] => match self.with.iter().rfind(|(own, _)| own == name) {
-                Some((_, columns)) => Ok(columns.clone()),
+            [name] => match self.read_with_query(name)? {
+                Some(columns) => Ok(columns),
                 None => self.provider.column_names(None, name).map(Some),
             },
             [.., schema, name] => self.provider.column_names(Some(schema), name).map(Some),
