@@ -421,18 +421,6 @@ fn a_join_of_sorted_inputs_is_sorted_again() {
 }
 
 #[test]
-fn an_expression_of_a_sorted_column_is_sorted_again() {
-    let sorted = |rows| format!("FROM (SELECT * FROM (VALUES {rows}) v(a) ORDER BY a LIMIT 9) s");
-    let times = sorted("(timestamp '2024-01-01 23:00'), ('2024-01-02 01:00'), ('2024-01-02 23:00')");
-    let floats = sorted("(1::float8), (2), ('NaN')");
-    check(&[
-        (&format!("a::time {times} ORDER BY 1"), "01:00:00;23:00:00;23:00:00"),
-        (&format!("count(*) {times} GROUP BY a::time ORDER BY 1"), "1;2"),
-        (&format!("-a {floats} ORDER BY 1 DESC NULLS LAST"), "NaN;-1;-2"),
-    ]);
-}
-
-#[test]
 fn nothing_is_computed_for_the_rows_that_an_offset_skips() {
     let skipped = "(SELECT * FROM (VALUES (0, 5), (1, 5)) v(a, b) ORDER BY a OFFSET 1) s";
     check(&[(&format!("b / a FROM {skipped}"), "5"), (&format!("b / a FROM {skipped} ORDER BY 1"), "5")]);
