@@ -97,6 +97,7 @@ impl Pass for Rewriter {
             return ControlFlow::Break(SqlError::new("54001", message).with_hint(hint));
         }
         synonyms::fetch_first(query);
+        synonyms::merge_parenthesized(query);
         if let SetExpr::Values(values) = &mut *query.body {
             casts::cast_alike(&mut values.rows);
         }

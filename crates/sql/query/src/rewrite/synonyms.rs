@@ -3,7 +3,7 @@
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CastKind, DataType, DuplicateTreatment, ExactNumberInfo, Expr, Function, FunctionArg,
     FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident, LimitClause,
-    ObjectNamePart, Query, TimezoneInfo, UnaryOperator, Value,
+    ObjectNamePart, Query, SetExpr, TimezoneInfo, UnaryOperator, Value,
 };
 
 use super::call;
@@ -166,6 +166,26 @@ pub(super) fn negative_index(op: &mut BinaryOperator, right: &mut Expr) {
     };
     let index = std::mem::replace(right, Expr::value(Value::Null));
     *right = Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(index) };
+}
+
+/// Clauses after a parenthesized query belong to that query, so `(SELECT … LIMIT 3) ORDER BY a` sorts before it limits.
+pub(super) fn merge_parenthesized(query: &mut Query) {
+    let SetExpr::Query(inner) = &mut *query.body else { return };
+    while let Query { with: None, order_by: None, limit_clause: None, fetch: None, body, .. } = &**inner
+        && let SetExpr::Query(nested) = &**body
+    {
+        *inner = nested.clone();
+    }
+    fetch_first(inner);
+    let Some(LimitClause::LimitOffset { offset, .. }) = &mut inner.limit_clause else { return };
+    if offset.is_none()
+        && let Some(LimitClause::LimitOffset { offset: outer, .. }) = &mut query.limit_clause
+    {
+        *offset = outer.take();
+    }
+    if inner.order_by.is_none() {
+        inner.order_by = query.order_by.take();
+    }
 }
 
 /// `FETCH FIRST n ROWS ONLY` is `LIMIT n`.

@@ -443,6 +443,13 @@ fn a_column_and_its_cast_can_both_be_group_keys() {
 }
 
 #[test]
+fn clauses_after_parentheses_belong_to_the_query_inside() {
+    let numbers = "SELECT * FROM (VALUES (1), (2), (3)) v(a)";
+    assert_eq!(rows(&format!("({numbers} LIMIT 2) ORDER BY a DESC")), ["3", "2"]);
+    assert_eq!(rows(&format!("(({numbers} ORDER BY a LIMIT 2)) OFFSET 1")), ["2", "3"]);
+}
+
+#[test]
 fn the_items_of_a_list_are_computed_for_each_row() {
     let item = "CASE WHEN b = 'x' THEN -7 ELSE a END";
     for (query, expected) in [
