@@ -38,6 +38,8 @@ pub(crate) fn preserve(plan: LogicalPlan, destination: Destination) -> Result<Lo
     })?
     .data;
     match destination {
+        // DISTINCT ON sorts its own result.
+        Destination::Client if matches!(plan, LogicalPlan::Distinct(_)) => without_unused_sorts(plan),
         Destination::Client => without_unused_sorts(sorted_again(&plan)?.unwrap_or(plan)),
         Destination::MaterializedView => without_unused_sorts(plan),
         Destination::OuterQuery => Ok(plan),
@@ -109,14 +111,14 @@ fn ordered(call: &Expr, keys: &[SortExpr]) -> Expr {
     ordered.alias(call.schema_name().to_string())
 }
 
-/// Sorts `plan` by the order of its subquery, unless it has its own ORDER BY.
+/// Sorts `plan` by the order of its subquery or of its DISTINCT ON, unless it already ends with a sort.
 fn sorted_again(plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
     let mut node = plan;
     while let LogicalPlan::Projection(Projection { input, .. }) = node {
         node = input;
     }
     // A limit at the top has sorted its own input.
-    if matches!(node, LogicalPlan::Sort(_) | LogicalPlan::Distinct(_)) || matches!(plan, LogicalPlan::Limit(_)) {
+    if matches!(node, LogicalPlan::Sort(_)) || matches!(plan, LogicalPlan::Limit(_)) {
         return Ok(None);
     }
     with_keys(plan)?.map(|(input, keys)| sort(input, keys, plan)).transpose()

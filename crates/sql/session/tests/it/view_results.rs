@@ -31,6 +31,7 @@ async fn views_store_the_rows_of_postgres() {
         ("SELECT sum(amount), count(DISTINCT k) FROM m", "13.75|4"),
         ("SELECT * FROM (SELECT k FROM m ORDER BY k DESC) s LIMIT 2", "3; 4"),
         ("SELECT string_agg(x, ',') FROM (SELECT x FROM z ORDER BY id DESC) s", "r,q,p"),
+        ("SELECT DISTINCT ON (k % 3) k FROM m ORDER BY k % 3 DESC, k LIMIT 1", "2"),
     ] {
         client.done(&format!("CREATE MATERIALIZED VIEW v AS {query}")).await;
         assert_eq!(client.sorted("SELECT * FROM v").await.join("; "), expected, "{query}");
