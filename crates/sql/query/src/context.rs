@@ -20,8 +20,8 @@ use crate::subquery_order::{self, Destination};
 use crate::time_casts::TimeCasts;
 use crate::types::PostgresTypes;
 use crate::{
-    Names, QuerySettings, SqlError, aggregates, ast, correlated_subqueries, except_intersect, functions, in_subqueries,
-    operators, optimizer, rewrite, to_sql_error, typing, volatility,
+    Names, QuerySettings, SqlError, aggregates, ast, correlated_subqueries, except_intersect, function_scans, functions,
+    in_subqueries, operators, optimizer, rewrite, to_sql_error, typing, volatility,
 };
 
 /// Functions and types that a context has besides its own.
@@ -142,6 +142,7 @@ impl QueryContext {
             .and_then(in_subqueries::respect_nulls)
             .and_then(except_intersect::count_equal_rows)
             .and_then(|plan| typing::assign(plan, destination))
+            .and_then(function_scans::distinguish)
             .and_then(correlated_subqueries::join_subqueries)
             .map_err(to_sql_error)
     }

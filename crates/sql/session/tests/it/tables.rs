@@ -105,6 +105,20 @@ async fn a_query_for_one_key_uses_an_index_or_reports_its_scan() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn subqueries_that_differ_only_in_their_event_topic_have_their_own_results() {
+    const COUNTS: &str = "SELECT (SELECT count(*) FROM events('a')) AS a, (SELECT count(*) FROM events('b')) AS b";
+    let node = Node::start().await;
+    let streams = || vec![("daybook.streams".to_owned(), "true".to_owned())];
+    let topic = node.topic_with("a", 1, streams()).await;
+    node.topic_with("b", 1, streams()).await;
+    node.append(topic, "a-1", Some("{}")).await;
+    let mut client = node.client();
+    assert_eq!(client.rows(COUNTS).await, ["1|0"]);
+    client.done(&format!("CREATE MATERIALIZED VIEW counts AS {COUNTS}")).await;
+    assert_eq!(client.rows("SELECT * FROM counts").await, ["1|0"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn inferred_columns_are_shown_and_stored() {
     const CREATE: &str = "CREATE TABLE t FROM TOPIC t";
     let node = Node::start().await;
