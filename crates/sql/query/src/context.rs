@@ -11,17 +11,19 @@ use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::logical_expr::{LogicalPlan, ScalarUDF};
 use datafusion::optimizer::Analyzer;
 use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner};
 use datafusion::prelude::SessionConfig;
 use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query, Statement};
 
 use crate::provider::Provider;
+use crate::shared_rows::SharedPlanner;
 use crate::subquery_order::{self, Destination};
 use crate::time_casts::TimeCasts;
 use crate::types::PostgresTypes;
 use crate::{
-    Names, QuerySettings, SqlError, aggregates, ast, correlated_subqueries, except_intersect, function_scans, functions,
-    in_subqueries, operators, optimizer, rewrite, to_sql_error, typing, volatility,
+    Names, QuerySettings, SqlError, aggregates, ast, correlated_subqueries, except_intersect, function_scans,
+    functions, in_subqueries, operators, optimizer, rewrite, shared_rows, to_sql_error, typing, volatility,
 };
 
 /// Functions and types that a context has besides its own.
@@ -143,7 +145,9 @@ impl QueryContext {
             .and_then(except_intersect::count_equal_rows)
             .and_then(|plan| typing::assign(plan, destination))
             .and_then(function_scans::distinguish)
+            .and_then(|plan| shared_rows::mark(plan, destination))
             .and_then(correlated_subqueries::join_subqueries)
+            .and_then(shared_rows::unmark_single)
             .map_err(to_sql_error)
     }
 
@@ -194,11 +198,13 @@ impl QueryContext {
     pub async fn physical(&self, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         crate::failing_constants::check(optimized, self.state.execution_props()).map_err(to_sql_error)?;
         let plan = crate::nested_keys::as_columns(optimized.clone()).map_err(to_sql_error)?.data;
-        self.state.query_planner().create_physical_plan(&plan, &*self.state).await.map_err(to_sql_error)
+        let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SharedPlanner::default())]);
+        planner.create_physical_plan(&plan, &*self.state).await.map_err(to_sql_error)
     }
 
     /// Returns the unoptimized plan of a SELECT whose result depends only on its inputs. Refuses, by name, functions
-    /// that depend on time, randomness or the session. Also refuses duplicate column names.
+    /// that depend on time, randomness or the session. Also refuses duplicate column names. Pass the optimized plan to
+    /// [`crate::without_sharing`].
     pub fn maintainable(&self, select: &str) -> Result<LogicalPlan, SqlError> {
         let plan = self.plan_for(Destination::MaterializedView, &ast::parse_query(select)?, &[]);
         let plan = plan.map_err(|error| error.located_in(select))?;

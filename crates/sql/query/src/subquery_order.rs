@@ -16,7 +16,7 @@ use datafusion::logical_expr::{
 use crate::walk_plan::transform_plan;
 
 pub(crate) const ORDERED_AGGREGATES: [&str; 2] = ["array_agg", "string_agg"];
-const POSITIONAL_FUNCTIONS: [&str; 7] =
+pub(crate) const POSITIONAL_FUNCTIONS: [&str; 7] =
     ["row_number", "ntile", "lag", "lead", "first_value", "last_value", "nth_value"];
 /// These would no longer treat all rows as peers if they had an order.
 const RANKING_FUNCTIONS: [&str; 4] = ["rank", "dense_rank", "percent_rank", "cume_dist"];
@@ -176,7 +176,7 @@ fn by_last_columns(plan: &LogicalPlan, keys: &[SortExpr]) -> Vec<SortExpr> {
     keys.iter().zip(last).map(|(key, column)| key.with_expr(column)).collect()
 }
 
-fn has_subquery(key: &SortExpr) -> bool {
+pub(crate) fn has_subquery(key: &SortExpr) -> bool {
     key.expr.exists(|part| Ok(matches!(part, Expr::ScalarSubquery(_)))).unwrap_or(false)
 }
 
@@ -199,7 +199,7 @@ fn without_unused_sorts(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(rewritten.data)
 }
 
-fn columns(plan: &LogicalPlan) -> Vec<Expr> {
+pub(crate) fn columns(plan: &LogicalPlan) -> Vec<Expr> {
     plan.schema().columns().into_iter().map(Expr::Column).collect()
 }
 

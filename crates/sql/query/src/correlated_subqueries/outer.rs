@@ -16,6 +16,7 @@ use datafusion::logical_expr::{
 };
 
 use super::free_columns::free_columns;
+use crate::shared_rows::check_repeatable;
 use crate::walk_plan::transform_expr;
 
 /// The rows that a subquery is computed for.
@@ -41,7 +42,10 @@ impl Outer {
         let name = format!("daybook_outer{number}");
         let named = columns.iter().enumerate().map(|(at, column)| Expr::Column(column.clone()).alias(key(number, at)));
         let values = LogicalPlanBuilder::from(input.clone()).project(named)?;
-        let values = if rows == Rows::Distinct { values.distinct()? } else { values };
+        let values = match rows {
+            Rows::Each => values,
+            Rows::Distinct => check_repeatable(input).and_then(|()| values.distinct())?,
+        };
         Ok(Self { rows: values.alias(name.as_str())?.build()?, number, name, columns })
     }
 

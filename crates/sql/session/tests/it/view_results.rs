@@ -32,6 +32,12 @@ async fn views_store_the_rows_of_postgres() {
         ("SELECT * FROM (SELECT k FROM m ORDER BY k DESC) s LIMIT 2", "3; 4"),
         ("SELECT string_agg(x, ',') FROM (SELECT x FROM z ORDER BY id DESC) s", "r,q,p"),
         ("SELECT DISTINCT ON (k % 3) k FROM m ORDER BY k % 3 DESC, k LIMIT 1", "2"),
+        // The limit has only ties, and the subquery needs another column of its rows than the result does.
+        (
+            "SELECT (SELECT count(*) FROM z WHERE id > s.down), k \
+             FROM (SELECT k, -k AS down FROM m ORDER BY k * 0 LIMIT 1) s",
+            "3|1",
+        ),
     ] {
         client.done(&format!("CREATE MATERIALIZED VIEW v AS {query}")).await;
         assert_eq!(client.sorted("SELECT * FROM v").await.join("; "), expected, "{query}");

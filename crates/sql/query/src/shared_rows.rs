@@ -1,0 +1,261 @@
+//! Makes all copies of a node return the same rows, where SQL allows it a choice.
+//!
+//! A plan has a copy of a WITH query for each reference, and a copy of the outer rows for each correlated subquery. If these
+//! contain a `LIMIT` with ties, for example, each copy could keep other rows. The copies are therefore marked as [`Shared`].
+//! The optimizer moves nothing through this mark, so they stay equal. That is enough for a view, whose operators are
+//! deterministic. A query executes only one of them.
+
+mod execution;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
+use datafusion::common::{DFSchemaRef, Result, not_impl_err};
+use datafusion::datasource::cte_worktable::CteWorkTable;
+use datafusion::datasource::source_as_provider;
+use datafusion::logical_expr::{
+    Distinct, DistinctOn, Expr, Extension, Limit, LogicalPlan, Projection, UserDefinedLogicalNodeCore, WindowFrameUnits,
+};
+
+pub(crate) use execution::SharedPlanner;
+
+use crate::correlated_subqueries::is_correlated;
+use crate::subquery_order::{Destination, ORDERED_AGGREGATES, POSITIONAL_FUNCTIONS, columns, has_subquery};
+use crate::typing::has_node;
+use crate::walk_plan::{transform_plan, visit_plan_expressions};
+
+/// Marks each node that has a choice. Copies that are made afterwards keep the mark.
+pub(crate) fn mark(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
+    // For each node, children before parents, its index in `kinds`.
+    let (mut kinds, mut ids) = (Vec::new(), Vec::new());
+    let plan = transform_plan(plan, &mut |node| {
+        let kind =
+            choice(&node, destination)?.filter(|_| can_be_shared(&node)).map(|choice| (sources(&choice), choice));
+        ids.push(kind.map(|kind| {
+            kinds.iter().position(|known| *known == kind).unwrap_or_else(|| {
+                kinds.push(kind);
+                kinds.len() - 1
+            })
+        }));
+        Ok(Transformed::no(node))
+    })?;
+    let mut remaining = ids.iter();
+    let marked = transform_plan(plan.data, &mut |node| {
+        let Some(&Some(id)) = remaining.next() else { return Ok(directly_above_its_input(node)) };
+        let shared = |input| LogicalPlan::Extension(Extension { node: Arc::new(Shared { id, input }) });
+        let has_copies = ids.iter().filter(|other| **other == Some(id)).count() > 1;
+        match choice(&node, destination)?.filter(|_| has_copies) {
+            Some(choice) => with_result_columns(&node, shared(choice)).map(Transformed::yes),
+            None => Ok(Transformed::yes(shared(node))),
+        }
+    })?;
+    Ok(marked.data)
+}
+
+/// A subquery in a sort key refers to the input of the projection below the sort, so no mark can be between the two.
+fn directly_above_its_input(mut node: LogicalPlan) -> Transformed<LogicalPlan> {
+    if let LogicalPlan::Sort(sort) = &mut node
+        && sort.expr.iter().any(has_subquery)
+        && let Some(shared) = Shared::of(&sort.input)
+    {
+        sort.input = Arc::new(shared.input.clone());
+        return Transformed::yes(node);
+    }
+    Transformed::no(node)
+}
+
+/// Removes the marks of the nodes that have no copies.
+pub(crate) fn unmark_single(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let mut copies: HashMap<usize, usize> = HashMap::new();
+    let mut count = |plan: &LogicalPlan| {
+        plan.apply_with_subqueries(|node| {
+            if let Some(shared) = Shared::of(node) {
+                *copies.entry(shared.id).or_default() += 1;
+            }
+            Ok(TreeNodeRecursion::Continue)
+        })
+    };
+    count(&plan)?;
+    // The optimizer copies the subquery of ANY and ALL.
+    visit_plan_expressions(&plan, &mut |_, expr| match expr {
+        Expr::SetComparison(test) => count(&test.subquery.subquery),
+        _ => Ok(TreeNodeRecursion::Continue),
+    })?;
+    let plan = unmark(plan, &|id| copies.get(&id) == Some(&1))?;
+    // The optimizer does not find the result column of `IN (SELECT …)` through a mark.
+    let named = transform_plan(plan, &mut |node| match node {
+        LogicalPlan::Subquery(mut own)
+            if own.subquery.schema().fields().len() == 1
+                && has_node(&own.subquery, |node| Shared::of(node).is_some()) =>
+        {
+            own.subquery =
+                Arc::new(LogicalPlan::Projection(Projection::try_new(columns(&own.subquery), own.subquery)?));
+            Ok(Transformed::yes(LogicalPlan::Subquery(own)))
+        }
+        _ => Ok(Transformed::no(node)),
+    })?;
+    Ok(named.data)
+}
+
+/// Removes the marks that keep the copies of a node equal. Call this after the plan of a view has been optimized.
+pub fn without_sharing(plan: LogicalPlan) -> Result<LogicalPlan> {
+    unmark(plan, &|_| true)
+}
+
+fn unmark(plan: LogicalPlan, is_removed: &dyn Fn(usize) -> bool) -> Result<LogicalPlan> {
+    let unmarked = transform_plan(plan, &mut |node| match Shared::of(&node) {
+        Some(shared) if is_removed(shared.id) => Ok(Transformed::yes(shared.input.clone())),
+        _ => Ok(Transformed::no(node)),
+    })?;
+    Ok(unmarked.data)
+}
+
+/// Fails if two copies of `plan` would compute different random values.
+pub(crate) fn check_repeatable(plan: &LogicalPlan) -> Result<()> {
+    let checked = plan.apply_with_subqueries(|node| match Shared::of(node) {
+        Some(_) => Ok(TreeNodeRecursion::Jump),
+        None if is_volatile(node) => {
+            not_impl_err!("this correlated subquery cannot be computed for outer rows that depend on random values")
+        }
+        None => Ok(TreeNodeRecursion::Continue),
+    });
+    checked.map(drop)
+}
+
+/// Returns `node` if its result can depend on chance or on the order of its input. The computation of a limit's result columns
+/// is omitted. These differ between copies, because some also return their sort keys. The same holds for `DISTINCT ON`.
+fn choice(node: &LogicalPlan, destination: Destination) -> Result<Option<LogicalPlan>> {
+    // A view adds floating-point numbers exactly, and sorts the values of an aggregate.
+    let is_query = !matches!(destination, Destination::MaterializedView);
+    let rounds = |calls: &[Expr]| {
+        is_query && node.schema().fields().iter().rev().take(calls.len()).any(|field| field.data_type().is_floating())
+    };
+    Ok(match node {
+        LogicalPlan::Limit(limit) => {
+            let mut input = &*limit.input;
+            while let LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) = input {
+                input = input.inputs()[0];
+            }
+            let input = Arc::new(input.clone());
+            Some(LogicalPlan::Limit(Limit { input, ..limit.clone() }))
+        }
+        LogicalPlan::Distinct(Distinct::On(own)) => {
+            let (keys, order, input) = (own.on_expr.clone(), own.sort_expr.clone(), Arc::clone(&own.input));
+            Some(LogicalPlan::Distinct(Distinct::On(DistinctOn::try_new(keys, columns(&input), order, input)?)))
+        }
+        LogicalPlan::Window(own) if own.window_expr.iter().any(depends_on_order) || rounds(&own.window_expr) => {
+            Some(node.clone())
+        }
+        LogicalPlan::Aggregate(own)
+            if is_query && own.aggr_expr.iter().any(depends_on_order) || rounds(&own.aggr_expr) =>
+        {
+            Some(node.clone())
+        }
+        LogicalPlan::Projection(_) | LogicalPlan::Filter(_) if is_volatile(node) => Some(node.clone()),
+        _ => None,
+    })
+}
+
+/// Computes the result of `node` from the rows of its [`choice`].
+fn with_result_columns(node: &LogicalPlan, rows: LogicalPlan) -> Result<LogicalPlan> {
+    fn projections(plan: &LogicalPlan, rows: LogicalPlan) -> Result<LogicalPlan> {
+        if !matches!(plan, LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_)) {
+            return Ok(rows);
+        }
+        plan.with_new_exprs(plan.expressions(), vec![projections(plan.inputs()[0], rows)?])
+    }
+    match node {
+        LogicalPlan::Limit(limit) => projections(&limit.input, rows),
+        LogicalPlan::Distinct(Distinct::On(own)) => {
+            Projection::try_new(own.select_expr.clone(), Arc::new(rows)).map(LogicalPlan::Projection)
+        }
+        _ => Ok(rows),
+    }
+}
+
+fn depends_on_order(call: &Expr) -> bool {
+    match call {
+        Expr::Alias(named) => depends_on_order(&named.expr),
+        Expr::AggregateFunction(call) => ORDERED_AGGREGATES.contains(&call.func.name()),
+        Expr::WindowFunction(call) => {
+            let (name, frame) = (call.fun.name(), &call.params.window_frame);
+            let is_whole = frame.start_bound.is_unbounded() && frame.end_bound.is_unbounded();
+            POSITIONAL_FUNCTIONS.contains(&name)
+                || ORDERED_AGGREGATES.contains(&name)
+                || frame.units == WindowFrameUnits::Rows && !is_whole
+        }
+        _ => false,
+    }
+}
+
+/// Whether `node` is computed only once for the whole query, and can be told from an unrelated node with the same text.
+fn can_be_shared(node: &LogicalPlan) -> bool {
+    let is_work_table = |node: &LogicalPlan| matches!(node, LogicalPlan::TableScan(scan) if source_as_provider(&scan.source).is_ok_and(|own| own.is::<CteWorkTable>()));
+    let is_recursive_step =
+        has_node(node, is_work_table) && !has_node(node, |node| matches!(node, LogicalPlan::RecursiveQuery(_)));
+    !(is_correlated(node) || is_recursive_step || sources(node).is_empty() && has_node(node, is_volatile))
+}
+
+fn is_volatile(node: &LogicalPlan) -> bool {
+    node.expressions().iter().any(Expr::is_volatile)
+}
+
+/// The addresses of the sources that `plan` reads. Each mention of a table in the query text has its own.
+fn sources(plan: &LogicalPlan) -> Vec<*const ()> {
+    let mut sources = Vec::new();
+    // The visitor never fails.
+    let _ = plan.apply_with_subqueries(|node| {
+        if let LogicalPlan::TableScan(scan) = node {
+            sources.push(Arc::as_ptr(&scan.source).cast());
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+    sources
+}
+
+/// Returns the rows of its input. All nodes with the same `id` return the same rows.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Hash)]
+struct Shared {
+    id: usize,
+    input: LogicalPlan,
+}
+
+impl Shared {
+    fn of(node: &LogicalPlan) -> Option<&Self> {
+        let LogicalPlan::Extension(extension) = node else { return None };
+        extension.node.as_any().downcast_ref()
+    }
+}
+
+impl UserDefinedLogicalNodeCore for Shared {
+    fn name(&self) -> &str {
+        "Shared"
+    }
+
+    fn inputs(&self) -> Vec<&LogicalPlan> {
+        vec![&self.input]
+    }
+
+    fn schema(&self) -> &DFSchemaRef {
+        self.input.schema()
+    }
+
+    fn expressions(&self) -> Vec<Expr> {
+        Vec::new()
+    }
+
+    fn fmt_for_explain(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Shared: {}", self.id)
+    }
+
+    fn with_exprs_and_inputs(&self, _: Vec<Expr>, mut inputs: Vec<LogicalPlan>) -> Result<Self> {
+        Ok(Self { id: self.id, input: inputs.swap_remove(0) })
+    }
+
+    /// All columns, because another copy can need other ones.
+    fn necessary_children_exprs(&self, _: &[usize]) -> Option<Vec<Vec<usize>>> {
+        Some(vec![(0..self.input.schema().fields().len()).collect()])
+    }
+}

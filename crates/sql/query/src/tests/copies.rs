@@ -1,0 +1,88 @@
+//! Parts of a query that occur more than once in its plan.
+
+use super::{context, rows, rows_in};
+
+const SERIES: &str = "generate_series(1, 1000) AS g";
+/// True for each positive `x`, if the subquery is computed for that value.
+const IS_POSITIVE: &str = "(SELECT count(*) FROM t WHERE a > -x) = 2";
+
+fn marks(query: &str) -> Vec<String> {
+    let plan = context("UTC").plan(query).expect("a plan").to_string();
+    plan.lines().filter_map(|line| Some(line.trim().strip_prefix("Shared: ")?.to_owned())).collect()
+}
+
+#[test]
+fn a_correlated_subquery_is_computed_for_the_rows_that_were_chosen() {
+    for (outer, count) in [
+        (format!("SELECT g AS x FROM {SERIES} ORDER BY random() LIMIT 5"), "5"),
+        (format!("SELECT DISTINCT ON (g % 5) g AS x FROM {SERIES} ORDER BY g % 5, random()"), "5"),
+        ("SELECT random() + 1 AS x FROM t".to_owned(), "3"),
+    ] {
+        assert_eq!(rows(&format!("SELECT count(*) FROM ({outer}) s WHERE {IS_POSITIVE}")), [count], "{outer}");
+    }
+}
+
+#[test]
+fn random_outer_rows_without_a_table_are_refused() {
+    let query = format!("SELECT count(*) FROM (SELECT random() AS x) s WHERE {IS_POSITIVE}");
+    assert_eq!(rows_in(&context("UTC"), &query).expect_err("a refusal").sqlstate, "0A000");
+}
+
+#[test]
+fn all_references_to_a_with_query_share_its_choice() {
+    for named in [
+        "SELECT a FROM t ORDER BY b LIMIT 2",
+        "SELECT DISTINCT ON (b) a FROM t ORDER BY b, c",
+        "SELECT row_number() OVER (ORDER BY b) AS a FROM t",
+        "SELECT string_agg(b, '') AS a FROM t",
+        "SELECT sum(c::float8) AS a FROM t",
+    ] {
+        // The first reference also passes on its sort keys.
+        let query = format!("WITH w AS ({named}) SELECT a FROM w WHERE a IN (SELECT a FROM w)");
+        assert_eq!(marks(&query), ["0", "0"], "{named}");
+        assert_eq!(rows(&query).len(), rows(named).iter().filter(|row| *row != "NULL").count(), "{named}");
+        assert!(marks(named).is_empty(), "{named}");
+    }
+}
+
+#[test]
+fn equal_subqueries_have_their_own_random_values() {
+    for from in ["", "FROM t"] {
+        let one = format!("(SELECT gen_random_uuid() AS x {from} LIMIT 1)");
+        assert_eq!(rows(&format!("SELECT l.x = r.x FROM {one} l, {one} r")), ["false"]);
+    }
+}
+
+#[test]
+fn subqueries_that_differ_in_the_arguments_of_a_table_function_are_not_equal() {
+    for function in ["generate_series(1, {})", "generate_series(1::bigint, {}::bigint)", "range(0, {})"] {
+        let [five, nine] = ["5", "9"].map(|end| format!("(SELECT count(*) FROM {} AS g)", function.replace("{}", end)));
+        assert_eq!(rows(&format!("SELECT {five}, {nine}")), ["5|9"], "{function}");
+    }
+}
+
+#[test]
+fn a_shared_node_can_be_used_like_any_other() {
+    let positive = IS_POSITIVE.replace("-x", "-s.x");
+    for (query, expected) in [
+        (
+            format!(
+                "SELECT x FROM (SELECT DISTINCT ON (a) a AS x FROM t ORDER BY a DESC NULLS LAST LIMIT 1) s WHERE {positive}"
+            ),
+            "2",
+        ),
+        (
+            format!(
+                "SELECT x FROM (SELECT a AS x FROM t WHERE a NOT IN (SELECT a FROM t ORDER BY a LIMIT 1)) s WHERE {positive}"
+            ),
+            "2",
+        ),
+        (
+            "SELECT a, random() < 2 FROM t AS o ORDER BY (SELECT count(*) FROM t WHERE a < o.a) DESC LIMIT 1"
+                .to_owned(),
+            "2|true",
+        ),
+    ] {
+        assert_eq!(rows(&query), [expected], "{query}");
+    }
+}
