@@ -5,6 +5,7 @@
 
 mod free_columns;
 mod outer;
+mod ties;
 
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, JoinType, Result};
@@ -46,7 +47,7 @@ pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         _ => Ok(Transformed::no(node)),
     })?;
-    Ok(rewritten.data)
+    ties::order_ties(rewritten.data)
 }
 
 /// Whether `plan` refers to a column of an enclosing query.

@@ -19,6 +19,8 @@ use super::free_columns::free_columns;
 use crate::shared_rows::check_repeatable;
 use crate::walk_plan::transform_expr;
 
+const KEY_PREFIX: &str = "daybook_key";
+
 /// The rows that a subquery is computed for.
 pub(super) struct Outer {
     /// Distinguishes these rows from those of other subqueries.
@@ -267,7 +269,11 @@ pub(super) fn conditions(join: &Join) -> Vec<Expr> {
 
 /// The name of an outer column, unique across relations so that it never conflicts.
 pub(super) fn key(number: usize, at: usize) -> String {
-    format!("daybook_key{number}_{at}")
+    format!("{KEY_PREFIX}{number}_{at}")
+}
+
+pub(super) fn is_key(expr: &Expr) -> bool {
+    matches!(expr, Expr::Column(column) if column.name.starts_with(KEY_PREFIX))
 }
 
 fn column(relation: &str, number: usize, at: usize) -> Expr {

@@ -38,6 +38,11 @@ async fn views_store_the_rows_of_postgres() {
              FROM (SELECT k, -k AS down FROM m ORDER BY k * 0 LIMIT 1) s",
             "3|1",
         ),
+        (
+            "SELECT (SELECT count(*) FROM z WHERE id > s.down), k FROM b AS o, \
+             LATERAL (SELECT k, -k AS down FROM m WHERE k < o.y ORDER BY k * 0 LIMIT 1) s",
+            "3|1; 3|1",
+        ),
     ] {
         client.done(&format!("CREATE MATERIALIZED VIEW v AS {query}")).await;
         assert_eq!(client.sorted("SELECT * FROM v").await.join("; "), expected, "{query}");

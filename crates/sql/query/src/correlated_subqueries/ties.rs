@@ -1,0 +1,44 @@
+//! Makes a correlated `LIMIT` keep the same rows in each copy of its subquery.
+//!
+//! The limit is computed with `row_number`, whose ties are ordered here by all columns. Sharing its rows instead would keep them
+//! in memory for each query with two such subqueries, because the outer rows of the second contain the first.
+
+use datafusion::common::Result;
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
+use datafusion::logical_expr::{Expr, LogicalPlan, Window};
+
+use super::outer::is_key;
+use crate::subquery_order::columns;
+use crate::walk_plan::transform_plan;
+
+pub(super) fn order_ties(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let mut limits = 0_usize;
+    plan.apply_with_subqueries(|node| {
+        limits += usize::from(correlated_limit(node).is_some());
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    if limits < 2 {
+        return Ok(plan);
+    }
+    let ordered = transform_plan(plan, &mut |node| {
+        let Some(window) = correlated_limit(&node) else { return Ok(Transformed::no(node)) };
+        let (mut call, name) = (window.window_expr[0].clone().unalias(), window.window_expr[0].schema_name());
+        if let Expr::WindowFunction(number) = &mut call {
+            for column in columns(&window.input) {
+                if !is_key(&column) && !number.params.order_by.iter().any(|key| key.expr == column) {
+                    number.params.order_by.push(column.sort(true, false));
+                }
+            }
+        }
+        let window = Window::try_new(vec![call.alias(name.to_string())], window.input.clone())?;
+        Ok(Transformed::yes(LogicalPlan::Window(window)))
+    })?;
+    Ok(ordered.data)
+}
+
+fn correlated_limit(node: &LogicalPlan) -> Option<&Window> {
+    let LogicalPlan::Window(window) = node else { return None };
+    let [call] = &window.window_expr[..] else { return None };
+    let Expr::WindowFunction(call) = call.clone().unalias() else { return None };
+    (call.fun.name() == "row_number" && call.params.partition_by.iter().any(is_key)).then_some(window)
+}
