@@ -306,7 +306,8 @@ class Generator:
         table, scope = self.table()
         (key, _), items = self.key(scope), [scope[0], self.item(scope, 1)]
         rest = f"{select_list(items)} FROM {table} ORDER BY {key}{self.direction()}, {scope[0][0]}"
-        text = f"SELECT DISTINCT ON ({key}) {rest}" if self.chance(0.4) else f"SELECT {rest} LIMIT {self.pick([0, 1, 2, 3, 4, 5, 'ALL'])} OFFSET {self.pick([0, 0, 2])}"
+        text = f"SELECT DISTINCT ON ({key}) {rest}{' LIMIT 2' * (len(rest) % 2)}" if self.chance(0.4) else \
+            f"SELECT {rest} LIMIT {self.pick([0, 1, 2, 3, 4, 5, 'ALL'])} OFFSET {self.pick([0, 0, 2])}"
         text, scope = self.derived(text, [kind for _, kind in items])
         if self.chance(0.3):
             text, scope = self.derived(f"SELECT * FROM {text} ORDER BY 1, 2 LIMIT 2 OFFSET {self.pick([0, 1])}", [kind for _, kind in items])
