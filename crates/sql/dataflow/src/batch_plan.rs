@@ -84,7 +84,8 @@ fn sort_ties(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn Executi
 
 /// Runs a future that never waits for an external event.
 fn block_on<F: Future>(future: F) -> F::Output {
-    let mut future = pin!(future);
+    // Inside a task, the future would stay pending once the task has used up its budget.
+    let mut future = pin!(tokio::task::unconstrained(future));
     let mut context = Context::from_waker(Waker::noop());
     loop {
         // All inputs are in memory, so Pending only means that the future yielded.

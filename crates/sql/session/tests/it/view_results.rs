@@ -51,6 +51,14 @@ async fn views_store_the_rows_of_postgres() {
 }
 
 #[tokio::test]
+async fn a_view_can_have_more_constant_parts_than_a_task_has_budget() {
+    let (_node, _topic, mut client) = Node::with_orders().await;
+    let parts = (0..150).map(|number| format!("SELECT {number}")).collect::<Vec<_>>().join(" UNION ALL ");
+    client.done(&format!("CREATE MATERIALIZED VIEW v AS SELECT count(*) FROM ({parts}) s")).await;
+    assert_eq!(client.sorted("SELECT * FROM v").await, ["150"]);
+}
+
+#[tokio::test]
 async fn a_sum_of_more_than_38_digits_stalls_the_view() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     // Modulo 2^128, this sum has 38 digits.
