@@ -27,7 +27,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
             "extract_equijoin_predicate" => rules.push(Arc::new(Restricted { rule, skips: joins_nulls })),
             "eliminate_limit" => rules.push(Arc::new(Restricted { rule, skips: is_barrier })),
             "eliminate_group_by_constant" => rules.push(Arc::new(Restricted { rule, skips: repeats_a_key_name })),
-            "push_down_filter" => rules.push(Arc::new(Restricted { rule, skips: filters_a_total })),
+            "push_down_filter" => rules.push(Arc::new(Restricted { rule, skips: must_stay_above })),
             "common_sub_expression_eliminate" => {
                 rules.push(Arc::new(Restricted { rule, skips: repeats_a_window_call }))
             }
@@ -100,12 +100,14 @@ fn has_inner_join_of_nulls(plan: &LogicalPlan) -> bool {
     })
 }
 
-/// A total has a row even without input, so not even a condition without columns can be moved below it.
-fn filters_a_total(plan: &LogicalPlan) -> bool {
+/// A total has a row even without input, so not even a condition without columns can be moved below it. The same
+/// holds for shared rows, which other parts of the plan also read.
+fn must_stay_above(plan: &LogicalPlan) -> bool {
     let LogicalPlan::Filter(filter) = plan else { return false };
     match &*filter.input {
         LogicalPlan::Aggregate(aggregate) => matches!(aggregate.group_expr[..], [] | [Expr::GroupingSet(_)]),
-        input => filters_a_total(input),
+        LogicalPlan::Extension(_) => true,
+        input => must_stay_above(input),
     }
 }
 

@@ -46,6 +46,15 @@ fn all_references_to_a_with_query_share_its_choice() {
 }
 
 #[test]
+fn a_condition_on_one_reference_does_not_filter_the_others() {
+    let (all, none) = ("SELECT * FROM w", "SELECT * FROM w WHERE (SELECT max(a) FROM t) = 99");
+    for parts in [[all, none], [none, all]] {
+        let query = format!("WITH w AS (SELECT a FROM t ORDER BY a LIMIT 1) {}", parts.join(" UNION ALL "));
+        assert_eq!(rows(&query), ["1"], "{query}");
+    }
+}
+
+#[test]
 fn equal_subqueries_have_their_own_random_values() {
     for from in ["", "FROM t"] {
         let one = format!("(SELECT gen_random_uuid() AS x {from} LIMIT 1)");
