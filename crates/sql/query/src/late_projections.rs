@@ -9,7 +9,6 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::FilterExec;
-use datafusion::physical_plan::limit::GlobalLimitExec;
 
 type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
@@ -40,7 +39,7 @@ impl PhysicalOptimizerRule for LateProjections {
 fn filtered_widths(plan: &Arc<dyn ExecutionPlan>) -> Result<Vec<usize>> {
     let mut widths = Vec::new();
     plan.apply(|node| {
-        if node.is::<FilterExec>() || node.is::<GlobalLimitExec>() || node.fetch().is_some() {
+        if node.is::<FilterExec>() || node.fetch().is_some() {
             widths.extend(node.children().iter().map(|input| input.schema().fields().len()));
         }
         Ok(TreeNodeRecursion::Continue)

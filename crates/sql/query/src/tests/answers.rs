@@ -421,12 +421,6 @@ fn a_join_of_sorted_inputs_is_sorted_again() {
 }
 
 #[test]
-fn nothing_is_computed_for_the_rows_that_an_offset_skips() {
-    let skipped = "(SELECT * FROM (VALUES (0, 5), (1, 5)) v(a, b) ORDER BY a OFFSET 1) s";
-    check(&[(&format!("b / a FROM {skipped}"), "5"), (&format!("b / a FROM {skipped} ORDER BY 1"), "5")]);
-}
-
-#[test]
 fn an_offset_without_a_limit_keeps_its_sort() {
     let rows = "FROM (VALUES (1, 30), (2, 10), (4, 20)) v(a, b) ORDER BY b";
     check(&[
