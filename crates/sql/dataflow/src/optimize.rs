@@ -29,8 +29,11 @@ pub fn optimize_for_maintenance(plan: LogicalPlan, session: &SessionState) -> Re
 /// row. The optimizer would use a first-value aggregate, which rereads the whole group on each change.
 fn first_of_each(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let LogicalPlan::Distinct(Distinct::On(distinct)) = plan else { return Ok(Transformed::no(plan)) };
-    let order = distinct.sort_expr.unwrap_or_default();
-    let number = row_number().partition_by(distinct.on_expr).order_by(order).build()?;
+    let mut number = row_number().partition_by(distinct.on_expr);
+    if let Some(order) = distinct.sort_expr {
+        number = number.order_by(order);
+    }
+    let number = number.build()?;
     let numbered = LogicalPlanBuilder::from(distinct.input).window(vec![number])?.build()?;
     let number = numbered.schema().columns().pop().expect("a window adds its column");
     let names = distinct.schema.iter().map(|(table, field)| (table.cloned(), field.name().clone()));

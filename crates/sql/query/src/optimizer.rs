@@ -29,7 +29,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
             "eliminate_group_by_constant" => rules.push(Arc::new(Restricted { rule, skips: repeats_a_key_name })),
             "push_down_filter" => rules.push(Arc::new(Restricted { rule, skips: must_stay_above })),
             "common_sub_expression_eliminate" => {
-                rules.push(Arc::new(Restricted { rule, skips: repeats_a_window_call }))
+                rules.push(Arc::new(Restricted { rule, skips: has_dependent_window_calls }))
             }
             "single_distinct_aggregation_to_group_by" => {
                 rules.push(Arc::new(GUARDED_CALLS));
@@ -62,14 +62,16 @@ pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Syn
 }
 
 /// Calls can become equal when constants are folded. They would be moved into a projection, which cannot compute them.
-fn repeats_a_window_call(plan: &LogicalPlan) -> bool {
+/// That projection is below all adjacent windows, so it cannot read the result of one either.
+fn has_dependent_window_calls(plan: &LogicalPlan) -> bool {
     has_node(plan, |mut node| {
         let mut calls = Vec::new();
         while let LogicalPlan::Window(window) = node {
             calls.extend(window.window_expr.iter().map(|call| call.clone().unalias_nested().data));
             node = &window.input;
         }
-        (1..calls.len()).any(|at| calls[..at].contains(&calls[at]))
+        let reads_a_result = calls.iter().flat_map(Expr::column_refs).any(|column| !node.schema().has_column(column));
+        reads_a_result || (1..calls.len()).any(|at| calls[..at].contains(&calls[at]))
     })
 }
 
