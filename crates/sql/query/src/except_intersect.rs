@@ -4,7 +4,7 @@
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, JoinType, NullEquality, Result};
 use datafusion::functions_window::expr_fn::row_number;
-use datafusion::logical_expr::{Expr, ExprFunctionExt, Join, LogicalPlan, LogicalPlanBuilder};
+use datafusion::logical_expr::{Distinct, Expr, ExprFunctionExt, Join, LogicalPlan, LogicalPlanBuilder};
 
 use crate::walk_plan::transform_plan;
 
@@ -24,7 +24,7 @@ pub(crate) fn count_equal_rows(plan: LogicalPlan) -> Result<LogicalPlan> {
 fn is_of_all(join: &Join) -> bool {
     matches!(join.join_type, JoinType::LeftAnti | JoinType::LeftSemi)
         && join.null_equality == NullEquality::NullEqualsNull
-        && !matches!(&*join.left, LogicalPlan::Distinct(_))
+        && !matches!(&*join.left, LogicalPlan::Distinct(Distinct::All(_)))
 }
 
 fn counted(join: &Join) -> Result<LogicalPlan> {
