@@ -3,6 +3,7 @@
 //! Rows are grouped by comparison keys. A group of values such as 1.0 and 1.00 is represented by the smallest encoding,
 //! so that the result does not depend on the order of the rows.
 
+use std::collections::HashSet;
 use std::mem::take;
 use std::sync::Arc;
 
@@ -21,6 +22,9 @@ use crate::functions::{comparison_key, representative};
 
 pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let mut names = node.schema.columns();
+    // A key can be written twice, but has only one column.
+    let mut seen = HashSet::new();
+    node.group_expr.retain(|key| seen.insert(key.clone()));
     if node.group_expr.pop_if(|key| crate::dependencies::is_extra_key(key)).is_some() {
         names.remove(node.group_expr.len());
     }
