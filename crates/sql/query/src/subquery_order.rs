@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
     WindowFrameUnits,
 };
 
-use crate::walk_plan::transform_plan;
+use crate::walk_plan::{transform_expr, transform_plan};
 
 pub(crate) const ORDERED_AGGREGATES: [&str; 2] = ["array_agg", "string_agg"];
 pub(crate) const POSITIONAL_FUNCTIONS: [&str; 7] =
@@ -149,7 +149,8 @@ fn with_keys(plan: &LogicalPlan) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>>
         LogicalPlan::Sort(sort) => match &*sort.input {
             // A subquery in a key refers to the input of the projection.
             LogicalPlan::Projection(own) if keys.iter().any(has_subquery) => {
-                let input = project((*own.input).clone(), own.expr.iter().cloned().chain(added).collect())?;
+                let added = added.map(|key| before_projection(key, own)).collect::<Result<Vec<_>>>()?;
+                let input = project((*own.input).clone(), [own.expr.clone(), added].concat())?;
                 LogicalPlan::Sort(Sort {
                     expr: by_last_columns(&input, &keys),
                     input: Arc::new(input),
@@ -168,6 +169,15 @@ fn with_keys(plan: &LogicalPlan) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>>
     };
     let keys = by_last_columns(&extended, &keys);
     Ok(Some((extended, keys)))
+}
+
+/// Expresses `value`, which reads the result of `projection`, in terms of its input.
+fn before_projection(value: Expr, projection: &Projection) -> Result<Expr> {
+    let replaced = transform_expr(value, &mut |part| {
+        let at = part.try_as_col().and_then(|column| projection.schema.maybe_index_of_column(column));
+        Ok(at.map_or(Transformed::no(part), |at| Transformed::yes(projection.expr[at].clone().unalias())))
+    })?;
+    Ok(replaced.data)
 }
 
 /// The order by the last columns of `plan`, in the directions of `keys`.
