@@ -3,25 +3,34 @@
 //! Such a subquery is computed once for every combination of the outer values that it refers to, and its results are joined to the outer
 //! rows by them.
 
+mod distant_references;
 mod free_columns;
+mod join_conditions;
 mod outer;
+mod pull_up;
 mod ties;
+
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, JoinType, Result};
+use datafusion::functions_aggregate::count::count_all_window;
+use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::logical_plan::FetchType;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
-    BinaryExpr, Expr, ExprSchemable, Filter, Join, LogicalPlan, LogicalPlanBuilder, Operator, Projection, Sort,
-    Subquery, binary_expr, lit,
+    Distinct, DistinctOn, Expr, ExprFunctionExt, Filter, Join, LogicalPlan, LogicalPlanBuilder, Operator, Projection,
+    Sort, Subquery, binary_expr, ident, lit,
 };
-use datafusion::optimizer::decorrelate_lateral_join::DecorrelateLateralJoin;
-use datafusion::optimizer::{OptimizerContext, OptimizerRule};
 
 use free_columns::free_columns;
+pub(crate) use free_columns::in_subqueries;
 use outer::{Outer, Rows, conditions, key};
+use pull_up::{is_for_datafusion, is_plain, is_simple};
 
+use crate::functions::single_row;
 use crate::walk_plan::{transform_expr, transform_plan};
 
 /// A condition with more terms is not split, because each term adds a level to the rebuilt expression.
@@ -30,7 +39,8 @@ const SPLIT_TERMS_MAX: usize = 100;
 /// Joins the correlated subqueries of `plan` to their outer rows.
 pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut joined = 0;
-    let plan = transform_plan(plan, &mut |node| with_simple_tests(node, &mut joined))?.data;
+    let plan = transform_plan(plan, &mut join_conditions::as_filters)?.data;
+    let plan = distant_references::shorten(plan, &mut joined)?;
     let rewritten = transform_plan(plan, &mut |node| match &node {
         LogicalPlan::Filter(filter) if is_product(&filter.input) => {
             let rewritten = without_subqueries(subqueries_last(filter)?, &mut joined, Plain::Leave)?;
@@ -39,7 +49,20 @@ pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
         LogicalPlan::Projection(_) | LogicalPlan::Filter(_) | LogicalPlan::Sort(_) => {
             without_subqueries(node, &mut joined, Plain::Leave)
         }
-        LogicalPlan::Aggregate(_) => without_subqueries(node, &mut joined, Plain::Join),
+        LogicalPlan::Aggregate(_) | LogicalPlan::Window(_) => without_subqueries(node, &mut joined, Plain::Join),
+        LogicalPlan::Distinct(Distinct::On(own)) => {
+            Ok(distinct_on(&node, own, &mut joined)?.map_or_else(|| Transformed::no(node), Transformed::yes))
+        }
+        // The planner also marks a LATERAL relation whose references are all to its own parts.
+        LogicalPlan::SubqueryAlias(own) => match &*own.input {
+            LogicalPlan::Subquery(rows) if !is_correlated(&rows.subquery) => {
+                LogicalPlanBuilder::from(Arc::clone(&rows.subquery))
+                    .alias(own.alias.clone())?
+                    .build()
+                    .map(Transformed::yes)
+            }
+            _ => Ok(Transformed::no(node)),
+        },
         LogicalPlan::Join(join) => {
             let lateral = lateral(join, joined)?;
             joined += usize::from(lateral.is_some());
@@ -47,7 +70,7 @@ pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         _ => Ok(Transformed::no(node)),
     })?;
-    ties::order_ties(rewritten.data)
+    ties::order_ties(simplify_tests(rewritten.data, &mut joined)?.data)
 }
 
 /// Whether `plan` refers to a column of an enclosing query.
@@ -55,47 +78,41 @@ pub(crate) fn is_correlated(plan: &LogicalPlan) -> bool {
     !free_columns(plan, &[]).is_empty()
 }
 
+/// A test is rewritten before those inside it, because they copy rows into their subqueries that must not be correlated.
+fn simplify_tests(plan: LogicalPlan, joined: &mut usize) -> Result<Transformed<LogicalPlan>> {
+    plan.transform_up(|node| {
+        with_simple_tests(node, joined)?.transform_data(|node| node.map_subqueries(|own| simplify_tests(own, joined)))
+    })
+}
+
 /// Rewrites the subqueries of EXISTS, IN, ANY and ALL so that only a filter on their result refers to the outer row.
 fn with_simple_tests(node: LogicalPlan, joined: &mut usize) -> Result<Transformed<LogicalPlan>> {
     let [input] = node.inputs()[..] else { return Ok(Transformed::no(node)) };
     let input = input.clone();
-    node.map_expressions(|expr| transform_expr(expr, &mut |mut part| {
-let subquery = match &mut part {
-Expr::Exists(test) if !matches!(&*test.subquery.subquery, LogicalPlan::Limit(limit) if is_simple(&limit.input)) => &mut test.subquery,
-Expr::InSubquery(test) => &mut test.subquery,
-Expr::SetComparison(test) => &mut test.subquery,
-_ => return Ok(Transformed::no(part)),
-};
-let (columns, _) = references(&subquery.subquery, &input);
-if columns.is_empty() || is_simple(&subquery.subquery) { return Ok(Transformed::no(part)); }
-let outer = Outer::new(&input, columns.clone(), *joined, Rows::Distinct)?;
-*joined += 1;
-let mut rows = LogicalPlanBuilder::from(outer.with(&subquery.subquery)?);
-for (own, column) in outer.own().zip(columns) {
-let field = Expr::Column(column.clone()).to_field(input.schema())?.1;
-rows = rows.filter(binary_expr(own, Operator::IsNotDistinctFrom, Expr::OuterReferenceColumn(field, column)))?;
-}
-subquery.subquery = rows.project(subquery.subquery.schema().columns().into_iter().map(Expr::Column))?.build()?.into();
-Ok(Transformed::yes(part))
-}))
+    let mut simplify = |mut part: Expr| {
+        let subquery = match &mut part {
+            Expr::Exists(test) if !is_simple_with_limit(&test.subquery.subquery) => &mut test.subquery,
+            Expr::InSubquery(test) => &mut test.subquery,
+            Expr::SetComparison(test) => &mut test.subquery,
+            _ => return Ok(Transformed::no(part)),
+        };
+        let (columns, _) = references(&subquery.subquery, &input);
+        if columns.is_empty() || is_simple(&subquery.subquery) {
+            return Ok(Transformed::no(part));
+        }
+        let outer = Outer::new(&input, columns, *joined, Rows::Distinct)?;
+        *joined += 1;
+        let rows =
+            LogicalPlanBuilder::from(outer.with(&subquery.subquery)?).filter(outer.is_current(input.schema())?)?;
+        subquery.subquery =
+            rows.project(subquery.subquery.schema().columns().into_iter().map(Expr::Column))?.build()?.into();
+        Ok(Transformed::yes(part))
+    };
+    node.map_expressions(|expr| transform_expr(expr, &mut simplify))
 }
 
-/// Whether the correlated conditions can be moved to the top. DataFusion also moves them across aggregates, windows and
-/// DISTINCT, which changes the result.
-fn is_simple(plan: &LogicalPlan) -> bool {
-    let passes_rows = match plan {
-        LogicalPlan::Projection(own) => !own.expr.iter().any(Expr::contains_outer),
-        LogicalPlan::Filter(_) | LogicalPlan::SubqueryAlias(_) => true,
-        // DataFusion removes a limit that it finds after a correlated condition, even on the other side of a join.
-        LogicalPlan::Join(own)
-            if own.right.exists(|node| Ok(matches!(node, LogicalPlan::Limit(_)))).unwrap_or(true) =>
-        {
-            false
-        }
-        LogicalPlan::Join(own) => own.join_type == JoinType::Inner && !own.filter.iter().any(Expr::contains_outer),
-        _ => false,
-    };
-    if passes_rows { plan.inputs().into_iter().all(is_simple) } else { plan.all_out_ref_exprs().is_empty() }
+fn is_simple_with_limit(plan: &LogicalPlan) -> bool {
+    matches!(plan, LogicalPlan::Limit(limit) if is_simple(&limit.input))
 }
 
 /// Whether `plan` joins relations without a condition, as in `FROM a, b`.
@@ -135,35 +152,60 @@ fn without_subqueries(node: LogicalPlan, joined: &mut usize, plain: Plain) -> Re
         return Ok(sorted.map_or_else(|| Transformed::no(node), Transformed::yes));
     }
     let [before] = node.inputs()[..] else { return Ok(Transformed::no(node)) };
-    let (columns, mut input) = (before.schema().columns(), before.clone());
-    let already = *joined;
-    let names = NamePreserver::new(&node);
-    let rewritten = node.expressions().into_iter().map(|expr| {
-        let name = names.save(&expr);
-        let expr = transform_expr(expr, &mut |part| {
-            let Expr::ScalarSubquery(subquery) = &part else { return Ok(Transformed::no(part)) };
-            match join(&input, subquery, *joined, plain)? {
-                Some((with_value, value)) => {
-                    input = with_value;
-                    *joined += 1;
-                    Ok(Transformed::yes(value))
-                }
-                None => Ok(Transformed::no(part)),
-            }
-        })?;
-        Ok(name.restore(expr.data))
-    });
-    let rewritten = rewritten.collect::<Result<Vec<_>>>()?;
-    if *joined == already {
+    let (columns, mut input, mut values) = (node.schema().columns(), Arc::new(before.clone()), node.expressions());
+    if !with_values(&node, &mut values, &mut input, joined, plain)? {
         return Ok(Transformed::no(node));
     }
-    let rebuilt = node.with_new_exprs(rewritten, vec![input])?;
+    let rebuilt = node.with_new_exprs(values, vec![Arc::unwrap_or_clone(input)])?;
     if !matches!(rebuilt, LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_)) {
         // The other nodes pass their input columns through.
         let columns = columns.into_iter().map(Expr::Column);
         return Ok(Transformed::yes(LogicalPlanBuilder::from(rebuilt).project(columns)?.build()?));
     }
     Ok(Transformed::yes(rebuilt))
+}
+
+/// Joins the scalar subqueries in `values`, which belong to `node`, to `input`. Returns whether there are any.
+fn with_values(
+    node: &LogicalPlan,
+    values: &mut [Expr],
+    input: &mut Arc<LogicalPlan>,
+    joined: &mut usize,
+    plain: Plain,
+) -> Result<bool> {
+    let (already, names) = (*joined, NamePreserver::new(node));
+    for value in values {
+        let name = names.save(value);
+        let rewritten = transform_expr(std::mem::take(value), &mut |part| {
+            let Expr::ScalarSubquery(subquery) = &part else { return Ok(Transformed::no(part)) };
+            let Some((with_value, value)) = join(input, subquery, *joined, plain)? else {
+                return Ok(Transformed::no(part));
+            };
+            *input = Arc::new(with_value);
+            *joined += 1;
+            Ok(Transformed::yes(value))
+        })?;
+        *value = name.restore(rewritten.data);
+    }
+    Ok(*joined > already)
+}
+
+/// An expression is joined once, because the keys of `DISTINCT ON` must stay equal to its first sort keys.
+fn distinct_on(node: &LogicalPlan, own: &DistinctOn, joined: &mut usize) -> Result<Option<LogicalPlan>> {
+    let mut written: Vec<Expr> = Vec::new();
+    for value in node.expressions().into_iter().map(Expr::unalias) {
+        written.extend((!written.contains(&value)).then_some(value));
+    }
+    let (mut values, mut own) = (written.clone(), own.clone());
+    if !with_values(node, &mut values, &mut own.input, joined, Plain::Join)? {
+        return Ok(None);
+    }
+    let (values, names): (HashMap<_, _>, _) = (written.into_iter().zip(values).collect(), NamePreserver::new(node));
+    let replaced = |old: &Expr| values.get(&old.clone().unalias()).unwrap_or(old).clone().unalias();
+    own.select_expr.iter_mut().for_each(|old| *old = names.save(old).restore(replaced(old)));
+    let keys = own.sort_expr.iter_mut().flatten().map(|key| &mut key.expr);
+    keys.chain(&mut own.on_expr).for_each(|old| *old = replaced(old));
+    Ok(Some(LogicalPlan::Distinct(Distinct::On(own))))
 }
 
 /// `ORDER BY` may refer to the projection's input as well as its output, so its subqueries are joined below the
@@ -204,7 +246,8 @@ fn join(input: &LogicalPlan, subquery: &Subquery, number: usize, plain: Plain) -
     let plan = &*subquery.subquery;
     let (columns, further) = references(plan, input);
     let is_plain = plain == Plain::Leave && further == 0 && is_plain(plan);
-    if columns.len() + further == 0 || is_plain || !has_one_row(plan) {
+    let is_single = has_one_row(plan);
+    if columns.len() + further == 0 || is_plain && is_single || columns.is_empty() && !is_single {
         return Ok(None);
     }
     let side = format!("daybook_value{number}");
@@ -217,6 +260,7 @@ fn join(input: &LogicalPlan, subquery: &Subquery, number: usize, plain: Plain) -
         let keys = outer.own().enumerate().map(|(at, own)| own.alias(key(number, at)));
         LogicalPlanBuilder::from(outer.with(plan)?).project(keys.chain(value))?
     };
+    let results = if is_single { results } else { counted(results, columns.len())? };
     let results = results.alias(side.as_str())?.build()?;
     let of_side = |name: &str| Expr::Column(Column::new(Some(side.as_str()), name));
     let mut on: Vec<_> = same(&columns, &side, number).collect();
@@ -224,7 +268,16 @@ fn join(input: &LogicalPlan, subquery: &Subquery, number: usize, plain: Plain) -
         on.push(lit(true));
     }
     let joined = LogicalPlanBuilder::from(input.clone()).join_on(results, JoinType::Left, on)?;
-    Ok(Some((joined.build()?, of_side("value"))))
+    let value = if is_single { of_side("value") } else { single_row().call(vec![of_side("rows"), of_side("value")]) };
+    Ok(Some((joined.build()?, value)))
+}
+
+/// Keeps one row for each combination of the first `keys` columns, and adds the number of its `rows`.
+fn counted(results: LogicalPlanBuilder, keys: usize) -> Result<LogicalPlanBuilder> {
+    let keys: Vec<_> = results.schema().columns().into_iter().take(keys).map(Expr::Column).collect();
+    let rows = count_all_window().partition_by(keys.clone()).build()?.alias("rows");
+    let number = row_number().partition_by(keys).build()?.alias("number");
+    results.window([rows, number])?.filter(ident("number").eq(lit(1_u64)))
 }
 
 /// A join with a subquery or a function in FROM that refers to the rows on the left.
@@ -286,33 +339,6 @@ fn same<'s>(columns: &'s [Column], relation: &'s str, number: usize) -> impl Ite
         let other = Expr::Column(Column::new(Some(relation), key(number, at)));
         binary_expr(Expr::Column(column.clone()), Operator::IsNotDistinctFrom, other)
     })
-}
-
-/// Whether DataFusion can decorrelate a scalar subquery: an aggregate correlated by equality.
-fn is_plain(plan: &LogicalPlan) -> bool {
-    let LogicalPlan::Projection(Projection { expr, input, .. }) = plan else { return false };
-    let LogicalPlan::Aggregate(aggregate) = &**input else { return false };
-    let (conditions, source) = match &*aggregate.input {
-        LogicalPlan::Filter(filter) => (split_conjunction(&filter.predicate), &*filter.input),
-        source => (Vec::new(), source),
-    };
-    let is_equality = |part: &&Expr| match part {
-        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
-            let is_key = |own: &Expr, outer: &Expr| {
-                matches!(own, Expr::Column(_)) && outer.contains_outer() && !outer.any_column_refs()
-            };
-            is_key(left, right) || is_key(right, left)
-        }
-        part => !part.contains_outer(),
-    };
-    let has_outer = expr.iter().chain(&aggregate.aggr_expr).any(Expr::contains_outer);
-    !has_outer && source.all_out_ref_exprs().is_empty() && conditions.iter().all(is_equality)
-}
-
-/// Whether DataFusion can decorrelate a subquery in FROM.
-fn is_for_datafusion(join: &Join) -> bool {
-    let rewritten = DecorrelateLateralJoin::new().rewrite(LogicalPlan::Join(join.clone()), &OptimizerContext::new());
-    rewritten.is_ok_and(|plan| plan.transformed && plan.data.all_out_ref_exprs().is_empty())
 }
 
 /// Whether the query provably returns at most one row.

@@ -15,7 +15,7 @@ use daybook_value::NUMERIC;
 
 use crate::node_rule::{NodeRule, rewrite_matching};
 
-/// Each of these returns NULL if its first argument is NULL.
+/// None of these fails if its first argument is NULL.
 const FALLIBLE: &[&str] = &[
     "abs",
     "ln",
@@ -57,6 +57,7 @@ const FALLIBLE: &[&str] = &[
     "numeric_log10",
     "numeric_power",
     "daybook_convert",
+    "daybook_single_row",
 ];
 /// Conditions are copied into every call, so their number and size are limited.
 const GUARDS_MAX: usize = 16;

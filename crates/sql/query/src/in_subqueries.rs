@@ -10,6 +10,7 @@ use datafusion::common::{DFSchema, JoinType, Result};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison, SetQuantifier};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator};
 
+use crate::correlated_subqueries::is_correlated;
 use crate::walk_plan::{transform_expr, transform_plan};
 
 pub(crate) fn respect_nulls(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -36,7 +37,7 @@ pub(crate) fn respect_nulls(plan: LogicalPlan) -> Result<LogicalPlan> {
 /// whether something changed.
 fn condition(expr: &mut Expr, schema: &DFSchema, is_whole: bool) -> Result<bool> {
     let is_anti_join =
-        |test: &InSubquery| is_whole && test.subquery.outer_ref_columns.is_empty() && test.expr.any_column_refs();
+        |test: &InSubquery| is_whole && !is_correlated(&test.subquery.subquery) && test.expr.any_column_refs();
     match expr {
         Expr::BinaryExpr(BinaryExpr { left, op: op @ (Operator::And | Operator::Or), right }) => {
             let is_whole = is_whole && *op == Operator::And;
@@ -53,7 +54,7 @@ fn condition(expr: &mut Expr, schema: &DFSchema, is_whole: bool) -> Result<bool>
         _ => {}
     }
     let rewritten = transform_expr(std::mem::take(expr), &mut |part| match part {
-        Expr::InSubquery(test) if is_nullable(&test, schema) || !test.subquery.outer_ref_columns.is_empty() => {
+        Expr::InSubquery(test) if is_nullable(&test, schema) || is_correlated(&test.subquery.subquery) => {
             as_any(test).map(Transformed::yes)
         }
         _ => Ok(Transformed::no(part)),

@@ -3,9 +3,11 @@
 //! A plan marks a reference as outer without saying to which level it belongs. One in a LATERAL relation belongs to the
 //! relations before it if they have that column, even if an enclosing query has a column of the same name.
 
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema};
+use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::utils::find_out_reference_exprs;
-use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::logical_expr::{Expr, LogicalPlan, Subquery};
 
 /// `before` has the relations that precede `plan` in its FROM clause. A column can be listed more than once.
 pub(super) fn free_columns(plan: &LogicalPlan, before: &[&DFSchema]) -> Vec<Column> {
@@ -22,10 +24,54 @@ pub(super) fn free_columns(plan: &LogicalPlan, before: &[&DFSchema]) -> Vec<Colu
         LogicalPlan::SubqueryAlias(alias) => free_columns(&alias.input, before),
         _ => plan.inputs().into_iter().flat_map(|input| free_columns(input, &[])).collect(),
     };
-    for reference in plan.expressions().iter().flat_map(find_out_reference_exprs) {
+    columns.extend(own_free_columns(plan));
+    columns
+}
+
+/// The outer columns that the expressions of `node` and their subqueries read.
+pub(super) fn own_free_columns(node: &LogicalPlan) -> Vec<Column> {
+    let values = node.expressions();
+    let mut columns: Vec<_> = values.iter().flat_map(in_subqueries).collect();
+    columns.retain(|column| !node.inputs().iter().any(|input| input.schema().has_column(column)));
+    for reference in values.iter().flat_map(find_out_reference_exprs) {
         if let Expr::OuterReferenceColumn(_, column) = reference {
             columns.push(column);
         }
     }
     columns
+}
+
+/// The columns that the subqueries of `value` read from enclosing queries.
+pub(crate) fn in_subqueries(value: &Expr) -> Vec<Column> {
+    let mut columns = Vec::new();
+    // The visitor never fails.
+    let _ = value.apply(|part| {
+        columns.extend(subquery(part).into_iter().flat_map(|own| free_columns(&own.subquery, &[])));
+        Ok(TreeNodeRecursion::Continue)
+    });
+    columns
+}
+
+pub(super) fn has_subquery(value: &Expr) -> bool {
+    value.exists(|part| Ok(subquery(part).is_some())).unwrap_or(true)
+}
+
+fn subquery(value: &Expr) -> Option<&Subquery> {
+    match value {
+        Expr::ScalarSubquery(subquery)
+        | Expr::Exists(Exists { subquery, .. })
+        | Expr::InSubquery(InSubquery { subquery, .. })
+        | Expr::SetComparison(SetComparison { subquery, .. }) => Some(subquery),
+        _ => None,
+    }
+}
+
+pub(super) fn subquery_mut(value: &mut Expr) -> Option<&mut Subquery> {
+    match value {
+        Expr::ScalarSubquery(subquery)
+        | Expr::Exists(Exists { subquery, .. })
+        | Expr::InSubquery(InSubquery { subquery, .. })
+        | Expr::SetComparison(SetComparison { subquery, .. }) => Some(subquery),
+        _ => None,
+    }
 }

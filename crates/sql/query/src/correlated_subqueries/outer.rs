@@ -10,6 +10,7 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, DFSchema, JoinType, NullEquality, Result, ScalarValue, TableReference, not_impl_err};
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::logical_plan::{FetchType, SkipType};
+use datafusion::logical_expr::utils::conjunction;
 use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, ExprFunctionExt, Join, Limit, LogicalPlan, LogicalPlanBuilder, Operator, SortExpr,
     Union, Unnest, binary_expr, lit,
@@ -56,13 +57,27 @@ impl Outer {
         (0..self.columns.len()).map(|at| column(&self.name, self.number, at))
     }
 
+    pub fn rows(&self) -> &LogicalPlan {
+        &self.rows
+    }
+
+    /// A correlated condition that selects the current outer row, whose columns are in `schema`.
+    pub fn is_current(&self, schema: &DFSchema) -> Result<Expr> {
+        let same = self.own().zip(&self.columns).map(|(own, column)| {
+            let outer =
+                Expr::OuterReferenceColumn(Arc::clone(schema.qualified_field_from_column(column)?.1), column.clone());
+            Ok(binary_expr(own, Operator::IsNotDistinctFrom, outer))
+        });
+        Ok(conjunction(same.collect::<Result<Vec<_>>>()?).unwrap_or(lit(true)))
+    }
+
     /// Equality conditions between the outer columns and their copies in `other`.
     fn same_as<'s>(&'s self, other: &'s str) -> impl Iterator<Item = Expr> + 's {
         let others = (0..self.columns.len()).map(|at| column(other, self.number, at));
         self.own().zip(others).map(|(own, other)| binary_expr(own, Operator::IsNotDistinctFrom, other))
     }
 
-    fn is_meant_by(&self, plan: &LogicalPlan) -> bool {
+    pub fn is_meant_by(&self, plan: &LogicalPlan) -> bool {
         self.count_references(plan, &[]) > 0
     }
 
@@ -70,16 +85,17 @@ impl Outer {
         free_columns(plan, before).iter().filter(|column| self.columns.contains(column)).count()
     }
 
-    fn place_of(&self, expr: &Expr) -> Option<usize> {
+    /// The column of these rows that `expr` refers to, if it is an outer reference.
+    pub fn copy_of(&self, expr: &Expr) -> Option<Column> {
         let Expr::OuterReferenceColumn(_, column) = expr else { return None };
-        self.columns.iter().position(|known| known == column)
+        let at = self.columns.iter().position(|known| known == column)?;
+        Some(Column::new(Some(self.name.as_str()), key(self.number, at)))
     }
 
     /// Replaces outer references in `expr` with ordinary columns.
-    fn inside(&self, expr: &Expr) -> Result<Expr> {
+    pub fn inside(&self, expr: &Expr) -> Result<Expr> {
         let moved = transform_expr(expr.clone(), &mut |part| {
-            let place = self.place_of(&part);
-            Ok(place.map_or(Transformed::no(part), |at| Transformed::yes(column(&self.name, self.number, at))))
+            Ok(self.copy_of(&part).map_or(Transformed::no(part), |copy| Transformed::yes(Expr::Column(copy))))
         })?;
         Ok(moved.data)
     }
@@ -114,9 +130,14 @@ impl Outer {
             LogicalPlan::Distinct(Distinct::All(input)) => {
                 LogicalPlanBuilder::from(self.with(input)?).distinct()?.build()
             }
+            LogicalPlan::Distinct(Distinct::On(own)) => {
+                let order = own.sort_expr.as_deref().unwrap_or_default();
+                let rows = LogicalPlanBuilder::from(self.first(&own.input, &own.on_expr, order, 0, Some(1))?);
+                rows.project(self.own().chain(named(self.all_inside(&own.select_expr)?, &own.schema)))?.build()
+            }
             LogicalPlan::Sort(sort) => match sort.fetch {
                 None => self.with(&sort.input),
-                Some(fetch) => self.first(&sort.input, &sort.expr, 0, Some(fetch)),
+                Some(fetch) => self.first(&sort.input, &[], &sort.expr, 0, Some(fetch)),
             },
             LogicalPlan::Limit(limit) => self.limit(limit, &limit.input),
             LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate),
@@ -133,8 +154,19 @@ impl Outer {
                 LogicalPlanBuilder::from(self.with(&window.input)?).window(calls)?.build()
             }
             LogicalPlan::Union(union) => {
-                let inputs = union.inputs.iter().map(|input| self.with(input).map(Arc::new)).collect::<Result<_>>()?;
-                self.renamed(LogicalPlan::Union(Union::try_new_with_loose_types(inputs)?), &union.schema)
+                let inputs = union
+                    .inputs
+                    .iter()
+                    .map(|input| self.renamed(self.with(input)?, &union.schema).map(Arc::new))
+                    .collect::<Result<_>>()?;
+                self.union(inputs, &union.schema)
+            }
+            LogicalPlan::Values(values) => {
+                let rows = values.values.iter().map(|row| {
+                    let row = self.own().chain(named(self.all_inside(row)?, &values.schema));
+                    LogicalPlanBuilder::from(self.rows.clone()).project(row)?.build().map(Arc::new)
+                });
+                self.union(rows.collect::<Result<_>>()?, &values.schema)
             }
             other => not_impl_err!("a correlated subquery cannot contain {}", other.display()),
         }
@@ -149,6 +181,13 @@ impl Outer {
             .enumerate()
             .map(|(at, own)| as_named(own, Some(self.name.as_str().into()), &key(self.number, at)));
         LogicalPlanBuilder::from(plan).project(own.chain(named(of_plan, schema)))?.build()
+    }
+
+    fn union(&self, inputs: Vec<Arc<LogicalPlan>>, schema: &DFSchema) -> Result<LogicalPlan> {
+        match &inputs[..] {
+            [only] => Ok(LogicalPlan::clone(only)),
+            _ => self.renamed(LogicalPlan::Union(Union::try_new_with_loose_types(inputs)?), schema),
+        }
     }
 
     fn aggregate(&self, aggregate: &Aggregate) -> Result<LogicalPlan> {
@@ -202,15 +241,22 @@ impl Outer {
             return not_impl_err!("LIMIT and OFFSET must be constant numbers in a correlated subquery");
         };
         match input {
-            LogicalPlan::Sort(sort) if sort.fetch.is_none() => self.first(&sort.input, &sort.expr, skip, fetch),
-            _ => self.first(input, &[], skip, fetch),
+            LogicalPlan::Sort(sort) if sort.fetch.is_none() => self.first(&sort.input, &[], &sort.expr, skip, fetch),
+            _ => self.first(input, &[], &[], skip, fetch),
         }
     }
 
-    /// The first rows of `input` in that order, for each outer row.
-    fn first(&self, input: &LogicalPlan, order: &[SortExpr], skip: usize, fetch: Option<usize>) -> Result<LogicalPlan> {
+    /// The first rows of `input` in that order, for each outer row and each value of `keys`.
+    fn first(
+        &self,
+        input: &LogicalPlan,
+        keys: &[Expr],
+        order: &[SortExpr],
+        skip: usize,
+        fetch: Option<usize>,
+    ) -> Result<LogicalPlan> {
         let order = order.iter().map(|by| Ok(by.with_expr(self.inside(&by.expr)?))).collect::<Result<Vec<_>>>()?;
-        let number = row_number().partition_by(self.own().collect());
+        let number = row_number().partition_by(self.own().chain(self.all_inside(keys)?).collect());
         let number = if order.is_empty() { number.build()? } else { number.order_by(order).build()? };
         let numbered = LogicalPlanBuilder::from(self.with(input)?).window([number])?.build()?;
         let Some(number) = numbered.schema().columns().pop().map(Expr::Column) else { return Ok(numbered) };
@@ -225,6 +271,12 @@ impl Outer {
     }
 
     fn join(&self, join: &Join) -> Result<LogicalPlan> {
+        let columns = || self.own().chain(join.schema.columns().into_iter().map(Expr::Column));
+        if join.join_type == JoinType::Right {
+            let swapped = LogicalPlanBuilder::from((*join.right).clone());
+            let swapped = swapped.join_on((*join.left).clone(), JoinType::Left, conditions(join))?.build()?;
+            return LogicalPlanBuilder::from(self.with(&swapped)?).project(columns())?.build();
+        }
         if !matches!(join.join_type, JoinType::Inner | JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti) {
             return not_impl_err!("a correlated subquery cannot contain a {} JOIN", join.join_type);
         }
@@ -241,7 +293,6 @@ impl Outer {
                 "a LATERAL relation refers to a table with the same name as one in an outer query; give one of them another alias"
             );
         }
-        let columns = || self.own().chain(join.schema.columns().into_iter().map(Expr::Column));
         if join.join_type == JoinType::Inner && !self.is_meant_by(&join.left) {
             return join_with(self.with(&join.right)?, (*join.left).clone(), condition)?.project(columns())?.build();
         }

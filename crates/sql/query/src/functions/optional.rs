@@ -1,10 +1,14 @@
-//! Functions that return their first argument as a nullable value.
+//! Functions that return one of their arguments as a nullable value.
 //!
 //! With `daybook_optional(x)`, an empty subquery gives NULL even if its column is not nullable. `daybook_widened(x, y)` and
 //! `daybook_either(x, y)` are the columns that `USING` merges in an outer and an inner join; the typing pass replaces them.
+//! `daybook_single_row(rows, x)` is the value of a correlated subquery that could have several rows.
 
 use std::sync::Arc;
 
+use datafusion::arrow::compute::max;
+use datafusion::common::cast::as_int64_array;
+use datafusion::common::exec_err;
 use datafusion::logical_expr::{ScalarUDF, Signature, Volatility};
 
 use super::Function;
@@ -15,6 +19,21 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
 
 pub(crate) fn optional() -> Arc<ScalarUDF> {
     first_of("daybook_optional", 1)
+}
+
+pub(crate) fn single_row() -> Arc<ScalarUDF> {
+    let single_row = Function::new(
+        "daybook_single_row",
+        Signature::any(2, Volatility::Immutable),
+        |args, _| Ok(Arc::new((*args.arg_fields[1]).clone().with_nullable(true))),
+        |args, _| {
+            if max(as_int64_array(&args.args[0].to_array(args.number_rows)?)?) > Some(1) {
+                return exec_err!("more than one row returned by a subquery used as an expression");
+            }
+            Ok(args.args[1].clone())
+        },
+    );
+    single_row.build()
 }
 
 fn first_of(name: &'static str, count: usize) -> Arc<ScalarUDF> {

@@ -43,7 +43,9 @@ impl<'a> Calls<'a> {
     pub fn value(&mut self, call: Expr, column: &Column) -> Result<Expr> {
         let (mut call, schema) = (call.unalias_nested().data, self.schema);
         let is_window = matches!(call, Expr::WindowFunction(_));
-        let is_outer = call.contains_outer() && !call.any_column_refs();
+        let nested = crate::correlated_subqueries::in_subqueries(&call);
+        let is_local = call.any_column_refs() || nested.iter().any(|column| schema.has_column(column));
+        let is_outer = !is_local && (call.contains_outer() || !nested.is_empty());
         let (name, args, is_distinct) = match &mut call {
             Expr::AggregateFunction(_) if is_outer => {
                 return Err(failure(
