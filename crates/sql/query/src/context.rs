@@ -112,7 +112,7 @@ impl QueryContext {
         match plan(Naming::Plain) {
             // A duplicate column name may be harmless, so retry.
             Err(error) if matches!(error.sqlstate, "42701" | "42702") => {
-                plan(Naming::Repeated).or_else(|_| plan(Naming::LabeledCasts)).map_err(|_| error)
+                plan(Naming::Repeated).or_else(|_| plan(Naming::Labeled)).map_err(|_| error)
             }
             planned => planned,
         }
@@ -125,11 +125,11 @@ impl QueryContext {
         naming: Naming,
         destination: Destination,
     ) -> Result<LogicalPlan, SqlError> {
-        let mut plan = self.untyped(query.clone(), parameters, naming, &[])?;
+        let mut plan = self.untyped(query.clone(), parameters, naming, destination, &[])?;
         // Names are resolved before types are known, so a column that `USING` converts needs a second attempt.
         let widened = typing::widened_by_using(&plan);
         if !widened.is_empty() {
-            match self.untyped(query.clone(), parameters, naming, &widened) {
+            match self.untyped(query.clone(), parameters, naming, destination, &widened) {
                 Ok(converted) => plan = converted,
                 // An earlier release can have accepted the view.
                 Err(_) if matches!(destination, Destination::MaterializedView) => {}
@@ -156,13 +156,14 @@ impl QueryContext {
         mut query: Query,
         parameters: &[Option<FieldRef>],
         naming: Naming,
+        destination: Destination,
         widened: &[String],
     ) -> Result<LogicalPlan, SqlError> {
-        rewrite::rewrite(&mut query, naming != Naming::Plain)?;
+        rewrite::rewrite(&mut query, naming != Naming::Plain, destination)?;
         let provider = Provider::new(self);
         rewrite::resolve_names(&mut query, &provider, naming != Naming::Plain, widened)?;
-        if naming == Naming::LabeledCasts {
-            rewrite::label_casts(&mut query);
+        if naming == Naming::Labeled {
+            rewrite::add_labels(&mut query);
         }
         rewrite::arrays_as_calls(&mut query);
         crate::dependencies::hide_from_planner(&mut query);
@@ -225,8 +226,8 @@ enum Naming {
     Plain,
     /// An output column may have the name of another output or input column.
     Repeated,
-    /// In addition, expressions may differ only in their casts.
-    LabeledCasts,
+    /// In addition, expressions may differ only in their casts or subqueries.
+    Labeled,
 }
 
 fn parser_options() -> ParserOptions {

@@ -2,10 +2,10 @@
 
 mod arguments;
 mod arrays;
-mod cast_labels;
 mod casts;
 mod from;
 mod invalid;
+mod labels;
 mod literals;
 mod named_windows;
 mod numbers;
@@ -28,22 +28,28 @@ use datafusion::sql::sqlparser::ast::{
     Ident, ObjectName, Query, Select, SetExpr, TableFactor, Value, ValueWithSpan,
 };
 
-use crate::walk_ast::{EachRelation, Pass, visit_own_expressions, walk};
+use crate::subquery_order::Destination;
+use crate::walk_ast::{EachRelation, Pass, visit_expressions, visit_own_expressions, walk};
 use crate::{SqlError, operator_chains};
 pub(crate) use arrays::arrays_as_calls;
-pub(crate) use cast_labels::label_casts;
+pub(crate) use labels::add_labels;
 pub(crate) use literals::array_elements;
 pub use parameters::cast_parameters;
+pub(crate) use result_names::without_marks;
 pub use result_names::{column_names, output_name};
 pub(crate) use scopes::resolve_names;
 pub(crate) use subqueries::OPTIONAL;
 
-/// `may_repeat` allows a column to have the same name as one expanded from a wildcard. That column cannot be
-/// referenced.
-pub(crate) fn rewrite(query: &mut Query, may_repeat: bool) -> Result<(), SqlError> {
+/// `may_repeat` allows a column to have the same name as one expanded from a wildcard whose columns are not known yet.
+pub(crate) fn rewrite(query: &mut Query, may_repeat: bool, destination: Destination) -> Result<(), SqlError> {
     let _ = walk(query, &mut operator_chains::Balance);
     invalid::refuse(query)?;
-    match walk(query, &mut Rewriter { may_repeat, elements: HashSet::new(), typed: 0 }) {
+    visit_expressions(query, &mut |expr| {
+        qualified_subscript(expr);
+        subqueries::quantified_row(expr);
+    });
+    let is_maintained = matches!(destination, Destination::MaterializedView);
+    match walk(query, &mut Rewriter { may_repeat, is_maintained, elements: HashSet::new(), typed: 0 }) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(error),
     }
@@ -51,6 +57,7 @@ pub(crate) fn rewrite(query: &mut Query, may_repeat: bool) -> Result<(), SqlErro
 
 struct Rewriter {
     may_repeat: bool,
+    is_maintained: bool,
     /// Aliases of JSON element functions in FROM. Each alias also names the function's only column.
     elements: HashSet<String>,
     /// The number of casts and arrays that enclose the current expression.
@@ -123,8 +130,7 @@ impl Pass for Rewriter {
     }
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
-        from::rewrite(factor);
-        ControlFlow::Continue(())
+        from::rewrite(factor, self.is_maintained).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
@@ -165,6 +171,7 @@ impl Pass for Rewriter {
             }
             Expr::Function(function) => {
                 unqualify(&mut function.name);
+                arguments::constant_sort_keys(function);
                 if let Err(error) = arguments::positional(function) {
                     return ControlFlow::Break(error);
                 }
@@ -208,9 +215,6 @@ impl Pass for Rewriter {
                 *expr = call(subqueries::OPTIONAL, vec![value]);
             }
             Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } => subqueries::unwrap_set_subquery(right),
-            Expr::Exists { subquery, negated } if subqueries::is_one_row(subquery) => {
-                *expr = Expr::value(Value::Boolean(!*negated));
-            }
             Expr::Value(_) => numbers::literal(expr),
             _ => {}
         }
@@ -243,6 +247,21 @@ fn plain_operator(op: &mut BinaryOperator) {
         Some("||") => BinaryOperator::StringConcat,
         _ => return,
     };
+}
+
+/// The parser reads `t.a[1]` as the field `a` of a column `t`.
+fn qualified_subscript(expr: &mut Expr) {
+    let Expr::CompoundFieldAccess { root, access_chain } = expr else { return };
+    let Expr::Identifier(first) = &**root else { return };
+    let names = access_chain.iter().map_while(|access| match access {
+        AccessExpr::Dot(Expr::Identifier(name)) => Some(name),
+        _ => None,
+    });
+    let parts: Vec<_> = [first].into_iter().chain(names).cloned().collect();
+    if parts.len() > 1 {
+        access_chain.drain(..parts.len() - 1);
+        **root = Expr::CompoundIdentifier(parts);
+    }
 }
 
 /// `(x).a` of a composite value, which may be a function's row.

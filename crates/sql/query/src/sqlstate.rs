@@ -4,10 +4,12 @@ use datafusion::arrow::error::ArrowError;
 use datafusion::common::{DataFusionError, SchemaError};
 
 use crate::SqlError;
+use crate::rewrite::without_marks;
 
-/// Converts an error of DataFusion or Arrow. A [`SqlError`] that is wrapped in it is returned unchanged.
+/// Converts an error of DataFusion or Arrow. A [`SqlError`] that is wrapped in it keeps its code.
 pub fn to_sql_error(error: impl Into<DataFusionError>) -> SqlError {
-    from_datafusion(&error.into())
+    let error = from_datafusion(&error.into());
+    SqlError { message: without_marks(&error.message), hint: error.hint.as_deref().map(without_marks), ..error }
 }
 
 fn from_datafusion(error: &DataFusionError) -> SqlError {

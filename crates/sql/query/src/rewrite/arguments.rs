@@ -1,7 +1,7 @@
 //! Named, default and `VARIADIC` arguments, and rows as arguments of JSON functions.
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
 };
 
 use super::literals::text;
@@ -67,6 +67,18 @@ pub(super) fn positional(function: &mut Function) -> Result<(), SqlError> {
         list.args.push(FunctionArg::Unnamed(value.ok_or_else(invalid)?));
     }
     Ok(())
+}
+
+/// A number in the ORDER BY of an aggregate is a constant. Without parentheses, the planner takes it for a position.
+pub(super) fn constant_sort_keys(function: &mut Function) {
+    let clauses = if let FunctionArguments::List(list) = &mut function.args { &mut list.clauses[..] } else { &mut [] };
+    let keys = clauses.iter_mut().flat_map(|clause| match clause {
+        FunctionArgumentClause::OrderBy(keys) => &mut keys[..],
+        _ => &mut [],
+    });
+    for key in keys.chain(&mut function.within_group).filter(|key| matches!(key.expr, Expr::Value(_))) {
+        key.expr = Expr::Nested(Box::new(key.expr.clone()));
+    }
 }
 
 pub(super) fn values(function: &mut Function) -> Vec<&mut Expr> {

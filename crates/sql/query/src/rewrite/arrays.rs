@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::ast::{DataType, Expr, Query, UnaryOperator};
 use super::call;
 use super::result_names::last;
 use super::synonyms::cast;
-use crate::walk_ast::{EachExpr, walk};
+use crate::walk_ast::visit_expressions;
 
 /// These return unsigned integers in DataFusion.
 const COUNTING: [&str; 4] = ["array_length", "array_ndims", "array_position", "cardinality"];
@@ -36,14 +36,11 @@ pub(super) fn rewrite(expr: &mut Expr) {
 /// The planner reads the elements of `ARRAY[…]` without the enclosing queries and their WITH clauses, unlike the arguments of
 /// the equivalent call. This runs last, because the other rewrites look for the `ARRAY` syntax.
 pub(crate) fn arrays_as_calls(query: &mut Query) {
-    let _ = walk(
-        query,
-        &mut EachExpr(&mut |expr| {
-            if let Expr::Array(array) = expr
-                && !array.elem.iter().all(|element| matches!(element, Expr::Value(_)))
-            {
-                *expr = call("make_array", std::mem::take(&mut array.elem));
-            }
-        }),
-    );
+    visit_expressions(query, &mut |expr| {
+        if let Expr::Array(array) = expr
+            && !array.elem.iter().all(|element| matches!(element, Expr::Value(_)))
+        {
+            *expr = call("make_array", std::mem::take(&mut array.elem));
+        }
+    });
 }

@@ -1,11 +1,14 @@
-//! Rewrites set-returning functions in FROM as an unnest of parallel lists, or as a subquery.
+//! Rewrites set-returning functions in FROM as an unnest of parallel lists, or as a subquery. A join with an alias also
+//! becomes a subquery.
 
 use datafusion::sql::sqlparser::ast::{
-    DataType, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, ObjectNamePart, TableAlias, TableAliasColumnDef,
-    TableFactor, TableFunctionArgs, UnaryOperator, Value,
+    DataType, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, ObjectNamePart, SetExpr, TableAlias,
+    TableAliasColumnDef, TableFactor, TableFunctionArgs, TableWithJoins, UnaryOperator, Value,
 };
 
+use super::result_names::last;
 use super::{call, synonyms};
+use crate::SqlError;
 use crate::ast::parse_query;
 
 /// Functions that return a list here but a set of rows in PostgreSQL.
@@ -26,23 +29,73 @@ const ROW_FUNCTIONS: &[&str] = &[
     "generate_subscripts",
 ];
 
-pub(super) fn rewrite(factor: &mut TableFactor) {
+/// A view that `is_maintained` cannot scan a table function.
+pub(super) fn rewrite(factor: &mut TableFactor, is_maintained: bool) -> Result<(), SqlError> {
     if let Some(records) = records(factor) {
         *factor = records;
-        return;
+        return Ok(());
+    }
+    match factor {
+        TableFactor::NestedJoin { alias, .. } => {
+            if let Some(alias) = alias.take() {
+                *factor = selected("*", factor.clone(), alias)?;
+            }
+        }
+        // The parser takes `LATERAL unnest(…)` for an ordinary function.
+        TableFactor::Function { name, args, alias, with_ordinality, .. } if last(name).as_deref() == Some("unnest") => {
+            if let Some(array_exprs) = values(args) {
+                let (alias, with_ordinality) = (alias.take(), *with_ordinality);
+                *factor = TableFactor::UNNEST {
+                    array_exprs,
+                    alias,
+                    with_offset: false,
+                    with_offset_alias: None,
+                    with_ordinality,
+                };
+            }
+        }
+        _ => {}
     }
     if let TableFactor::UNNEST { array_exprs, alias, .. } = factor
         && array_exprs.len() == 1
     {
-        alias.get_or_insert_with(|| TableAlias {
-            explicit: true,
-            name: Ident::new("unnest"),
-            columns: vec![],
-            at: None,
-        });
+        alias.get_or_insert_with(|| table_alias("unnest"));
     }
-    unnest(factor);
+    unnest(factor, is_maintained);
     name_series(factor);
+    Ok(())
+}
+
+/// `(SELECT items FROM factor) AS alias`.
+pub(super) fn selected(items: &str, factor: TableFactor, alias: TableAlias) -> Result<TableFactor, SqlError> {
+    let lateral = can_read_left(&factor);
+    let mut subquery = Box::new(parse_query(&format!("SELECT {items}"))?);
+    if let SetExpr::Select(select) = &mut *subquery.body {
+        select.from = vec![TableWithJoins { relation: factor, joins: vec![] }];
+    }
+    Ok(TableFactor::Derived { lateral, subquery, alias: Some(alias), sample: None })
+}
+
+/// Whether `factor` may refer to the relations before it.
+fn can_read_left(factor: &TableFactor) -> bool {
+    match factor {
+        TableFactor::NestedJoin { table_with_joins: table, .. } => {
+            can_read_left(&table.relation) || table.joins.iter().any(|join| can_read_left(&join.relation))
+        }
+        TableFactor::Table { args, .. } => {
+            args.as_ref().is_some_and(|own| !values(&own.args).is_some_and(|own| own.iter().all(is_constant)))
+        }
+        TableFactor::Derived { lateral, .. } => *lateral,
+        _ => true,
+    }
+}
+
+fn is_constant(expr: &Expr) -> bool {
+    matches!(expr, Expr::Value(_)) || is_number(expr)
+}
+
+pub(super) fn table_alias(name: &str) -> TableAlias {
+    TableAlias { explicit: true, name: Ident::with_quote('"', name), columns: vec![], at: None }
 }
 
 pub(super) fn is_row_function(name: &ObjectName) -> bool {
@@ -73,8 +126,7 @@ fn name_series(factor: &mut TableFactor) {
         return;
     }
     let column = alias.as_ref().map_or_else(|| Ident::new(&own), |alias| alias.name.clone());
-    let alias =
-        alias.get_or_insert_with(|| TableAlias { explicit: true, name: Ident::new(&own), columns: vec![], at: None });
+    let alias = alias.get_or_insert_with(|| table_alias(&own));
     if alias.columns.is_empty() {
         alias.columns.push(TableAliasColumnDef { name: column, data_type: None });
     }
@@ -92,15 +144,12 @@ pub(super) fn name_of_elements(factor: &TableFactor) -> Option<String> {
 
 /// Rewrites `FROM f(…) AS x` as `FROM unnest(f(…)) AS x` if `f` returns a set but is not a table function here. WITH
 /// ORDINALITY adds a parallel list.
-fn unnest(factor: &mut TableFactor) {
+fn unnest(factor: &mut TableFactor, is_maintained: bool) {
     let (name, mut lists, names, mut alias, is_numbered) = match factor {
-        TableFactor::Table { name, args: Some(TableFunctionArgs { args, .. }), alias, with_ordinality, .. } => {
-            let Some((name, lists, names)) = lists_of(name, args) else { return };
+        TableFactor::Table { name, args: Some(TableFunctionArgs { args, .. }), alias, with_ordinality, .. }
+        | TableFactor::Function { name, args, alias, with_ordinality, .. } => {
+            let Some((name, lists, names)) = lists_of(name, args, *with_ordinality || is_maintained) else { return };
             (name, lists, names, alias.clone(), *with_ordinality)
-        }
-        TableFactor::Function { name, args, alias, .. } => {
-            let Some((name, lists, names)) = lists_of(name, args) else { return };
-            (name, lists, names, alias.clone(), false)
         }
         TableFactor::UNNEST { array_exprs, alias, with_ordinality: true, .. } if array_exprs.len() == 1 => {
             ("unnest".to_owned(), array_exprs.clone(), &[][..], alias.clone(), true)
@@ -113,7 +162,7 @@ fn unnest(factor: &mut TableFactor) {
         lists.push(call("generate_series", vec![number("1"), synonyms::cast(count, DataType::BigInt(None))]));
     }
     let has_names = alias.as_ref().is_some_and(|alias| !alias.columns.is_empty());
-    if !has_names && (is_numbered || !names.is_empty()) {
+    if !has_names && (is_numbered || !names.is_empty() || alias.is_none()) {
         let has_alias = alias.is_some();
         let table = alias.map_or_else(|| Ident::new(name), |alias| alias.name);
         let one = [table.value.as_str()];
@@ -122,6 +171,11 @@ fn unnest(factor: &mut TableFactor) {
         let names = names.iter().copied().chain(is_numbered.then_some("ordinality"));
         let columns = names.map(|name| TableAliasColumnDef { name: Ident::new(name), data_type: None }).collect();
         alias = Some(TableAlias { explicit: true, name: table, columns, at: None });
+    } else if let Some(alias) = &mut alias
+        && is_numbered
+        && alias.columns.len() + 1 == lists.len()
+    {
+        alias.columns.push(TableAliasColumnDef::from_name("ordinality"));
     }
     *factor = TableFactor::UNNEST {
         array_exprs: lists,
@@ -133,17 +187,17 @@ fn unnest(factor: &mut TableFactor) {
 }
 
 /// Returns a set-returning function's name, one list per column, and the column names.
-fn lists_of(name: &ObjectName, args: &[FunctionArg]) -> Option<(String, Vec<Expr>, &'static [&'static str])> {
+fn lists_of(
+    name: &ObjectName,
+    args: &[FunctionArg],
+    needs_list: bool,
+) -> Option<(String, Vec<Expr>, &'static [&'static str])> {
     let own = name.0.last()?.as_ident()?.value.to_lowercase();
-    let arguments = args.iter().map(|argument| match argument {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.clone()),
-        _ => None,
-    });
-    let arguments: Vec<_> = arguments.collect::<Option<_>>()?;
+    let arguments = values(args)?;
     let list = |function: &str| call(function, arguments.clone());
     let (lists, names): (_, &[&str]) = match &*own {
         // With constant numeric arguments it is already a table function.
-        "generate_series" if arguments.iter().all(is_number) => return None,
+        "generate_series" if !needs_list && arguments.iter().all(is_number) => return None,
         "jsonb_each" | "json_each" | "jsonb_each_text" | "json_each_text" => {
             let keys = own.trim_end_matches("_text").replace("each", "object_keys");
             (vec![list(&keys), list(&own.replace("each", "object_values"))], &["key", "value"])
@@ -153,6 +207,14 @@ fn lists_of(name: &ObjectName, args: &[FunctionArg]) -> Option<(String, Vec<Expr
         _ => (vec![list(&own)], &[]),
     };
     Some((own, lists, names))
+}
+
+fn values(args: &[FunctionArg]) -> Option<Vec<Expr>> {
+    let values = args.iter().map(|argument| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.clone()),
+        _ => None,
+    });
+    values.collect()
 }
 
 fn is_number(expr: &Expr) -> bool {

@@ -4,7 +4,8 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Cte, DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments,
-    GroupByExpr, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor, TableWithJoins, Value, VisitMut,
+    GroupByExpr, JoinConstraint, JoinOperator, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
+    TableWithJoins, Value, VisitMut,
 };
 
 use super::result_names::{folded, last};
@@ -32,6 +33,7 @@ impl Pass for Invalid {
             TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
                 Err(SqlError::unsupported("TABLESAMPLE is not supported").with_hint("write WHERE random() < 0.1"))
             }
+            TableFactor::NestedJoin { table_with_joins, .. } => check_names(std::slice::from_ref(table_with_joins)),
             _ => Ok(()),
         })
     }
@@ -67,15 +69,26 @@ fn flow(checked: Result<(), SqlError>) -> ControlFlow<SqlError> {
 fn check_query(query: &mut Query) -> Result<(), SqlError> {
     check_random(query)?;
     refuse_sets(&mut query.order_by, "ORDER BY")?;
+    if let Some(OrderByKind::Expressions(keys)) = query.order_by.as_ref().map(|order| &order.kind)
+        && keys.iter().any(|key| super::literals::string(&key.expr).is_some())
+    {
+        return Err(
+            SqlError::syntax("non-integer constant in ORDER BY").with_hint("put a column's name in double quotes")
+        );
+    }
     if let SetExpr::Values(values) = &mut *query.body {
         refuse_sets(values, "VALUES")?;
     }
-    query
-        .with
-        .iter_mut()
-        .filter(|with| with.recursive)
-        .flat_map(|with| &mut with.cte_tables)
-        .try_for_each(check_recursion)
+    let Some(with) = query.with.as_mut().filter(|with| with.recursive) else { return Ok(()) };
+    let names: Vec<_> = with.cte_tables.iter().map(|named| folded(&named.alias.name)).collect();
+    for (at, named) in with.cte_tables.iter_mut().enumerate() {
+        // The planner would read a table of that name.
+        if let Some(later) = names[at + 1..].iter().find(|name| reads(&mut *named.query, name)) {
+            return Err(SqlError::unsupported(format!("the WITH query \"{later}\" must be defined before it is read")));
+        }
+        check_recursion(named)?;
+    }
+    Ok(())
 }
 
 /// A WITH query is computed once for each reference, so each would get other random values.
@@ -98,13 +111,10 @@ fn check_select(select: &mut Select) -> Result<(), SqlError> {
     refuse_sets(&mut select.selection, "WHERE")?;
     refuse_sets(&mut select.having, "HAVING")?;
     refuse_sets(&mut select.distinct, "DISTINCT ON")?;
-    let mut names = Vec::new();
-    select.from.iter().for_each(|table| relation_names(table, &mut names));
-    names.sort();
-    if let Some(pair) = names.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(SqlError::new("42712", format!("table name \"{}\" specified more than once", pair[0]))
-            .with_hint("give one of them another name with AS"));
+    if select.from.iter().flat_map(|table| &table.joins).any(|join| has_no_condition(&join.join_operator)) {
+        return Err(SqlError::syntax("JOIN needs ON or USING").with_hint("write CROSS JOIN to combine all rows"));
     }
+    check_names(&select.from)?;
     // The planner merges equal expressions, although a grouping set can contain one alias and omit the other.
     let GroupByExpr::Expressions(keys, _) = &mut select.group_by else { return Ok(()) };
     if !keys.iter().any(|key| matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_))) {
@@ -127,13 +137,35 @@ fn check_select(select: &mut Select) -> Result<(), SqlError> {
     })
 }
 
+fn has_no_condition(operator: &JoinOperator) -> bool {
+    use JoinOperator::{FullOuter, Inner, Join, Left, LeftOuter, Right, RightOuter};
+    match operator {
+        Join(on) | Inner(on) | Left(on) | LeftOuter(on) | Right(on) | RightOuter(on) | FullOuter(on) => {
+            *on == JoinConstraint::None
+        }
+        _ => false,
+    }
+}
+
+fn check_names(tables: &[TableWithJoins]) -> Result<(), SqlError> {
+    let mut names = Vec::new();
+    tables.iter().for_each(|table| relation_names(table, &mut names));
+    names.sort();
+    if let Some(pair) = names.windows(2).find(|pair| pair[0] == pair[1]) {
+        return Err(SqlError::new("42712", format!("table name \"{}\" specified more than once", pair[0]))
+            .with_hint("give one of them another name with AS"));
+    }
+    Ok(())
+}
+
 fn relation_names(table: &TableWithJoins, names: &mut Vec<String>) {
     for factor in table.joins.iter().map(|join| &join.relation).chain([&table.relation]) {
         match factor {
-            TableFactor::NestedJoin { table_with_joins, .. } => relation_names(table_with_joins, names),
-            TableFactor::Table { alias: Some(alias), .. } | TableFactor::Derived { alias: Some(alias), .. } => {
-                names.push(folded(&alias.name))
-            }
+            TableFactor::NestedJoin { table_with_joins, alias: None } => relation_names(table_with_joins, names),
+            TableFactor::NestedJoin { alias: Some(alias), .. }
+            | TableFactor::Table { alias: Some(alias), .. }
+            | TableFactor::Derived { alias: Some(alias), .. } => names.push(folded(&alias.name)),
+            TableFactor::Table { name, args: None, .. } if name.0.len() == 1 => names.extend(last(name)),
             _ => {}
         }
     }

@@ -6,12 +6,19 @@ use datafusion::sql::sqlparser::ast::{
     CastKind, Expr, Ident, ObjectName, ObjectNamePart, Query, SelectItem, SetExpr, Value,
 };
 
-/// Separates a duplicate column name from the number that makes it unique, as DataFusion requires.
+/// Separates a repeated name of a column or a relation from the number that makes it unique, as DataFusion requires.
 const MARK: char = '\u{1}';
 
 /// The column name reported to the client.
 pub fn output_name(name: &str) -> &str {
     name.split(MARK).next().unwrap_or(name)
+}
+
+/// Removes the marks from the names in `message`.
+pub(crate) fn without_marks(message: &str) -> String {
+    let mut parts = message.split(MARK);
+    let first = parts.next().into_iter();
+    first.chain(parts.map(|part| part.trim_start_matches(|own: char| own.is_ascii_digit()))).collect()
 }
 
 /// Names each column of a SELECT and marks duplicates. With `may_repeat`, assumes that a wildcard can expand to any

@@ -1,25 +1,26 @@
-//! Resolves the column names that the planner would resolve differently from PostgreSQL: columns merged by `USING`,
-//! wildcards over them, names in `ORDER BY` that are both an input and an output column, and names that an enclosing query
-//! also has.
+//! Resolves the names that the planner would resolve differently from PostgreSQL: columns merged by `USING`, wildcards
+//! over them, names in `ORDER BY` that are both an input and an output column, and names that occur more than once.
 //!
-//! All other names are left to the planner, which also reports unknown and ambiguous ones.
+//! DataFusion identifies a column by its name and that of its relation, and moves conditions from one level of a query to
+//! another. A relation therefore gets a marked name if an enclosing query has one of the same name (decision 50).
+//! All other names are left to the planner, which also reports unknown ones.
 
 mod joins;
+mod positions;
+mod references;
+mod select_list;
 mod sort_keys;
 mod with_queries;
 
-use std::ops::ControlFlow;
-
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, Query, Select, SelectItem,
-    SelectItemQualifiedWildcardKind, SetExpr, TableAlias, VisitMut, WildcardAdditionalOptions,
+    SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableAliasColumnDef,
 };
 
-use super::named_windows;
 use super::result_names::{folded, last};
+use super::{named_windows, output_name};
 use crate::SqlError;
 use crate::provider::Provider;
-use crate::walk_ast::{Pass, walk};
 use with_queries::WithQuery;
 
 /// Expects that every computed column has an alias. `is_retry` is set if the planner has reported an ambiguous name.
@@ -29,12 +30,10 @@ pub(crate) fn resolve_names(
     is_retry: bool,
     widened: &[String],
 ) -> Result<(), SqlError> {
-    Resolver { provider, is_retry, widened, with: vec![], scopes: vec![], outermost_used: 0, merges: 0 }
-        .query(query, false)
-        .map(drop)
+    Resolver { provider, is_retry, widened, with: vec![], scopes: vec![], merges: 0, unnamed: 0 }.query(query).map(drop)
 }
 
-/// The names of a relation's columns, or `None` if only the planner can determine them.
+/// The planner's names of a relation's columns, or `None` if only the planner can determine them.
 type ColumnNames = Option<Vec<String>>;
 
 struct Resolver<'a> {
@@ -46,10 +45,10 @@ struct Resolver<'a> {
     with: Vec<WithQuery>,
     /// The visible FROM clauses, innermost last.
     scopes: Vec<Scope>,
-    /// The lowest index in `scopes` that the current WITH query has referred to.
-    outermost_used: usize,
     /// The number of joins with merged columns so far.
     merges: usize,
+    /// The number of subqueries in FROM without an alias so far.
+    unnamed: usize,
 }
 
 /// The columns of a FROM clause, or of a part of it.
@@ -57,7 +56,7 @@ struct Resolver<'a> {
 struct Scope {
     /// In the order of `*`.
     columns: Vec<InputColumn>,
-    relations: Vec<(String, ColumnNames)>,
+    relations: Vec<Relation>,
     /// Some columns are missing from `columns`.
     is_partial: bool,
     /// The planner would expand `*` to other columns.
@@ -69,7 +68,35 @@ struct Scope {
 }
 
 #[derive(Clone)]
+struct Relation {
+    /// The planner's name, without a schema.
+    name: String,
+    /// The planner's name, with its schema if it has one.
+    qualifier: Vec<Ident>,
+    /// The name of a table without an alias, as written. Only such a relation can be referred to with a schema.
+    table: Option<Vec<String>>,
+    columns: ColumnNames,
+}
+
+impl Relation {
+    fn is_named(&self, schema: Option<&str>, name: &str) -> bool {
+        let is_in =
+            |schema| self.table.as_ref().is_some_and(|own| own.iter().nth_back(1).is_none_or(|own| own == schema));
+        output_name(&self.name) == name && schema.is_none_or(is_in)
+    }
+
+    fn is_renamed(&self) -> bool {
+        output_name(&self.name) != self.name
+    }
+
+    fn column(&self, name: &str) -> Expr {
+        Expr::CompoundIdentifier(self.qualifier.iter().cloned().chain([quoted(name)]).collect())
+    }
+}
+
+#[derive(Clone)]
 struct InputColumn {
+    /// Without a mark.
     name: String,
     value: Expr,
     origin: Origin,
@@ -95,12 +122,8 @@ impl Scope {
         found.next().filter(|_| found.next().is_none())
     }
 
-    fn names(&self) -> ColumnNames {
-        (!self.is_partial).then(|| self.columns.iter().map(|column| column.name.clone()).collect())
-    }
-
-    fn relation(&self, name: &str) -> Option<&ColumnNames> {
-        self.relations.iter().find(|(own, _)| own == name).map(|(_, columns)| columns)
+    fn relation(&self, name: &str) -> Option<&Relation> {
+        self.relations.iter().find(|own| own.is_named(None, name))
     }
 
     fn append(&mut self, other: Self) {
@@ -121,56 +144,49 @@ impl Scope {
             _ => false,
         }
     }
-
-    fn output_names(&self, projection: &[SelectItem]) -> ColumnNames {
-        let names = projection.iter().map(|item| match item {
-            SelectItem::Wildcard(options) if is_plain(options) => self.names(),
-            SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), options)
-                if is_plain(options) =>
-            {
-                self.relation(&last(name)?)?.clone()
-            }
-            _ => Some(vec![item_name(item)?]),
-        });
-        Some(names.collect::<Option<Vec<_>>>()?.concat())
-    }
 }
 
 impl Resolver<'_> {
-    /// `is_lateral` is set if the query's column names are those of a LATERAL relation.
-    fn query(&mut self, query: &mut Query, is_lateral: bool) -> Result<ColumnNames, SqlError> {
+    fn query(&mut self, query: &mut Query) -> Result<ColumnNames, SqlError> {
         let outer = self.with.len();
         if let Some(with) = &mut query.with {
             self.define(with)?;
         }
+        self.expressions(&mut query.limit_clause)?;
+        let order = match query.order_by.as_mut().map(|order| &mut order.kind) {
+            Some(OrderByKind::Expressions(keys)) => &mut keys[..],
+            _ => &mut [],
+        };
+        order.iter_mut().for_each(|key| positions::without_parentheses(&mut key.expr));
         let names = if let SetExpr::Select(select) = &mut *query.body {
-            let order = match query.order_by.as_mut().map(|order| &mut order.kind) {
-                Some(OrderByKind::Expressions(keys)) => &mut keys[..],
-                _ => &mut [],
-            };
-            let scope = self.select(select, order, is_lateral)?;
+            let scope = self.select(select, order)?;
             let names = scope.output_names(&select.projection);
             if sort_keys::hide_aliases(select, order, &scope, self.is_retry) {
                 sort_keys::restore_names(query, names.as_deref().ok_or_else(unknown_columns)?)?;
             }
             names
         } else {
-            self.body(&mut query.body, is_lateral)?
+            let names = self.body(&mut query.body)?;
+            let is_repeated = |key: &String| names.iter().flatten().filter(|own| output_name(own) == key).count() > 1;
+            if let Some(key) = order.iter().filter_map(|key| bare_name(&key.expr)).find(is_repeated) {
+                return Err(references::ambiguous(&key));
+            }
+            names
         };
         self.with.truncate(outer);
         Ok(names)
     }
 
-    fn body(&mut self, body: &mut SetExpr, is_lateral: bool) -> Result<ColumnNames, SqlError> {
+    fn body(&mut self, body: &mut SetExpr) -> Result<ColumnNames, SqlError> {
         // A chain of set operations is deep on the left.
         let mut first = body;
         while let SetExpr::SetOperation { left, right, .. } = first {
-            self.body(right, false)?;
+            self.body(right)?;
             first = left;
         }
         match first {
-            SetExpr::Select(select) => Ok(self.select(select, &mut [], is_lateral)?.output_names(&select.projection)),
-            SetExpr::Query(query) => self.query(query, is_lateral),
+            SetExpr::Select(select) => Ok(self.select(select, &mut [])?.output_names(&select.projection)),
+            SetExpr::Query(query) => self.query(query),
             SetExpr::Values(values) => {
                 self.expressions(values)?;
                 Ok(values.rows.first().map(|row| (1..=row.len()).map(|at| format!("column{at}")).collect()))
@@ -179,40 +195,59 @@ impl Resolver<'_> {
         }
     }
 
-    fn select(&mut self, select: &mut Select, order: &mut [OrderByExpr], is_lateral: bool) -> Result<Scope, SqlError> {
+    fn select(&mut self, select: &mut Select, order: &mut [OrderByExpr]) -> Result<Scope, SqlError> {
         named_windows::inline(select, order)?;
+        positions::flatten_groups(select);
         let mut scope = self.tables(select, order)?;
         scope.aliases = select.projection.iter().filter_map(item_name).collect();
-        let is_outer =
-            |item: &SelectItem| is_lateral && matches!(item, SelectItem::UnnamedExpr(expr) if scope.is_outer(expr));
+        let is_outer = |item: &SelectItem| matches!(item, SelectItem::UnnamedExpr(expr) if scope.is_outer(expr));
         let items: Vec<_> = select.projection.iter().map(|item| (item_name(item), is_outer(item))).collect();
-        let is_output =
-            |key: &Expr| bare_name(key).is_some_and(|key| items.iter().any(|(name, _)| name.as_ref() == Some(&key)));
+        // The names that refer to result columns.
+        let mut outputs = Vec::new();
+        let names = scope.output_names(&select.projection);
+        let names = names.unwrap_or_else(|| scope.aliases.clone());
+        let output = |key: &Expr| bare_name(key).filter(|key| names.iter().any(|name| output_name(name) == key));
         self.within(&mut scope, &mut |this| {
-            this.expressions(&mut select.projection)?;
-            this.expressions(&mut select.selection)?;
-            this.expressions(&mut select.having)?;
+            for item in &mut select.projection {
+                match item {
+                    SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(table), _) => {
+                        this.wildcard(table)
+                    }
+                    _ => this.expressions(item)?,
+                }
+            }
+            for condition in [&mut select.selection, &mut select.having, &mut select.qualify] {
+                this.expressions(condition)?;
+            }
             if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
                 for key in keys {
-                    let is_input = bare_name(key).zip(this.scopes.last()).is_some_and(|(name, own)| own.has(&name));
-                    if is_input || !is_output(key) {
-                        this.expressions(key)?;
+                    match output(key).filter(|name| !this.scopes.last().is_some_and(|own| own.has(name))) {
+                        Some(name) => outputs.push(name),
+                        None => this.expressions(key)?,
                     }
                 }
             }
-            keys(&mut select.distinct, order).filter(|key| !is_output(key)).try_for_each(|key| this.expressions(key))
+            for key in keys(&mut select.distinct, order) {
+                match output(key) {
+                    Some(name) => outputs.push(name),
+                    None => this.expressions(key)?,
+                }
+            }
+            Ok(())
         })?;
         for (item, (name, is_outer)) in select.projection.iter_mut().zip(items) {
             if let (SelectItem::UnnamedExpr(expr), Some(name)) = (&*item, name)
-                && (is_outer || column_name(expr).is_none())
+                && (is_outer || column_name(expr).as_ref() != Some(&name))
             {
                 *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: quoted(&name) };
             }
         }
         // The planner also omits the columns that a subquery has merged.
         if scope.needs_expansion || self.merges > 0 && !scope.is_partial {
-            expand_wildcards(&mut select.projection, &scope)?;
+            scope.expand(&mut select.projection)?;
         }
+        scope.distinguish(&mut select.projection, &outputs)?;
+        positions::resolve(select, &scope)?;
         Ok(scope)
     }
 
@@ -227,85 +262,6 @@ impl Resolver<'_> {
         *scope = self.scopes.pop().unwrap_or_default();
         result
     }
-
-    fn expressions(&mut self, node: &mut impl VisitMut) -> Result<(), SqlError> {
-        walk(node, &mut References { resolver: self, depth: 0 }).break_value().map_or(Ok(()), Err)
-    }
-
-    /// The value of the column that `name` refers to, if the planner would not find it.
-    fn resolved(&self, name: &str) -> Result<Option<Expr>, SqlError> {
-        let Some(level) = self.scopes.iter().rposition(|scope| scope.is_partial || scope.has(name)) else {
-            return Ok(None);
-        };
-        let scope = &self.scopes[level];
-        let hides_another = self.scopes[..level].iter().any(|outer| outer.has(name));
-        let is_hidden = self.scopes[level + 1..].iter().flat_map(|inner| &inner.aliases).any(|alias| alias == name);
-        match scope.position(name).map(|at| &scope.columns[at]) {
-            Some(column) if column.origin != Origin::Relation || scope.is_before_lateral || is_hidden => {
-                Ok(Some(column.value.clone()))
-            }
-            // The planner would take the column of the enclosing query.
-            None if scope.has(name) && hides_another => {
-                Err(SqlError::new("42702", format!("column reference \"{name}\" is ambiguous"))
-                    .with_hint("qualify it with the name of its table"))
-            }
-            _ => Ok(None),
-        }
-    }
-}
-
-/// Replaces the names that the planner would resolve differently, and resolves subqueries.
-struct References<'r, 'a> {
-    resolver: &'r mut Resolver<'a>,
-    depth: usize,
-}
-
-impl Pass for References<'_, '_> {
-    fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<SqlError> {
-        self.depth += 1;
-        ControlFlow::Continue(())
-    }
-
-    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
-        self.depth -= 1;
-        if self.depth == 0
-            && let Err(error) = self.resolver.query(query, false)
-        {
-            return ControlFlow::Break(error);
-        }
-        ControlFlow::Continue(())
-    }
-
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
-        if self.depth > 0 {
-            return ControlFlow::Continue(());
-        }
-        self.resolver.note_level(expr);
-        if let Expr::Identifier(name) = expr {
-            match self.resolver.resolved(&folded(name)) {
-                Ok(Some(value)) => *expr = value,
-                Ok(None) => {}
-                Err(error) => return ControlFlow::Break(error),
-            }
-        }
-        ControlFlow::Continue(())
-    }
-}
-
-fn expand_wildcards(projection: &mut Vec<SelectItem>, scope: &Scope) -> Result<(), SqlError> {
-    for item in std::mem::take(projection) {
-        match &item {
-            SelectItem::Wildcard(options) if scope.is_partial || !is_plain(options) => return Err(unknown_columns()),
-            SelectItem::Wildcard(_) => {
-                projection.extend(scope.columns.iter().map(|column| match column.value.clone() {
-                    expr @ Expr::CompoundIdentifier(_) => SelectItem::UnnamedExpr(expr),
-                    expr => SelectItem::ExprWithAlias { expr, alias: quoted(&column.name) },
-                }))
-            }
-            _ => projection.push(item),
-        }
-    }
-    Ok(())
 }
 
 /// The expressions of DISTINCT ON and ORDER BY, in which a name on its own refers to an output column.
@@ -314,10 +270,19 @@ fn keys<'a>(distinct: &'a mut Option<Distinct>, order: &'a mut [OrderByExpr]) ->
     on.iter_mut().chain(order.iter_mut().map(|key| &mut key.expr))
 }
 
-/// The planner requires an alias to name all columns or none.
-fn renamed(columns: ColumnNames, alias: Option<&TableAlias>) -> ColumnNames {
-    let alias = alias.filter(|alias| !alias.columns.is_empty());
-    alias.map(|alias| alias.columns.iter().map(|column| folded(&column.name)).collect()).or(columns)
+/// The names of `columns` under `alias`. The planner requires it to give all columns different names, or to name none.
+fn renamed(columns: ColumnNames, alias: &mut TableAlias) -> ColumnNames {
+    if alias.columns.is_empty() {
+        return columns;
+    }
+    let given = alias.columns.iter().map(|column| folded(&column.name));
+    // The subquery of IN or ARRAY, which has been given an alias, must not have further columns.
+    let columns = columns.filter(|_| !alias.name.value.starts_with("daybook_"));
+    let mut names: Vec<_> = given.chain(columns.into_iter().flatten().skip(alias.columns.len())).collect();
+    select_list::make_unique(&mut names);
+    alias.columns.resize(names.len(), TableAliasColumnDef::from_name(""));
+    alias.columns.iter_mut().zip(&names).for_each(|(column, name)| column.name = quoted(name));
+    Some(names)
 }
 
 fn item_name(item: &SelectItem) -> Option<String> {
@@ -340,15 +305,11 @@ fn bare_name(expr: &Expr) -> Option<String> {
     }
 }
 
-fn is_plain(options: &WildcardAdditionalOptions) -> bool {
-    *options == WildcardAdditionalOptions::default()
-}
-
 fn quoted(name: &str) -> Ident {
     Ident::with_quote('"', name)
 }
 
 fn unknown_columns() -> SqlError {
-    SqlError::unsupported("this query is not supported over a relation with unnamed or duplicate columns")
+    SqlError::unsupported("this query is not supported over a relation whose columns are not known")
         .with_hint("name each relation in FROM and its columns: AS t (a, b)")
 }

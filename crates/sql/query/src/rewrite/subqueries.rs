@@ -9,8 +9,8 @@ use super::{call, rows};
 use crate::ast::parse_query;
 use crate::walk_ast::visit_own_expressions;
 
-/// Rewrites `(SELECT x FROM pg_… WHERE …)` as `(SELECT min(x) …)`. The planner accepts a correlated scalar subquery
-/// only if it provably returns one row.
+/// Rewrites `(SELECT x FROM pg_… WHERE …)` as `(SELECT min(x) …)`. Clients nest these in many ways, and the
+/// aggregate has the simpler plan.
 pub(super) fn one_row(query: &mut Query) {
     if query.limit_clause.is_some() || query.order_by.is_some() {
         return;
@@ -47,18 +47,16 @@ pub(super) fn unwrap_set_subquery(expr: &mut Expr) {
     }
 }
 
-/// Whether the query is a global aggregate, which always returns one row.
-pub(super) fn is_one_row(query: &Query) -> bool {
-    let SetExpr::Select(select) = &*query.body else { return false };
-    let is_aggregated = |item: &SelectItem| match item {
-        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => is_aggregate(expr),
-        _ => false,
-    };
-    matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty())
-        && select.having.is_none()
-        && query.limit_clause.is_none()
-        && query.fetch.is_none()
-        && select.projection.iter().any(is_aggregated)
+/// Rewrites `(a, b) = ANY (SELECT …)` with IN, and `<> ALL` with NOT IN.
+pub(super) fn quantified_row(expr: &mut Expr) {
+    let negated = matches!(expr, Expr::AllOp { .. });
+    if let Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. }
+    | Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right } = expr
+        && let Expr::Subquery(subquery) = &**right
+        && rows::columns(left).is_some()
+    {
+        *expr = Expr::InSubquery { expr: left.clone(), subquery: subquery.clone(), negated };
+    }
 }
 
 /// Rewrites `(a, b) IN (SELECT x, y …)` as `EXISTS (SELECT 1 … WHERE x = a AND y = b)`. This is not valid for NOT IN,
@@ -170,12 +168,18 @@ fn counted(query: &Query) -> Option<Query> {
     };
     let is_grouped = !matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty());
     let is_cut = query.limit_clause.is_some() || query.fetch.is_some();
-    if is_grouped || is_cut || select.having.is_some() || !select.projection.iter().all(is_plain) {
+    // An aggregate in HAVING or ORDER BY also makes one group of all rows.
+    if is_grouped
+        || is_cut
+        || query.order_by.is_some()
+        || select.having.is_some()
+        || !select.projection.iter().all(is_plain)
+    {
         return None;
     }
     let count = parse_query("SELECT count(*) > 0").ok()?;
     let SetExpr::Select(count) = *count.body else { return None };
-    (select.distinct, select.projection, query.order_by) = (None, count.projection, None);
+    (select.distinct, select.projection) = (None, count.projection);
     Some(query)
 }
 

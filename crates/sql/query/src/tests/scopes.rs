@@ -3,7 +3,7 @@
 use super::{context, rows_in};
 
 /// Each query can read `n`, and gives its rows or its SQLSTATE.
-fn check(table: &[(&str, &str)]) {
+pub(super) fn check(table: &[(&str, &str)]) {
     for (query, wanted) in table {
         let text = format!("WITH n(id, a) AS (VALUES (1, 1), (2, 3), (3, 2)) {query}");
         let found =
@@ -53,12 +53,58 @@ fn an_alias_does_not_hide_an_outer_column_in_an_expression() {
 }
 
 #[test]
-fn a_correlated_with_query_is_not_read_under_another_table_of_the_same_name() {
-    let query = |condition| {
-        format!(
-            "SELECT id FROM n WHERE EXISTS (WITH w AS (SELECT * FROM n AS i WHERE {condition}) \
-             SELECT FROM n WHERE EXISTS (SELECT FROM w WHERE w.id = 2)) ORDER BY id"
-        )
-    };
-    check(&[(&query("i.id = n.a"), "0A000"), (&query("i.id = 2"), "1;2;3")]);
+fn a_correlated_with_query_can_be_read_under_another_table_of_the_same_name() {
+    check(&[(
+        "SELECT id FROM n WHERE EXISTS (WITH w AS (SELECT * FROM n AS i WHERE i.id = n.a) \
+         SELECT FROM n WHERE EXISTS (SELECT FROM w WHERE w.id = 2))",
+        "3",
+    )]);
+}
+
+#[test]
+fn a_subquery_can_read_the_table_of_its_outer_query() {
+    check(&[
+        ("SELECT id FROM n WHERE a >= ALL (SELECT a FROM n)", "2"),
+        ("SELECT id FROM n WHERE a < ANY (SELECT n.a FROM n) ORDER BY id", "1;3"),
+        ("SELECT id FROM (SELECT * FROM n) WHERE a >= ALL (SELECT a FROM n)", "2"),
+        ("SELECT a FROM t WHERE a < ANY (SELECT public.t.a FROM public.t)", "1"),
+        ("SELECT g FROM generate_series(1, 3) g WHERE g >= ALL (SELECT g.* FROM generate_series(1, 3) g)", "3"),
+        ("SELECT (SELECT n.k[1] FROM (SELECT ARRAY[7] AS k) n) FROM (SELECT ARRAY[8] AS k) n", "7"),
+        ("SELECT (SELECT count(n.*) FROM t LEFT JOIN n ON id = t.a) FROM n WHERE id = 1", "2"),
+        ("SELECT (SELECT n.id FROM (SELECT 5 AS k) n) FROM n", "42703"),
+        ("SELECT * FROM (WITH n AS (SELECT max(a) FROM n) SELECT * FROM n) s", "3"),
+    ]);
+    let error = rows_in(&context("UTC"), "SELECT (SELECT t.a FROM (SELECT 5 AS k) t) FROM t").expect_err("no column");
+    assert_eq!(error.message, "column \"t.a\" does not exist");
+}
+
+#[test]
+fn a_name_that_several_columns_have_is_refused() {
+    check(&[
+        ("SELECT id FROM (SELECT * FROM n AS x, n AS y) s", "42702"),
+        ("SELECT s.id FROM (SELECT id, a AS id FROM n) s", "42702"),
+        ("SELECT s.id FROM (n AS x JOIN n AS y ON true) s", "42702"),
+        ("SELECT id, a AS id FROM n ORDER BY id", "42702"),
+        ("SELECT id, a AS id FROM n UNION SELECT 1, 1 ORDER BY id", "42702"),
+        ("SELECT * FROM n, (SELECT 1) n", "42712"),
+        ("SELECT * FROM (n AS x JOIN n AS x ON true) s", "42712"),
+        ("SELECT id, n.id FROM n ORDER BY id DESC LIMIT 1", "3|3"),
+        ("SELECT s.* FROM (SELECT * FROM n AS x JOIN n AS y ON x.a = y.id WHERE x.id = 2) s", "2|3|3|2"),
+    ]);
+}
+
+#[test]
+fn an_alias_can_name_a_join_or_the_first_columns() {
+    check(&[
+        ("SELECT k, a FROM n AS x(k) WHERE k = 2", "2|3"),
+        (", w(k) AS (SELECT * FROM n) SELECT k, a FROM w WHERE k = 2", "2|3"),
+        ("SELECT s.id FROM (n JOIN (SELECT 3 AS a) m USING (a)) s", "2"),
+        ("SELECT s.k FROM (n JOIN LATERAL unnest(ARRAY[a]) u(k) ON k > id) s", "3"),
+        ("SELECT id IN (SELECT id, a FROM n) FROM n", "42601"),
+    ]);
+}
+
+#[test]
+fn a_recursive_query_cannot_read_a_later_one() {
+    check(&[("SELECT * FROM (WITH RECURSIVE w AS (SELECT * FROM t), t AS (SELECT 1) SELECT * FROM w) s", "0A000")]);
 }

@@ -5,21 +5,25 @@ use std::collections::HashSet;
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, JoinConstraint,
-    JoinOperator, ObjectName, OrderByExpr, Select, SelectItem, SelectItemQualifiedWildcardKind as Wildcard, SetExpr,
-    TableAlias, TableFactor, TableWithJoins,
+    JoinOperator, ObjectName, OrderByExpr, Select, SelectItem, SelectItemQualifiedWildcardKind as Wildcard, TableAlias,
+    TableFactor, TableWithJoins,
 };
 
-use super::{ColumnNames, InputColumn, Origin, Resolver, Scope, folded, last, quoted, renamed, unknown_columns};
+use super::{
+    ColumnNames, InputColumn, Origin, Relation, Resolver, Scope, column_name, folded, last, quoted, renamed,
+    unknown_columns,
+};
 use crate::SqlError;
-use crate::ast::parse_query;
 use crate::rewrite::arguments::rows_as_json;
+use crate::rewrite::from::{selected, table_alias};
 use crate::rewrite::literals::text;
+use crate::rewrite::result_names::marked;
 use crate::rewrite::rows::{binary, combined};
 use crate::rewrite::{call, output_name};
 use crate::walk_ast::visit_own_expressions;
 
 /// A column that is NULL only where an outer join has no row of its relation.
-const PRESENT: &str = "daybook_present";
+pub(super) const PRESENT: &str = "daybook_present";
 
 /// The sides of a join that can be missing from a result row.
 #[derive(Clone, Copy)]
@@ -41,11 +45,14 @@ impl Resolver<'_> {
 
     /// `before` has the preceding items of FROM, which a LATERAL relation can refer to.
     fn joined(&mut self, table: &mut TableWithJoins, before: &Scope) -> Result<Scope, SqlError> {
-        self.name_subqueries(table);
         let mut left = self.factor(&mut table.relation, before, &Scope::default())?;
         for join in &mut table.joins {
             let right = self.factor(&mut join.relation, before, &left)?;
-            match constraint(&mut join.join_operator) {
+            let constraint = constraint(&mut join.join_operator);
+            if constraint.as_ref().is_some_and(|(_, optional)| optional.left) {
+                without_lateral(&mut join.relation)?;
+            }
+            match constraint {
                 Some((JoinConstraint::On(condition), _)) => {
                     left.append(right);
                     self.within(&mut left, &mut |this| this.expressions(condition))?;
@@ -60,62 +67,60 @@ impl Resolver<'_> {
         Ok(left)
     }
 
-    /// The two columns that a join merges can be distinguished only by the names of their relations.
-    fn name_subqueries(&self, table: &mut TableWithJoins) {
-        let mut constraints = table.joins.iter_mut().filter_map(|join| constraint(&mut join.join_operator));
-        if !constraints.any(|(on, _)| matches!(on, JoinConstraint::Using(_) | JoinConstraint::Natural)) {
-            return;
-        }
-        let factors = table.joins.iter_mut().map(|join| &mut join.relation).chain([&mut table.relation]);
-        for (at, factor) in factors.enumerate() {
-            if let TableFactor::Derived { alias, .. } = factor {
-                alias.get_or_insert_with(|| table_alias(&format!("daybook_from{}_{at}", self.merges)));
-            }
-        }
-    }
-
     fn factor(&mut self, factor: &mut TableFactor, before: &Scope, left: &Scope) -> Result<Scope, SqlError> {
-        let columns = match factor {
-            TableFactor::Table { name, args: None, .. } => self.table(name)?,
-            TableFactor::Derived { lateral: false, subquery, .. } => self.query(subquery, false)?,
-            TableFactor::NestedJoin { table_with_joins, alias } => {
-                let inner = self.joined(table_with_joins, before)?;
-                if alias.is_none() {
-                    return Ok(inner);
-                }
-                if inner.needs_expansion {
-                    return Err(SqlError::unsupported("an alias for a join with USING or NATURAL is not supported")
-                        .with_hint("write (SELECT * FROM a JOIN b USING (id)) AS name"));
-                }
-                inner.names()
-            }
-            _ => {
-                let mut visible = Scope { is_before_lateral: true, ..before.clone() };
-                visible.append(left.clone());
-                self.within(&mut visible, &mut |this| this.lateral(factor))?
-            }
+        let mut table = None;
+        let visible = || {
+            let mut visible = Scope { is_before_lateral: true, ..before.clone() };
+            visible.append(left.clone());
+            visible
         };
-        let Some((qualifier, alias)) = name_of(factor) else {
+        let mut columns = match factor {
+            TableFactor::Table { name, args: None, alias, .. } => {
+                table = alias.is_none().then(|| parts(name));
+                self.table(name, alias)?
+            }
+            TableFactor::Derived { lateral: false, subquery, .. } => self.query(subquery)?,
+            TableFactor::NestedJoin { table_with_joins, .. } => return self.joined(table_with_joins, &visible()),
+            _ => self.within(&mut visible(), &mut |this| this.lateral(factor))?,
+        };
+        // The columns would otherwise keep the names of the relations inside the subquery.
+        if let TableFactor::Derived { alias: alias @ None, .. } = factor {
+            *alias = Some(table_alias(&format!("daybook_from{}", self.unnamed)));
+            self.unnamed += 1;
+        }
+        let (Some(mut qualifier), Some(alias)) = (name_of(factor), alias_of(factor)) else {
             return Ok(Scope { is_partial: true, ..Scope::default() });
         };
-        let names = renamed(columns, alias).filter(|names| names.iter().collect::<HashSet<_>>().len() == names.len());
-        let columns = names.iter().flatten().map(|name| {
-            let value = Expr::CompoundIdentifier(qualifier.iter().cloned().chain([quoted(name)]).collect());
-            InputColumn { name: name.clone(), value, origin: Origin::Relation }
+        let mut name = qualifier.last().map(folded).unwrap_or_default();
+        if self.scopes.iter().any(|scope| scope.relation(&name).is_some()) {
+            name = marked(&name, self.scopes.len());
+            qualifier = vec![quoted(&name)];
+            alias.get_or_insert_with(|| table_alias(&name)).name = quoted(&name);
+        }
+        if let Some(alias) = alias {
+            columns = renamed(columns, alias);
+        }
+        let relation = Relation { name, qualifier, table, columns };
+        let columns = relation.columns.iter().flatten().map(|name| InputColumn {
+            name: output_name(name).to_owned(),
+            value: relation.column(name),
+            origin: Origin::Relation,
         });
-        let (columns, is_partial) = (columns.collect(), names.is_none());
-        let relations = vec![(qualifier.last().map(folded).unwrap_or_default(), names)];
-        Ok(Scope { columns, relations, is_partial, ..Scope::default() })
+        let (columns, is_partial) = (columns.collect(), relation.columns.is_none());
+        Ok(Scope { columns, relations: vec![relation], is_partial, ..Scope::default() })
     }
 
-    fn table(&mut self, name: &ObjectName) -> Result<ColumnNames, SqlError> {
-        let parts: Vec<_> = name.0.iter().filter_map(|part| part.as_ident().map(folded)).collect();
-        match &parts[..] {
-            [name] => match self.read_with_query(name)? {
-                Some(columns) => Ok(columns),
-                None => self.provider.column_names(None, name).map(Some),
-            },
-            [.., schema, name] => self.provider.column_names(Some(schema), name).map(Some),
+    fn table(&self, name: &mut ObjectName, alias: &mut Option<TableAlias>) -> Result<ColumnNames, SqlError> {
+        match &parts(name)[..] {
+            [own] => {
+                let Some(query) = self.with_query(own) else { return self.provider.column_names(None, own).map(Some) };
+                if query.name != *own {
+                    alias.get_or_insert_with(|| table_alias(own));
+                    *name = vec![quoted(&query.name)].into();
+                }
+                Ok(query.columns.clone())
+            }
+            [.., schema, own] => self.provider.column_names(Some(schema), own).map(Some),
             [] => Ok(None),
         }
     }
@@ -123,9 +128,7 @@ impl Resolver<'_> {
     /// A LATERAL subquery or a function.
     fn lateral(&mut self, factor: &mut TableFactor) -> Result<ColumnNames, SqlError> {
         match factor {
-            TableFactor::Derived { subquery, alias, .. } => {
-                self.query(subquery, renamed(None, alias.as_ref()).is_none())
-            }
+            TableFactor::Derived { subquery, .. } => self.query(subquery),
             TableFactor::Table { name, args: Some(arguments), .. } if last(name).as_deref() == Some("events") => {
                 Ok(match &arguments.args[..] {
                     [] => self.provider.event_column_names(None),
@@ -140,6 +143,18 @@ impl Resolver<'_> {
     }
 }
 
+/// The right side of a right or full join cannot refer to the left, but the planner refuses it if its form would allow that.
+fn without_lateral(factor: &mut TableFactor) -> Result<(), SqlError> {
+    if let TableFactor::UNNEST { alias: Some(alias), .. } = factor {
+        let alias = table_alias(&folded(&alias.name));
+        *factor = selected("*", factor.clone(), alias)?;
+    }
+    if let TableFactor::Derived { lateral, .. } | TableFactor::Function { lateral, .. } = factor {
+        *lateral = false;
+    }
+    Ok(())
+}
+
 fn merge(
     mut left: Scope,
     mut right: Scope,
@@ -149,7 +164,8 @@ fn merge(
 ) -> Result<Scope, SqlError> {
     let mut merged = Scope { needs_expansion: true, ..Scope::default() };
     let is_either = |column: &InputColumn| column.origin == Origin::Either;
-    let needs_condition = left.columns.iter().chain(&right.columns).any(is_either);
+    let is_marked = |column: &InputColumn| column_name(&column.value).is_some_and(|own| own != column.name);
+    let needs_condition = left.columns.iter().chain(&right.columns).any(|own| is_either(own) || is_marked(own));
     let is_partial = left.is_partial || right.is_partial;
     let names: Vec<_> = match &*constraint {
         _ if is_partial && (optional.left || needs_condition || !widened.is_empty()) => return Err(unknown_columns()),
@@ -204,7 +220,7 @@ fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr], scope: &Sc
     let mut all = Vec::new();
     select.from.iter_mut().for_each(|table| optional_factors(table, true, &mut all));
     let aliases = all.into_iter().filter_map(|factor| match factor {
-        TableFactor::Table { alias: Some(alias), .. } if !alias.columns.is_empty() => Some(folded(&alias.name)),
+        TableFactor::Table { alias: Some(alias), .. } if !alias.columns.is_empty() => written_name(factor),
         _ => None,
     });
     let renamed: HashSet<_> = aliases.collect();
@@ -212,13 +228,14 @@ fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr], scope: &Sc
     for table in &mut select.from {
         optional_factors(table, false, &mut optional);
     }
-    let names: Vec<_> = optional.iter().map(|factor| name_of(factor)?.0.last().map(folded)).collect();
+    let names: Vec<_> = optional.iter().map(|factor| written_name(factor)).collect();
     let mut counted = HashSet::new();
     let mut count = |expr: &mut Expr| {
         rows_as_json(expr, &mut |table| {
             let columns = scope
                 .relation(table)
                 .filter(|_| !scope.is_partial && !scope.has(table) && !renamed.contains(table))?
+                .columns
                 .as_ref()?;
             let column = |name: &str| Expr::CompoundIdentifier(vec![quoted(table), quoted(name)]);
             let row =
@@ -257,12 +274,8 @@ fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr], scope: &Sc
             return Err(SqlError::unsupported(format!("{name}.* together with count({name}.*) is not supported"))
                 .with_hint("list the columns"));
         }
-        let mut subquery = Box::new(parse_query(&format!("SELECT *, true AS {PRESENT}"))?);
-        if let SetExpr::Select(inner) = &mut *subquery.body {
-            inner.from = vec![TableWithJoins { relation: factor.clone(), joins: vec![] }];
-        }
-        let lateral = matches!(factor, TableFactor::Derived { lateral: true, .. } | TableFactor::UNNEST { .. });
-        *factor = TableFactor::Derived { lateral, subquery, alias: Some(table_alias(&name)), sample: None };
+        let Some(own) = scope.relation(&name) else { continue };
+        *factor = selected(&format!("*, true AS {PRESENT}"), factor.clone(), table_alias(&own.name))?;
     }
     Ok(!counted.is_empty())
 }
@@ -270,9 +283,7 @@ fn count_present_rows(select: &mut Select, order: &mut [OrderByExpr], scope: &Sc
 /// Collects the relations that an outer join can replace by NULLs.
 fn optional_factors<'a>(table: &'a mut TableWithJoins, mut is_optional: bool, found: &mut Vec<&'a mut TableFactor>) {
     let mut add = |factor: &'a mut TableFactor, is_optional| match factor {
-        TableFactor::NestedJoin { table_with_joins, alias: None } => {
-            optional_factors(table_with_joins, is_optional, found)
-        }
+        TableFactor::NestedJoin { table_with_joins, .. } => optional_factors(table_with_joins, is_optional, found),
         _ => found.extend(is_optional.then_some(factor)),
     };
     for join in table.joins.iter_mut().rev() {
@@ -294,23 +305,36 @@ fn constraint(operator: &mut JoinOperator) -> Option<(&mut JoinConstraint, Optio
     Some((on, Optional { left, right }))
 }
 
-/// The name that qualifies a relation's columns, and its alias.
-fn name_of(factor: &TableFactor) -> Option<(Vec<Ident>, Option<&TableAlias>)> {
+fn parts(name: &ObjectName) -> Vec<String> {
+    name.0.iter().filter_map(|part| part.as_ident().map(folded)).collect()
+}
+
+/// The name that qualifies a relation's columns.
+fn name_of(factor: &TableFactor) -> Option<Vec<Ident>> {
     match factor {
         TableFactor::Table { name, alias: None, args: None, .. } => {
-            Some((name.0.iter().filter_map(|part| part.as_ident().cloned()).collect(), None))
+            Some(name.0.iter().filter_map(|part| part.as_ident().cloned()).collect())
         }
         // The planner's name for a table function.
-        TableFactor::Table { name, alias: None, .. } => Some((vec![quoted(&format!("{}()", last(name)?))], None)),
+        TableFactor::Table { name, alias: None, .. } => Some(vec![quoted(&format!("{}()", last(name)?))]),
         TableFactor::Table { alias, .. }
         | TableFactor::Derived { alias, .. }
         | TableFactor::Function { alias, .. }
-        | TableFactor::UNNEST { alias, .. }
-        | TableFactor::NestedJoin { alias, .. } => alias.as_ref().map(|alias| (vec![alias.name.clone()], Some(alias))),
+        | TableFactor::UNNEST { alias, .. } => Some(vec![alias.as_ref()?.name.clone()]),
         _ => None,
     }
 }
 
-fn table_alias(name: &str) -> TableAlias {
-    TableAlias { explicit: true, name: quoted(name), columns: vec![], at: None }
+fn written_name(factor: &TableFactor) -> Option<String> {
+    Some(output_name(&folded(name_of(factor)?.last()?)).to_owned())
+}
+
+fn alias_of(factor: &mut TableFactor) -> Option<&mut Option<TableAlias>> {
+    match factor {
+        TableFactor::Table { alias, .. }
+        | TableFactor::Derived { alias, .. }
+        | TableFactor::Function { alias, .. }
+        | TableFactor::UNNEST { alias, .. } => Some(alias),
+        _ => None,
+    }
 }

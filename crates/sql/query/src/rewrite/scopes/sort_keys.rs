@@ -59,10 +59,7 @@ pub(super) fn restore_names(query: &mut Query, names: &[String]) -> Result<(), S
         && let TableFactor::Derived { subquery, alias: Some(alias), .. } = &mut select.from[0].relation
     {
         **subquery = inner;
-        for (at, name) in names.iter().enumerate() {
-            let name = if names[..at].contains(name) { quoted(&marked(name, at)) } else { quoted(name) };
-            alias.columns.push(TableAliasColumnDef { name, data_type: None });
-        }
+        alias.columns = names.iter().map(|name| TableAliasColumnDef { name: quoted(name), data_type: None }).collect();
     }
     Ok(())
 }

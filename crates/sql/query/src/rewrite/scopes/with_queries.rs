@@ -1,27 +1,27 @@
 //! The visible WITH queries.
-//!
-//! The planner copies a WITH query to each place that reads it. A reference in it to an outer table would then mean any table
-//! of that name around the copy, so such a query is refused.
 
-use std::ops::Range;
+use datafusion::sql::sqlparser::ast::{SetExpr, With};
 
-use datafusion::sql::sqlparser::ast::{Expr, SetExpr, With};
-
-use super::{ColumnNames, Resolver, Scope, folded, item_name, renamed};
+use super::{ColumnNames, Resolver, folded, item_name, quoted, renamed};
 use crate::SqlError;
+use crate::rewrite::output_name;
+use crate::rewrite::result_names::marked;
 
 pub(super) struct WithQuery {
-    name: String,
-    columns: ColumnNames,
-    /// The levels from the outermost one that it refers to, up to its own. Empty if it is not correlated.
-    outer_levels: Range<usize>,
+    /// Marked if it hides another WITH query, which the planner does not allow.
+    pub name: String,
+    pub columns: ColumnNames,
 }
 
 impl Resolver<'_> {
     pub(super) fn define(&mut self, with: &mut With) -> Result<(), SqlError> {
-        let level = self.scopes.len();
+        let outer = self.with.len();
         for named in &mut with.cte_tables {
-            let name = folded(&named.alias.name);
+            let mut name = folded(&named.alias.name);
+            if self.with[..outer].iter().any(|query| query.name == name) {
+                name = marked(&name, outer);
+                named.alias.name = quoted(&name);
+            }
             if with.recursive
                 && let SetExpr::SetOperation { left, .. } = &*named.query.body
             {
@@ -29,45 +29,15 @@ impl Resolver<'_> {
                     SetExpr::Select(first) => first.projection.iter().map(item_name).collect(),
                     _ => None,
                 };
-                let columns = renamed(columns, Some(&named.alias));
-                self.with.push(WithQuery { name: name.clone(), columns, outer_levels: level..level });
+                self.with.push(WithQuery { name: name.clone(), columns: renamed(columns, &mut named.alias) });
             }
-            let earlier = std::mem::replace(&mut self.outermost_used, level);
-            let columns = renamed(self.query(&mut named.query, false)?, Some(&named.alias));
-            self.with.push(WithQuery { name, columns, outer_levels: self.outermost_used..level });
-            self.outermost_used = self.outermost_used.min(earlier);
+            let columns = renamed(self.query(&mut named.query)?, &mut named.alias);
+            self.with.push(WithQuery { name, columns });
         }
         Ok(())
     }
 
-    /// The columns of the WITH query `name`, if there is one.
-    pub(super) fn read_with_query(&mut self, name: &str) -> Result<Option<ColumnNames>, SqlError> {
-        let Some(query) = self.with.iter().rfind(|query| query.name == name) else { return Ok(None) };
-        let (outer, inner) = (&self.scopes[query.outer_levels.clone()], &self.scopes[query.outer_levels.end..]);
-        let mut tables = inner.iter().flat_map(|scope| &scope.relations).map(|(table, _)| table);
-        if let Some(table) = tables.find(|table| outer.iter().any(|scope| scope.relation(table).is_some())) {
-            return Err(SqlError::unsupported(format!(
-                "the correlated WITH query \"{name}\" cannot be read where \"{table}\" names another table"
-            ))
-            .with_hint("give one of the two tables another alias"));
-        }
-        if !outer.is_empty() {
-            self.outermost_used = self.outermost_used.min(query.outer_levels.start);
-        }
-        Ok(Some(query.columns.clone()))
-    }
-
-    /// Records the level of `expr` if it is a column.
-    pub(super) fn note_level(&mut self, expr: &Expr) {
-        let has_it = |scope: &Scope| match expr {
-            Expr::Identifier(name) => scope.has(&folded(name)),
-            Expr::CompoundIdentifier(parts) => {
-                matches!(&parts[..], [.., table, _] if scope.relation(&folded(table)).is_some())
-            }
-            _ => false,
-        };
-        if let Some(level) = self.scopes.iter().rposition(has_it) {
-            self.outermost_used = self.outermost_used.min(level);
-        }
+    pub(super) fn with_query(&self, name: &str) -> Option<&WithQuery> {
+        self.with.iter().rfind(|query| output_name(&query.name) == name)
     }
 }

@@ -1,0 +1,135 @@
+//! The columns and relations that an expression names.
+
+use std::ops::ControlFlow;
+
+use datafusion::common::{Column, SchemaError, TableReference, schema_datafusion_err};
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, Query, VisitMut,
+};
+
+use super::joins::PRESENT;
+use super::{Origin, Relation, Resolver, column_name, folded, last, quoted};
+use crate::rewrite::output_name;
+use crate::walk_ast::{Pass, walk};
+use crate::{SqlError, to_sql_error};
+
+impl Resolver<'_> {
+    /// Replaces the names that the planner would resolve differently, and resolves subqueries.
+    pub(super) fn expressions(&mut self, node: &mut impl VisitMut) -> Result<(), SqlError> {
+        walk(node, &mut References { resolver: self, depth: 0 }).break_value().map_or(Ok(()), Err)
+    }
+
+    /// Resolves the `table` of `table.*`.
+    pub(super) fn wildcard(&self, table: &mut ObjectName) {
+        if let Some(relation) = last(table).and_then(|name| self.relation(None, &name)).filter(|own| own.is_renamed()) {
+            *table = vec![quoted(&relation.name)].into();
+        }
+    }
+
+    fn relation(&self, schema: Option<&str>, name: &str) -> Option<&Relation> {
+        self.scopes.iter().rev().flat_map(|scope| &scope.relations).find(|own| own.is_named(schema, name))
+    }
+
+    /// The value of the column that `name` refers to, if the planner would not find it.
+    fn unqualified(&self, name: &str) -> Result<Option<Expr>, SqlError> {
+        let Some(level) = self.scopes.iter().rposition(|scope| scope.is_partial || scope.has(name)) else {
+            return Ok(None);
+        };
+        let scope = &self.scopes[level];
+        let is_hidden = self.scopes[level + 1..].iter().flat_map(|inner| &inner.aliases).any(|alias| alias == name);
+        match scope.position(name).map(|at| &scope.columns[at]) {
+            Some(column) => {
+                let is_found = column.origin == Origin::Relation && column_name(&column.value).as_deref() == Some(name);
+                Ok((!is_found || scope.is_before_lateral || is_hidden).then(|| column.value.clone()))
+            }
+            None if scope.has(name) => Err(ambiguous(name).with_hint("qualify it with the name of its table")),
+            None => Ok(None),
+        }
+    }
+
+    /// A database and a schema can precede the table, and the fields of a composite value can follow the column.
+    fn qualified(&self, parts: &mut Vec<Ident>) -> Result<(), SqlError> {
+        let names: Vec<_> = parts.iter().map(folded).collect();
+        let schema = |at: usize| names[..at].last().map(String::as_str);
+        let mut tables = 0..names.len().saturating_sub(1);
+        let Some((at, relation)) = tables.find_map(|at| Some((at, self.relation(schema(at), &names[at])?))) else {
+            return Ok(());
+        };
+        let mut columns = relation.columns.iter().flatten().filter(|own| output_name(own) == names[at + 1]);
+        match (columns.next(), columns.next()) {
+            (Some(_), Some(_)) => {
+                return Err(ambiguous(&names[at + 1]).with_hint("give one of the columns another name with AS"));
+            }
+            (Some(own), None) if *own != names[at + 1] => parts[at + 1] = quoted(own),
+            // The planner does not check all parts of a query that it does not need.
+            (None, _) if relation.columns.is_some() && names[at + 1] != PRESENT => {
+                let valid_fields = relation.columns.iter().flatten().map(Column::from_name).collect();
+                let field = Box::new(Column::new(Some(TableReference::bare(&*names[at])), &names[at + 1]));
+                return Err(to_sql_error(schema_datafusion_err!(SchemaError::FieldNotFound { field, valid_fields })));
+            }
+            _ => {}
+        }
+        if relation.is_renamed() {
+            parts.splice(..=at, [quoted(&relation.name)]);
+        }
+        Ok(())
+    }
+
+    fn reference(&self, expr: &mut Expr) -> Result<(), SqlError> {
+        match expr {
+            Expr::Identifier(name) => {
+                if let Some(value) = self.unqualified(&folded(name))? {
+                    *expr = value;
+                }
+            }
+            Expr::CompoundIdentifier(parts) => self.qualified(parts)?,
+            Expr::QualifiedWildcard(table, _) => self.wildcard(table),
+            Expr::Function(function) => {
+                let FunctionArguments::List(list) = &mut function.args else { return Ok(()) };
+                for argument in &mut list.args {
+                    if let FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(table)) = argument {
+                        self.wildcard(table);
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn ambiguous(name: &str) -> SqlError {
+    SqlError::new("42702", format!("column reference \"{name}\" is ambiguous"))
+}
+
+struct References<'r, 'a> {
+    resolver: &'r mut Resolver<'a>,
+    /// The number of subqueries around the current node.
+    depth: usize,
+}
+
+impl Pass for References<'_, '_> {
+    fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<SqlError> {
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
+        self.depth -= 1;
+        if self.depth == 0
+            && let Err(error) = self.resolver.query(query)
+        {
+            return ControlFlow::Break(error);
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        if self.depth == 0
+            && let Err(error) = self.resolver.reference(expr)
+        {
+            return ControlFlow::Break(error);
+        }
+        ControlFlow::Continue(())
+    }
+}
