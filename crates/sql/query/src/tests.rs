@@ -5,9 +5,11 @@ mod copies;
 mod correlated;
 mod errors;
 mod functions;
+mod keys;
 mod planning;
 mod queries;
 mod scopes;
+mod subqueries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

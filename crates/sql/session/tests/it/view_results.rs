@@ -32,6 +32,12 @@ async fn views_store_the_rows_of_postgres() {
         ("SELECT * FROM (SELECT k FROM m ORDER BY k DESC) s LIMIT 2", "3; 4"),
         ("SELECT string_agg(x, ',') FROM (SELECT x FROM z ORDER BY id DESC) s", "r,q,p"),
         ("SELECT DISTINCT ON (k % 3) k FROM m ORDER BY k % 3 DESC, k LIMIT 1", "2"),
+        ("SELECT k FROM m WHERE k >= ALL (SELECT k FROM m)", "4"),
+        ("SELECT x FROM z WHERE EXISTS (SELECT FROM b, m WHERE b.id = z.id AND m.k = b.id + 1 AND y > 0)", "p"),
+        ("SELECT x, (SELECT y FROM b WHERE id = z.id) FROM z", "p|10; q|NULL; r|NULL"),
+        ("SELECT DISTINCT ON (k % 2) k % 2 AS odd FROM m", "0; 1"),
+        ("SELECT DISTINCT ON (1) count(*) OVER (ORDER BY k / 3)::int AS n FROM m ORDER BY 1", "2; 4"),
+        ("SELECT g, count(id) FROM generate_series(2, 4) g LEFT JOIN z ON id = g GROUP BY g", "2|1; 3|1; 4|0"),
         // The limit has only ties, and the subquery needs another column of its rows than the result does.
         (
             "SELECT (SELECT count(*) FROM z WHERE id > s.down), k \

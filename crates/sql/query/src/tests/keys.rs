@@ -1,0 +1,38 @@
+//! Positions and repeated keys in ORDER BY, GROUP BY and DISTINCT ON.
+
+use super::scopes::check;
+
+#[test]
+fn a_number_is_the_position_of_a_result_column() {
+    check(&[
+        ("SELECT count(*) FROM (SELECT DISTINCT ON (1) a FROM n) s", "3"),
+        ("SELECT DISTINCT ON (2) id AS a, a / 2 AS k FROM n ORDER BY 2, 1", "1|0;2|1"),
+        ("SELECT DISTINCT ON (3) * FROM n", "42P10"),
+        ("SELECT id, a FROM n ORDER BY (2) DESC LIMIT 1", "2|3"),
+        ("SELECT id FROM n UNION SELECT 9 ORDER BY (1) DESC LIMIT 1", "9"),
+        ("SELECT a / 2, count(*) FROM n GROUP BY ROLLUP (1) ORDER BY 1", "0|1;1|2;NULL|3"),
+        ("SELECT id, a FROM n GROUP BY (1, 2) ORDER BY 1 LIMIT 1", "1|1"),
+    ]);
+}
+
+#[test]
+fn other_constants_are_not_positions() {
+    check(&[
+        ("SELECT array_agg(id ORDER BY 1, a DESC) FROM n", "{2,3,1}"),
+        ("SELECT 2 AS k, count(*) FROM n GROUP BY k", "2|3"),
+        ("SELECT id FROM n ORDER BY 'a'", "42601"),
+    ]);
+}
+
+#[test]
+fn a_group_key_can_be_repeated() {
+    check(&[
+        ("SELECT a FROM n GROUP BY n.a, a ORDER BY 1", "1;2;3"),
+        ("SELECT count(id) FROM n GROUP BY a, a", "1;1;1"),
+    ]);
+}
+
+#[test]
+fn the_rows_of_distinct_on_can_be_equal() {
+    check(&[("SELECT DISTINCT ON (id) 1 AS k FROM n EXCEPT ALL SELECT 1", "1;1")]);
+}
