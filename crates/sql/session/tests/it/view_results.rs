@@ -59,9 +59,9 @@ async fn views_store_the_rows_of_postgres() {
 #[tokio::test]
 async fn a_view_can_have_more_constant_parts_than_a_task_has_budget() {
     let (_node, _topic, mut client) = Node::with_orders().await;
-    let parts = (0..150).map(|number| format!("SELECT {number}")).collect::<Vec<_>>().join(" UNION ALL ");
+    let parts = (0..8).fold("SELECT 1".to_owned(), |half, _| format!("({half}) UNION ALL ({half})"));
     client.done(&format!("CREATE MATERIALIZED VIEW v AS SELECT count(*) FROM ({parts}) s")).await;
-    assert_eq!(client.sorted("SELECT * FROM v").await, ["150"]);
+    assert_eq!(client.sorted("SELECT * FROM v").await, ["256"]);
 }
 
 #[tokio::test]
