@@ -173,12 +173,12 @@ fn with_values(
     joined: &mut usize,
     plain: Plain,
 ) -> Result<bool> {
-    let (already, names) = (*joined, NamePreserver::new(node));
+    let (already, names, rows) = (*joined, NamePreserver::new(node), Arc::clone(input));
     for value in values {
         let name = names.save(value);
         let rewritten = transform_expr(std::mem::take(value), &mut |part| {
             let Expr::ScalarSubquery(subquery) = &part else { return Ok(Transformed::no(part)) };
-            let Some((with_value, value)) = join(input, subquery, *joined, plain)? else {
+            let Some((with_value, value)) = join(input, &rows, subquery, *joined, plain)? else {
                 return Ok(Transformed::no(part));
             };
             *input = Arc::new(with_value);
@@ -215,7 +215,7 @@ fn sorted_by_subqueries(sort: &Sort, projection: &Projection, joined: &mut usize
     let orders = sort.expr.iter().map(|order| {
         let expr = transform_expr(order.expr.clone(), &mut |part| {
             let Expr::ScalarSubquery(subquery) = &part else { return Ok(Transformed::no(part)) };
-            let Some((with_value, value)) = join(&input, subquery, *joined, Plain::Join)? else {
+            let Some((with_value, value)) = join(&input, &projection.input, subquery, *joined, Plain::Join)? else {
                 return Ok(Transformed::no(part));
             };
             input = with_value;
@@ -241,8 +241,15 @@ enum Plain {
     Join,
 }
 
-/// Returns `input` with the subquery's value added to each row, and an expression for that value.
-fn join(input: &LogicalPlan, subquery: &Subquery, number: usize, plain: Plain) -> Result<Option<(LogicalPlan, Expr)>> {
+/// Returns `input` with the subquery's value added to each row, and an expression for that value. `rows` is `input` without the
+/// values of other subqueries, which would double the plan for each.
+fn join(
+    input: &LogicalPlan,
+    rows: &LogicalPlan,
+    subquery: &Subquery,
+    number: usize,
+    plain: Plain,
+) -> Result<Option<(LogicalPlan, Expr)>> {
     let plan = &*subquery.subquery;
     let (columns, further) = references(plan, input);
     let is_plain = plain == Plain::Leave && further == 0 && is_plain(plan);
@@ -256,7 +263,7 @@ fn join(input: &LogicalPlan, subquery: &Subquery, number: usize, plain: Plain) -
         // The references belong to a query further out and are handled there.
         LogicalPlanBuilder::from(plan.clone()).project(value)?
     } else {
-        let outer = Outer::new(input, columns.clone(), number, Rows::Distinct)?;
+        let outer = Outer::new(rows, columns.clone(), number, Rows::Distinct)?;
         let keys = outer.own().enumerate().map(|(at, own)| own.alias(key(number, at)));
         LogicalPlanBuilder::from(outer.with(plan)?).project(keys.chain(value))?
     };

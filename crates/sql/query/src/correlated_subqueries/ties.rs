@@ -1,7 +1,7 @@
 //! Makes a correlated `LIMIT` keep the same rows in each copy of its subquery.
 //!
 //! The limit is computed with `row_number`, whose ties are ordered here by all columns. Sharing its rows instead would keep them
-//! in memory for each query with two such subqueries, because the outer rows of the second contain the first.
+//! in memory whenever they are among the outer rows of another subquery.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};

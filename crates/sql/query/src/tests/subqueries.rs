@@ -28,6 +28,16 @@ fn a_scalar_subquery_fails_only_if_it_has_several_rows() {
 }
 
 #[test]
+fn the_plan_grows_linearly_with_the_subqueries_of_a_select_list() {
+    let nodes = |count: usize| {
+        let values: Vec<_> = (0..count).map(|at| format!("(SELECT b FROM t WHERE a = x.a + {at})")).collect();
+        let plan = super::context("UTC").plan(&format!("SELECT {} FROM t AS x", values.join(", ")));
+        plan.expect("a plan").to_string().lines().count()
+    };
+    assert!(nodes(8) <= 8 * nodes(1));
+}
+
+#[test]
 fn a_subquery_can_read_any_enclosing_query() {
     check(&[
         (
