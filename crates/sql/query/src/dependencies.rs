@@ -1,18 +1,21 @@
 //! Removes wrong functional dependencies.
 //!
 //! If `k` is a key of one side of a join, DataFusion takes it for a key of `GROUP BY k, x` over that join. The planner
-//! then adds columns to an outer `GROUP BY k`, and the optimizer removes `x` from outer groupings and sorts.
+//! then adds columns to an outer `GROUP BY k`, and the optimizer removes `x` from outer groupings and sorts. It also
+//! keeps the keys of rows that `unnest` repeats.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, FunctionalDependencies, Result};
-use datafusion::logical_expr::{Expr, LogicalPlan, lit};
+use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, lit};
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
 use datafusion::sql::sqlparser::ast::{self, GroupByExpr, Query, Select, Value};
 
 use crate::SqlError;
+use crate::node_rule::NodeRule;
+use crate::subquery_order::columns;
 use crate::walk_ast::{Pass, walk};
 use crate::walk_plan::transform_plan;
 
@@ -65,12 +68,29 @@ impl OptimizerRule for WholeKeysOnly {
                     .iter()
                     .any(|key| key.source_indices.len() < own.group_expr.len())
             {
-                own.schema = Arc::new(
-                    DFSchema::clone(&own.schema).with_functional_dependencies(FunctionalDependencies::empty())?,
-                );
+                own.schema = without_dependencies(&own.schema)?;
+                is_changed = true;
+            }
+            if let LogicalPlan::Unnest(own) = &mut node
+                && !own.schema.functional_dependencies().is_empty()
+            {
+                own.schema = without_dependencies(&own.schema)?;
                 is_changed = true;
             }
             Ok(Transformed::new_transformed(node, is_changed))
         })
     }
 }
+
+fn without_dependencies(schema: &DFSchema) -> Result<Arc<DFSchema>> {
+    schema.clone().with_functional_dependencies(FunctionalDependencies::empty()).map(Arc::new)
+}
+
+/// DataFusion's rule would remove a DISTINCT because of the dependencies that it has just derived for one below it.
+pub(crate) const DISTINCT_AS_AGGREGATE: NodeRule = NodeRule("distinct_as_aggregate", |node| match node {
+    LogicalPlan::Distinct(Distinct::All(input)) if !input.schema().fields().is_empty() => {
+        let keys = columns(&input);
+        Aggregate::try_new(input, keys, vec![]).map(LogicalPlan::Aggregate).map(Transformed::yes)
+    }
+    node => Ok(Transformed::no(node)),
+});

@@ -12,7 +12,7 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
 use crate::computed_lists::COMPUTED_LISTS;
-use crate::dependencies::WholeKeysOnly;
+use crate::dependencies::{DISTINCT_AS_AGGREGATE, WholeKeysOnly};
 use crate::guarded_calls::GUARDED_CALLS;
 use crate::node_rule::{NodeRule, rewrite_matching};
 use crate::typing::has_node;
@@ -35,7 +35,10 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
                 rules.push(Arc::new(GUARDED_CALLS));
                 rules.push(Arc::new(Restricted { rule, skips: has_narrow_sum }));
             }
-            "replace_distinct_aggregate" | "eliminate_join" | "eliminate_duplicated_expr" | "optimize_projections" => {
+            "replace_distinct_aggregate" => {
+                rules.extend([Arc::new(DISTINCT_AS_AGGREGATE) as Rule, Arc::new(WholeKeysOnly), rule])
+            }
+            "eliminate_join" | "eliminate_duplicated_expr" | "optimize_projections" => {
                 rules.push(Arc::new(WholeKeysOnly));
                 rules.push(rule);
             }

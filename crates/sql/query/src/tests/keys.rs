@@ -36,3 +36,17 @@ fn a_group_key_can_be_repeated() {
 fn the_rows_of_distinct_on_can_be_equal() {
     check(&[("SELECT DISTINCT ON (id) 1 AS k FROM n EXCEPT ALL SELECT 1", "1;1")]);
 }
+
+#[test]
+fn a_group_key_is_not_unique_after_a_join_or_unnest() {
+    let repeated = "(SELECT a, unnest(ARRAY[-a, max(id)]) AS k FROM n GROUP BY a) s";
+    check(&[
+        (
+            "SELECT DISTINCT a FROM (SELECT DISTINCT s.a, id FROM (SELECT a FROM n GROUP BY a) s, n) z ORDER BY 1",
+            "1;2;3",
+        ),
+        (&format!("SELECT DISTINCT a FROM {repeated} ORDER BY 1"), "1;2;3"),
+        (&format!("SELECT k FROM {repeated} ORDER BY a, k DESC LIMIT 2"), "1;-1"),
+        (&format!("SELECT count(*) FROM (SELECT a FROM {repeated} GROUP BY a, k) z"), "6"),
+    ]);
+}
