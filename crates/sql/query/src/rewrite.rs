@@ -209,8 +209,7 @@ impl Pass for Rewriter {
                     *expr = field;
                 }
             }
-            Expr::Subquery(query) => {
-                subqueries::one_row(query);
+            Expr::Subquery(_) => {
                 let value = std::mem::replace(expr, Expr::value(Value::Null));
                 *expr = call(subqueries::OPTIONAL, vec![value]);
             }

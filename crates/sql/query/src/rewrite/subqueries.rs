@@ -1,37 +1,13 @@
 //! Rewrites subqueries into forms that the planner accepts.
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, LimitClause,
-    ObjectNamePart, Query, SelectItem, SetExpr, TableFactor, UnaryOperator, VisitMut,
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, LimitClause, Query,
+    SelectItem, SetExpr, TableFactor, UnaryOperator, VisitMut,
 };
 
 use super::{call, rows};
 use crate::ast::parse_query;
 use crate::walk_ast::visit_own_expressions;
-
-/// Rewrites `(SELECT x FROM pg_… WHERE …)` as `(SELECT min(x) …)`. Clients nest these in many ways, and the
-/// aggregate has the simpler plan.
-pub(super) fn one_row(query: &mut Query) {
-    if query.limit_clause.is_some() || query.order_by.is_some() {
-        return;
-    }
-    let SetExpr::Select(select) = &mut *query.body else { return };
-    let is_plain =
-        matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty()) && select.having.is_none();
-    let is_system = !select.from.is_empty() && select.from.iter().all(|from| is_system(&from.relation));
-    let [item] = &mut select.projection[..] else { return };
-    if !is_plain || !is_system {
-        return;
-    }
-    let (expr, alias) = match item {
-        SelectItem::UnnamedExpr(expr) => (expr.clone(), Ident::new("value")),
-        SelectItem::ExprWithAlias { expr, alias } => (expr.clone(), alias.clone()),
-        _ => return,
-    };
-    if !is_aggregate(&expr) {
-        *item = SelectItem::ExprWithAlias { expr: call("min", vec![expr]), alias };
-    }
-}
 
 /// The function that wraps each scalar subquery.
 pub(crate) const OPTIONAL: &str = "daybook_optional";
@@ -197,23 +173,4 @@ pub(super) fn as_array(function: &Function) -> Option<Expr> {
     let TableFactor::Derived { subquery, .. } = &mut select.from.first_mut()?.relation else { return None };
     subquery.clone_from(rows);
     Some(call("daybook_or_empty", vec![Expr::Subquery(Box::new(query))]))
-}
-
-fn is_system(factor: &TableFactor) -> bool {
-    let TableFactor::Table { name, .. } = factor else { return false };
-    let last = name.0.last().and_then(ObjectNamePart::as_ident);
-    last.is_some_and(|name| name.value.to_lowercase().starts_with("pg_"))
-}
-
-fn is_aggregate(expr: &Expr) -> bool {
-    const AGGREGATES: [&str; 8] = ["array_agg", "string_agg", "count", "sum", "min", "max", "bool_and", "bool_or"];
-    match expr {
-        // A window call does not change the number of rows.
-        Expr::Function(function) if function.over.is_none() => {
-            let last = function.name.0.last().and_then(ObjectNamePart::as_ident);
-            last.is_some_and(|name| AGGREGATES.contains(&name.value.to_lowercase().as_str()))
-        }
-        Expr::Cast { expr, .. } | Expr::Nested(expr) => is_aggregate(expr),
-        _ => false,
-    }
 }
