@@ -127,15 +127,10 @@ pub(crate) fn check_repeatable(plan: &LogicalPlan) -> Result<()> {
 /// Returns `node` if its result can depend on chance or on the order of its input. The computation of a limit's result columns
 /// is omitted. These differ between copies, because some also return their sort keys. The same holds for `DISTINCT ON`.
 fn choice(node: &LogicalPlan, destination: Destination) -> Result<Option<LogicalPlan>> {
-    // A view adds floating-point numbers exactly, and sorts the values of an aggregate.
-    let is_query = !matches!(destination, Destination::MaterializedView);
-    let rounds = |calls: &[Expr]| {
-        is_query && node.schema().fields().iter().rev().take(calls.len()).any(|field| field.data_type().is_floating())
-    };
     Ok(match node {
         LogicalPlan::Limit(limit) => {
             let mut input = &*limit.input;
-            while let LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) = input {
+            while is_skipped(input, destination)? {
                 input = input.inputs()[0];
             }
             let input = Arc::new(input.clone());
@@ -145,17 +140,47 @@ fn choice(node: &LogicalPlan, destination: Destination) -> Result<Option<Logical
             let (keys, order, input) = (own.on_expr.clone(), own.sort_expr.clone(), Arc::clone(&own.input));
             Some(LogicalPlan::Distinct(Distinct::On(DistinctOn::try_new(keys, columns(&input), order, input)?)))
         }
-        LogicalPlan::Window(own) if own.window_expr.iter().any(depends_on_order) || rounds(&own.window_expr) => {
-            Some(node.clone())
-        }
-        LogicalPlan::Aggregate(own)
-            if is_query && own.aggr_expr.iter().any(depends_on_order) || rounds(&own.aggr_expr) =>
-        {
-            Some(node.clone())
-        }
+        _ if has_unordered_calls(node, destination) => Some(node.clone()),
         LogicalPlan::Projection(_) | LogicalPlan::Filter(_) if is_volatile(node) => Some(node.clone()),
-        _ => None,
+        LogicalPlan::Sort(_) => None,
+        _ => has_correlated_choice(node, destination)?.then(|| node.clone()),
     })
+}
+
+/// Whether `node` only computes the result columns of a limit above it. One with a choice of its own is marked first.
+fn is_skipped(node: &LogicalPlan, destination: Destination) -> Result<bool> {
+    Ok(matches!(node, LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_))
+        && choice(node, destination)?.is_none())
+}
+
+/// Whether a subquery of `node` has a window or an aggregate with a choice, which cannot be shared itself because it is correlated.
+fn has_correlated_choice(node: &LogicalPlan, destination: Destination) -> Result<bool> {
+    let mut visit = |part: &LogicalPlan| {
+        let is_found = has_unordered_calls(part, destination) && is_correlated(part);
+        Ok(if is_found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+    };
+    let mut search = node.apply_subqueries(|own| own.apply_with_subqueries(&mut visit))?;
+    if search != TreeNodeRecursion::Stop
+        && let LogicalPlan::Join(join) = node
+        && is_correlated(&join.right)
+    {
+        search = join.right.apply_with_subqueries(&mut visit)?;
+    }
+    Ok(search == TreeNodeRecursion::Stop)
+}
+
+/// Whether `node` is a window or an aggregate whose values can depend on the order of its input.
+fn has_unordered_calls(node: &LogicalPlan, destination: Destination) -> bool {
+    // A view adds floating-point numbers exactly, and sorts the values of an aggregate.
+    let is_query = !matches!(destination, Destination::MaterializedView);
+    let rounds = |calls: &[Expr]| {
+        is_query && node.schema().fields().iter().rev().take(calls.len()).any(|field| field.data_type().is_floating())
+    };
+    match node {
+        LogicalPlan::Window(own) => own.window_expr.iter().any(depends_on_order) || rounds(&own.window_expr),
+        LogicalPlan::Aggregate(own) => is_query && own.aggr_expr.iter().any(depends_on_order) || rounds(&own.aggr_expr),
+        _ => false,
+    }
 }
 
 /// Computes the result of `node` from the rows of its [`choice`].

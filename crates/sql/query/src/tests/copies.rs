@@ -95,3 +95,30 @@ fn a_shared_node_can_be_used_like_any_other() {
         assert_eq!(rows(&query), [expected], "{query}");
     }
 }
+
+#[test]
+fn a_choice_inside_a_correlated_subquery_is_shared_with_the_rows_that_hold_it() {
+    for value in ["string_agg(b, '')", "sum(c::float8)", "max(b) OVER (ROWS 1 PRECEDING)"] {
+        let limit = if value.contains("OVER") { "LIMIT 1" } else { "" };
+        let subquery = format!("(SELECT {value} AS x FROM t WHERE a <= o.a {limit})");
+        for named in
+            [format!("SELECT {subquery} AS x FROM t AS o"), format!("SELECT s.x FROM t AS o, LATERAL {subquery} AS s")]
+        {
+            let twice = format!("WITH w AS ({named}) SELECT x FROM w WHERE x IN (SELECT x FROM w)");
+            let again =
+                format!("SELECT x FROM ({named}) w WHERE (SELECT count(*) FROM t WHERE a > 0 OR w.x IS NULL) = 2");
+            for query in [twice, again] {
+                assert_eq!(marks(&query), ["0", "0"], "{query}");
+                assert_eq!(rows(&query).len(), 2, "{query}");
+            }
+            assert!(marks(&named).is_empty(), "{named}");
+        }
+    }
+}
+
+#[test]
+fn limits_over_different_random_values_are_not_copies() {
+    let query = "WITH w AS (SELECT a FROM t) SELECT l.x < 1, r.x > 4, r.y \
+                 FROM (SELECT random() AS x FROM w LIMIT 1) l, (SELECT random() + 5 AS x, 7 AS y FROM w LIMIT 1) r";
+    assert_eq!(rows(query), ["true|true|7"]);
+}
