@@ -8,6 +8,7 @@ mod free_columns;
 mod join_conditions;
 mod outer;
 mod pull_up;
+mod size;
 mod ties;
 
 use std::collections::HashMap;
@@ -70,7 +71,11 @@ pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         _ => Ok(Transformed::no(node)),
     })?;
-    ties::order_ties(simplify_tests(rewritten.data, &mut joined)?.data)
+    let plan = simplify_tests(rewritten.data, &mut joined)?.data;
+    if joined > 0 {
+        size::check(&plan)?;
+    }
+    ties::order_ties(plan)
 }
 
 /// Whether `plan` refers to a column of an enclosing query.

@@ -17,6 +17,7 @@ use datafusion::logical_expr::{
 };
 
 use super::free_columns::free_columns;
+use super::size;
 use crate::shared_rows::check_repeatable;
 use crate::walk_plan::transform_expr;
 
@@ -42,6 +43,7 @@ pub(super) enum Rows {
 
 impl Outer {
     pub fn new(input: &LogicalPlan, columns: Vec<Column>, number: usize, rows: Rows) -> Result<Self> {
+        size::check(input)?;
         let name = format!("daybook_outer{number}");
         let named = columns.iter().enumerate().map(|(at, column)| Expr::Column(column.clone()).alias(key(number, at)));
         let values = LogicalPlanBuilder::from(input.clone()).project(named)?;

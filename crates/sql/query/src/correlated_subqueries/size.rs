@@ -1,0 +1,26 @@
+//! Limits the size of a plan, which can multiply with each level of correlated subqueries. Planning cannot be cancelled.
+
+use datafusion::common::Result;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::logical_expr::LogicalPlan;
+
+use crate::SqlError;
+use crate::provider::external;
+
+const NODES_MAX: usize = 4000;
+
+/// Fails with SQLSTATE 54001 if `plan` is too large. Each copy of a node counts.
+pub(super) fn check(plan: &LogicalPlan) -> Result<()> {
+    let mut nodes = 0;
+    let counted = plan.apply_with_subqueries(|_| {
+        nodes += 1;
+        if nodes <= NODES_MAX {
+            return Ok(TreeNodeRecursion::Continue);
+        }
+        let message =
+            format!("the statement is too complex: its correlated subqueries need more than {NODES_MAX} steps");
+        let hint = "write an inner subquery as a join, or make it a materialized view";
+        Err(external(SqlError::new("54001", message).with_hint(hint)))
+    });
+    counted.map(drop)
+}
