@@ -52,6 +52,22 @@ fn overly_complex_queries_are_refused() {
 }
 
 #[test]
+fn correlated_subqueries_that_multiply_the_plan_are_refused() {
+    let nested = |levels| {
+        let mut query = "SELECT a FROM t".to_owned();
+        for _ in 0..levels {
+            query = format!("SELECT (SELECT count(*) FROM t WHERE t.a <= s.a) AS a FROM ({query}) AS s");
+        }
+        query
+    };
+    let plan = move || {
+        assert_eq!(rows(&format!("{} ORDER BY 1", nested(2))), ["0", "1", "2"]);
+        assert_eq!(error(&nested(10)).sqlstate, "54001");
+    };
+    std::thread::Builder::new().stack_size(crate::STACK_BYTES).spawn(plan).expect("a thread").join().expect("plans");
+}
+
+#[test]
 fn long_statements_are_planned() {
     let plan = || {
         assert_eq!(rows(&format!("SELECT {}1{}", "abs(".repeat(25), ")".repeat(25))), ["1"]);
