@@ -164,6 +164,8 @@ fn relation_names(table: &TableWithJoins, names: &mut Vec<String>) {
             TableFactor::NestedJoin { table_with_joins, alias: None } => relation_names(table_with_joins, names),
             TableFactor::NestedJoin { alias: Some(alias), .. }
             | TableFactor::Table { alias: Some(alias), .. }
+            | TableFactor::Function { alias: Some(alias), .. }
+            | TableFactor::UNNEST { alias: Some(alias), .. }
             | TableFactor::Derived { alias: Some(alias), .. } => names.push(folded(&alias.name)),
             TableFactor::Table { name, args: None, .. } if name.0.len() == 1 => names.extend(last(name)),
             _ => {}

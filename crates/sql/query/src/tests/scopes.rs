@@ -87,6 +87,8 @@ fn a_name_that_several_columns_have_is_refused() {
         ("SELECT id, a AS id FROM n ORDER BY id", "42702"),
         ("SELECT id, a AS id FROM n UNION SELECT 1, 1 ORDER BY id", "42702"),
         ("SELECT * FROM n, (SELECT 1) n", "42712"),
+        ("SELECT * FROM n, unnest(ARRAY[1]) n(k)", "42712"),
+        ("SELECT * FROM n, LATERAL generate_series(1, id) n(k)", "42712"),
         ("SELECT * FROM (n AS x JOIN n AS x ON true) s", "42712"),
         ("SELECT id, n.id FROM n ORDER BY id DESC LIMIT 1", "3|3"),
         ("SELECT s.* FROM (SELECT * FROM n AS x JOIN n AS y ON x.a = y.id WHERE x.id = 2) s", "2|3|3|2"),
