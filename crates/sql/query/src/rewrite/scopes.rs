@@ -171,6 +171,16 @@ impl Resolver<'_> {
             if let Some(key) = order.iter().filter_map(|key| bare_name(&key.expr)).find(is_repeated) {
                 return Err(references::ambiguous(&key));
             }
+            // The planner would accept a column of an enclosing query.
+            let is_outer = |key: &String| {
+                names.as_ref().is_some_and(|names| !names.iter().any(|own| output_name(own) == key))
+                    && self.scopes.iter().any(|scope| scope.has(key))
+            };
+            if matches!(*query.body, SetExpr::SetOperation { .. })
+                && let Some(key) = order.iter().filter_map(|key| bare_name(&key.expr)).find(is_outer)
+            {
+                return Err(SqlError::new("0A000", format!("\"{key}\" is not a result column of the set operation")));
+            }
             names
         };
         self.with.truncate(outer);
@@ -206,6 +216,7 @@ impl Resolver<'_> {
         let mut outputs = Vec::new();
         let names = scope.output_names(&select.projection);
         let names = names.unwrap_or_else(|| scope.aliases.clone());
+        positions::number_set_members(select, &scope, &names);
         let output = |key: &Expr| bare_name(key).filter(|key| names.iter().any(|name| output_name(name) == key));
         self.within(&mut scope, &mut |this| {
             for item in &mut select.projection {
@@ -248,6 +259,9 @@ impl Resolver<'_> {
         }
         scope.distinguish(&mut select.projection, &outputs)?;
         positions::resolve(select, &scope)?;
+        if !self.scopes.is_empty() {
+            sort_keys::qualify(select, order, &scope);
+        }
         Ok(scope)
     }
 

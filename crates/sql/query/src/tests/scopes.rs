@@ -110,3 +110,19 @@ fn an_alias_can_name_a_join_or_the_first_columns() {
 fn a_recursive_query_cannot_read_a_later_one() {
     check(&[("SELECT * FROM (WITH RECURSIVE w AS (SELECT * FROM t), t AS (SELECT 1) SELECT * FROM w) s", "0A000")]);
 }
+
+#[test]
+fn a_key_names_a_result_column_before_a_column_of_an_enclosing_query() {
+    for (subquery, wanted) in [
+        ("SELECT x.a FROM n x, n y ORDER BY a DESC LIMIT 1", "3"),
+        ("SELECT x.a AS a FROM n x, n y ORDER BY a DESC LIMIT 1", "3"),
+        ("SELECT a FROM n x JOIN n y USING (a) ORDER BY a DESC LIMIT 1", "3"),
+        ("SELECT id FROM (SELECT x.* FROM n x, n y ORDER BY a DESC LIMIT 1) s", "2"),
+        ("SELECT count(*) FROM (SELECT DISTINCT ON (a) x.a FROM n x, n y) s", "3"),
+        ("SELECT count(*) FROM (SELECT DISTINCT ON (1) x.a FROM n x, n y) s", "3"),
+        ("SELECT count(*) FROM (SELECT k AS a FROM n x(k, v) GROUP BY ROLLUP (a)) s", "4"),
+        ("SELECT 1 AS k UNION SELECT 2 ORDER BY a LIMIT 1", "0A000"),
+    ] {
+        check(&[(&format!("SELECT ({subquery}) FROM n WHERE id = 1"), wanted)]);
+    }
+}

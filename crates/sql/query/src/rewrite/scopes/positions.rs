@@ -24,6 +24,21 @@ pub(super) fn flatten_groups(select: &mut Select) {
     }
 }
 
+/// Replaces the names of result columns in grouping sets by their positions. The planner would look for them in enclosing queries.
+pub(super) fn number_set_members(select: &mut Select, scope: &Scope, names: &[String]) {
+    let GroupByExpr::Expressions(keys, _) = &mut select.group_by else { return };
+    for key in keys {
+        let (Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets)) = key else { continue };
+        for member in sets.iter_mut().flatten() {
+            let Some(name) = bare_name(member).filter(|name| !scope.is_partial && !scope.has(name)) else { continue };
+            let mut found = names.iter().zip(1_usize..).filter(|(own, _)| **own == name);
+            if let (Some((_, at)), None) = (found.next(), found.next()) {
+                *member = Expr::value(Value::Number(at.to_string(), false));
+            }
+        }
+    }
+}
+
 /// Replaces the positions in `DISTINCT ON` and in grouping sets. Expects that the result columns have different names.
 pub(super) fn resolve(select: &mut Select, scope: &Scope) -> Result<(), SqlError> {
     let item = |key: &mut Expr| {

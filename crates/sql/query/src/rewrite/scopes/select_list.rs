@@ -35,7 +35,7 @@ impl Scope {
     }
 
     /// The columns of `item`, if it is a wildcard and they are known.
-    fn expanded(&self, item: &SelectItem) -> Option<Vec<SelectItem>> {
+    pub(super) fn expanded(&self, item: &SelectItem) -> Option<Vec<SelectItem>> {
         match item {
             SelectItem::Wildcard(options) if is_plain(options) && !self.is_partial => {
                 let items = self.columns.iter().map(|column| match column.value.clone() {

@@ -1,17 +1,38 @@
 //! Inside an `ORDER BY` expression, a name refers to an input column. The planner prefers an output column of the same
 //! name, so such a column gets its name only after the sort.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, OrderByExpr, Query, Select, SelectItem, SetExpr, TableAliasColumnDef, TableFactor,
 };
 
-use super::{Scope, bare_name, column_name, folded, keys, quoted};
+use super::positions::without_parentheses;
+use super::{Scope, bare_name, column_name, folded, item_name, keys, quoted};
 use crate::SqlError;
 use crate::ast::parse_query;
 use crate::rewrite::result_names::marked;
 use crate::walk_ast::{EachExpr, walk};
+
+/// Replaces a key that names the output column `t.a` by `t.a`. If another input column is named `a` too, the planner would
+/// prefer a column of an enclosing query.
+pub(super) fn qualify(select: &mut Select, order: &mut [OrderByExpr], scope: &Scope) {
+    let items = select.projection.iter().flat_map(|item| scope.expanded(item).unwrap_or_else(|| vec![item.clone()]));
+    let columns = items.filter_map(|item| {
+        let name = item_name(&item)?;
+        let (SelectItem::UnnamedExpr(mut value) | SelectItem::ExprWithAlias { expr: mut value, .. }) = item else {
+            return None;
+        };
+        without_parentheses(&mut value);
+        (column_name(&value)? == name && !scope.is_outer(&value)).then_some((name, value))
+    });
+    let columns: HashMap<_, _> = columns.collect();
+    for key in keys(&mut select.distinct, order) {
+        if let Some(value) = bare_name(key).and_then(|name| columns.get(&name)) {
+            key.clone_from(value);
+        }
+    }
+}
 
 /// Renames the output columns that hide an input column from a sort key. Returns whether there are any.
 pub(super) fn hide_aliases(select: &mut Select, order: &mut [OrderByExpr], scope: &Scope, is_retry: bool) -> bool {
