@@ -29,6 +29,7 @@ mod operator_chains;
 mod operators;
 mod optimizer;
 mod provider;
+mod range_frames;
 mod revisions;
 mod rewrite;
 mod settings;

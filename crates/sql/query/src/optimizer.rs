@@ -61,6 +61,7 @@ pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Syn
     let after_joins = joins.map_or(0, |at| at + 1);
     rules.insert(after_joins, Arc::new(crate::barriers::AddBarriers));
     rules.insert(after_joins, Arc::new(crate::sorted_limits::LimitsBelowProjections));
+    rules.push(Arc::new(crate::range_frames::WaitForNullPeers));
     rules.into_iter().map(crate::late_projections::restrict).collect()
 }
 

@@ -57,3 +57,10 @@ fn relations_are_joined_before_a_correlated_subquery_reads_them() {
     assert!(!plan.contains("Cross Join"), "{plan}");
     assert_eq!(rows(query), ["2"]);
 }
+
+#[test]
+fn a_range_frame_includes_the_null_keys_of_later_batches() {
+    let frame = "ORDER BY nullif(g, g) RANGE BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING";
+    let query = format!("SELECT DISTINCT count(*) OVER ({frame}) FROM generate_series(1, 20000) AS g");
+    assert_eq!(rows(&query), ["20000"]);
+}
