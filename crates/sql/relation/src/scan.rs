@@ -11,7 +11,8 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::{Expr, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::empty::EmptyExec;
-use datafusion::physical_plan::stream::RecordBatchReceiverStream;
+use datafusion::physical_plan::metrics::{ExecutionPlanMetricsSet, SplitMetrics};
+use datafusion::physical_plan::stream::{BatchSplitStream, RecordBatchReceiverStream};
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_event::StreamName;
 use daybook_shards::{Cut, PartitionCut, ShardHandle};
@@ -27,6 +28,8 @@ use crate::upsert::LastRows;
 
 /// Batches buffered ahead of the consumer.
 const BATCHES_AHEAD: usize = 2;
+/// Batches are split only for the small sizes of tests, because each slice counts with the memory of its whole batch.
+const SPLIT_BELOW_ROWS: usize = 1024;
 
 type Output = Sender<Result<RecordBatch, DataFusionError>>;
 
@@ -169,11 +172,17 @@ impl PartitionStream for Scan {
         &self.schema
     }
 
-    fn execute(&self, _context: Arc<TaskContext>) -> SendableRecordBatchStream {
+    fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
         let mut stream = RecordBatchReceiverStream::builder(Arc::clone(&self.schema), BATCHES_AHEAD);
         let (scan, out) = (self.clone(), stream.tx());
         stream.spawn_blocking(move || scan.run(&out));
-        stream.build()
+        match context.session_config().batch_size() {
+            rows @ ..SPLIT_BELOW_ROWS => {
+                let metrics = SplitMetrics::new(&ExecutionPlanMetricsSet::new(), 0);
+                Box::pin(BatchSplitStream::new(stream.build(), rows, metrics))
+            }
+            _ => stream.build(),
+        }
     }
 }
 

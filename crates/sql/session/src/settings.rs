@@ -65,6 +65,12 @@ const ROWS: &[Row] = &[
         "Recompute a view from the log when the requested LSN is not in its history.",
     ),
     row(
+        "daybook.batch_rows",
+        "8192",
+        Kind::Integer { min: 1, max: 8192 },
+        "How many rows a query processes at a time. Small values are for tests.",
+    ),
+    row(
         "daybook.lsn",
         "",
         Kind::Fixed,
@@ -249,12 +255,15 @@ impl Settings {
 
     /// The settings that affect planning.
     pub fn query(&self, user: &str, database: &str) -> QuerySettings {
+        let defaults = QuerySettings::default();
+        let batch_rows = self.values.get("daybook.batch_rows").and_then(|value| value.parse().ok());
         QuerySettings {
             time_zone: self.time_zone().to_owned(),
+            batch_rows: batch_rows.unwrap_or(defaults.batch_rows),
             user: user.to_owned(),
             database: database.to_owned(),
             search_path: self.values.get("search_path").cloned().unwrap_or_default(),
-            ..QuerySettings::default()
+            ..defaults
         }
     }
 

@@ -1,11 +1,15 @@
 //! Scans as of a cut.
 
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::prelude::{SessionConfig, SessionContext};
 use daybook_event::{NewEvent, push};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_types::TimestampMs;
 
 use super::log::{Log, table};
-use crate::Relation;
+use crate::{Relation, RelationTable};
 
 #[tokio::test]
 async fn a_scan_sees_the_rows_of_its_cut_and_all_that_fit() {
@@ -73,4 +77,15 @@ async fn events_know_their_stream_version_and_position() {
     assert!(refused.contains("has no streams"), "{refused}");
     let refused = log.query(Relation::events(Some("none")), log.shard.cut(), "SELECT * FROM t").await.unwrap_err();
     assert!(refused.contains("does not exist"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_scan_splits_its_batches_for_a_small_batch_size() {
+    let mut log = Log::new(&[("orders", 1)]);
+    log.append("orders", 0, &[(None, Some(r#"{"id": 1}"#)); 5]);
+    let orders = Arc::new(table("CREATE TABLE t (id INT) FROM TOPIC orders"));
+    let context = SessionContext::new_with_config(SessionConfig::new().with_batch_size(2));
+    let rows = context.read_table(Arc::new(RelationTable::new(orders, log.shard.clone(), log.shard.cut()))).unwrap();
+    let sizes: Vec<_> = rows.collect().await.unwrap().iter().map(RecordBatch::num_rows).collect();
+    assert_eq!(sizes, [2, 2, 1]);
 }
