@@ -63,6 +63,8 @@ class StructureGenerator(Generator):
 
     def single(self, scope, depth):
         """A subquery with one column and at most one row."""
+        if self.chance(0.12):
+            return self.element(scope)
         if self.chance(0.4):
             source, inner = self.rows(scope, depth)
             return f"(SELECT {self.total(inner)} {source})::int"
@@ -72,6 +74,14 @@ class StructureGenerator(Generator):
             return f"(SELECT {self.number(inner)} FROM {table} {alias} WHERE {alias}.id = {self.name(inner, 1)})"
         text, _ = self.statement(scope, depth, 1, is_open=True)
         return f"({text} ORDER BY 1{self.direction()} LIMIT 1)"
+
+    def element(self, scope):
+        """A value that depends on the order of rows that PostgreSQL does not need to sort."""
+        values, alias, (column,) = [self.number(scope) for _ in range(3)], self.pick(RELATIONS), self.names(1)
+        source = self.pick([f"unnest(ARRAY[{', '.join(values)}])", f"(VALUES ({'), ('.join(values)}))", f"generate_series(4, {values[0]} % 3, -1)"])
+        inner, at = inside(scope, Level([(alias, [column])], [column])), self.rng.randint(0, 2)
+        rows = f"SELECT {self.number(inner)} FROM {source} {alias}({column})" + f" WHERE {self.test(inner, 0)}" * self.chance(0.5)
+        return self.pick([f"({rows} OFFSET {at} LIMIT 1)", f"(ARRAY({rows}))[{at + 1}]"])
 
     def test(self, scope, depth):
         if depth > 0 and self.chance(0.55):

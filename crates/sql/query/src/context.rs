@@ -1,5 +1,6 @@
 //! Turns query text into a plan.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::FieldRef;
@@ -200,7 +201,11 @@ impl QueryContext {
         crate::failing_constants::check(optimized, self.state.execution_props()).map_err(to_sql_error)?;
         let plan = crate::nested_keys::as_columns(optimized.clone()).map_err(to_sql_error)?.data;
         let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SharedPlanner::default())]);
-        planner.create_physical_plan(&plan, &*self.state).await.map_err(to_sql_error)
+        let mut state = Cow::Borrowed(&*self.state);
+        if subquery_order::has_implicit_order(&plan) {
+            state.to_mut().config_mut().options_mut().optimizer.enable_round_robin_repartition = false;
+        }
+        planner.create_physical_plan(&plan, &*state).await.map_err(to_sql_error)
     }
 
     /// Returns the unoptimized plan of a SELECT whose result depends only on its inputs. Refuses, by name, functions

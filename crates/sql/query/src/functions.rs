@@ -45,7 +45,7 @@ use crate::{QuerySettings, SqlError};
 
 pub(crate) use checked::checked_operator;
 pub(crate) use conversions::{PostgresConversions, converted};
-pub(crate) use expand_array::rectangular;
+pub(crate) use expand_array::{positions, rectangular};
 pub use input::bytea_of_text;
 pub(crate) use input::uuid_input;
 pub(crate) use keys::{

@@ -4,15 +4,22 @@
 //! order. The sort keys are therefore passed up as additional columns to each node that depends on the order, and that
 //! node sorts by them.
 
+mod elements;
+
 use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::logical_expr::{
-    Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, LogicalPlanBuilder, Projection, Sort, SortExpr, Window,
-    WindowFrameUnits,
+    Aggregate, Distinct, DistinctOn, Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Projection, Sort, SortExpr,
+    Subquery, Window, WindowFrameUnits,
 };
 
+pub(crate) use elements::has_implicit_order;
+use elements::{Elements, with_positions};
+
+use crate::correlated_subqueries::is_correlated;
+use crate::typing::has_node;
 use crate::walk_plan::{transform_expr, transform_plan};
 
 pub(crate) const ORDERED_AGGREGATES: [&str; 2] = ["array_agg", "string_agg"];
@@ -33,32 +40,35 @@ pub(crate) enum Destination {
 }
 
 pub(crate) fn preserve(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
+    let elements =
+        if matches!(destination, Destination::MaterializedView) { Elements::All } else { Elements::OfOneRow };
     let plan = transform_plan(plan, &mut |node| {
-        Ok(with_order(&node)?.map_or_else(|| Transformed::no(node), Transformed::yes))
+        Ok(with_order(&node, elements)?.map_or_else(|| Transformed::no(node), Transformed::yes))
     })?
     .data;
     match destination {
         // DISTINCT ON sorts its own result.
         Destination::Client if matches!(plan, LogicalPlan::Distinct(_)) => without_unused_sorts(plan),
-        Destination::Client => without_unused_sorts(sorted_again(&plan)?.unwrap_or(plan)),
+        Destination::Client => without_unused_sorts(sorted_again(&plan, Elements::None)?.unwrap_or(plan)),
         Destination::MaterializedView => without_unused_sorts(plan),
         Destination::OuterQuery => Ok(plan),
     }
 }
 
 /// Returns a replacement for `node` if it depends on the order of a sorted input.
-fn with_order(node: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+fn with_order(node: &LogicalPlan, elements: Elements) -> Result<Option<LogicalPlan>> {
     match node {
-        LogicalPlan::Limit(limit) => {
-            sorted_again(&limit.input)?.map(|input| node.with_new_exprs(node.expressions(), vec![input])).transpose()
-        }
+        LogicalPlan::Limit(limit) => sorted_again(&limit.input, elements)?
+            .map(|input| node.with_new_exprs(node.expressions(), vec![input]))
+            .transpose(),
         LogicalPlan::Aggregate(aggregate) if aggregate.aggr_expr.iter().any(needs_order) => {
-            let (input, keys) = with_keys(&aggregate.input)?.unwrap_or_else(|| ((*aggregate.input).clone(), vec![]));
+            let (input, keys) =
+                with_keys(&aggregate.input, elements)?.unwrap_or_else(|| ((*aggregate.input).clone(), vec![]));
             let calls = aggregate.aggr_expr.iter().map(|call| ordered(call, &keys)).collect();
             Ok(Some(LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(input), aggregate.group_expr.clone(), calls)?)))
         }
         LogicalPlan::Window(window) if window.window_expr.iter().any(needs_order) => {
-            let Some((mut input, keys)) = with_keys(&window.input)? else { return Ok(None) };
+            let Some((mut input, keys)) = with_keys(&window.input, elements)? else { return Ok(None) };
             // The calls of one node must have the same order.
             for call in &window.window_expr {
                 input = LogicalPlan::Window(Window::try_new(vec![ordered(call, &keys)], Arc::new(input))?);
@@ -66,7 +76,7 @@ fn with_order(node: &LogicalPlan) -> Result<Option<LogicalPlan>> {
             sort(input, keys, node).map(Some)
         }
         LogicalPlan::Distinct(Distinct::On(distinct)) if distinct.sort_expr.is_none() => {
-            let Some((input, keys)) = with_keys(&distinct.input)? else { return Ok(None) };
+            let Some((input, keys)) = with_keys(&distinct.input, elements)? else { return Ok(None) };
             let order = distinct.on_expr.iter().map(|key| key.clone().sort(true, false)).chain(keys).collect();
             let distinct = DistinctOn::try_new(
                 distinct.on_expr.clone(),
@@ -112,7 +122,7 @@ fn ordered(call: &Expr, keys: &[SortExpr]) -> Expr {
 }
 
 /// Sorts `plan` by the order of its subquery or of its DISTINCT ON, unless it already ends with a sort.
-fn sorted_again(plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+fn sorted_again(plan: &LogicalPlan, elements: Elements) -> Result<Option<LogicalPlan>> {
     let mut node = plan;
     while let LogicalPlan::Projection(Projection { input, .. }) = node {
         node = input;
@@ -121,7 +131,7 @@ fn sorted_again(plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
     if matches!(node, LogicalPlan::Sort(_)) || matches!(plan, LogicalPlan::Limit(_)) {
         return Ok(None);
     }
-    with_keys(plan)?.map(|(input, keys)| sort(input, keys, plan)).transpose()
+    with_keys(plan, elements)?.map(|(input, keys)| sort(input, keys, plan)).transpose()
 }
 
 /// Sorts `input` and keeps the columns of `original`.
@@ -130,17 +140,22 @@ fn sort(input: LogicalPlan, keys: Vec<SortExpr>, original: &LogicalPlan) -> Resu
 }
 
 /// If the rows of `plan` are sorted, returns it with the sort keys as additional last columns, and the order by those.
-fn with_keys(plan: &LogicalPlan) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>> {
+fn with_keys(plan: &LogicalPlan, elements: Elements) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>> {
     let (input, keys) = match plan {
         LogicalPlan::Sort(sort) => (plan.clone(), sort.expr.clone()),
         LogicalPlan::Distinct(Distinct::On(DistinctOn { input, sort_expr: Some(keys), .. })) => {
             (LogicalPlan::clone(input), keys.clone())
         }
         LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::Filter(_) | LogicalPlan::Limit(_) => {
-            let Some(sorted) = with_keys(plan.inputs()[0])? else { return Ok(None) };
+            let Some(sorted) = with_keys(plan.inputs()[0], elements)? else { return Ok(None) };
             sorted
         }
-        _ => return Ok(None),
+        LogicalPlan::Subquery(lateral) if elements != Elements::None => {
+            let Some(sorted) = with_keys(&lateral.subquery, elements)? else { return Ok(None) };
+            sorted
+        }
+        LogicalPlan::Join(join) if elements != Elements::None => return lateral_keys(plan, join, elements),
+        _ => return with_positions(plan, elements),
     };
     let names = (0_usize..).map(|at| format!("daybook_sort{at}"));
     let names = names.filter(|name| !plan.schema().has_column_with_unqualified_name(name));
@@ -165,8 +180,29 @@ fn with_keys(plan: &LogicalPlan) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>>
             LogicalPlanBuilder::from(input).distinct_on(own.on_expr.clone(), columns, own.sort_expr.clone())?.build()?
         }
         LogicalPlan::SubqueryAlias(own) => LogicalPlanBuilder::from(input).alias(own.alias.clone())?.build()?,
+        LogicalPlan::Subquery(own) => LogicalPlan::Subquery(Subquery { subquery: Arc::new(input), ..own.clone() }),
         _ => plan.with_new_exprs(plan.expressions(), vec![input])?,
     };
+    let keys = by_last_columns(&extended, &keys);
+    Ok(Some((extended, keys)))
+}
+
+/// The rows of a LATERAL relation follow each other in their own order, for one left row after the other.
+fn lateral_keys(plan: &LogicalPlan, join: &Join, elements: Elements) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>> {
+    if !matches!(join.join_type, JoinType::Inner | JoinType::Left) || !is_correlated(&join.right) {
+        return Ok(None);
+    }
+    let side = |side: &LogicalPlan| with_keys(side, elements).map(|own| own.unwrap_or_else(|| (side.clone(), vec![])));
+    let ((left, of_left), (right, of_right)) = (side(&join.left)?, side(&join.right)?);
+    // A query keeps the elements of each left row together without a sort.
+    let is_implicit = elements == Elements::OfOneRow && !has_node(&right, |node| matches!(node, LogicalPlan::Sort(_)));
+    if of_left.is_empty() && (of_right.is_empty() || is_implicit) {
+        return Ok(None);
+    }
+    let keys = [of_left, of_right].concat();
+    let added = keys.iter().enumerate().map(|(at, key)| key.expr.clone().alias(format!("daybook_joined{at}")));
+    let joined = plan.with_new_exprs(plan.expressions(), vec![left, right])?;
+    let extended = project(joined, columns(plan).into_iter().chain(added).collect())?;
     let keys = by_last_columns(&extended, &keys);
     Ok(Some((extended, keys)))
 }

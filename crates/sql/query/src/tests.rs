@@ -48,7 +48,10 @@ impl Names for Fixed {
 
 /// `t(a bigint, b text, c numeric(10,2))` with three rows, and views over it.
 fn context(time_zone: &str) -> QueryContext {
-    let settings = QuerySettings { time_zone: time_zone.to_owned(), ..QuerySettings::default() };
+    context_with(QuerySettings { time_zone: time_zone.to_owned(), ..QuerySettings::default() })
+}
+
+fn context_with(settings: QuerySettings) -> QueryContext {
     let fields = vec![
         Field::new("a", DataType::Int64, true),
         Field::new("b", DataType::Utf8, true),

@@ -10,15 +10,16 @@ use datafusion::arrow::compute::kernels::{cmp::distinct, zip::zip};
 use datafusion::arrow::compute::{cast, is_null, nullif};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Fields};
 use datafusion::common::Result;
-use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, Signature, Volatility, lit};
 
 use super::Function;
+
+const NUMBERS: super::Returns =
+    |_, _| Ok(Arc::new(Field::new_list("value", Field::new_list_field(DataType::Int32, true), true)));
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let any = Signature::any(1, Volatility::Immutable);
     let returns: super::Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::List(item()), true)));
-    let numbers: super::Returns =
-        |_, _| Ok(Arc::new(Field::new_list("value", Field::new_list_field(DataType::Int32, true), true)));
     let number: super::Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::Int64, true)));
     let any_two = Signature::any(2, Volatility::Immutable);
     vec![
@@ -30,10 +31,16 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         )
         .build(),
         Function::new("_pg_expandarray", any, returns, |args, _| expand(&args)).build(),
-        Function::new("generate_subscripts", any_two.clone(), numbers, |args, _| subscripts(&args)).build(),
+        Function::new("generate_subscripts", any_two.clone(), NUMBERS, |args, _| subscripts(&args)).build(),
         Function::new("array_upper", any_two.clone(), number, |args, _| bounds(&args, |length| length)).build(),
         Function::new("array_lower", any_two, number, |args, _| bounds(&args, |_| 1)).build(),
     ]
+}
+
+/// The positions of the elements of `list`, from 1. Unlike `generate_subscripts`, this accepts a list of arrays.
+pub(crate) fn positions(list: Expr) -> Expr {
+    let any_two = Signature::any(2, Volatility::Immutable);
+    Function::new("daybook_positions", any_two, NUMBERS, |args, _| subscripts(&args)).build().call(vec![list, lit(1)])
 }
 
 /// Returns an array of arrays unchanged, or fails if those are NULL, empty or of different lengths.

@@ -64,3 +64,10 @@ fn a_range_frame_includes_the_null_keys_of_later_batches() {
     let query = format!("SELECT DISTINCT count(*) OVER ({frame}) FROM generate_series(1, 20000) AS g");
     assert_eq!(rows(&query), ["20000"]);
 }
+
+#[test]
+fn a_long_series_keeps_its_order_with_several_threads() {
+    let settings = crate::QuerySettings { partitions: 4, batch_rows: 2, ..Default::default() };
+    let query = "SELECT string_agg((g % 10)::text, '') FROM generate_series(0, 99) AS g WHERE g >= 0";
+    assert_eq!(rows_in(&super::context_with(settings), query).expect("rows"), ["0123456789".repeat(10)]);
+}

@@ -132,3 +132,25 @@ fn functions_in_from_have_the_forms_of_postgres() {
         ("SELECT * FROM n JOIN t", "42601"),
     ]);
 }
+
+#[test]
+fn elements_keep_their_order() {
+    let from = "FROM (SELECT a FROM t WHERE a = 2) s";
+    for (query, wanted) in [
+        (format!("SELECT ARRAY(SELECT x * 2 FROM unnest(ARRAY[3, a, 9]) x) AS v {from}"), "{6,4,18}"),
+        (format!("SELECT ARRAY(SELECT m[1] FROM regexp_matches('c' || a, '(.)', 'g') m) AS v {from}"), "{c,2}"),
+        (format!("SELECT ARRAY(SELECT x FROM (VALUES (3), (s.a), (9)) v(x)) AS v {from}"), "{3,2,9}"),
+        (format!("SELECT ARRAY(SELECT y FROM unnest(ARRAY[a], ARRAY[7, 9, 8]) u(x, y)) AS v {from}"), "{7,9,8}"),
+        (format!("SELECT (SELECT x FROM unnest(ARRAY[3, a, 9]) x LIMIT 1) AS v {from}"), "3"),
+        (
+            format!("SELECT array_agg(x) {from}, LATERAL (SELECT a AS x FROM t WHERE a <= s.a ORDER BY a DESC) l"),
+            "{2,1}",
+        ),
+        (
+            "SELECT array_agg(x) FROM (SELECT a FROM t ORDER BY a DESC) s, unnest(ARRAY[a, 0]) x".to_owned(),
+            "{NULL,0,2,0,1,0}",
+        ),
+    ] {
+        assert_eq!(super::rows(&query), [wanted], "{query}");
+    }
+}
