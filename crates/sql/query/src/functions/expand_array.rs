@@ -84,7 +84,8 @@ fn item() -> FieldRef {
 
 /// Replaces NULL by an empty array.
 fn or_empty(args: &ScalarFunctionArgs) -> Result<ColumnarValue> {
-    let arrays = args.args[0].to_array(args.number_rows)?;
+    // The cast restores the annotation of the elements, such as `uuid`.
+    let arrays = cast(&args.args[0].to_array(args.number_rows)?, args.return_type())?;
     let DataType::List(item) = arrays.data_type() else { return Ok(ColumnarValue::Array(arrays)) };
     let empty = ListArray::try_new(
         Arc::clone(item),

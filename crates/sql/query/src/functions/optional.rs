@@ -6,10 +6,11 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::compute::max;
+use datafusion::arrow::compute::{cast, max};
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::cast::as_int64_array;
 use datafusion::common::exec_err;
-use datafusion::logical_expr::{ScalarUDF, Signature, Volatility};
+use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Signature, Volatility};
 
 use super::Function;
 
@@ -41,7 +42,13 @@ fn first_of(name: &'static str, count: usize) -> Arc<ScalarUDF> {
         name,
         Signature::any(count, Volatility::Immutable),
         |args, _| Ok(Arc::new((*args.arg_fields[0]).clone().with_nullable(true))),
-        |args, _| Ok(args.args[0].clone()),
+        |args, _| match args.return_type() {
+            // A single list loses the annotation of its elements, such as `uuid`, when it is repeated for each row.
+            kind @ DataType::List(item) if !item.metadata().is_empty() => {
+                Ok(ColumnarValue::Array(cast(&args.args[0].to_array(args.number_rows)?, kind)?))
+            }
+            _ => Ok(args.args[0].clone()),
+        },
     );
     optional.build()
 }

@@ -71,3 +71,11 @@ fn a_long_series_keeps_its_order_with_several_threads() {
     let query = "SELECT string_agg((g % 10)::text, '') FROM generate_series(0, 99) AS g WHERE g >= 0";
     assert_eq!(rows_in(&super::context_with(settings), query).expect("rows"), ["0123456789".repeat(10)]);
 }
+
+#[test]
+fn a_subquery_can_build_an_array_of_uuids() {
+    let id = "b0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
+    for value in [format!("ARRAY(SELECT '{id}'::uuid)"), format!("(SELECT array_agg('{id}'::uuid))")] {
+        assert_eq!(rows(&format!("SELECT {value}")), [format!("{{{id}}}")]);
+    }
+}
