@@ -28,7 +28,7 @@ pub(crate) fn has_implicit_order(plan: &LogicalPlan) -> bool {
         LogicalPlan::TableScan(scan) => {
             ["generate_series", "range()"].iter().any(|name| scan.table_name.table().starts_with(name))
         }
-        node => matches!(node, LogicalPlan::Unnest(_) | LogicalPlan::Values(_)),
+        node => matches!(node, LogicalPlan::Unnest(_) | LogicalPlan::Values(_) | LogicalPlan::RecursiveQuery(_)),
     })
 }
 

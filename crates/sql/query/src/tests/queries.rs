@@ -66,10 +66,13 @@ fn a_range_frame_includes_the_null_keys_of_later_batches() {
 }
 
 #[test]
-fn a_long_series_keeps_its_order_with_several_threads() {
-    let settings = crate::QuerySettings { partitions: 4, batch_rows: 2, ..Default::default() };
-    let query = "SELECT string_agg((g % 10)::text, '') FROM generate_series(0, 99) AS g WHERE g >= 0";
-    assert_eq!(rows_in(&super::context_with(settings), query).expect("rows"), ["0123456789".repeat(10)]);
+fn a_series_and_a_recursion_keep_their_order_with_several_threads() {
+    let context = super::context_with(crate::QuerySettings { partitions: 4, batch_rows: 2, ..Default::default() });
+    let recursion = "(WITH RECURSIVE w(n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM w WHERE n < 99) SELECT n FROM w)";
+    for source in ["generate_series(0, 99)", recursion] {
+        let query = format!("SELECT string_agg((g % 10)::text, '') FROM {source} AS s(g) WHERE g >= 0");
+        assert_eq!(rows_in(&context, &query).expect("rows"), ["0123456789".repeat(10)], "{source}");
+    }
 }
 
 #[test]
