@@ -188,6 +188,9 @@ class StructureGenerator(Generator):
         text = f"SELECT {items} {source}" + f" GROUP BY {('ROLLUP ({})' if is_rollup else '{}').format(', '.join(written))}" * bool(keys)
         if self.chance(0.25):
             text += f" HAVING {self.pick([f'{self.total(inner)} {self.pick(OPERATORS)} {self.number(grouped, depth)}', self.test(grouped, depth)])}"
+        # PostgreSQL 15 omits the sort by a key of ROLLUP that a condition makes constant, although its total is NULL.
+        if is_rollup:
+            return f"SELECT * FROM ({text} OFFSET 0) x0", columns, []
         return text, columns, [*keys, self.total(inner)]
 
     def simple(self, scope, depth, width):
