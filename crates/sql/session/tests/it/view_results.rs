@@ -38,7 +38,7 @@ async fn views_store_the_rows_of_postgres() {
         ("SELECT DISTINCT ON (k % 2) k % 2 AS odd FROM m", "0; 1"),
         ("SELECT DISTINCT ON (1) count(*) OVER (ORDER BY k / 3)::int AS n FROM m ORDER BY 1", "2; 4"),
         ("SELECT g, count(id) FROM generate_series(2, 4) g LEFT JOIN z ON id = g GROUP BY g", "2|1; 3|1; 4|0"),
-        ("SELECT ARRAY(SELECT e FROM unnest(ARRAY[9, id, 5]) e) FROM z WHERE id < 3", "{9,1,5}; {9,2,5}"),
+        ("SELECT ARRAY(SELECT e FROM unnest(ARRAY[9, id, 5]) e) FROM z WHERE id < 3", "[9, 1, 5]; [9, 2, 5]"),
         ("SELECT string_agg(e, '') FROM z, unnest(ARRAY['z', x, 'a']) e GROUP BY id", "zpa; zqa; zra"),
         ("SELECT * FROM (VALUES (3), (1), (2)) v LIMIT 1", "3"),
         // The limit has only ties, and the subquery needs another column of its rows than the result does.
