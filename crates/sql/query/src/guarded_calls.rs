@@ -81,7 +81,8 @@ fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Ex
     if !can_fail(&expr) {
         return Ok(Transformed::no(expr));
     }
-    let mut guards = outer.to_vec();
+    // A guard has copies of calls. If those were guarded by further copies, each pass would multiply their number.
+    let mut guards: Vec<_> = outer.iter().filter(|outer| !(is_guard(&expr) && can_fail(outer))).cloned().collect();
     conditions(&expr)
         .into_iter()
         .filter(|condition| !can_fail(condition))
@@ -112,6 +113,13 @@ fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Ex
         }
         Ok(Transformed::no(expr))
     })
+}
+
+fn is_guard(expr: &Expr) -> bool {
+    let Expr::Case(case) = expr else { return false };
+    case.expr.is_some()
+        && case.else_expr.is_none()
+        && matches!(&case.when_then_expr[..], [(when, _)] if **when == lit(true))
 }
 
 fn add(guards: &mut Vec<Expr>, condition: Expr) {

@@ -78,6 +78,13 @@ fn parameter_types_are_inferred_from_context() {
 }
 
 #[test]
+fn guards_do_not_multiply_the_calls_of_a_condition() {
+    let query = "SELECT a FROM t WHERE ln(abs(a)) > 1 OR ln(abs(a)) < 5 AND exp(a) > 2";
+    let plan = context("UTC").optimized(query).expect("a plan").to_string();
+    assert!((1..20).contains(&plan.matches("abs(").count()), "{plan:.2000}");
+}
+
+#[test]
 fn a_views_text_is_read() {
     let text = "CREATE OR REPLACE MATERIALIZED VIEW IF NOT EXISTS public.spend (who, total) WITH (retain = '1h', topic = 'x') AS \
                 SELECT b, sum(c) FROM t GROUP BY b WITH DATA;";
