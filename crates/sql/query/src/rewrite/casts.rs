@@ -107,16 +107,45 @@ fn rewrite(expr: &mut Expr) {
     }
 }
 
-/// In VALUES, a string takes the type of a cast in the same column of another row: `VALUES ('{}'::jsonb), ('[]')`.
+/// In VALUES, a string takes the type of a cast in the same column of another row: `VALUES ('{}'::jsonb), ('[]')`. It is not
+/// cast if that could shorten or round it.
 pub(super) fn cast_alike(rows: &mut [Parens<Vec<Expr>>]) {
     let columns = rows.iter().map(|row| row.content.len()).max().unwrap_or_default();
     for column in 0..columns {
-        let Some(named) = rows.iter().find_map(|row| type_of(row.content.get(column)?)) else { continue };
-        for value in rows.iter_mut().filter_map(|row| row.content.get_mut(column)) {
-            if let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(_) | Value::Null, .. }) = value {
-                *value = super::synonyms::cast(value.clone(), named.clone());
+        let typed = || rows.iter().filter_map(|row| row.content.get(column)).filter(|value| !is_open(value));
+        let Some(named) = typed().find_map(type_of) else { continue };
+        let is_common = !can_widen(&named) || typed().all(|value| type_of(value).as_ref() == Some(&named));
+        for value in rows.iter_mut().filter_map(|row| row.content.get_mut(column)).filter(|value| is_open(value)) {
+            let kind = match super::literals::string(value) {
+                Some(text) => without_modifier(&named, text).filter(|_| is_common),
+                None => Some(named.clone()),
+            };
+            if let Some(kind) = kind {
+                *value = super::synonyms::cast(value.clone(), kind);
             }
         }
+    }
+}
+
+fn is_open(value: &Expr) -> bool {
+    matches!(value, Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(_) | Value::Null, .. }))
+}
+
+/// Whether the type reads some strings with less precision than a type to which it is converted implicitly.
+fn can_widen(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Date | DataType::Timestamp(..) | DataType::Real | DataType::Float4)
+}
+
+/// A type like `named` whose length or precision does not change `text`.
+fn without_modifier(named: &DataType, text: &str) -> Option<DataType> {
+    match named {
+        DataType::Timestamp(_, zone) => Some(DataType::Timestamp(None, *zone)),
+        DataType::Time(_, zone) => Some(DataType::Time(None, *zone)),
+        DataType::Interval { .. } => Some(DataType::Interval { fields: None, precision: None }),
+        _ => match length(named) {
+            Some(length) => (text.chars().count() as u64 == length).then(|| named.clone()),
+            None => (!named.to_string().contains('(')).then(|| named.clone()),
+        },
     }
 }
 
