@@ -79,7 +79,7 @@ fn is_padded(value: &Expr, schema: &DFSchema) -> bool {
 fn length(value: &Expr, schema: &DFSchema) -> Option<String> {
     match value {
         Expr::ScalarFunction(call) if !call.name().starts_with("daybook_") => None,
-        Expr::ScalarFunction(_) | Expr::Column(_) | Expr::OuterReferenceColumn(..) => {
+        Expr::ScalarFunction(_) | Expr::Column(_) | Expr::OuterReferenceColumn(..) | Expr::Literal(..) => {
             value.to_field(schema).ok()?.1.metadata().get(PADDED_KEY).cloned()
         }
         _ => None,

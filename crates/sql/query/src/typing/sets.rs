@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema};
 use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::{Expr, LogicalPlan, RecursiveQuery, Values, lit};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, RecursiveQuery, Values, lit};
 use daybook_value::NUMERIC;
 
 use super::expressions::operands;
-use super::numbers::{Class, class, convert, is_untyped, type_of, unify};
-use super::uuids::holds_uuids;
+use super::numbers::{Class, Operand, class, convert, is_untyped, type_of, unify};
+use super::uuids::{self, holds_uuids};
 use super::{Typing, columns, element, json, padded, project, refusals, with_element};
 use crate::functions::{Type, failure};
 use crate::rewrite::OPTIONAL;
@@ -44,10 +44,13 @@ impl Typing {
             }
             if self.is_strict {
                 refusals::alike(column.iter().map(|(value, schema)| refusals::kind(value, schema)))?;
+                uuids::check_alike(&column)?;
             }
             json::unify(&mut column);
-            padded::check_alike(column.iter().map(|(value, schema)| (&**value, *schema)))?;
             unify(&mut column)?;
+            uuids::annotate_constants(&mut column);
+            type_nulls(&mut column)?;
+            padded::check_alike(column.iter().map(|(value, schema)| (&**value, *schema)))?;
         }
         for (input, values) in inputs.iter_mut().zip(values) {
             *input = with_values(input, values)?;
@@ -121,6 +124,18 @@ impl Typing {
         RecursiveQuery::try_new(query.name, converted(&first)?, converted(&step)?, query.is_distinct)
             .map(LogicalPlan::RecursiveQuery)
     }
+}
+
+/// Gives an untyped NULL the type of the other input. The result would otherwise have no type if NULL comes first.
+fn type_nulls(column: &mut [Operand<'_>]) -> Result<()> {
+    let is_null = |(value, schema): &Operand<'_>| type_of(value, schema).is_null();
+    let Some((value, schema)) = column.iter().find(|other| !is_null(other)) else { return Ok(()) };
+    let field = value.to_field(*schema)?.1;
+    for (value, _) in column.iter_mut().filter(|own| is_null(own)) {
+        let annotations = Some(field.metadata()).filter(|own| !own.is_empty());
+        **value = Expr::Literal(field.data_type().try_into()?, annotations.map(Into::into));
+    }
+    Ok(())
 }
 
 /// Removes the planner's conversion to a common number or time type. The query's own casts are inside a call of [`OPTIONAL`].

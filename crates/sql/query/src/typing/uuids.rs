@@ -9,6 +9,7 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
 use daybook_types::uuid_of_text;
 
+use super::json;
 use super::numbers::{Operand, is_untyped, type_of};
 use crate::functions::{failure, uuid_input};
 use crate::types::PG_TYPE_KEY;
@@ -49,6 +50,27 @@ pub(super) fn read_constants(operands: &mut [Operand<'_>]) -> Result<()> {
         };
     }
     Ok(())
+}
+
+/// Fails if a set operation would treat UUIDs as texts.
+pub(super) fn check_alike(column: &[Operand<'_>]) -> Result<()> {
+    let is_text = |(value, schema): &Operand<'_>| {
+        type_of(value, schema).is_string() && !json::is_open(value) && !holds_uuids(value, schema)
+    };
+    if column.iter().any(|(value, schema)| holds_uuids(value, schema)) && column.iter().any(is_text) {
+        return Err(failure("42804", "types text and uuid cannot be matched; add a cast"));
+    }
+    Ok(())
+}
+
+/// A column of a set operation keeps its annotation only if all inputs have it.
+pub(super) fn annotate_constants(column: &mut [Operand<'_>]) {
+    if column.iter().any(|(value, schema)| holds_uuids(value, schema)) {
+        for (value, _) in column.iter_mut().filter(|(value, _)| matches!(value, Expr::Literal(ScalarValue::Utf8(_), _)))
+        {
+            **value = uuid_input().call(vec![take(*value)]);
+        }
+    }
 }
 
 /// Annotates a value that is chosen or built from UUIDs.
