@@ -32,6 +32,8 @@ use outer::{Outer, Rows, conditions, key};
 use pull_up::{is_for_datafusion, is_plain, is_simple};
 
 use crate::functions::single_row;
+use crate::shared_rows::is_volatile;
+use crate::typing::has_node;
 use crate::walk_plan::{transform_expr, transform_plan};
 
 /// A condition with more terms is not split, because each term adds a level to the rebuilt expression.
@@ -83,6 +85,11 @@ pub(crate) fn is_correlated(plan: &LogicalPlan) -> bool {
     !free_columns(plan, &[]).is_empty()
 }
 
+/// Whether `subquery` computes random values for rows that depend on the outer row.
+fn has_random_values(subquery: &LogicalPlan) -> bool {
+    has_node(subquery, |node| is_volatile(node) && is_correlated(node))
+}
+
 /// A test is rewritten before those inside it, because they copy rows into their subqueries that must not be correlated.
 fn simplify_tests(plan: LogicalPlan, joined: &mut usize) -> Result<Transformed<LogicalPlan>> {
     plan.transform_up(|node| {
@@ -105,7 +112,7 @@ fn with_simple_tests(node: LogicalPlan, joined: &mut usize) -> Result<Transforme
         if columns.is_empty() || is_simple(&subquery.subquery) {
             return Ok(Transformed::no(part));
         }
-        let outer = Outer::new(&input, columns, *joined, Rows::Distinct)?;
+        let outer = Outer::new(&input, columns, *joined, Rows::of(&subquery.subquery))?;
         *joined += 1;
         let rows =
             LogicalPlanBuilder::from(outer.with(&subquery.subquery)?).filter(outer.is_current(input.schema())?)?;
@@ -268,7 +275,7 @@ fn join(
         // The references belong to a query further out and are handled there.
         LogicalPlanBuilder::from(plan.clone()).project(value)?
     } else {
-        let outer = Outer::new(rows, columns.clone(), number, Rows::Distinct)?;
+        let outer = Outer::new(rows, columns.clone(), number, Rows::of(plan))?;
         let keys = outer.own().enumerate().map(|(at, own)| own.alias(key(number, at)));
         LogicalPlanBuilder::from(outer.with(plan)?).project(keys.chain(value))?
     };
@@ -319,7 +326,7 @@ fn lateral(join: &Join, number: usize) -> Result<Option<LogicalPlan>> {
         let rows = condition.map_or(Ok(rows.clone()), |condition| rows.filter(condition))?;
         return Ok(Some(rows.build()?));
     }
-    let outer = Outer::new(&join.left, columns.clone(), number, Rows::Distinct)?;
+    let outer = Outer::new(&join.left, columns.clone(), number, Rows::of(&subquery.subquery))?;
     let results = outer.renamed(outer.with(&subquery.subquery)?, join.right.schema())?;
     let condition =
         same(&columns, &format!("daybook_outer{number}"), number).chain(conditions(join)).collect::<Vec<_>>();

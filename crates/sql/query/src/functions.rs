@@ -56,7 +56,7 @@ pub(crate) use lengths::PADDED_KEY;
 pub(crate) use number_casts::{number_cast, numeric_failure, numerics_of};
 pub(crate) use numbers::round_to_even;
 pub(crate) use numeric::{numeric_call, sum_of_array};
-pub(crate) use optional::{optional, single_row};
+pub(crate) use optional::{optional, single_outer_row, single_row};
 pub(crate) use overloads::{Type, bind, check_texts, function as overloaded, parameters};
 pub use session::VERSION;
 #[cfg(test)]

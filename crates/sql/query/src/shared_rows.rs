@@ -223,7 +223,7 @@ fn can_be_shared(node: &LogicalPlan) -> bool {
     !(is_correlated(node) || is_recursive_step || sources(node).is_empty() && has_node(node, is_volatile))
 }
 
-fn is_volatile(node: &LogicalPlan) -> bool {
+pub(crate) fn is_volatile(node: &LogicalPlan) -> bool {
     node.expressions().iter().any(Expr::is_volatile)
 }
 

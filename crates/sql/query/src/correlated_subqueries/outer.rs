@@ -8,16 +8,18 @@ use std::sync::Arc;
 
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, DFSchema, JoinType, NullEquality, Result, ScalarValue, TableReference, not_impl_err};
+use datafusion::functions_aggregate::expr_fn::count;
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::logical_plan::{FetchType, SkipType};
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, ExprFunctionExt, Join, Limit, LogicalPlan, LogicalPlanBuilder, Operator, SortExpr,
-    Union, Unnest, binary_expr, lit,
+    Union, Unnest, binary_expr, ident, lit,
 };
 
 use super::free_columns::free_columns;
-use super::size;
+use super::{has_random_values, size};
+use crate::functions::single_outer_row;
 use crate::shared_rows::check_repeatable;
 use crate::walk_plan::transform_expr;
 
@@ -39,6 +41,15 @@ pub(super) struct Outer {
 pub(super) enum Rows {
     Each,
     Distinct,
+    /// Duplicates are an error, because they would share random values.
+    Unique,
+}
+
+impl Rows {
+    /// For a subquery that is computed once for each combination of outer values.
+    pub fn of(subquery: &LogicalPlan) -> Self {
+        if has_random_values(subquery) { Self::Unique } else { Self::Distinct }
+    }
 }
 
 impl Outer {
@@ -50,6 +61,12 @@ impl Outer {
         let values = match rows {
             Rows::Each => values,
             Rows::Distinct => check_repeatable(input).and_then(|()| values.distinct())?,
+            Rows::Unique => {
+                check_repeatable(input)?;
+                let keys: Vec<_> = (0..columns.len()).map(|at| ident(key(number, at))).collect();
+                let counted = values.aggregate(keys.clone(), [count(lit(1)).alias("rows")])?;
+                counted.filter(single_outer_row().call(vec![ident("rows")]))?.project(keys)?
+            }
         };
         Ok(Self { rows: values.alias(name.as_str())?.build()?, number, name, columns })
     }

@@ -10,11 +10,11 @@ use datafusion::optimizer::decorrelate_lateral_join::DecorrelateLateralJoin;
 use datafusion::optimizer::{OptimizerContext, OptimizerRule};
 
 use super::free_columns::has_subquery;
-use super::is_correlated;
+use super::{has_random_values, is_correlated};
 
 /// Whether only filters on the rows of `plan` refer to the outer row.
 pub(super) fn is_simple(plan: &LogicalPlan) -> bool {
-    passes_conditions(plan) && has_distinct_names(plan)
+    passes_conditions(plan) && has_distinct_names(plan) && !has_random_values(plan)
 }
 
 /// Whether the correlated conditions can be moved to the top. DataFusion also moves them across aggregates, windows and
@@ -76,6 +76,7 @@ pub(super) fn is_plain(plan: &LogicalPlan) -> bool {
         && source.all_out_ref_exprs().is_empty()
         && conditions.iter().all(is_equality)
         && has_distinct_names(plan)
+        && !has_random_values(plan)
 }
 
 /// Whether DataFusion can decorrelate a subquery in FROM. It would drop the keys of `USING`.

@@ -29,6 +29,18 @@ fn random_outer_rows_without_a_table_are_refused() {
 }
 
 #[test]
+fn outer_rows_do_not_share_the_random_values_of_a_subquery() {
+    for subquery in ["SELECT random() WHERE k = k", "SELECT max(random()) FROM generate_series(0, 9) AS i WHERE i = k"]
+    {
+        let query = |key| {
+            format!("SELECT count(DISTINCT ({subquery})) FROM (SELECT {key} AS k FROM generate_series(1, 4) AS g) s")
+        };
+        assert_eq!(rows(&query("g")), ["4"], "{subquery}");
+        assert_eq!(rows_in(&context("UTC"), &query("g % 2")).expect_err("a refusal").sqlstate, "0A000", "{subquery}");
+    }
+}
+
+#[test]
 fn all_references_to_a_with_query_share_its_choice() {
     for named in [
         "SELECT a FROM t ORDER BY b LIMIT 2",
