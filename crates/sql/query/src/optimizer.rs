@@ -59,6 +59,7 @@ pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Syn
     rules.retain(|rule| rule.name() != "LimitPushPastWindows");
     let joins = rules.iter().position(|rule| rule.name() == "join_selection");
     let after_joins = joins.map_or(0, |at| at + 1);
+    rules.insert(after_joins, Arc::new(crate::subquery_order::AppendBranches));
     rules.insert(after_joins, Arc::new(crate::barriers::AddBarriers));
     rules.insert(after_joins, Arc::new(crate::sorted_limits::LimitsBelowProjections));
     rules.push(Arc::new(crate::range_frames::WaitForNullPeers));

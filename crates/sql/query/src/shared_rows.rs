@@ -200,10 +200,13 @@ fn with_result_columns(node: &LogicalPlan, rows: LogicalPlan) -> Result<LogicalP
     }
 }
 
-fn depends_on_order(call: &Expr) -> bool {
+pub(crate) fn depends_on_order(call: &Expr) -> bool {
     match call {
         Expr::Alias(named) => depends_on_order(&named.expr),
-        Expr::AggregateFunction(call) => ORDERED_AGGREGATES.contains(&call.func.name()),
+        // The optimizer computes `DISTINCT ON` with `first_value`.
+        Expr::AggregateFunction(call) => {
+            ORDERED_AGGREGATES.contains(&call.func.name()) || call.func.name() == "first_value"
+        }
         Expr::WindowFunction(call) => {
             let (name, frame) = (call.fun.name(), &call.params.window_frame);
             let is_whole = frame.start_bound.is_unbounded() && frame.end_bound.is_unbounded();

@@ -4,6 +4,8 @@
 //! order. The sort keys are therefore passed up as additional columns to each node that depends on the order, and that
 //! node sorts by them.
 
+mod append;
+mod branches;
 mod elements;
 
 use std::sync::Arc;
@@ -15,10 +17,12 @@ use datafusion::logical_expr::{
     Subquery, Window, WindowFrameUnits,
 };
 
-pub(crate) use elements::has_implicit_order;
+pub(crate) use append::AppendBranches;
+use branches::with_branch_keys;
 use elements::{Elements, with_positions};
 
 use crate::correlated_subqueries::is_correlated;
+use crate::shared_rows::depends_on_order;
 use crate::typing::has_node;
 use crate::walk_plan::{transform_expr, transform_plan};
 
@@ -40,9 +44,15 @@ pub(crate) enum Destination {
 }
 
 pub(crate) fn preserve(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
-    let elements =
-        if matches!(destination, Destination::MaterializedView) { Elements::All } else { Elements::OfOneRow };
     let plan = transform_plan(plan, &mut |node| {
+        if !reads_in_order(&node) {
+            return Ok(Transformed::no(node));
+        }
+        let elements = match destination {
+            Destination::MaterializedView => Elements::All,
+            _ if is_correlated(&node) => Elements::Correlated,
+            _ => Elements::OfOneRow,
+        };
         Ok(with_order(&node, elements)?.map_or_else(|| Transformed::no(node), Transformed::yes))
     })?
     .data;
@@ -55,19 +65,51 @@ pub(crate) fn preserve(plan: LogicalPlan, destination: Destination) -> Result<Lo
     }
 }
 
-/// Returns a replacement for `node` if it depends on the order of a sorted input.
+/// Whether the optimized `plan` reads rows that are in order without a sort. Their batches must not be spread over several threads.
+pub(crate) fn has_implicit_order(plan: &LogicalPlan) -> bool {
+    has_node(plan, elements::is_in_order)
+        || returns_branches(plan)
+        || has_node(plan, |node| {
+            let is_reader = matches!(node, LogicalPlan::Limit(_)) || node.expressions().iter().any(depends_on_order);
+            is_reader && node.inputs().into_iter().any(returns_branches)
+        })
+}
+
+/// Whether the rows of `plan` are in the order of a `UNION ALL`.
+fn returns_branches(mut plan: &LogicalPlan) -> bool {
+    loop {
+        match (plan, &plan.inputs()[..]) {
+            (LogicalPlan::Union(_), _) => return true,
+            (LogicalPlan::Sort(_) | LogicalPlan::Aggregate(_), _) | (_, [] | [_, _, ..]) => return false,
+            (_, [input]) => plan = input,
+        }
+    }
+}
+
+/// Whether the result of `node` depends on the order in which its input arrives.
+fn reads_in_order(node: &LogicalPlan) -> bool {
+    match node {
+        LogicalPlan::Limit(_) => true,
+        LogicalPlan::Aggregate(aggregate) => aggregate.aggr_expr.iter().any(needs_order),
+        LogicalPlan::Window(window) => window.window_expr.iter().any(needs_order),
+        LogicalPlan::Distinct(Distinct::On(distinct)) => distinct.sort_expr.is_none(),
+        _ => false,
+    }
+}
+
+/// Returns a replacement for `node`, which [`reads_in_order`], if its input is sorted.
 fn with_order(node: &LogicalPlan, elements: Elements) -> Result<Option<LogicalPlan>> {
     match node {
         LogicalPlan::Limit(limit) => sorted_again(&limit.input, elements)?
             .map(|input| node.with_new_exprs(node.expressions(), vec![input]))
             .transpose(),
-        LogicalPlan::Aggregate(aggregate) if aggregate.aggr_expr.iter().any(needs_order) => {
+        LogicalPlan::Aggregate(aggregate) => {
             let (input, keys) =
                 with_keys(&aggregate.input, elements)?.unwrap_or_else(|| ((*aggregate.input).clone(), vec![]));
             let calls = aggregate.aggr_expr.iter().map(|call| ordered(call, &keys)).collect();
             Ok(Some(LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(input), aggregate.group_expr.clone(), calls)?)))
         }
-        LogicalPlan::Window(window) if window.window_expr.iter().any(needs_order) => {
+        LogicalPlan::Window(window) => {
             let Some((mut input, keys)) = with_keys(&window.input, elements)? else { return Ok(None) };
             // The calls of one node must have the same order.
             for call in &window.window_expr {
@@ -75,7 +117,7 @@ fn with_order(node: &LogicalPlan, elements: Elements) -> Result<Option<LogicalPl
             }
             sort(input, keys, node).map(Some)
         }
-        LogicalPlan::Distinct(Distinct::On(distinct)) if distinct.sort_expr.is_none() => {
+        LogicalPlan::Distinct(Distinct::On(distinct)) => {
             let Some((input, keys)) = with_keys(&distinct.input, elements)? else { return Ok(None) };
             let order = distinct.on_expr.iter().map(|key| key.clone().sort(true, false)).chain(keys).collect();
             let distinct = DistinctOn::try_new(
@@ -155,6 +197,7 @@ fn with_keys(plan: &LogicalPlan, elements: Elements) -> Result<Option<(LogicalPl
             sorted
         }
         LogicalPlan::Join(join) if elements != Elements::None => return lateral_keys(plan, join, elements),
+        LogicalPlan::Union(_) => return with_branch_keys(plan, elements),
         _ => return with_positions(plan, elements),
     };
     let names = (0_usize..).map(|at| format!("daybook_sort{at}"));
@@ -195,7 +238,8 @@ fn lateral_keys(plan: &LogicalPlan, join: &Join, elements: Elements) -> Result<O
     let side = |side: &LogicalPlan| with_keys(side, elements).map(|own| own.unwrap_or_else(|| (side.clone(), vec![])));
     let ((left, of_left), (right, of_right)) = (side(&join.left)?, side(&join.right)?);
     // A query keeps the elements of each left row together without a sort.
-    let is_implicit = elements == Elements::OfOneRow && !has_node(&right, |node| matches!(node, LogicalPlan::Sort(_)));
+    let is_implicit = elements != Elements::All
+        && !has_node(&right, |node| matches!(node, LogicalPlan::Sort(_) | LogicalPlan::Union(_)));
     if of_left.is_empty() && (of_right.is_empty() || is_implicit) {
         return Ok(None);
     }

@@ -10,26 +10,27 @@ use datafusion::logical_expr::{Expr, LogicalPlan, SortExpr, Unnest, Values, lit}
 
 use super::{columns, project};
 use crate::functions::positions;
-use crate::typing::has_node;
 
 /// Which elements get their positions as sort keys.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Elements {
     None,
-    /// Those of a function in FROM and of `VALUES`. A query keeps the order of the others by [`has_implicit_order`].
+    /// Those of a function in FROM and of `VALUES`. A query keeps the order of the others by [`is_in_order`].
     OfOneRow,
+    /// Also the branches of any `UNION ALL`, because the rows of a correlated subquery pass through a join.
+    Correlated,
     /// Also those of several input rows, which are then interleaved. A view has no other order.
     All,
 }
 
-/// Whether `plan` reads rows that are in order without a sort. Their batches must not be spread over several threads.
-pub(crate) fn has_implicit_order(plan: &LogicalPlan) -> bool {
-    has_node(plan, |node| match node {
+/// Whether a query gets the rows of `node` in order without a sort.
+pub(super) fn is_in_order(node: &LogicalPlan) -> bool {
+    match node {
         LogicalPlan::TableScan(scan) => {
             ["generate_series", "range()"].iter().any(|name| scan.table_name.table().starts_with(name))
         }
         node => matches!(node, LogicalPlan::Unnest(_) | LogicalPlan::Values(_) | LogicalPlan::RecursiveQuery(_)),
-    })
+    }
 }
 
 /// Returns `plan` with the positions of its elements as additional last columns, and the order by those.

@@ -76,6 +76,25 @@ fn a_series_and_a_recursion_keep_their_order_with_several_threads() {
 }
 
 #[test]
+fn union_all_returns_one_branch_after_the_other() {
+    let context = super::context_with(crate::QuerySettings { partitions: 4, batch_rows: 2, ..Default::default() });
+    let slow = "SELECT count(*) AS x FROM generate_series(1, 300) AS g GROUP BY g > 0";
+    for (query, expected) in [
+        (format!("{slow} UNION ALL SELECT 7 UNION ALL SELECT 2"), "300; 7; 2"),
+        (format!("{slow} UNION ALL SELECT '7' LIMIT 1"), "300"),
+        (format!("SELECT ARRAY({slow} UNION ALL SELECT 7)"), "{300,7}"),
+        (format!("SELECT lag(x) OVER () FROM ({slow} UNION ALL SELECT 7) s"), "NULL; 300"),
+        (format!("SELECT DISTINCT ON (x > 0) x FROM ({slow} UNION ALL SELECT 7) s"), "300"),
+        ("SELECT 1 UNION ALL SELECT 1 / (a - a) FROM t LIMIT 1".into(), "1"),
+        ("SELECT '9' UNION ALL (SELECT a FROM t ORDER BY a DESC) UNION ALL VALUES (8), (0)".into(), "9; NULL; 2; 1; 8; 0"),
+        ("SELECT (SELECT b FROM t WHERE a = g UNION ALL SELECT '-' LIMIT 1) FROM generate_series(0, 1) AS g ORDER BY g".into(), "-; x"),
+        ("SELECT ARRAY(SELECT a + 5 UNION ALL SELECT a UNION ALL SELECT 3) FROM t WHERE a = 1".into(), "{6,1,3}"),
+    ] {
+        assert_eq!(rows_in(&context, &query).expect(&query).join("; "), expected, "{query}");
+    }
+}
+
+#[test]
 fn a_subquery_can_build_an_array_of_uuids() {
     let id = "b0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
     for value in [format!("ARRAY(SELECT '{id}'::uuid)"), format!("(SELECT array_agg('{id}'::uuid))")] {

@@ -41,6 +41,9 @@ async fn views_store_the_rows_of_postgres() {
         ("SELECT ARRAY(SELECT e FROM unnest(ARRAY[9, id, 5]) e) FROM z WHERE id < 3", "[9, 1, 5]; [9, 2, 5]"),
         ("SELECT string_agg(e, '') FROM z, unnest(ARRAY['z', x, 'a']) e GROUP BY id", "zpa; zqa; zra"),
         ("SELECT * FROM (VALUES (3), (1), (2)) v LIMIT 1", "3"),
+        ("SELECT max(x) FROM z UNION ALL SELECT 'default' LIMIT 1", "r"),
+        ("SELECT ARRAY(SELECT 7 UNION ALL (SELECT id FROM z ORDER BY id DESC) UNION ALL SELECT 5)", "[7, 3, 2, 1, 5]"),
+        ("SELECT (SELECT y FROM b WHERE id = z.id UNION ALL SELECT 0 LIMIT 1) FROM z", "0; 0; 10"),
         // The limit has only ties, and the subquery needs another column of its rows than the result does.
         (
             "SELECT (SELECT count(*) FROM z WHERE id > s.down), k \
