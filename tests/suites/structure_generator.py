@@ -78,10 +78,17 @@ class StructureGenerator(Generator):
     def element(self, scope):
         """A value that depends on the order of rows that PostgreSQL does not need to sort."""
         values, alias, (column,) = [self.number(scope) for _ in range(3)], self.pick(RELATIONS), self.names(1)
-        source = self.pick([f"unnest(ARRAY[{', '.join(values)}])", f"(VALUES ({'), ('.join(values)}))", f"generate_series(4, {values[0]} % 3, -1)"])
+        source = self.pick([f"unnest(ARRAY[{', '.join(values)}])", f"(VALUES ({'), ('.join(values)}))", f"generate_series(4, {values[0]} % 3, -1)",
+                            f"({' UNION ALL '.join(self.branch(scope, value) for value in values)})"])
         inner, at = inside(scope, Level([(alias, [column])], [column])), self.rng.randint(0, 2)
         rows = f"SELECT {self.number(inner)} FROM {source} {alias}({column})" + f" WHERE {self.test(inner, 0)}" * self.chance(0.5)
         return self.pick([f"({rows} OFFSET {at} LIMIT 1)", f"(ARRAY({rows}))[{at + 1}]"])
+
+    def branch(self, scope, value):
+        """A branch of UNION ALL whose rows have a defined order."""
+        source, inner = self.rows(scope, 0)
+        return self.pick([f"SELECT {value}", f"SELECT {self.total(inner)}::int {source}", f"SELECT {self.rng.randint(0, 9)} {source}",
+                          f"(SELECT {self.number(inner)} {source} ORDER BY 1{self.direction()}{self.pick(['', ' LIMIT 2'])})"])
 
     def test(self, scope, depth):
         if depth > 0 and self.chance(0.55):
@@ -260,4 +267,7 @@ class StructureGenerator(Generator):
 
     def query(self):
         tables = {table: [name for name, *_ in columns] for table, columns in self.tables.items()}
+        if self.chance(0.03):
+            branches = [self.branch(Scope([], tables), self.rng.randint(0, 9)) for _ in range(self.pick([2, 3]))]
+            return Query(f"SELECT * FROM ({' UNION ALL '.join(branches)}) x(a) LIMIT {self.rng.randint(1, 9)}", False)
         return Query(self.statement(Scope([], tables), self.pick([0, 1, 1, 1, 2, 2]))[0], False)
