@@ -14,6 +14,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::optimizer::AnalyzerRule;
 
+use super::json::time_zone;
 use super::text::outputs;
 use super::{Function, Type, corrected, failure, numbers};
 use crate::provider::external;
@@ -29,7 +30,8 @@ static CONVERT: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
             Ok(Arc::new(Field::new("value", args.arg_fields[1].data_type().clone(), args.arg_fields[0].is_nullable())))
         },
         |args, _| {
-            let zone = args.config_options.execution.time_zone.as_deref().unwrap_or("UTC");
+            // The type of a `timestamptz` has the zone of the session.
+            let zone = args.arg_fields.iter().rev().find_map(|field| time_zone(field.data_type())).unwrap_or("UTC");
             Ok(ColumnarValue::Array(convert(&args.args[0].to_array(args.number_rows)?, args.return_type(), zone)?))
         },
     )

@@ -133,7 +133,10 @@ fn is_open(value: &Expr) -> bool {
 
 /// Whether the type reads some strings with less precision than a type to which it is converted implicitly.
 fn can_widen(data_type: &DataType) -> bool {
-    matches!(data_type, DataType::Date | DataType::Timestamp(..) | DataType::Real | DataType::Float4)
+    match data_type {
+        DataType::Array(ArrayElemTypeDef::SquareBracket(item, _)) => can_widen(item),
+        _ => matches!(data_type, DataType::Date | DataType::Timestamp(..) | DataType::Real | DataType::Float4),
+    }
 }
 
 /// A type like `named` whose length or precision does not change `text`.

@@ -69,7 +69,7 @@ impl Typing {
             unify(&mut column)?;
             let mut kinds = column.iter().map(|(value, _)| type_of(value, &empty));
             let kind = kinds
-                .find(|kind| kind.is_temporal() || class(element(kind)).is_some())
+                .find(|kind| element(kind).is_temporal() || class(element(kind)).is_some())
                 .unwrap_or_else(|| field.data_type().clone());
             for (value, _) in column {
                 *value = convert(take(value), &kind, &empty)?;
@@ -99,6 +99,7 @@ impl Typing {
             let (start, next) = (element(start.data_type()), element(next.data_type()));
             if class(start).is_some() && class(next) > class(start)
                 || start.is_decimal() && next.is_decimal() && start != next
+                || start.is_temporal() && next.is_temporal() && Type::of(next) > Type::of(start)
             {
                 let message = format!(
                     "column {} of recursive query \"{}\" has different types in its two terms; cast both to the same type",
@@ -141,6 +142,7 @@ fn type_nulls(column: &mut [Operand<'_>]) -> Result<()> {
 /// Removes the planner's conversion to a common number or time type. The query's own casts are inside a call of [`OPTIONAL`].
 fn as_written(value: Expr, schema: &DFSchema) -> Expr {
     let is_number = |kind: &DataType| class(element(kind)).is_some();
+    let is_time = |kind: &DataType| element(kind).is_temporal();
     let value = match value {
         Expr::Cast(own)
             if is_number(own.field.data_type())
@@ -148,7 +150,10 @@ fn as_written(value: Expr, schema: &DFSchema) -> Expr {
         {
             *own.expr
         }
-        Expr::Cast(own) if own.field.data_type().is_temporal() && type_of(&own.expr, schema).is_temporal() => *own.expr,
+        Expr::Cast(own) if own.field.data_type().is_decimal() && matches!(*own.expr, Expr::Placeholder(_)) => {
+            cast(*own.expr, STAND_IN)
+        }
+        Expr::Cast(own) if is_time(own.field.data_type()) && is_time(&type_of(&own.expr, schema)) => *own.expr,
         Expr::Literal(own, _) if own.is_null() && is_number(&own.data_type()) => lit(ScalarValue::Null),
         value => value,
     };

@@ -7,23 +7,24 @@ use std::mem::take;
 use datafusion::common::Result;
 use datafusion::logical_expr::cast;
 
-use super::numbers::{Operand, type_of};
+use super::numbers::{Operand, element, type_of, with_element};
 use crate::functions::{Type, failure};
 
 pub(super) fn unify(operands: &mut [Operand<'_>]) -> Result<()> {
     let kinds: Vec<_> = operands.iter().map(|(value, schema)| type_of(value, schema)).collect();
-    let Some(common) = kinds.iter().filter(|kind| kind.is_temporal()).max_by_key(|kind| Type::of(kind)) else {
-        return Ok(());
-    };
-    if kinds.iter().any(|kind| kind.is_nested()) {
-        return Ok(());
-    }
-    for ((value, _), kind) in operands.iter_mut().zip(&kinds).filter(|(_, kind)| *kind != common && !kind.is_null()) {
-        let (from, to) = (Type::of(kind), Type::of(common));
+    let elements = kinds.iter().map(element).filter(|kind| kind.is_temporal());
+    let Some(common) = elements.max_by_key(|kind| Type::of(kind)) else { return Ok(()) };
+    let has_arrays = kinds.iter().any(|kind| kind.is_nested());
+    for ((value, _), kind) in operands.iter_mut().zip(&kinds) {
+        let (from, to) = (Type::of(element(kind)), Type::of(common));
+        // Beside an array, a constant or a parameter can be an array or an element.
+        if kind == common || kind.is_null() || has_arrays && (from == to || !element(kind).is_temporal()) {
+            continue;
+        }
         if from.cost(&to).is_none() {
             return Err(failure("42804", format!("types {from} and {to} cannot be matched; add a cast")));
         }
-        **value = cast(take(*value), common.clone());
+        **value = cast(take(*value), with_element(kind, common));
     }
     Ok(())
 }
