@@ -35,6 +35,7 @@ fn calls_that_would_give_another_answer_are_refused() {
         ("jsonb_path_query('{}', '$.keyvalue()')", "0A000"),
         ("to_json(r) FROM t AS r(x, y, z)", "42703"),
         ("chr(0)", "22023"),
+        ("count(*) OVER (ORDER BY now() RANGE interval '1 day' PRECEDING)", "0A000"),
         ("* FROM (VALUES ('{2020-01-01}'::date[]), ('{2020-01-01}'::timestamp[]), ('{2020-01-01 10:00}')) v", "42601"),
         ("'A0EEBC999C0B4EF8BB6D6BB9BD380A11' EXCEPT SELECT gen_random_uuid()", "42804"),
         ("* FROM (WITH r AS (SELECT random()) SELECT 1 FROM r, r AS o) s", "0A000"),

@@ -3,10 +3,12 @@
 
 use std::iter::once;
 
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::{InSubquery, ScalarFunction, SetComparison, WindowFunctionParams};
 use datafusion::logical_expr::{BinaryExpr, Distinct, Expr, LogicalPlan, Operator, SortExpr, Unnest, WindowFrameBound};
+use daybook_value::interval_of_text;
 
 use super::columns;
 use super::json::is_open;
@@ -195,20 +197,36 @@ fn arguments(name: &str, values: &[Expr], schema: &DFSchema) -> Result<()> {
 
 /// DataFusion would round the offset of a RANGE frame to the scale of the key.
 fn frame(window: &WindowFunctionParams, schema: &DFSchema) -> Result<()> {
-    let Some((_, scale)) = window.order_by.first().and_then(|key| digits(&type_of(&key.expr, schema))) else {
-        return Ok(());
-    };
+    let Some(key) = window.order_by.first().map(|key| type_of(&key.expr, schema)) else { return Ok(()) };
     for bound in [&window.window_frame.start_bound, &window.window_frame.end_bound] {
-        if let WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) = bound
-            && offset.to_string().split_once('.').is_some_and(|(_, places)| places.len() > scale as usize)
+        let (WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset)) = bound else { continue };
+        let offset = offset.to_string();
+        if digits(&key)
+            .zip(offset.split_once('.'))
+            .is_some_and(|((_, scale), (_, places))| places.len() > scale as usize)
         {
             return Err(failure(
                 "0A000",
                 format!("the offset {offset} has more decimal places than the sort key; cast the key"),
             ));
         }
+        // DataFusion misplaces a bound that falls into an hour that the zone skips or repeats.
+        if matches!(&key, DataType::Timestamp(_, Some(zone)) if !is_fixed(zone))
+            && interval_of_text(&offset, "second").is_ok_and(|length| length.months != 0 || length.days != 0)
+        {
+            return Err(failure(
+                "0A000",
+                "RANGE with an offset in days or months is not supported for timestamptz in this time zone; \
+                 write the offset in hours, cast the sort key to timestamp, or SET TIME ZONE 'UTC'",
+            ));
+        }
     }
     Ok(())
+}
+
+/// Whether the name shows that the zone has never changed its offset.
+fn is_fixed(zone: &str) -> bool {
+    ["UTC", "GMT", "Etc/", "+", "-"].iter().any(|start| zone.starts_with(start))
 }
 
 fn cast(from: &Type, to: &Type) -> Result<()> {
