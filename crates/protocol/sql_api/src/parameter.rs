@@ -41,9 +41,7 @@ pub fn decode(bound: Bound<'_>, wanted: &DataType, time_zone: &str) -> Result<Sc
         Format::Text => text::decode(bound.pg_type, utf8(bytes)?, time_zone)?,
         Format::Binary => binary::decode(bound.pg_type, bytes, time_zone)?,
     };
-    // These precisions stand for `numeric` without a precision, in which a value keeps its scale.
-    let keeps_scale = matches!((&value, wanted), (ScalarValue::Decimal128(..), DataType::Decimal128(37.., _)));
-    if keeps_scale || value.data_type() == *wanted {
+    if keeps_scale(&value, wanted) || value.data_type() == *wanted {
         return Ok(value);
     }
     match fit_decimal(&value, wanted) {
@@ -51,6 +49,21 @@ pub fn decode(bound: Bound<'_>, wanted: &DataType, time_zone: &str) -> Result<Sc
         None => Ok(value.cast_to(wanted).map_err(|_| {
             SqlError::new(OUT_OF_RANGE, format!("parameter value {value} cannot be converted to {wanted}"))
         })?),
+    }
+}
+
+/// Whether a decimal, or an array of them, is passed on with its own scale.
+fn keeps_scale(value: &ScalarValue, wanted: &DataType) -> bool {
+    // These precisions stand for `numeric` without a precision.
+    let is_unbounded = |kind: &DataType| matches!(kind, DataType::Decimal128(37.., _));
+    match (value.data_type(), wanted) {
+        (ref kind @ DataType::List(ref own), DataType::List(item))
+            if own.data_type().is_decimal() && item.data_type().is_decimal() =>
+        {
+            let again = value.cast_to(wanted).and_then(|fitted| fitted.cast_to(kind));
+            is_unbounded(item.data_type()) || !again.is_ok_and(|again| again == *value)
+        }
+        (kind, _) => kind.is_decimal() && is_unbounded(wanted),
     }
 }
 

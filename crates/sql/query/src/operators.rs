@@ -1,15 +1,18 @@
 //! PostgreSQL operators that DataFusion lacks or implements differently. Consulted before DataFusion's own planners.
 
-use datafusion::arrow::datatypes::DataType;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions_nested::expr_fn::array_has_any;
+use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr};
 use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, cast, lit};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::BinaryOperator::{self, Divide, Minus, Multiply, Plus, StringConcat};
 
 use crate::functions::{Type, bytea_of_text, overloaded};
-use crate::typing::STAND_IN;
+use crate::typing::{STAND_IN, element, with_element};
 
 #[derive(Debug)]
 pub(crate) struct Operators {
@@ -78,12 +81,19 @@ fn function(op: &BinaryOperator, left: &Expr, kinds: &[DataType; 2]) -> Option<&
     })
 }
 
-/// A string constant takes the type of the other operand.
+/// A string constant takes the type of the other operand. So does a parameter that is appended to an array.
 fn read_constant(value: &mut Expr, op: &BinaryOperator, other: &DataType) {
+    // The elements of an array keep their own scales.
+    let array = if element(other).is_decimal() { with_element(other, &STAND_IN) } else { other.clone() };
+    if let Expr::Placeholder(Placeholder { field: open @ None, .. }) = value
+        && matches!((op, other), (StringConcat, DataType::List(_)))
+    {
+        *open = Some(Arc::new(Field::new("", array.clone(), true)));
+    }
     let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = value else { return };
     *value = match Type::of(other) {
         Type::Bytea => bytea_of_text(text).map_or_else(|| overloaded("bytea", "UTC").call(vec![lit(&**text)]), lit),
-        Type::Array(_) => cast(value.clone(), other.clone()),
+        Type::Array(_) => cast(value.clone(), array),
         Type::Bool | Type::Interval if *op != StringConcat => cast(value.clone(), other.clone()),
         _ => return,
     };

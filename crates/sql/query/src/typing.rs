@@ -12,6 +12,7 @@ mod json;
 mod lists;
 mod numbers;
 mod padded;
+mod parameters;
 mod refusals;
 mod sets;
 mod stand_in;

@@ -1,5 +1,6 @@
 //! Arrays as parameters, of one dimension.
 
+use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_session::{SqlError, to_sql_error};
 use daybook_value::data_type_of;
@@ -117,7 +118,9 @@ pub(super) fn array_of_binary(
 }
 
 fn list(element: &Type, items: Vec<Option<ScalarValue>>, time_zone: &str) -> Result<ScalarValue, SqlError> {
-    let data_type = data_type_of(element, time_zone).ok_or_else(|| unsupported(element))?;
+    // The decimals of one array have one scale, which is the largest of theirs.
+    let decimals = items.iter().flatten().map(ScalarValue::data_type).filter(DataType::is_decimal);
+    let data_type = decimals.max().or_else(|| data_type_of(element, time_zone)).ok_or_else(|| unsupported(element))?;
     let items = items.into_iter().map(|item| match item {
         None => ScalarValue::try_from(&data_type).map_err(to_sql_error),
         Some(item) => match fit_decimal(&item, &data_type) {

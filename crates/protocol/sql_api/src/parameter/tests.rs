@@ -57,6 +57,16 @@ fn a_decimal_keeps_its_digits_whatever_was_described() {
 }
 
 #[test]
+fn an_array_of_decimals_is_never_rounded() {
+    let of = |precision, scale| DataType::new_list(DataType::Decimal128(precision, scale), true);
+    let read = |input, wanted| text(&Type::NUMERIC_ARRAY, input, &wanted).unwrap().data_type();
+    assert_eq!(read("{1.50,2}", of(3, 1)), of(3, 1));
+    assert_eq!(read("{1.54,2}", of(3, 1)), of(38, 2));
+    assert_eq!(read("{100}", of(3, 1)), of(38, 0));
+    assert_eq!(read("{1.50,NULL}", of(38, 10)), of(38, 2));
+}
+
+#[test]
 fn a_null_has_the_type_that_is_wanted() {
     let bound = Bound { pg_type: &Type::INT4, format: Format::Binary, bytes: None };
     assert_eq!(decode(bound, &DataType::Int64, "UTC").unwrap(), ScalarValue::Int64(None));

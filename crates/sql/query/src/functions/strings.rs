@@ -12,6 +12,10 @@ const FORMATTED_BYTES_MAX: usize = 1 << 26;
 
 pub(super) const TABLE: Table = &[
     ("format(text, any?...) text; variadic_format(text, any[]?) text", formatted),
+    // For a comparison with `char(n)`.
+    ("rtrim_items(text[]) text[]", |row| {
+        row.texts(0).into_iter().map(|item| Ok(item.map(|text| text.trim_end_matches(' ').to_owned()))).collect()
+    }),
     ("variadic_concat(any[]) text", |row| Ok(row.texts(0).into_iter().flatten().collect::<String>().into())),
     ("variadic_concat_ws(text, any[]) text", |row| {
         Ok(row.texts(1).into_iter().flatten().collect::<Vec<_>>().join(row.text(0)).into())

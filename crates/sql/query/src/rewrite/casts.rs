@@ -77,9 +77,7 @@ fn rewrite(expr: &mut Expr) {
         *expr = call(function, vec![argument]);
         return;
     }
-    if let Some(length) = length(data_type)
-        && !matches!(&**inner, Expr::Value(value) if matches!(value.value, Value::Placeholder(_)))
-    {
+    if let Some(length) = length(data_type) {
         let argument = std::mem::replace(&mut **inner, Expr::value(Value::Null));
         let is_text = matches!(&argument, Expr::Value(value) if matches!(value.value, Value::SingleQuotedString(_) | Value::Null));
         let text = if is_text { argument } else { call("daybook_text", vec![argument]) };

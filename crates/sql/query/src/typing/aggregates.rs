@@ -130,6 +130,9 @@ impl<'a> Calls<'a> {
             ("bool_and" | "bool_or", _) if is_window => {
                 call = like(&call, if name == "bool_or" { max_udaf() } else { min_udaf() }, value)
             }
+            // DataFusion converts a parameter itself, and accepts no cast here.
+            ("lag" | "lead", Some(Class::Integer | Class::Real | Class::Double)) if matches!(args.get(2), Some(default @ Expr::Placeholder(_)) if type_of(default, schema).is_string()) =>
+                {}
             ("lag" | "lead", _) => unify(&mut operands(args.iter_mut().step_by(2), schema))?,
             ("min" | "max" | "array_agg" | "first_value" | "last_value" | "nth_value", Some(_)) if !is_distinct => {
                 args[0] = value

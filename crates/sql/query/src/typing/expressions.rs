@@ -17,7 +17,7 @@ use super::numbers::{
     Class, Operand, class, common, convert, convert_all, decimal, digits, for_operator, needs_own_cast, number_types,
     type_of, unify,
 };
-use super::{STAND_IN, calls, columns, element, json, times, uuids, with_element};
+use super::{STAND_IN, calls, columns, element, json, parameters, times, uuids, with_element};
 use crate::constants::{is_comparison, read_strings};
 use crate::functions::{
     checked_operator, converted, failure, has_key, has_sort_key, numeric_call, overloaded, sort_key,
@@ -57,7 +57,15 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
             _ => {}
         },
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => match *op {
-            op if is_comparison(op) => comparable(&mut [(left, schema), (right, schema)])?,
+            op if is_comparison(op) => {
+                let is_array = type_of(left, schema).is_nested();
+                let mut both = [(&mut **left, schema), (&mut **right, schema)];
+                // The planner infers the type of a single value, which a lookup needs as it is.
+                if is_array {
+                    parameters::read_texts(&mut both)?;
+                }
+                comparable(&mut both)?
+            }
             op if op.is_numerical_operators() => return arithmetic(take(left), op, take(right), schema),
             Operator::StringConcat => [left, right].into_iter().try_for_each(|side| calls::as_text(side, schema))?,
             Operator::BitwiseAnd | Operator::BitwiseOr | Operator::BitwiseXor => {
@@ -92,6 +100,9 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
             // Several constants are compared as one array of the common type, which matters for `real`.
             let is_array = own.list.iter().filter(|item| !item.any_column_refs()).count() > 1;
             let mut all = operands(once(&mut *own.expr).chain(&mut own.list), schema);
+            if matches!(all[0].0, Expr::Placeholder(_)) {
+                parameters::read_texts(&mut all)?;
+            }
             if is_array && number_types(&mut all)?.is_some_and(|kinds| common(&kinds, false) == DataType::Float32) {
                 unify(&mut all)?;
             }
@@ -105,6 +116,7 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
                 own.when_then_expr.iter_mut().map(|(when, then)| (&mut **when, &mut **then)).unzip();
             if let Some(value) = own.expr.as_deref_mut() {
                 let mut all = operands(once(value).chain(tests), schema);
+                parameters::read_texts(&mut all)?;
                 comparable(&mut all)?;
                 all.into_iter()
                     .filter(|(value, _)| type_of(value, schema).is_floating())

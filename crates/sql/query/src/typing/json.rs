@@ -81,6 +81,13 @@ pub(super) fn annotated(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
             call.args.iter().map(|item| Type::Array(kind(item).into())).collect()
         }
         Expr::ScalarFunction(call) if call.name() == "coalesce" => call.args.iter().map(kind).collect(),
+        // A constant is normalized only here.
+        Expr::ScalarFunction(call)
+            if matches!(call.name(), "array_append" | "array_prepend" | "array_concat")
+                && !call.args.iter().all(Expr::any_column_refs) =>
+        {
+            call.args.iter().map(kind).filter(|kind| matches!(kind, Type::Array(_))).collect()
+        }
         Expr::ScalarFunction(call) if call.name() == "array_element" => match call.args.first().map(kind) {
             Some(Type::Array(item)) => vec![*item],
             _ => vec![],

@@ -144,6 +144,7 @@ pub(super) fn for_operator(kinds: &[DataType]) -> DataType {
 /// Gives the alternatives of one value, such as the results of a CASE, the same type if they are numbers.
 pub(super) fn unify(operands: &mut [Operand<'_>]) -> Result<()> {
     crate::constants::read_strings(operands)?;
+    super::parameters::read_texts(operands)?;
     super::uuids::read_constants(operands)?;
     super::times::unify(operands)?;
     number_types(operands)?.map_or(Ok(()), |kinds| convert_all(operands, &common(&kinds, true)))

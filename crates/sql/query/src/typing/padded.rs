@@ -5,9 +5,9 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::functions::string::rtrim;
 use datafusion::logical_expr::{Expr, ExprSchemable};
 
-use super::numbers::is_untyped;
+use super::numbers::{is_untyped, type_of};
 use crate::constants::is_comparison;
-use crate::functions::{PADDED_KEY, failure};
+use crate::functions::{PADDED_KEY, failure, overloaded};
 
 /// These see the padding.
 const UNTRIMMED: [&str; 9] = [
@@ -52,8 +52,14 @@ pub(super) fn operands(expr: Expr, schema: &DFSchema) -> Result<Expr> {
         _ => return refuse(),
     };
     let trimmed = expr.map_children(|operand| {
-        let is_trimmed = is_padded(&operand, schema) || compares && is_untyped(&operand);
-        Ok(Transformed::yes(if is_trimmed { rtrim().call(vec![operand]) } else { operand }))
+        let is_parameter = matches!(operand, Expr::Placeholder(_));
+        Ok(Transformed::yes(if is_parameter && type_of(&operand, schema).is_nested() {
+            overloaded("rtrim_items", "UTC").call(vec![operand])
+        } else if is_padded(&operand, schema) || compares && (is_parameter || is_untyped(&operand)) {
+            rtrim().call(vec![operand])
+        } else {
+            operand
+        }))
     })?;
     Ok(trimmed.data)
 }

@@ -120,7 +120,9 @@ pub(super) fn expression(expr: &Expr, schema: &DFSchema) -> Result<()> {
 
 /// `Null` for a string constant or a parameter, which fits every type.
 pub(super) fn kind(value: &Expr, schema: &DFSchema) -> Type {
-    if is_open(value) { Type::Null } else { Type::of_expr(value, schema) }
+    let kind = Type::of_expr(value, schema);
+    // A `bytea` parameter would be read as text.
+    if is_open(value) && kind != Type::Bytea { Type::Null } else { kind }
 }
 
 pub(super) fn compared(kinds: impl IntoIterator<Item = Type>) -> Result<()> {
