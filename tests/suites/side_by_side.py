@@ -1,4 +1,4 @@
-"""Runs PostgreSQL and Daybook side by side and compares their answers, for `postgres` and `random-queries`."""
+"""Runs PostgreSQL and Daybook side by side and compares their answers, for `postgres`, `random-queries` and `constants`."""
 
 import collections
 import contextlib
@@ -32,9 +32,9 @@ Rows = collections.namedtuple("Rows", "rows types names")
 Failure = collections.namedtuple("Failure", "sqlstate message")
 
 
-def answer(db, statement):
+def answer(db, statement, parameters=None):
     try:
-        result = db.execute(statement, prepare=False).pgresult
+        result = db.execute(statement, parameters, prepare=False).pgresult
     except psycopg.Error as error:
         return Failure(error.sqlstate, str(error).partition("\n")[0])
     columns = range(result.nfields)
