@@ -17,6 +17,7 @@ mod dependencies;
 mod dialect;
 mod except_intersect;
 mod failing_constants;
+mod filter_constants;
 mod function_scans;
 mod functions;
 mod guarded_calls;
