@@ -246,6 +246,29 @@ class StructureGenerator(Generator):
                           "w x WHERE NOT EXISTS (SELECT 1 FROM w WHERE a IS NOT DISTINCT FROM x.a AND b IS NOT DISTINCT FROM x.b)"])
         return f"WITH w(a, b) AS (SELECT {rows}) SELECT count(*)::int AS a FROM {lost}", ["a"]
 
+    def bounds(self):
+        """Compares few columns many times with few values, some of which are constant columns. The optimizer merges such conditions."""
+        constant = lambda: self.pick(["0", "1", "1", "2", "3", "NULL::int"])
+
+        def term(names):
+            one, other, negation = self.pick(names), lambda: self.pick([*names, constant(), constant()]), self.pick(["", "", "NOT "])
+            return self.pick([f"{one} {self.pick(['=', *OPERATORS])} {other()}"] * 6 + [f"{one} {negation}IN ({other()}, {other()})", f"{one} IS {negation}NULL",
+                             f"{one} {negation}BETWEEN {other()} AND {other()}", f"{one} IS {negation}DISTINCT FROM {other()}"])
+
+        def condition(*names):
+            return " AND ".join(self.some(lambda: self.pick([term(names)] * 4 + [f"({term(names)} OR {term(names)})", f"NOT ({term(names)} AND {term(names)})"]), 3))
+
+        def rows():
+            where = f" WHERE {condition('a')}" * self.chance(0.5)
+            return f"SELECT {self.pick(['', '', 'DISTINCT '])}a, {constant()} AS b FROM {self.pick('rs')}{where}{self.pick(['', '', ' GROUP BY a'])}"
+
+        left = self.pick([rows(), rows(), f"{rows()} UNION ALL {rows()}"])
+        if self.chance(0.5):
+            return f"SELECT * FROM ({left}) x WHERE {condition('a', 'b')}"
+        names, join = ["x.a", "x.b", "y.a", "y.b"], self.pick(["INNER", "LEFT", "RIGHT"])
+        on = f"x.a {self.pick(['=', 'IS NOT DISTINCT FROM'])} y.{self.pick('aab')}" + f" AND {condition(*names)}" * self.chance(0.4)
+        return f"SELECT x.*, y.a AS c, y.b AS d FROM ({left}) x {join} JOIN ({rows()}) y ON {on} WHERE {condition(*names)}"
+
     def statement(self, scope, depth, width=None, is_open=False):
         """A query with `width` columns. If it `is_open`, the caller adds ORDER BY."""
         if depth > 0 and width in (None, 1) and self.chance(0.02):
@@ -267,6 +290,8 @@ class StructureGenerator(Generator):
 
     def query(self):
         tables = {table: [name for name, *_ in columns] for table, columns in self.tables.items()}
+        if self.chance(0.1):
+            return Query(self.bounds(), False)
         if self.chance(0.03):
             branches = [self.branch(Scope([], tables), self.rng.randint(0, 9)) for _ in range(self.pick([2, 3]))]
             return Query(f"SELECT * FROM ({' UNION ALL '.join(branches)}) x(a) LIMIT {self.rng.randint(1, 9)}", False)
