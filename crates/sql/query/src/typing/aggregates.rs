@@ -17,7 +17,7 @@ use daybook_value::NUMERIC;
 use super::expressions::{key, operands, order_keys};
 use super::numbers::{Class, class, convert, decimal, digits, narrowed, type_of, unify};
 use super::uuids::holds_uuids;
-use super::{json, named};
+use super::{json, named, parameters};
 use crate::aggregates::{NUMERIC_SUM, accurate, spread};
 use crate::functions::{
     Type, checked_operator, failure, float_of_sortable, has_sort_key, interval_of_sortable, number_cast, numeric_call,
@@ -131,8 +131,8 @@ impl<'a> Calls<'a> {
                 call = like(&call, if name == "bool_or" { max_udaf() } else { min_udaf() }, value)
             }
             // DataFusion converts a parameter itself, and accepts no cast here.
-            ("lag" | "lead", Some(Class::Integer | Class::Real | Class::Double)) if matches!(args.get(2), Some(default @ Expr::Placeholder(_)) if type_of(default, schema).is_string()) =>
-                {}
+            ("lag" | "lead", Some(Class::Integer | Class::Real | Class::Double))
+                if args.get(2).is_some_and(|default| parameters::is_text(default, schema)) => {}
             ("lag" | "lead", _) => unify(&mut operands(args.iter_mut().step_by(2), schema))?,
             ("min" | "max" | "array_agg" | "first_value" | "last_value" | "nth_value", Some(_)) if !is_distinct => {
                 args[0] = value

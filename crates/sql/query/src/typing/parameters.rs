@@ -4,7 +4,7 @@
 
 use std::mem::take;
 
-use datafusion::common::Result;
+use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::Expr;
 
 use super::numbers::{Operand, common, convert, element, number_types, type_of};
@@ -14,8 +14,10 @@ use crate::functions::uuid_input;
 /// Converts the text parameters among `operands` if the others are UUIDs or numbers.
 pub(super) fn read_texts(operands: &mut [Operand<'_>]) -> Result<()> {
     let has_arrays = operands.iter().any(|(value, schema)| type_of(value, schema).is_nested());
-    let (texts, mut others): (Vec<_>, Vec<_>) =
-        operands.iter_mut().map(|(value, schema)| (&mut **value, *schema)).partition(is_text);
+    let (texts, mut others): (Vec<_>, Vec<_>) = operands
+        .iter_mut()
+        .map(|(value, schema)| (&mut **value, *schema))
+        .partition(|(value, schema)| is_text(value, schema));
     for (value, schema) in texts {
         if others.iter().any(|(other, schema)| holds_uuids(other, schema)) {
             *value = uuid_input().call(vec![take(value)]);
@@ -30,6 +32,6 @@ pub(super) fn read_texts(operands: &mut [Operand<'_>]) -> Result<()> {
     Ok(())
 }
 
-fn is_text((value, schema): &Operand<'_>) -> bool {
+pub(super) fn is_text(value: &Expr, schema: &DFSchema) -> bool {
     matches!(value, Expr::Placeholder(_)) && element(&type_of(value, schema)).is_string() && !holds_uuids(value, schema)
 }
