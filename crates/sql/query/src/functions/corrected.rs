@@ -1,4 +1,4 @@
-//! DataFusion's functions whose results differ from PostgreSQL's for some arguments. Each keeps its name and signature.
+//! DataFusion's functions whose results differ from PostgreSQL's for some arguments. Each keeps its name.
 
 use std::sync::{Arc, LazyLock};
 
@@ -7,12 +7,13 @@ use datafusion::arrow::array::{
 };
 use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::compute::{SortOptions, cast, nullif, take};
-use datafusion::arrow::datatypes::{DataType, FieldRef, Float64Type, Int64Type};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Int64Type};
 use datafusion::common::Result;
 use datafusion::execution::SessionStateDefaults;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
+use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 
 use super::failure;
@@ -62,10 +63,22 @@ impl ScalarUDFImpl for Corrected {
     }
 
     fn signature(&self) -> &Signature {
-        self.0.signature()
+        static OWN: LazyLock<Signature> = LazyLock::new(|| Signature::user_defined(Volatility::Immutable));
+        if self.name() == "array_has" { &OWN } else { self.0.signature() }
     }
 
     fn coerce_types(&self, arguments: &[DataType]) -> Result<Vec<DataType>> {
+        if self.name() == "array_has" {
+            // DataFusion refuses decimals of different types, which the typing pass converts.
+            if let [DataType::List(item), value] = arguments
+                && item.data_type().is_decimal()
+                && value.is_decimal()
+            {
+                return Ok(arguments.to_vec());
+            }
+            let fields: Vec<_> = arguments.iter().map(|kind| Arc::new(Field::new("", kind.clone(), true))).collect();
+            return Ok(fields_with_udf(&fields, &*self.0)?.iter().map(|field| field.data_type().clone()).collect());
+        }
         // The typing pass reads the string in `coalesce(tags, '{}')` as an array.
         let array = arguments.iter().find(|kind| self.name() == "coalesce" && matches!(kind, DataType::List(_)));
         let kinds = arguments.iter().map(|kind| array.filter(|_| kind.is_string()).unwrap_or(kind));

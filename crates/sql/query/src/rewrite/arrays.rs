@@ -34,13 +34,19 @@ pub(super) fn rewrite(expr: &mut Expr) {
 }
 
 /// The planner reads the elements of `ARRAY[…]` without the enclosing queries and their WITH clauses, unlike the arguments of
-/// the equivalent call. This runs last, because the other rewrites look for the `ARRAY` syntax.
+/// the equivalent call. `= ANY` becomes a call too. This runs last, because the other rewrites look for this syntax.
 pub(crate) fn arrays_as_calls(query: &mut Query) {
     visit_expressions(query, &mut |expr| {
         if let Expr::Array(array) = expr
             && !array.elem.iter().all(|element| matches!(element, Expr::Value(_)))
         {
             *expr = call("make_array", std::mem::take(&mut array.elem));
+        }
+        // The planner would use DataFusion's function, which accepts fewer types.
+        if let Expr::AnyOp { left, compare_op: Eq, right, .. } = expr
+            && !matches!(**right, Expr::Subquery(_))
+        {
+            *expr = call("array_has", vec![(**right).clone(), (**left).clone()]);
         }
     });
 }
