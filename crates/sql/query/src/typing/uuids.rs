@@ -73,12 +73,13 @@ pub(super) fn annotate_constants(column: &mut [Operand<'_>]) {
     }
 }
 
-/// Annotates a value that is chosen or built from UUIDs.
+/// Annotates a random UUID, and a value that is chosen or built from UUIDs.
 pub(super) fn annotated(expr: Expr, schema: &DFSchema) -> Expr {
     let mut sources: Vec<&Expr> = match &expr {
         Expr::Case(case) => {
             case.when_then_expr.iter().map(|(_, then)| &**then).chain(case.else_expr.as_deref()).collect()
         }
+        Expr::ScalarFunction(call) if call.name() == "uuid" => return uuid_input().call(vec![expr]),
         Expr::ScalarFunction(call) if COMBINING.contains(&call.name()) => call.args.iter().collect(),
         Expr::ScalarFunction(call) if matches!(call.name(), "array_element" | "array_slice") => {
             call.args.iter().take(1).collect()
