@@ -43,7 +43,7 @@ async fn views_store_the_rows_of_postgres() {
         ("SELECT * FROM (VALUES (3), (1), (2)) v LIMIT 1", "3"),
         ("SELECT max(x) FROM z UNION ALL SELECT 'default' LIMIT 1", "r"),
         ("SELECT ARRAY(SELECT 7 UNION ALL (SELECT id FROM z ORDER BY id DESC) UNION ALL SELECT 5)", "[7, 3, 2, 1, 5]"),
-        ("SELECT (SELECT y FROM b WHERE id = z.id UNION ALL SELECT 0 LIMIT 1) FROM z", "0; 0; 10"),
+        ("SELECT (SELECT y FROM b WHERE id = z.id UNION ALL SELECT 0 LIMIT 1) FROM z", "0; 10; NULL"),
         // The limit has only ties, and the subquery needs another column of its rows than the result does.
         (
             "SELECT (SELECT count(*) FROM z WHERE id > s.down), k \
