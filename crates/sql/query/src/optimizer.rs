@@ -1,11 +1,12 @@
 //! DataFusion's optimizer rules, without the cases in which they change a result or its type.
 
 use std::collections::HashSet;
+use std::mem::take;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{JoinType, NullEquality, Result};
+use datafusion::common::{DFSchema, JoinType, NullEquality, Result};
 use datafusion::logical_expr::{Expr, ExprSchemable, FetchType, LogicalPlan, SkipType};
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
@@ -136,16 +137,33 @@ fn has_narrow_sum(plan: &LogicalPlan) -> bool {
 /// Sort keys can become equal when they are simplified. `first_value`, with which `DISTINCT ON` is computed, would panic.
 const UNIQUE_SORT_KEYS: NodeRule = NodeRule("unique_sort_keys", |node| {
     let is_sorted = |part: &Expr| matches!(part, Expr::AggregateFunction(call) if call.params.order_by.len() > 1);
-    rewrite_matching(node, &is_sorted, &|value| value.transform_down(without_repeated_keys))
+    let LogicalPlan::Aggregate(own) = &node else { return Ok(Transformed::no(node)) };
+    let schema = Arc::clone(own.input.schema());
+    rewrite_matching(node, &is_sorted, &|value| value.transform_down(|part| without_repeated_keys(part, &schema)))
 });
 
-fn without_repeated_keys(mut part: Expr) -> Result<Transformed<Expr>> {
+fn without_repeated_keys(mut part: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let Expr::AggregateFunction(call) = &mut part else { return Ok(Transformed::no(part)) };
     let (keys, mut seen) = (&mut call.params.order_by, HashSet::new());
     let before = keys.len();
-    keys.retain(|key| seen.insert(key.expr.clone().unalias()));
+    for key in take(keys) {
+        if seen.insert(as_executed(key.expr.clone(), schema)?) {
+            keys.push(key);
+        }
+    }
     let has_changed = keys.len() < before;
     Ok(Transformed::new_transformed(part, has_changed))
+}
+
+/// A physical expression has no aliases, and no casts to the type that the operand already has.
+fn as_executed(value: Expr, schema: &DFSchema) -> Result<Expr> {
+    let executed = value.unalias_nested().data.transform_up(|part| match part {
+        Expr::Cast(own) if own.expr.get_type(schema).is_ok_and(|kind| kind == *own.field.data_type()) => {
+            Ok(Transformed::yes(*own.expr))
+        }
+        part => Ok(Transformed::no(part)),
+    });
+    Ok(executed?.data)
 }
 
 #[derive(Debug)]
