@@ -28,7 +28,6 @@ const ANY_TYPE: &[&str] = &[
     "named_struct",
     "num_nonnulls",
     "num_nulls",
-    "pg_typeof",
     "struct",
     "to_char",
 ];
@@ -54,6 +53,7 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
             unify(&mut operands(&mut *args, schema))?;
             return Ok(Some(rectangular(call.func.call(take(args)))));
         }
+        "pg_typeof" => args.iter_mut().for_each(|value| *value = narrowed(take(value))),
         "array_ndims" if args.len() == 1 => {
             let has_elements = cardinality(args[0].clone()).gt(lit(0));
             return when(has_elements, call.func.call(take(args))).end().map(Some);

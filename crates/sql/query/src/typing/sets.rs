@@ -88,6 +88,8 @@ impl Typing {
             Field::clone(field).with_data_type(kind).with_nullable(true)
         });
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+        // A parameter can have a wider type here than in PostgreSQL.
+        let checks_width = self.is_strict && query.recursive_term.get_parameter_names()?.is_empty();
         let mut step = Arc::unwrap_or_clone(query.recursive_term);
         if let LogicalPlan::Projection(own) = &mut step {
             own.expr = own.expr.drain(..).map(|value| as_written(value.unalias(), own.input.schema())).collect();
@@ -98,6 +100,10 @@ impl Typing {
         for (at, (start, next)) in first.schema().fields().iter().zip(step.schema().fields()).enumerate() {
             let (start, next) = (element(start.data_type()), element(next.data_type()));
             if class(start).is_some() && class(next) > class(start)
+                || checks_width
+                    && start.is_integer()
+                    && next.is_integer()
+                    && next.primitive_width() > start.primitive_width()
                 || start.is_decimal() && next.is_decimal() && start != next
                 || start.is_temporal() && next.is_temporal() && Type::of(next) > Type::of(start)
             {
