@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use datafusion::arrow::datatypes::FieldRef;
 use datafusion::common::config::Dialect;
@@ -44,6 +45,7 @@ pub struct QueryContext {
     names: Arc<dyn Names>,
     settings: Arc<QuerySettings>,
     pub(crate) types: Arc<dyn TypePlanner>,
+    deadline: Option<Instant>,
 }
 
 impl QueryContext {
@@ -64,13 +66,19 @@ impl QueryContext {
         }
         let own = PostgresTypes::new(&settings.time_zone, extras.types);
         let task = state.task_ctx();
-        Self { state: Arc::new(state), task, names, settings: Arc::new(settings), types: Arc::new(own) }
+        Self { state: Arc::new(state), task, names, settings: Arc::new(settings), types: Arc::new(own), deadline: None }
     }
 
     /// The same context over other names.
     #[must_use]
     pub fn with_names(&self, names: Arc<dyn Names>) -> Self {
         Self { names, ..self.clone() }
+    }
+
+    /// The same context, whose [`Self::optimize`] fails with SQLSTATE 57014 if `timeout` has passed since this call.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Option<Duration>) -> Self {
+        Self { deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)), ..self.clone() }
     }
 
     /// The functions, operators and options that plans of this context are executed with.
@@ -188,12 +196,12 @@ impl QueryContext {
 
     pub fn optimize(&self, plan: &LogicalPlan) -> Result<LogicalPlan, SqlError> {
         if self.is_immutable(plan) {
-            return self.state.optimize(plan).map_err(to_sql_error);
+            return optimizer::optimize(&self.state, plan, self.deadline).map_err(to_sql_error);
         }
         // Time functions return the start time of this statement.
         let mut state = (*self.state).clone();
         state.mark_start_execution();
-        state.optimize(plan).map_err(to_sql_error)
+        optimizer::optimize(&state, plan, self.deadline).map_err(to_sql_error)
     }
 
     /// The physical plan of an optimized one.

@@ -3,20 +3,24 @@
 use std::collections::HashSet;
 use std::mem::take;
 use std::sync::Arc;
+use std::time::Instant;
 
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, JoinType, NullEquality, Result};
+use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::{Expr, ExprSchemable, FetchType, LogicalPlan, SkipType};
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
+use crate::SqlError;
 use crate::computed_lists::COMPUTED_LISTS;
 use crate::dependencies::{DISTINCT_AS_AGGREGATE, WholeKeysOnly};
 use crate::filter_constants::NormalizedFirst;
 use crate::guarded_calls::GUARDED_CALLS;
 use crate::node_rule::{NodeRule, rewrite_matching};
+use crate::provider::external;
 use crate::typing::has_node;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
@@ -52,6 +56,15 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
     rules.push(Arc::new(UNIQUE_SORT_KEYS));
     rules.push(Arc::new(COMPUTED_LISTS));
     rules
+}
+
+/// Analyzes and optimizes `plan`. The deadline is checked before each rule.
+pub(crate) fn optimize(state: &SessionState, plan: &LogicalPlan, deadline: Option<Instant>) -> Result<LogicalPlan> {
+    let Some(deadline) = deadline else { return state.optimize(plan) };
+    let check: Rule = Arc::new(Deadline(deadline));
+    let rules = state.optimizers().iter().flat_map(|rule| [Arc::clone(&check), Arc::clone(rule)]);
+    let analyzed = state.analyzer().execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
+    Optimizer::with_rules(rules.collect()).optimize(analyzed, state, |_, _| {})
 }
 
 pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
@@ -164,6 +177,20 @@ fn as_executed(value: Expr, schema: &DFSchema) -> Result<Expr> {
         part => Ok(Transformed::no(part)),
     });
     Ok(executed?.data)
+}
+
+/// Fails with SQLSTATE 57014 once this time has passed.
+#[derive(Debug)]
+struct Deadline(Instant);
+
+impl OptimizerRule for Deadline {
+    fn name(&self) -> &str {
+        "deadline"
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, _: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        if Instant::now() < self.0 { Ok(Transformed::no(plan)) } else { Err(external(SqlError::statement_timeout())) }
+    }
 }
 
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! `statement_timeout`: cancels a query that runs too long, with SQLSTATE 57014.
 //!
-//! The limit applies separately to two phases: preparing the physical plan, which includes waiting for the requested LSN, and
-//! producing the rows.
+//! The limit applies separately to three phases: planning, preparing the physical plan, which includes waiting for the requested
+//! LSN, and producing the rows.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(crate) async fn limit_planning<T>(
     timeout: Option<Duration>,
 ) -> Result<T, SqlError> {
     match timeout {
-        Some(timeout) => tokio::time::timeout(timeout, planning).await.map_err(|_| timed_out())?,
+        Some(timeout) => tokio::time::timeout(timeout, planning).await.map_err(|_| SqlError::statement_timeout())?,
         None => planning.await,
     }
 }
@@ -32,12 +32,7 @@ pub(crate) fn limit_rows(
         let mut rows = rows?;
         match tokio::time::timeout_at(deadline, rows.next()).await {
             Ok(next) => next.map(|batch| (batch, Some(rows))),
-            Err(_) => Some((Err(DataFusionError::External(Box::new(timed_out()))), None)),
+            Err(_) => Some((Err(DataFusionError::External(Box::new(SqlError::statement_timeout()))), None)),
         }
     })
-}
-
-fn timed_out() -> SqlError {
-    SqlError::new("57014", "canceling statement due to statement timeout")
-        .with_hint("SET statement_timeout to a higher value, or keep the result up to date as a materialized view")
 }

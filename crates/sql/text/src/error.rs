@@ -49,6 +49,12 @@ impl SqlError {
         Self::new("42P01", format!("relation \"{name}\" does not exist"))
     }
 
+    /// The error of a query that has exceeded `statement_timeout`.
+    pub fn statement_timeout() -> Self {
+        Self::new("57014", "canceling statement due to statement timeout")
+            .with_hint("SET statement_timeout to a higher value, or keep the result up to date as a materialized view")
+    }
+
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new("XX000", message)
     }

@@ -1,4 +1,4 @@
-//! Limits the size of a plan, which can multiply with each level of correlated subqueries. Planning cannot be cancelled.
+//! Limits the size of a plan, which can multiply with each level of correlated subqueries.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;

@@ -1,5 +1,7 @@
 //! Column names, view expansion, and queries that cannot be maintained.
 
+use std::time::Duration;
+
 use datafusion::logical_expr::LogicalPlan;
 
 use super::{context, names, rows};
@@ -41,6 +43,13 @@ fn columns_beside_a_wildcard_can_be_referred_to() {
     assert_eq!(rows(first), ["2|1"]);
     assert_eq!(rows("WITH s AS (SELECT *, a + 1 AS next FROM t) SELECT next FROM s WHERE s.next = 2"), ["2"]);
     assert_eq!(rows("SELECT *, a FROM t WHERE a = 1 ORDER BY a").len(), 1);
+}
+
+#[test]
+fn planning_ends_when_its_time_is_over() {
+    let optimized = |timeout| context("UTC").with_timeout(Some(timeout)).optimized("SELECT a FROM t WHERE a > 1 + 1");
+    assert_eq!(optimized(Duration::ZERO).expect_err("no time").sqlstate, "57014");
+    assert!(optimized(Duration::from_secs(3600)).expect("a plan").to_string().contains("a > Int64(2)"));
 }
 
 #[test]

@@ -71,7 +71,7 @@ impl Session {
             self.privileges.authorize_reads(&planned.uses.reads)?;
             return Ok(planned);
         }
-        let context = self.context();
+        let context = self.context().with_timeout(self.settings.statement_timeout());
         let names = Arc::new(self.names());
         let planned = Arc::new(plan(&context, &names, query, given)?);
         if planned.keep {
@@ -101,7 +101,7 @@ impl Session {
         let mut query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
         if query_at.as_ref().is_err_and(|error| error.sqlstate == GONE) && self.settings.rebuild() {
             let names = Arc::new(self.names().rebuilt());
-            planned = Arc::new(plan(&context, &names, query, &given)?);
+            planned = Arc::new(plan(&context.with_timeout(timeout), &names, query, &given)?);
             query_at = limit_planning(self.position(&context, &planned, parameters, wanted), timeout).await;
         }
         let rows = match query_at? {
@@ -246,7 +246,7 @@ impl Session {
 
     /// The first row of a query that reads nothing.
     pub(super) async fn row_of(&mut self, query: &QueryStatement) -> Result<Vec<ScalarValue>, SqlError> {
-        let context = self.context();
+        let context = self.context().with_timeout(self.settings.statement_timeout());
         let names = Arc::new(self.names());
         let planned = plan(&context, &names, query, &[])?;
         let physical = context.physical(&planned.plan).await?;
