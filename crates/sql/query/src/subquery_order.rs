@@ -19,7 +19,7 @@ use datafusion::logical_expr::{
 
 pub(crate) use append::AppendBranches;
 use branches::with_branch_keys;
-use elements::{Elements, with_positions};
+use elements::{Elements, with_positions, without_ties};
 
 use crate::correlated_subqueries::is_correlated;
 use crate::shared_rows::depends_on_order;
@@ -50,7 +50,7 @@ pub(crate) fn preserve(plan: LogicalPlan, destination: Destination) -> Result<Lo
         }
         let elements = match destination {
             Destination::MaterializedView => Elements::All,
-            _ if is_correlated(&node) => Elements::Correlated,
+            _ if is_correlated(&node) => Elements::Numbered,
             _ => Elements::OfOneRow,
         };
         Ok(with_order(&node, elements)?.map_or_else(|| Transformed::no(node), Transformed::yes))
@@ -170,7 +170,7 @@ fn sorted_again(plan: &LogicalPlan, elements: Elements) -> Result<Option<Logical
         node = input;
     }
     // A limit at the top has sorted its own input.
-    if matches!(node, LogicalPlan::Sort(_)) || matches!(plan, LogicalPlan::Limit(_)) {
+    if matches!(node, LogicalPlan::Sort(own) if !elements::follow_sort(own)) || matches!(plan, LogicalPlan::Limit(_)) {
         return Ok(None);
     }
     with_keys(plan, elements)?.map(|(input, keys)| sort(input, keys, plan)).transpose()
@@ -184,6 +184,12 @@ fn sort(input: LogicalPlan, keys: Vec<SortExpr>, original: &LogicalPlan) -> Resu
 /// If the rows of `plan` are sorted, returns it with the sort keys as additional last columns, and the order by those.
 fn with_keys(plan: &LogicalPlan, elements: Elements) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>> {
     let (input, keys) = match plan {
+        LogicalPlan::Sort(sort) if elements::follow_sort(sort) => {
+            let extended = with_keys(&sort.input, elements.max(Elements::Numbered))?;
+            let (input, of_elements) = extended.unwrap_or_else(|| ((*sort.input).clone(), vec![]));
+            let keys = [sort.expr.clone(), of_elements].concat();
+            (LogicalPlan::Sort(Sort { expr: keys.clone(), input: Arc::new(input), fetch: sort.fetch }), keys)
+        }
         LogicalPlan::Sort(sort) => (plan.clone(), sort.expr.clone()),
         LogicalPlan::Distinct(Distinct::On(DistinctOn { input, sort_expr: Some(keys), .. })) => {
             (LogicalPlan::clone(input), keys.clone())
@@ -192,17 +198,19 @@ fn with_keys(plan: &LogicalPlan, elements: Elements) -> Result<Option<(LogicalPl
             let Some(sorted) = with_keys(plan.inputs()[0], elements)? else { return Ok(None) };
             sorted
         }
+        LogicalPlan::Window(own) if !own.window_expr.iter().any(sorts_rows) => {
+            let Some((input, keys)) = with_keys(&own.input, elements)? else { return Ok(None) };
+            (LogicalPlan::Window(Window::try_new(own.window_expr.clone(), Arc::new(input))?), keys)
+        }
         LogicalPlan::Subquery(lateral) if elements != Elements::None => {
             let Some(sorted) = with_keys(&lateral.subquery, elements)? else { return Ok(None) };
             sorted
         }
-        LogicalPlan::Join(join) if elements != Elements::None => return lateral_keys(plan, join, elements),
+        LogicalPlan::Join(join) => return lateral_keys(plan, join, elements),
         LogicalPlan::Union(_) => return with_branch_keys(plan, elements),
         _ => return with_positions(plan, elements),
     };
-    let names = (0_usize..).map(|at| format!("daybook_sort{at}"));
-    let names = names.filter(|name| !plan.schema().has_column_with_unqualified_name(name));
-    let added = keys.iter().zip(names).map(|(key, name)| key.expr.clone().alias(name));
+    let added = keys.iter().zip(unused_names("daybook_sort", plan)).map(|(key, name)| key.expr.clone().alias(name));
     let extended = match plan {
         LogicalPlan::Sort(sort) => match &*sort.input {
             // A subquery in a key refers to the input of the projection.
@@ -217,6 +225,7 @@ fn with_keys(plan: &LogicalPlan, elements: Elements) -> Result<Option<(LogicalPl
             }
             _ => project(input, columns(plan).into_iter().chain(added).collect())?,
         },
+        LogicalPlan::Window(_) => project(input, columns(plan).into_iter().chain(added).collect())?,
         LogicalPlan::Projection(own) => project(input, own.expr.iter().cloned().chain(added).collect())?,
         LogicalPlan::Distinct(Distinct::On(own)) => {
             let columns = own.select_expr.iter().cloned().chain(added).collect();
@@ -230,19 +239,32 @@ fn with_keys(plan: &LogicalPlan, elements: Elements) -> Result<Option<(LogicalPl
     Ok(Some((extended, keys)))
 }
 
+fn sorts_rows(call: &Expr) -> bool {
+    !matches!(call.clone().unalias(), Expr::WindowFunction(own) if own.params.partition_by.is_empty() && own.params.order_by.is_empty())
+}
+
 /// The rows of a LATERAL relation follow each other in their own order, for one left row after the other.
 fn lateral_keys(plan: &LogicalPlan, join: &Join, elements: Elements) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>> {
     if !matches!(join.join_type, JoinType::Inner | JoinType::Left) || !is_correlated(&join.right) {
         return Ok(None);
     }
-    let side = |side: &LogicalPlan| with_keys(side, elements).map(|own| own.unwrap_or_else(|| (side.clone(), vec![])));
-    let ((left, of_left), (right, of_right)) = (side(&join.left)?, side(&join.right)?);
+    let side = |side: &LogicalPlan, elements| {
+        with_keys(side, elements).map(|own| own.unwrap_or_else(|| (side.clone(), vec![])))
+    };
+    let (left, of_left) = side(&join.left, elements)?;
+    if of_left.is_empty() && elements == Elements::None {
+        return Ok(None);
+    }
+    let (right, of_right) = side(&join.right, elements.max(Elements::OfOneRow))?;
     // A query keeps the elements of each left row together without a sort.
-    let is_implicit = elements != Elements::All
+    let is_implicit = elements < Elements::Numbered
         && !has_node(&right, |node| matches!(node, LogicalPlan::Sort(_) | LogicalPlan::Union(_)));
     if of_left.is_empty() && (of_right.is_empty() || is_implicit) {
         return Ok(None);
     }
+    // Row numbers keep conditions from reaching a scan, so other unsorted rows get none.
+    let is_numbered = !of_right.is_empty() && (!of_left.is_empty() || elements == Elements::Numbered);
+    let (left, of_left) = if is_numbered { without_ties(left, of_left, elements)? } else { (left, of_left) };
     let keys = [of_left, of_right].concat();
     let added = keys.iter().enumerate().map(|(at, key)| key.expr.clone().alias(format!("daybook_joined{at}")));
     let joined = plan.with_new_exprs(plan.expressions(), vec![left, right])?;
@@ -264,6 +286,13 @@ fn before_projection(value: Expr, projection: &Projection) -> Result<Expr> {
 fn by_last_columns(plan: &LogicalPlan, keys: &[SortExpr]) -> Vec<SortExpr> {
     let last = columns(plan).into_iter().skip(plan.schema().fields().len() - keys.len());
     keys.iter().zip(last).map(|(key, column)| key.with_expr(column)).collect()
+}
+
+/// Numbered names that no column of `plan` has.
+fn unused_names<'a>(prefix: &'a str, plan: &'a LogicalPlan) -> impl Iterator<Item = String> + 'a {
+    (0_usize..)
+        .map(move |at| format!("{prefix}{at}"))
+        .filter(|name| !plan.schema().has_column_with_unqualified_name(name))
 }
 
 pub(crate) fn has_subquery(key: &SortExpr) -> bool {

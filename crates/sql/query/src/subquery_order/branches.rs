@@ -6,11 +6,12 @@
 use std::sync::Arc;
 
 use datafusion::common::{Result, ScalarValue};
-use datafusion::logical_expr::{Expr, LogicalPlan, SortExpr, Union, lit};
+use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, SortExpr, Union, lit};
 
 use super::elements::Elements;
 use super::{by_last_columns, columns, project, with_keys};
 use crate::correlated_subqueries::is_correlated;
+use crate::typing::has_node;
 
 /// Returns `union` with the number of the branch and the sort keys of all branches as additional last columns, and the order by
 /// those. Returns nothing if it is enough to read the branches in turn.
@@ -18,20 +19,20 @@ pub(super) fn with_branch_keys(
     union: &LogicalPlan,
     elements: Elements,
 ) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>> {
-    let is_joined = elements == Elements::Correlated || is_correlated(union);
-    if elements != Elements::All && !is_joined && !is_sorted(union)? {
+    if elements < Elements::Numbered && !is_correlated(union) && !is_sorted(union)? {
         return Ok(None);
     }
-    let (extended, keys) = numbered(union, elements.max(Elements::OfOneRow), &mut 0)?;
+    let (extended, keys) = numbered(union, elements.max(Elements::Numbered), &mut 0)?;
     let keys = by_last_columns(&extended, &[vec![lit(0).sort(true, false)], keys].concat());
     Ok(Some((extended, keys)))
 }
 
 /// Whether a branch has its own `ORDER BY`.
 fn is_sorted(plan: &LogicalPlan) -> Result<bool> {
+    let is_sort = |node: &LogicalPlan| matches!(node, LogicalPlan::Sort(_) | LogicalPlan::Distinct(Distinct::On(_)));
     match plan {
         LogicalPlan::Union(own) => own.inputs.iter().try_fold(false, |found, input| Ok(found || is_sorted(input)?)),
-        _ => Ok(with_keys(plan, Elements::None)?.is_some()),
+        _ => Ok(has_node(plan, is_sort) && with_keys(plan, Elements::OfOneRow)?.is_some()),
     }
 }
 

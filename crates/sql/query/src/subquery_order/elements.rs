@@ -5,10 +5,11 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field};
-use datafusion::common::{DFSchema, Result};
-use datafusion::logical_expr::{Expr, LogicalPlan, SortExpr, Unnest, Values, lit};
+use datafusion::common::{Column, DFSchema, Result};
+use datafusion::functions_window::expr_fn::row_number;
+use datafusion::logical_expr::{Expr, LogicalPlan, Sort, SortExpr, Unnest, Values, Window, lit};
 
-use super::{columns, project};
+use super::{before_projection, by_last_columns, columns, has_subquery, project, unused_names, with_keys};
 use crate::functions::positions;
 
 /// Which elements get their positions as sort keys.
@@ -17,9 +18,9 @@ pub(super) enum Elements {
     None,
     /// Those of a function in FROM and of `VALUES`. A query keeps the order of the others by [`is_in_order`].
     OfOneRow,
-    /// Also the branches of any `UNION ALL`, because the rows of a correlated subquery pass through a join.
-    Correlated,
-    /// Also those of several input rows, which are then interleaved. A view has no other order.
+    /// All that a query can have, for rows that then pass through a join or a sort. Rows without a position are numbered.
+    Numbered,
+    /// All that a view can have. It cannot number rows, so the elements of rows that tie are interleaved.
     All,
 }
 
@@ -35,32 +36,75 @@ pub(super) fn is_in_order(node: &LogicalPlan) -> bool {
 
 /// Returns `plan` with the positions of its elements as additional last columns, and the order by those.
 pub(super) fn with_positions(plan: &LogicalPlan, wanted: Elements) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>> {
-    let extended = match plan {
-        _ if wanted == Elements::None => None,
-        LogicalPlan::Unnest(own) => unnest(own, wanted)?,
-        LogicalPlan::Values(own) if own.values.len() > 1 => Some(values(own)?),
-        _ => None,
-    };
-    Ok(extended.map(|extended| {
-        let added = columns(&extended).split_off(plan.schema().fields().len());
-        (extended, added.into_iter().map(|position| position.sort(true, false)).collect())
-    }))
+    match plan {
+        LogicalPlan::Unnest(own) => unnest(own, wanted),
+        LogicalPlan::Values(own) if wanted != Elements::None => {
+            (own.values.len() > 1).then(|| values(own).map(by_last_column)).transpose()
+        }
+        _ if wanted == Elements::Numbered && is_in_order(plan) => without_ties(plan.clone(), vec![], wanted).map(Some),
+        _ => Ok(None),
+    }
 }
 
-/// Each list gets its own positions, because the lists can have different lengths.
-fn unnest(own: &Unnest, wanted: Elements) -> Result<Option<LogicalPlan>> {
+/// Adds a last column that numbers the rows of `plan` as they arrive, and a last key for it. A view stays as it is.
+pub(super) fn without_ties(
+    plan: LogicalPlan,
+    keys: Vec<SortExpr>,
+    wanted: Elements,
+) -> Result<(LogicalPlan, Vec<SortExpr>)> {
+    if wanted == Elements::All {
+        return Ok((plan, keys));
+    }
+    let number = row_number().alias(unused_names("daybook_row", &plan).next().unwrap_or_default());
+    let (numbered, last) = by_last_column(LogicalPlan::Window(Window::try_new(vec![number], Arc::new(plan))?));
+    Ok((numbered, [keys, last].concat()))
+}
+
+/// Whether PostgreSQL sorts first and then calls the set-returning functions of the select list, as it does if no key needs them.
+pub(super) fn follow_sort(sort: &Sort) -> bool {
+    let LogicalPlan::Projection(list) = &*sort.input else { return false };
+    let LogicalPlan::Unnest(own) = &*list.input else { return false };
+    let is_element = |column: &Column| {
+        own.list_type_columns.iter().any(|(at, _)| own.schema.maybe_index_of_column(column) == Some(*at))
+    };
+    let is_independent = |key: Expr| !key.column_refs().into_iter().any(is_element);
+    sort.expr
+        .iter()
+        .all(|key| !has_subquery(key) && before_projection(key.expr.clone(), list).is_ok_and(is_independent))
+}
+
+fn by_last_column(plan: LogicalPlan) -> (LogicalPlan, Vec<SortExpr>) {
+    let key = columns(&plan).pop().map(|position| position.sort(true, false));
+    (plan, key.into_iter().collect())
+}
+
+/// The order is that of the input rows, and then of the elements. Each list gets its own positions, because the lists can have
+/// different lengths.
+fn unnest(own: &Unnest, wanted: Elements) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>> {
     let LogicalPlan::Projection(input) = &*own.input else { return Ok(None) };
     let lists: Vec<_> = own.list_type_columns.iter().map(|(at, _)| input.expr[*at].clone().unalias()).collect();
-    let is_wanted = wanted == Elements::All || matches!(*input.input, LogicalPlan::EmptyRelation(_));
-    if !is_wanted || lists.is_empty() || lists.iter().any(Expr::is_volatile) {
+    if lists.is_empty() || lists.iter().any(Expr::is_volatile) {
         return Ok(None);
     }
-    let names = (0_usize..).map(|at| format!("daybook_position{at}"));
-    let names = names.filter(|name| !input.schema.has_column_with_unqualified_name(name));
-    let added = lists.into_iter().zip(names).map(|(list, name)| positions(list).alias(name));
-    let extended = project((*input.input).clone(), input.expr.iter().cloned().chain(added).collect())?;
-    let unnested = [own.exec_columns.clone(), extended.schema().columns().split_off(input.expr.len())].concat();
-    Ok(Some(LogicalPlan::Unnest(Unnest::try_new(Arc::new(extended), unnested, own.options.clone())?)))
+    let is_one_row = matches!(*input.input, LogicalPlan::EmptyRelation(_));
+    let (rows, mut keys) = match (with_keys(&input.input, wanted)?, wanted) {
+        (Some((rows, keys)), _) => without_ties(rows, keys, wanted)?,
+        (None, Elements::None) => return Ok(None),
+        (None, _) if is_one_row => ((*input.input).clone(), vec![]),
+        (None, Elements::OfOneRow) => return Ok(None),
+        (None, _) => without_ties((*input.input).clone(), vec![], wanted)?,
+    };
+    let of_rows = keys.len();
+    keys.extend(lists.into_iter().map(|list| positions(list).sort(true, false)));
+    let added =
+        keys.iter().zip(unused_names("daybook_position", &own.input)).map(|(key, name)| key.expr.clone().alias(name));
+    let extended = project(rows, input.expr.iter().cloned().chain(added).collect())?;
+    let positions = extended.schema().columns().split_off(input.expr.len() + of_rows);
+    let unnested =
+        Unnest::try_new(Arc::new(extended), [own.exec_columns.clone(), positions].concat(), own.options.clone());
+    let unnested = LogicalPlan::Unnest(unnested?);
+    let keys = by_last_columns(&unnested, &keys);
+    Ok(Some((unnested, keys)))
 }
 
 fn values(own: &Values) -> Result<LogicalPlan> {

@@ -94,6 +94,44 @@ fn union_all_returns_one_branch_after_the_other() {
     }
 }
 
+/// A sort changes the order of ties only if there are many.
+#[test]
+fn generated_rows_keep_their_order_through_joins_and_sorts() {
+    let sorted = "(SELECT g FROM generate_series(1, 2) g ORDER BY g DESC) s";
+    for source in [
+        "SELECT * FROM generate_series(299, 0, -1)",
+        "WITH RECURSIVE w(n) AS (SELECT 299 UNION ALL SELECT n - 1 FROM w WHERE n > 0) SELECT n FROM w",
+        "SELECT generate_series(298 + a::int, 0, -1) FROM t WHERE a = 1",
+        "SELECT e FROM t, generate_series(298 + a::int, 0, -1) e WHERE a = 1",
+        "SELECT * FROM generate_series(299, 290, -1) UNION ALL SELECT * FROM generate_series(289, 0, -1)",
+        &format!("SELECT generate_series(g * 150 - 1, g * 150 - 150, -1) FROM {sorted}"),
+        &format!("SELECT e FROM {sorted}, generate_series(g * 150 - 1, g * 150 - 150, -1) e"),
+        "SELECT e FROM (SELECT a, generate_series(a * 150 - 1, a * 150 - 150, -1) e FROM t ORDER BY a DESC) s",
+        "SELECT e + 300 - count(*) OVER () FROM (SELECT e FROM generate_series(0, 299) e ORDER BY e DESC) s",
+    ] {
+        let source = format!("SELECT * FROM ({source}) q(x)");
+        for query in [
+            format!("{source} LIMIT 1 OFFSET 40"),
+            format!("(SELECT a FROM t ORDER BY a) UNION ALL {source} LIMIT 1 OFFSET 43"),
+            format!("SELECT ({source} WHERE x > o.a LIMIT 1 OFFSET 40) FROM t o WHERE a = 1"),
+        ] {
+            assert_eq!(rows(&query), ["259"], "{query}");
+        }
+    }
+}
+
+#[test]
+fn the_elements_of_a_sorted_row_stay_together() {
+    let ties = "(SELECT g FROM generate_series(1, 3) g ORDER BY g < 3) s";
+    for query in
+        [format!("SELECT unnest(ARRAY[9, 0]) FROM {ties}"), format!("SELECT e FROM {ties}, unnest(ARRAY[9, g * 0]) e")]
+    {
+        assert_eq!(rows(&query).join(" "), "9 0 9 0 9 0", "{query}");
+    }
+    let lateral = "SELECT e FROM (SELECT g FROM generate_series(1, 3) g ORDER BY g DESC) s, unnest(ARRAY[g, 0]) e";
+    assert_eq!(rows(lateral).join(" "), "3 0 2 0 1 0");
+}
+
 #[test]
 fn a_subquery_can_build_an_array_of_uuids() {
     let id = "b0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
