@@ -78,16 +78,25 @@ class StructureGenerator(Generator):
     def element(self, scope):
         """A value that depends on the order of rows that PostgreSQL does not need to sort."""
         values, alias, (column,) = [self.number(scope) for _ in range(3)], self.pick(RELATIONS), self.names(1)
-        source = self.pick([f"unnest(ARRAY[{', '.join(values)}])", f"(VALUES ({'), ('.join(values)}))", f"generate_series(4, {values[0]} % 3, -1)",
+        source = self.pick([f"unnest(ARRAY[{', '.join(values)}])", f"(VALUES ({'), ('.join(values)}))", f"generate_series(4, {values[0]} % 3, -1)", self.series(scope),
                             f"({' UNION ALL '.join(self.branch(scope, value) for value in values)})"])
         inner, at = inside(scope, Level([(alias, [column])], [column])), self.rng.randint(0, 2)
         rows = f"SELECT {self.number(inner)} FROM {source} {alias}({column})" + f" WHERE {self.test(inner, 0)}" * self.chance(0.5)
         return self.pick([f"({rows} OFFSET {at} LIMIT 1)", f"(ARRAY({rows}))[{at + 1}]"])
 
+    def series(self, scope):
+        """A subquery with one column and a defined order. It can have enough rows for a sort to change the order of ties."""
+        source, inner = self.rows(scope, 0)
+        distinct, last = f"(SELECT DISTINCT {self.number(inner)} {source} ORDER BY 1{self.direction()}) x0(a)", self.pick([3, 40])
+        return self.pick([f"(SELECT * FROM generate_series({last}, 0, -1) x0)", f"(SELECT unnest(ARRAY[7, a, 1]) FROM {distinct})",
+                          f"(SELECT (a + count(*) OVER ())::int FROM {distinct})", f"(SELECT b FROM {distinct}, generate_series(2, a % 3, -1) y0(b))",
+                          f"(SELECT b FROM (SELECT a, unnest(ARRAY[7, a, 1]) AS b FROM {distinct} ORDER BY a{self.direction()}) y0)",
+                          f"(SELECT b FROM generate_series(9, 1, -1) x0(a), generate_series(a, a + {last // 10}) y0(b))"])
+
     def branch(self, scope, value):
         """A branch of UNION ALL whose rows have a defined order."""
         source, inner = self.rows(scope, 0)
-        return self.pick([f"SELECT {value}", f"SELECT {self.total(inner)}::int {source}", f"SELECT {self.rng.randint(0, 9)} {source}",
+        return self.pick([f"SELECT {value}", f"SELECT {self.total(inner)}::int {source}", f"SELECT {self.rng.randint(0, 9)} {source}", self.series(scope),
                           f"(SELECT {self.number(inner)} {source} ORDER BY 1{self.direction()}{self.pick(['', ' LIMIT 2'])})"])
 
     def test(self, scope, depth):
@@ -294,5 +303,5 @@ class StructureGenerator(Generator):
             return Query(self.bounds(), False)
         if self.chance(0.03):
             branches = [self.branch(Scope([], tables), self.rng.randint(0, 9)) for _ in range(self.pick([2, 3]))]
-            return Query(f"SELECT * FROM ({' UNION ALL '.join(branches)}) x(a) LIMIT {self.rng.randint(1, 9)}", False)
+            return Query(f"SELECT * FROM ({' UNION ALL '.join(branches)}) x(a) LIMIT {self.rng.randint(1, 9)} OFFSET {self.pick([0, 0, 25])}", False)
         return Query(self.statement(Scope([], tables), self.pick([0, 1, 1, 1, 2, 2]))[0], False)
