@@ -133,13 +133,15 @@ impl Scope {
         self.needs_expansion |= other.needs_expansion;
     }
 
-    /// Whether `expr` is a column of an enclosing query.
+    /// Whether `expr` is a column of an enclosing query. Its relation can already have a marked name.
     fn is_outer(&self, expr: &Expr) -> bool {
         match expr {
             _ if self.is_partial => false,
             Expr::Identifier(name) => !self.has(&folded(name)),
             Expr::CompoundIdentifier(parts) => {
-                matches!(&parts[..], [table, _] if self.relation(&folded(table)).is_none())
+                let [table, _] = &parts[..] else { return false };
+                let table = folded(table);
+                !self.relations.iter().any(|own| own.name == table || own.is_named(None, &table))
             }
             _ => false,
         }

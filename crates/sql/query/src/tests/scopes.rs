@@ -126,3 +126,11 @@ fn a_key_names_a_result_column_before_a_column_of_an_enclosing_query() {
         check(&[(&format!("SELECT ({subquery}) FROM n WHERE id = 1"), wanted)]);
     }
 }
+
+#[test]
+fn a_sort_key_is_the_result_column_of_a_table_that_hides_an_outer_one() {
+    check(&[
+        ("SELECT (SELECT n.a FROM n, n AS m ORDER BY a DESC LIMIT 1) FROM n", "3;3;3"),
+        ("SELECT count(*) FROM n, LATERAL (SELECT DISTINCT ON (a) n.* FROM n, n AS m ORDER BY a) s", "9"),
+    ]);
+}
