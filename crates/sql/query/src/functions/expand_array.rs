@@ -20,7 +20,7 @@ const NUMBERS: super::Returns =
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     let any = Signature::any(1, Volatility::Immutable);
     let returns: super::Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::List(item()), true)));
-    let number: super::Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::Int64, true)));
+    let number: super::Returns = |_, _| Ok(Arc::new(Field::new("value", DataType::Int32, true)));
     let any_two = Signature::any(2, Volatility::Immutable);
     vec![
         Function::new(
@@ -110,9 +110,9 @@ fn lists(args: &ScalarFunctionArgs) -> Result<ListArray> {
 }
 
 /// Applies `bound` to the length of each non-empty array.
-fn bounds(args: &ScalarFunctionArgs, bound: fn(i64) -> i64) -> Result<ColumnarValue> {
-    let of_list = |list: Option<ArrayRef>| i64::try_from(list?.len()).ok().filter(|length| *length > 0).map(bound);
-    Ok(ColumnarValue::Array(Arc::new(lists(args)?.iter().map(of_list).collect::<Int64Array>())))
+fn bounds(args: &ScalarFunctionArgs, bound: fn(i32) -> i32) -> Result<ColumnarValue> {
+    let of_list = |list: Option<ArrayRef>| i32::try_from(list?.len()).ok().filter(|length| *length > 0).map(bound);
+    Ok(ColumnarValue::Array(Arc::new(lists(args)?.iter().map(of_list).collect::<Int32Array>())))
 }
 
 /// The subscripts of each array, from 1 to its length.

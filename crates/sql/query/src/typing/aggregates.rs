@@ -95,6 +95,7 @@ impl<'a> Calls<'a> {
             ("min" | "lag" | "lead" | "first_value" | "last_value" | "nth_value", _) if given.is_json() => {
                 return Ok(json::with_type(self.part(call, column), &given));
             }
+            ("ntile", _) => return Ok(cast(self.part(call, column), Int32)),
             ("sum", Some(Class::Integer | Class::Exact)) => return self.sum(&call, value, is_distinct, column),
             ("sum" | "avg", Some(Class::Real | Class::Double)) => {
                 // This gives the NaN that results from opposite infinities the sign of all other NaNs.
