@@ -31,6 +31,7 @@ use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, Join, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, TableScan, Union,
 };
 
+use crate::correlated_subqueries::is_correlated;
 use crate::subquery_order::Destination;
 use crate::walk_plan::transform_expr;
 use expressions::{comparable, key, order_keys};
@@ -159,7 +160,7 @@ impl Typing {
     fn join(&mut self, mut join: Join) -> Result<LogicalPlan> {
         join.left = self.input(join.left)?;
         let depth = self.outer.len();
-        if is_lateral(&join.right) {
+        if is_correlated(&join.right) {
             self.outer.push(Arc::clone(join.left.schema()));
         }
         join.right = self.input(join.right)?;
@@ -234,10 +235,6 @@ impl Typing {
         })?;
         Ok(typed.data)
     }
-}
-
-fn is_lateral(plan: &LogicalPlan) -> bool {
-    matches!(plan, LogicalPlan::Subquery(_)) || plan.inputs().into_iter().any(is_lateral)
 }
 
 /// Computes `values` under `names`.
