@@ -208,6 +208,7 @@ impl QueryContext {
     pub async fn physical(&self, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         crate::failing_constants::check(optimized, self.state.execution_props()).map_err(to_sql_error)?;
         let plan = crate::nested_keys::as_columns(optimized.clone()).map_err(to_sql_error)?.data;
+        let plan = crate::union_names::restore(plan).map_err(to_sql_error)?.data;
         let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SharedPlanner::default())]);
         let mut state = Cow::Borrowed(&*self.state);
         if subquery_order::has_implicit_order(&plan) {

@@ -41,6 +41,7 @@ mod subquery_order;
 mod time_casts;
 mod types;
 mod typing;
+mod union_names;
 mod volatility;
 mod walk_ast;
 mod walk_plan;
