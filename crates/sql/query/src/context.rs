@@ -268,6 +268,8 @@ fn session_state(settings: &QuerySettings, runtime: Arc<RuntimeEnv>) -> SessionS
     options.sql_parser.enable_subquery_sort_elimination = false;
     // The logical and the physical plan can derive different nullability for a CASE.
     options.execution.skip_physical_aggregate_schema_check = true;
+    // An interleaved union fails if a later rule changes how one branch is partitioned.
+    options.optimizer.prefer_existing_union = true;
     options.execution.time_zone = Some(settings.time_zone.clone());
     let mut rules = Analyzer::new().rules;
 
