@@ -104,6 +104,9 @@ fn from_arrow(error: &ArrowError) -> SqlError {
     match error {
         ArrowError::DivideByZero => SqlError::new("22012", "division by zero"),
         ArrowError::ArithmeticOverflow(message) => SqlError::new("22003", format!("value out of range: {message}")),
+        ArrowError::ComputeError(message) if message.contains("overflow on abs") => {
+            SqlError::new("22003", "integer out of range")
+        }
         ArrowError::CastError(message) | ArrowError::ParseError(message) => cast(&strip(message)),
         ArrowError::ExternalError(inner) => match inner.downcast_ref::<DataFusionError>() {
             Some(nested) => from_datafusion(nested),
