@@ -263,7 +263,7 @@ fn lateral_keys(plan: &LogicalPlan, join: &Join, elements: Elements) -> Result<O
         return Ok(None);
     }
     // Row numbers keep conditions from reaching a scan, so other unsorted rows get none.
-    let is_numbered = !of_right.is_empty() && (!of_left.is_empty() || elements == Elements::Numbered);
+    let is_numbered = !of_right.is_empty() && (!of_left.is_empty() || elements >= Elements::Numbered);
     let (left, of_left) = if is_numbered { without_ties(left, of_left, elements)? } else { (left, of_left) };
     let keys = [of_left, of_right].concat();
     let added = keys.iter().enumerate().map(|(at, key)| key.expr.clone().alias(format!("daybook_joined{at}")));

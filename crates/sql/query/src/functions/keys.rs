@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, BinaryArray, BooleanArray, IntervalMonthDayNanoArray, ListArray, StructArray,
+    Array, ArrayRef, AsArray, BinaryArray, BooleanArray, Int64Array, IntervalMonthDayNanoArray, ListArray, StructArray,
     UInt32Array, make_comparator,
 };
 use datafusion::arrow::compute::kernels::{numeric::add, zip::zip};
@@ -16,6 +16,7 @@ use datafusion::arrow::row::{RowConverter, SortField};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, Signature, SortExpr, Volatility, lit};
 use daybook_value::{NUMERIC, Numeric};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::number_casts::map_elements;
 use super::{Call, Function, Returns, json};
@@ -120,6 +121,24 @@ pub(super) fn sort_keys(values: &ArrayRef) -> Result<ArrayRef> {
     let field = SortField::new_with_options(kind, SortOptions { descending: false, nulls_first: false });
     let rows = RowConverter::new(vec![field])?.convert_columns(&[keys])?;
     Ok(Arc::new((0..values.len()).map(|row| values.is_valid(row).then(|| rows.row(row))).collect::<BinaryArray>()))
+}
+
+/// A `bigint` that depends only on the bytes of `values`, and is the same on all members.
+pub(crate) fn row_hash(mut values: Vec<Expr>) -> Expr {
+    // A row can have no columns.
+    values.push(lit(true));
+    call(
+        "daybook_row_hash",
+        values,
+        |_, _| Ok(Arc::new(Field::new("hash", DataType::Int64, false))),
+        |args, _| {
+            let columns = args.args.iter().map(|value| value.to_array(args.number_rows)).collect::<Result<Vec<_>>>()?;
+            let fields = columns.iter().map(|column| SortField::new(column.data_type().clone())).collect();
+            let rows = RowConverter::new(fields)?.convert_columns(&columns)?;
+            let hashes = rows.iter().map(|row| xxh3_64(row.as_ref()).cast_signed());
+            Ok(ColumnarValue::Array(Arc::new(Int64Array::from_iter_values(hashes))))
+        },
+    )
 }
 
 /// Returns `value`. The dataflow recognizes by this name that the result identifies a row if `key` does.

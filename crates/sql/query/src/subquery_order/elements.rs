@@ -7,10 +7,10 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{Column, DFSchema, Result};
 use datafusion::functions_window::expr_fn::row_number;
-use datafusion::logical_expr::{Expr, LogicalPlan, Sort, SortExpr, Unnest, Values, Window, lit};
+use datafusion::logical_expr::{Expr, ExprFunctionExt, LogicalPlan, Sort, SortExpr, Unnest, Values, Window, lit};
 
 use super::{before_projection, by_last_columns, columns, has_subquery, project, unused_names, with_keys};
-use crate::functions::positions;
+use crate::functions::{positions, row_hash};
 
 /// Which elements get their positions as sort keys.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,7 +20,7 @@ pub(super) enum Elements {
     OfOneRow,
     /// All that a query can have, for rows that then pass through a join or a sort. Rows without a position are numbered.
     Numbered,
-    /// All that a view can have. It cannot number rows, so the elements of rows that tie are interleaved.
+    /// All that a view can have. Its rows do not arrive in an order, so ties are sorted by a hash of their values.
     All,
 }
 
@@ -46,16 +46,24 @@ pub(super) fn with_positions(plan: &LogicalPlan, wanted: Elements) -> Result<Opt
     }
 }
 
-/// Adds a last column that numbers the rows of `plan` as they arrive, and a last key for it. A view stays as it is.
+/// Adds last columns in which no two rows of `plan` tie, and last keys for them. A query numbers the rows as they arrive. A view
+/// numbers only those with the same hash, because a change would otherwise renumber all later rows.
 pub(super) fn without_ties(
-    plan: LogicalPlan,
-    keys: Vec<SortExpr>,
+    mut plan: LogicalPlan,
+    mut keys: Vec<SortExpr>,
     wanted: Elements,
 ) -> Result<(LogicalPlan, Vec<SortExpr>)> {
+    let name = |plan: &LogicalPlan| unused_names("daybook_row", plan).next().unwrap_or_default();
+    let mut number = row_number();
     if wanted == Elements::All {
-        return Ok((plan, keys));
+        let mut values = columns(&plan);
+        values.push(row_hash(values.clone()).alias(name(&plan)));
+        let (hashed, hash) = by_last_column(project(plan, values)?);
+        number = number.partition_by(hash.iter().map(|key| key.expr.clone()).collect()).build()?;
+        keys.extend(hash);
+        plan = hashed;
     }
-    let number = row_number().alias(unused_names("daybook_row", &plan).next().unwrap_or_default());
+    let number = number.alias(name(&plan));
     let (numbered, last) = by_last_column(LogicalPlan::Window(Window::try_new(vec![number], Arc::new(plan))?));
     Ok((numbered, [keys, last].concat()))
 }

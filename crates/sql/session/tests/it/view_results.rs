@@ -43,6 +43,14 @@ async fn views_store_the_rows_of_postgres() {
         ("SELECT ARRAY(SELECT unnest(ARRAY[9, id]) FROM (SELECT id FROM z ORDER BY id DESC) s)", "[9, 3, 9, 2, 9, 1]"),
         ("SELECT id, unnest(ARRAY[9, 1, 5]) FROM z ORDER BY id DESC LIMIT 4", "2|9; 3|1; 3|5; 3|9"),
         ("SELECT id, count(*) OVER () FROM (SELECT id FROM z ORDER BY id DESC) s LIMIT 1", "3|3"),
+        // The elements of a row stay together if rows tie, are unsorted or are equal.
+        ("SELECT id * 0 AS a, unnest(ARRAY[9, 1]) FROM z ORDER BY a LIMIT 2", "0|1; 0|9"),
+        ("SELECT array_agg(e) FROM z, unnest(ARRAY[9, id * 0]) e", "[9, 0, 9, 0, 9, 0]"),
+        ("SELECT array_agg(e) FROM (SELECT unnest(ARRAY[9, 1]) AS e FROM (SELECT FROM z) s) u", "[9, 1, 9, 1, 9, 1]"),
+        (
+            "SELECT array_agg(e) FROM (SELECT id, x::char(2), id / 3.0 AS n FROM z) s, unnest(ARRAY[9, id * 0]) e",
+            "[9, 0, 9, 0, 9, 0]",
+        ),
         ("SELECT * FROM (VALUES (3), (1), (2)) v LIMIT 1", "3"),
         ("SELECT max(x) FROM z UNION ALL SELECT 'default' LIMIT 1", "r"),
         ("SELECT ARRAY(SELECT 7 UNION ALL (SELECT id FROM z ORDER BY id DESC) UNION ALL SELECT 5)", "[7, 3, 2, 1, 5]"),
