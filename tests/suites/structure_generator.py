@@ -87,10 +87,11 @@ class StructureGenerator(Generator):
     def series(self, scope):
         """A subquery with one column and a defined order. It can have enough rows for a sort to change the order of ties."""
         source, inner = self.rows(scope, 0)
-        distinct, last = f"(SELECT DISTINCT {self.number(inner)} {source} ORDER BY 1{self.direction()}) x0(a)", self.pick([3, 40])
-        return self.pick([f"(SELECT * FROM generate_series({last}, 0, -1) x0)", f"(SELECT unnest(ARRAY[7, a, 1]) FROM {distinct})",
-                          f"(SELECT (a + count(*) OVER ())::int FROM {distinct})", f"(SELECT b FROM {distinct}, generate_series(2, a % 3, -1) y0(b))",
-                          f"(SELECT b FROM (SELECT a, unnest(ARRAY[7, a, 1]) AS b FROM {distinct} ORDER BY a{self.direction()}) y0)",
+        rows = f"(SELECT {self.pick(['', 'DISTINCT '])}{self.number(inner)} {source} ORDER BY 1{self.direction()}) x0(a)"
+        last = self.pick([3, 40])
+        return self.pick([f"(SELECT * FROM generate_series({last}, 0, -1) x0)", f"(SELECT unnest(ARRAY[7, a, 1]) FROM {rows})",
+                          f"(SELECT (a + count(*) OVER ())::int FROM {rows})", f"(SELECT b FROM {rows}, generate_series(2, a % 3, -1) y0(b))",
+                          f"(SELECT b FROM (SELECT a, unnest(ARRAY[7, a, 1]) AS b FROM {rows} ORDER BY a{self.direction()}) y0)",
                           f"(SELECT b FROM generate_series(9, 1, -1) x0(a), generate_series(a, a + {last // 10}) y0(b))"])
 
     def branch(self, scope, value):
