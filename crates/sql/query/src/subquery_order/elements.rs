@@ -10,6 +10,7 @@ use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::{Expr, ExprFunctionExt, LogicalPlan, Sort, SortExpr, Unnest, Values, Window, lit};
 
 use super::{before_projection, by_last_columns, columns, has_subquery, project, unused_names, with_keys};
+use crate::dependencies::is_planner_column;
 use crate::functions::{positions, row_hash};
 
 /// Which elements get their positions as sort keys.
@@ -57,6 +58,7 @@ pub(super) fn without_ties(
     let mut number = row_number();
     if wanted == Elements::All {
         let mut values = columns(&plan);
+        values.retain(|column| !is_planner_column(column));
         values.push(row_hash(values.clone()).alias(name(&plan)));
         let (hashed, hash) = by_last_column(project(plan, values)?);
         number = number.partition_by(hash.iter().map(|key| key.expr.clone()).collect()).build()?;

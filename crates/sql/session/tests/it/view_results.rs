@@ -51,6 +51,8 @@ async fn views_store_the_rows_of_postgres() {
             "SELECT array_agg(e) FROM (SELECT id, x::char(2), id / 3.0 AS n FROM z) s, unnest(ARRAY[9, id * 0]) e",
             "[9, 0, 9, 0, 9, 0]",
         ),
+        ("SELECT ARRAY(SELECT unnest(ARRAY[9, 1]) FROM z GROUP BY id)", "[9, 1, 9, 1, 9, 1]"),
+        ("SELECT ARRAY(SELECT unnest(ARRAY[9, 1]) FROM z GROUP BY ROLLUP (id > 0))", "[9, 1, 9, 1]"),
         ("SELECT * FROM (VALUES (3), (1), (2)) v LIMIT 1", "3"),
         ("SELECT max(x) FROM z UNION ALL SELECT 'default' LIMIT 1", "r"),
         ("SELECT ARRAY(SELECT 7 UNION ALL (SELECT id FROM z ORDER BY id DESC) UNION ALL SELECT 5)", "[7, 3, 2, 1, 5]"),
