@@ -25,6 +25,7 @@ mod in_subqueries;
 mod late_projections;
 mod names;
 mod nested_keys;
+mod nested_loops;
 mod node_rule;
 mod operator_chains;
 mod operators;

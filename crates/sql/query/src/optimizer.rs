@@ -80,6 +80,7 @@ pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Syn
     rules.insert(after_joins, Arc::new(crate::barriers::AddBarriers));
     rules.insert(after_joins, Arc::new(crate::sorted_limits::LimitsBelowProjections));
     rules.push(Arc::new(crate::range_frames::WaitForNullPeers));
+    rules.push(Arc::new(crate::nested_loops::NestedLoopsInMemory));
     rules.into_iter().map(crate::late_projections::restrict).collect()
 }
 

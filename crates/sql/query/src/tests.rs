@@ -6,6 +6,7 @@ mod correlated;
 mod errors;
 mod functions;
 mod keys;
+mod memory;
 mod planning;
 mod queries;
 mod scopes;
