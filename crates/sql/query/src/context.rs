@@ -25,7 +25,8 @@ use crate::time_casts::TimeCasts;
 use crate::types::PostgresTypes;
 use crate::{
     Names, QuerySettings, SqlError, aggregates, ast, correlated_subqueries, except_intersect, function_scans,
-    functions, in_subqueries, operators, optimizer, rewrite, shared_rows, to_sql_error, typing, volatility,
+    functions, grouped_subqueries, in_subqueries, operators, optimizer, rewrite, shared_rows, to_sql_error, typing,
+    volatility,
 };
 
 /// Functions and types that a context has besides its own.
@@ -149,10 +150,14 @@ impl QueryContext {
         if matches!(destination, Destination::OuterQuery) {
             return Ok(plan);
         }
+        // This sees the sorts that are removed next. Its error waits for those of typing, which explain aggregates of outer columns.
+        let grouping =
+            if matches!(destination, Destination::Client) { grouped_subqueries::check(&plan) } else { Ok(()) };
         subquery_order::preserve(plan, destination)
             .and_then(in_subqueries::respect_nulls)
             .and_then(except_intersect::count_equal_rows)
             .and_then(|plan| typing::assign(plan, destination))
+            .and_then(|plan| grouping.map(|()| plan))
             .and_then(function_scans::distinguish)
             .and_then(|plan| shared_rows::mark(plan, destination))
             .and_then(correlated_subqueries::join_subqueries)
@@ -180,6 +185,7 @@ impl QueryContext {
         let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
         planner
             .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
+            .and_then(grouped_subqueries::read_grouped_operands)
             .map_err(to_sql_error)
     }
 

@@ -27,7 +27,7 @@ use datafusion::logical_expr::{
 };
 
 use free_columns::free_columns;
-pub(crate) use free_columns::in_subqueries;
+pub(crate) use free_columns::{in_subqueries, subquery_mut};
 use outer::{Outer, Rows, conditions, key};
 use pull_up::{is_for_datafusion, is_plain, is_simple};
 

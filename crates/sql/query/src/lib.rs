@@ -20,6 +20,7 @@ mod failing_constants;
 mod filter_constants;
 mod function_scans;
 mod functions;
+mod grouped_subqueries;
 mod guarded_calls;
 mod in_subqueries;
 mod late_projections;

@@ -38,7 +38,7 @@ pub use parameters::cast_parameters;
 pub(crate) use result_names::without_marks;
 pub use result_names::{column_names, output_name};
 pub(crate) use scopes::resolve_names;
-pub(crate) use subqueries::OPTIONAL;
+pub(crate) use subqueries::{IN_RELATION, OPTIONAL};
 
 /// `may_repeat` allows a column to have the same name as one expanded from a wildcard whose columns are not known yet.
 pub(crate) fn rewrite(query: &mut Query, may_repeat: bool, destination: Destination) -> Result<(), SqlError> {

@@ -66,7 +66,7 @@ fn subquery(value: &Expr) -> Option<&Subquery> {
     }
 }
 
-pub(super) fn subquery_mut(value: &mut Expr) -> Option<&mut Subquery> {
+pub(crate) fn subquery_mut(value: &mut Expr) -> Option<&mut Subquery> {
     match value {
         Expr::ScalarSubquery(subquery)
         | Expr::Exists(Exists { subquery, .. })

@@ -11,6 +11,8 @@ use crate::walk_ast::visit_own_expressions;
 
 /// The function that wraps each scalar subquery.
 pub(crate) const OPTIONAL: &str = "daybook_optional";
+/// The name of the subquery of `IN`, `ANY` or `ALL` inside the one that compares its rows with the left operand.
+pub(crate) const IN_RELATION: &str = "daybook_in";
 
 /// The subquery of ANY or ALL is not scalar, so it must not be wrapped.
 pub(super) fn unwrap_set_subquery(expr: &mut Expr) {
@@ -41,17 +43,17 @@ pub(super) fn row_in(expr: &mut Expr) {
     let Expr::InSubquery { expr: row, subquery, negated: false } = &*expr else { return };
     let Some(items) = rows::columns(row) else { return };
     let (names, equal) = row_equality(&items);
-    let select = format!("SELECT 1 FROM ({subquery}) AS daybook_in ({names}) WHERE {equal}");
+    let select = format!("SELECT 1 FROM ({subquery}) AS {IN_RELATION} ({names}) WHERE {equal}");
     // Parse the generated text. If that fails, the planner reports the unsupported expression.
     if let Ok(query) = parse_query(&select) {
         *expr = Expr::Exists { subquery: Box::new(query), negated: false };
     }
 }
 
-/// The column list of the relation `daybook_in`, and the condition that its row equals `items`.
+/// The column list of [`IN_RELATION`], and the condition that its row equals `items`.
 fn row_equality(items: &[Expr]) -> (String, String) {
     let names = (0..items.len()).map(|at| format!("daybook_item{at}")).collect::<Vec<_>>();
-    let equal = names.iter().zip(items).map(|(name, item)| format!("daybook_in.{name} = {item}"));
+    let equal = names.iter().zip(items).map(|(name, item)| format!("{IN_RELATION}.{name} = {item}"));
     (names.join(", "), equal.collect::<Vec<_>>().join(" AND "))
 }
 
@@ -90,14 +92,15 @@ fn as_value(expr: &mut Expr) {
             // The column name cannot conflict with a name in `expr`.
             let (names, equal) = match rows::columns(expr) {
                 Some(items) => row_equality(&items),
-                None => ("daybook_item".to_owned(), format!("daybook_in.daybook_item = ({expr})")),
+                None => ("daybook_item".to_owned(), format!("{IN_RELATION}.daybook_item = ({expr})")),
             };
             let Some(query) = any_row(subquery, &names, &equal) else { return };
             (query, *negated)
         }
         Expr::AnyOp { left, compare_op, right, .. } | Expr::AllOp { left, compare_op, right } => {
             let Expr::Subquery(subquery) = &**right else { return };
-            let test = format!("{}(({left}) {compare_op} daybook_in.daybook_item)", if is_all { "NOT " } else { "" });
+            let test =
+                format!("{}(({left}) {compare_op} {IN_RELATION}.daybook_item)", if is_all { "NOT " } else { "" });
             let Some(query) = any_row(subquery, "daybook_item", &test) else { return };
             (query, is_all)
         }
@@ -115,7 +118,7 @@ fn as_value(expr: &mut Expr) {
 /// A query for the OR of `test` over all rows. If its text cannot be parsed, the planner reports the original expression.
 fn any_row(subquery: &Query, names: &str, test: &str) -> Option<Query> {
     let value = format!("CASE WHEN bool_or({test}) THEN true WHEN count({test}) < count(*) THEN NULL ELSE false END");
-    parse_query(&format!("SELECT {value} FROM ({subquery}) AS daybook_in ({names})")).ok()
+    parse_query(&format!("SELECT {value} FROM ({subquery}) AS {IN_RELATION} ({names})")).ok()
 }
 
 /// Rewrites `EXISTS (… OFFSET n)` as a count, because the join for EXISTS ignores the offset.

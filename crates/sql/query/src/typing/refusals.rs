@@ -14,9 +14,7 @@ use super::columns;
 use super::json::is_open;
 use super::numbers::{digits, type_of};
 use crate::constants::is_comparison;
-use crate::correlated_subqueries::in_subqueries;
 use crate::functions::{Type, check_texts, failure};
-use crate::rewrite::output_name;
 
 /// The first argument of these is a string.
 const OF_TEXT: &[&str] = &[
@@ -57,7 +55,6 @@ const SEARCHING: &[&str] = &[
 /// Checks a node whose expressions have their final types.
 pub(super) fn node(node: &LogicalPlan, schema: &DFSchema) -> Result<()> {
     node.apply_expressions(|value| whole_subscript(value, schema))?;
-    node.apply_expressions(|value| grouped_in_subqueries(value, node))?;
     match node {
         LogicalPlan::Sort(sort) => keys(sorted(&sort.expr), schema),
         LogicalPlan::Aggregate(aggregate) => keys(&aggregate.group_expr, schema),
@@ -68,29 +65,6 @@ pub(super) fn node(node: &LogicalPlan, schema: &DFSchema) -> Result<()> {
         LogicalPlan::Unnest(own) => unnest(own),
         _ => Ok(()),
     }
-}
-
-/// Above an aggregate, a subquery can read only the grouped columns. The planner checks only the columns outside subqueries.
-fn grouped_in_subqueries(value: &Expr, node: &LogicalPlan) -> Result<TreeNodeRecursion> {
-    for column in in_subqueries(value) {
-        let mut below = node;
-        while let [input] = below.inputs()[..]
-            && !input.schema().has_column(&column)
-        {
-            match input {
-                LogicalPlan::Aggregate(own) if own.input.schema().has_column(&column) => {
-                    let name = output_name(&column.name);
-                    let message = format!(
-                        "subquery uses ungrouped column \"{name}\"; add it to GROUP BY, or use it in an aggregate function"
-                    );
-                    return Err(failure("42803", message));
-                }
-                LogicalPlan::Aggregate(_) | LogicalPlan::SubqueryAlias(_) => break,
-                _ => below = input,
-            }
-        }
-    }
-    Ok(TreeNodeRecursion::Continue)
 }
 
 /// Checks an expression whose operands have their final types, and have not been converted yet.
