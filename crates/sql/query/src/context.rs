@@ -225,7 +225,7 @@ impl QueryContext {
 
     /// Returns the unoptimized plan of a SELECT whose result depends only on its inputs. Refuses, by name, functions
     /// that depend on time, randomness or the session. Also refuses duplicate column names. Pass the optimized plan to
-    /// [`crate::without_sharing`].
+    /// [`finish_view_plan`].
     pub fn maintainable(&self, select: &str) -> Result<LogicalPlan, SqlError> {
         let plan = self.plan_for(Destination::MaterializedView, &ast::parse_query(select)?, &[]);
         let plan = plan.map_err(|error| error.located_in(select))?;
@@ -238,6 +238,11 @@ impl QueryContext {
     pub fn is_immutable(&self, plan: &LogicalPlan) -> bool {
         volatility::refuse(plan).is_ok()
     }
+}
+
+/// Completes the plan of a view after it has been optimized, so that it has only nodes that a dataflow can compute.
+pub fn finish_view_plan(optimized: LogicalPlan) -> datafusion::common::Result<LogicalPlan> {
+    shared_rows::without_sharing(optimized).and_then(subquery_order::replace_placeholders)
 }
 
 /// The successive attempts to give the planner the unique names that it requires.

@@ -31,12 +31,6 @@ pub(crate) fn is_extra_key(key: &Expr) -> bool {
     *key == lit(EXTRA_KEY)
 }
 
-/// Whether only the planner's aggregate has this column, and the final one does not.
-pub(crate) fn is_planner_column(column: &Expr) -> bool {
-    let name = column.qualified_name().1;
-    name == Aggregate::INTERNAL_GROUPING_ID || name == lit(EXTRA_KEY).qualified_name().1
-}
-
 struct ExtraKeys;
 
 impl Pass for ExtraKeys {

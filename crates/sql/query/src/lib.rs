@@ -53,7 +53,7 @@ mod tests;
 
 pub use as_of::{AsOf, cut_as_of};
 pub use ast::{parse_query, parse_statement};
-pub use context::{Extras, QueryContext};
+pub use context::{Extras, QueryContext, finish_view_plan};
 pub use create_view::CreateView;
 pub use daybook_text::SqlError;
 pub use functions::{VERSION, bytea_of_text};
@@ -62,7 +62,6 @@ pub use operator_chains::STACK_BYTES;
 pub use revisions::revised_functions;
 pub use rewrite::{cast_parameters, column_names, output_name};
 pub use settings::QuerySettings;
-pub use shared_rows::without_sharing;
 pub use sqlstate::to_sql_error;
 pub use types::{PG_TYPE_KEY, jsonb_field, uuid_field};
 pub use walk_ast::visit_expressions;

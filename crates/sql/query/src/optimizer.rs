@@ -21,6 +21,7 @@ use crate::filter_constants::NormalizedFirst;
 use crate::guarded_calls::GUARDED_CALLS;
 use crate::node_rule::{NodeRule, rewrite_matching};
 use crate::provider::external;
+use crate::subquery_order::PastPlaceholders;
 use crate::typing::has_node;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
@@ -33,9 +34,10 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
             "extract_equijoin_predicate" => rules.push(Arc::new(Restricted { rule, skips: joins_nulls })),
             "eliminate_limit" => rules.push(Arc::new(Restricted { rule, skips: is_barrier })),
             "eliminate_group_by_constant" => rules.push(Arc::new(Restricted { rule, skips: repeats_a_key_name })),
-            "push_down_filter" => {
-                rules.push(Arc::new(Restricted { rule: Arc::new(NormalizedFirst(rule)), skips: must_stay_above }))
-            }
+            "push_down_filter" => rules.push(Arc::new(Restricted {
+                rule: Arc::new(PastPlaceholders(NormalizedFirst(rule))),
+                skips: must_stay_above,
+            })),
             "common_sub_expression_eliminate" => {
                 rules.push(Arc::new(Restricted { rule, skips: has_dependent_window_calls }))
             }

@@ -22,7 +22,9 @@ use datafusion::logical_expr::{
 pub(crate) use execution::SharedPlanner;
 
 use crate::correlated_subqueries::is_correlated;
-use crate::subquery_order::{Destination, ORDERED_AGGREGATES, POSITIONAL_FUNCTIONS, columns, has_subquery};
+use crate::subquery_order::{
+    Destination, ORDERED_AGGREGATES, POSITIONAL_FUNCTIONS, columns, has_subquery, is_placeholder,
+};
 use crate::typing::has_node;
 use crate::walk_plan::{transform_plan, visit_plan_expressions};
 
@@ -99,8 +101,8 @@ pub(crate) fn unmark_single(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(named.data)
 }
 
-/// Removes the marks that keep the copies of a node equal. Call this after the plan of a view has been optimized.
-pub fn without_sharing(plan: LogicalPlan) -> Result<LogicalPlan> {
+/// Removes the marks that keep the copies of a node equal.
+pub(crate) fn without_sharing(plan: LogicalPlan) -> Result<LogicalPlan> {
     unmark(plan, &|_| true)
 }
 
@@ -171,14 +173,17 @@ fn has_correlated_choice(node: &LogicalPlan, destination: Destination) -> Result
 
 /// Whether `node` is a window or an aggregate whose values can depend on the order of its input.
 fn has_unordered_calls(node: &LogicalPlan, destination: Destination) -> bool {
-    // A view adds floating-point numbers exactly, and sorts the values of an aggregate.
+    // A view adds floating-point numbers exactly, and sorts the values of an aggregate. Only a placeholder leaves it a choice.
     let is_query = !matches!(destination, Destination::MaterializedView);
     let rounds = |calls: &[Expr]| {
         is_query && node.schema().fields().iter().rev().take(calls.len()).any(|field| field.data_type().is_floating())
     };
     match node {
         LogicalPlan::Window(own) => own.window_expr.iter().any(depends_on_order) || rounds(&own.window_expr),
-        LogicalPlan::Aggregate(own) => is_query && own.aggr_expr.iter().any(depends_on_order) || rounds(&own.aggr_expr),
+        LogicalPlan::Aggregate(own) => {
+            own.aggr_expr.iter().any(depends_on_order) && (is_query || has_node(node, is_placeholder))
+                || rounds(&own.aggr_expr)
+        }
         _ => false,
     }
 }

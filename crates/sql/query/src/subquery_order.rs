@@ -7,6 +7,7 @@
 mod append;
 mod branches;
 mod elements;
+mod row_identity;
 
 use std::sync::Arc;
 
@@ -20,6 +21,7 @@ use datafusion::logical_expr::{
 pub(crate) use append::AppendBranches;
 use branches::with_branch_keys;
 use elements::{Elements, with_positions, without_ties};
+pub(crate) use row_identity::{PastPlaceholders, is_placeholder, replace_placeholders};
 
 use crate::correlated_subqueries::is_correlated;
 use crate::shared_rows::depends_on_order;

@@ -45,7 +45,7 @@ impl Compiled {
         let names = Arc::new(DefinedNames::new(definitions));
         let context = QueryContext::new(Arc::clone(&names) as Arc<dyn daybook_query::Names>);
         let plan = optimize_for_maintenance(context.maintainable(select)?, context.state()).map_err(refused)?;
-        let plan = daybook_query::without_sharing(plan).map_err(daybook_query::to_sql_error)?;
+        let plan = daybook_query::finish_view_plan(plan).map_err(daybook_query::to_sql_error)?;
         let (uses, inputs) = (names.used(), names.relations().into_values().collect());
         Ok(Self { plan, context, inputs, uses })
     }

@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, BinaryArray, BooleanArray, Int64Array, IntervalMonthDayNanoArray, ListArray, StructArray,
-    UInt32Array, make_comparator,
+    Array, ArrayRef, AsArray, BinaryArray, BooleanArray, IntervalMonthDayNanoArray, ListArray, StructArray,
+    UInt32Array, UInt64Array, make_comparator,
 };
 use datafusion::arrow::compute::kernels::{numeric::add, zip::zip};
 use datafusion::arrow::compute::{SortOptions, cast, nullif, take};
@@ -123,20 +123,20 @@ pub(super) fn sort_keys(values: &ArrayRef) -> Result<ArrayRef> {
     Ok(Arc::new((0..values.len()).map(|row| values.is_valid(row).then(|| rows.row(row))).collect::<BinaryArray>()))
 }
 
-/// A `bigint` that depends only on the bytes of `values`, and is the same on all members.
+/// A number in the range of `bigint` that depends only on the bytes of `values`, and is the same on all members.
 pub(crate) fn row_hash(mut values: Vec<Expr>) -> Expr {
     // A row can have no columns.
     values.push(lit(true));
     call(
         "daybook_row_hash",
         values,
-        |_, _| Ok(Arc::new(Field::new("hash", DataType::Int64, false))),
+        |_, _| Ok(Arc::new(Field::new("hash", DataType::UInt64, false))),
         |args, _| {
             let columns = args.args.iter().map(|value| value.to_array(args.number_rows)).collect::<Result<Vec<_>>>()?;
             let fields = columns.iter().map(|column| SortField::new(column.data_type().clone())).collect();
             let rows = RowConverter::new(fields)?.convert_columns(&columns)?;
-            let hashes = rows.iter().map(|row| xxh3_64(row.as_ref()).cast_signed());
-            Ok(ColumnarValue::Array(Arc::new(Int64Array::from_iter_values(hashes))))
+            let hashes = rows.iter().map(|row| xxh3_64(row.as_ref()) >> 1);
+            Ok(ColumnarValue::Array(Arc::new(UInt64Array::from_iter_values(hashes))))
         },
     )
 }

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{Column, DFSchema, Result};
 use datafusion::functions_window::expr_fn::row_number;
-use datafusion::logical_expr::{Expr, ExprFunctionExt, LogicalPlan, Sort, SortExpr, Unnest, Values, Window, lit};
+use datafusion::logical_expr::{Expr, LogicalPlan, Sort, SortExpr, Unnest, Values, Window, lit};
 
+use super::row_identity::with_placeholder;
 use super::{before_projection, by_last_columns, columns, has_subquery, project, unused_names, with_keys};
-use crate::dependencies::is_planner_column;
-use crate::functions::{positions, row_hash};
+use crate::functions::positions;
 
 /// Which elements get their positions as sort keys.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,27 +47,19 @@ pub(super) fn with_positions(plan: &LogicalPlan, wanted: Elements) -> Result<Opt
     }
 }
 
-/// Adds last columns in which no two rows of `plan` tie, and last keys for them. A query numbers the rows as they arrive. A view
-/// numbers only those with the same hash, because a change would otherwise renumber all later rows.
+/// Adds last columns in which no two rows of `plan` tie, and last keys for them. A query numbers the rows as they arrive.
 pub(super) fn without_ties(
-    mut plan: LogicalPlan,
-    mut keys: Vec<SortExpr>,
+    plan: LogicalPlan,
+    keys: Vec<SortExpr>,
     wanted: Elements,
 ) -> Result<(LogicalPlan, Vec<SortExpr>)> {
-    let name = |plan: &LogicalPlan| unused_names("daybook_row", plan).next().unwrap_or_default();
-    let mut number = row_number();
-    if wanted == Elements::All {
-        let mut values = columns(&plan);
-        values.retain(|column| !is_planner_column(column));
-        values.push(row_hash(values.clone()).alias(name(&plan)));
-        let (hashed, hash) = by_last_column(project(plan, values)?);
-        number = number.partition_by(hash.iter().map(|key| key.expr.clone()).collect()).build()?;
-        keys.extend(hash);
-        plan = hashed;
-    }
-    let number = number.alias(name(&plan));
-    let (numbered, last) = by_last_column(LogicalPlan::Window(Window::try_new(vec![number], Arc::new(plan))?));
-    Ok((numbered, [keys, last].concat()))
+    let (plan, last) = if wanted == Elements::All {
+        with_placeholder(plan)?
+    } else {
+        let number = row_number().alias(unused_names("daybook_row", &plan).next().unwrap_or_default());
+        by_last_column(LogicalPlan::Window(Window::try_new(vec![number], Arc::new(plan))?))
+    };
+    Ok((plan, [keys, last].concat()))
 }
 
 /// Whether PostgreSQL sorts first and then calls the set-returning functions of the select list, as it does if no key needs them.

@@ -20,7 +20,6 @@ use crate::functions::{chosen_by_key, comparison_key, failure, has_key, numeric_
 
 /// These return or write their arguments, whatever the type. So do the functions for JSON.
 const ANY_TYPE: &[&str] = &[
-    "daybook_row_hash",
     "array_fill",
     "daybook_labeled",
     "daybook_optional",

@@ -37,7 +37,7 @@ impl Selection {
         });
         let view = views.pop()??;
         let plan = optimize_for_maintenance(plan.ok()?.data, context.state()).ok()?;
-        let plan = daybook_query::without_sharing(plan).ok()?;
+        let plan = daybook_query::finish_view_plan(plan).ok()?;
         let source = |scan: &TableScan| {
             (view_of(scan)?.name() == view.name()).then_some(Source {
                 id: SourceId(0),

@@ -53,6 +53,21 @@ async fn views_store_the_rows_of_postgres() {
         ),
         ("SELECT ARRAY(SELECT unnest(ARRAY[9, 1]) FROM z GROUP BY id)", "[9, 1, 9, 1, 9, 1]"),
         ("SELECT ARRAY(SELECT unnest(ARRAY[9, 1]) FROM z GROUP BY ROLLUP (id > 0))", "[9, 1, 9, 1]"),
+        // The order of such rows needs no column that is unused, and no row that WHERE excludes.
+        (
+            "SELECT array_agg(e) FROM (SELECT id, 1 / (id - 1) AS n FROM z) s, unnest(ARRAY[9, id * 0]) e",
+            "[9, 0, 9, 0, 9, 0]",
+        ),
+        (
+            "SELECT array_agg(e + n) FROM (SELECT id, 1 / (id - 1) * 0 AS n FROM z) s, unnest(ARRAY[9, id * 0]) e WHERE id <> 1",
+            "[9, 0, 9, 0]",
+        ),
+        // Two copies have the same order, although they need different columns.
+        (
+            "WITH w AS (SELECT array_agg(e) AS l, max(z) AS top FROM (SELECT k, k::text AS z FROM m) s, unnest(ARRAY[9, k]) e) \
+             SELECT a.top, a.l = b.l FROM w a, w b",
+            "4|true",
+        ),
         ("SELECT * FROM (VALUES (3), (1), (2)) v LIMIT 1", "3"),
         ("SELECT max(x) FROM z UNION ALL SELECT 'default' LIMIT 1", "r"),
         ("SELECT ARRAY(SELECT 7 UNION ALL (SELECT id FROM z ORDER BY id DESC) UNION ALL SELECT 5)", "[7, 3, 2, 1, 5]"),
