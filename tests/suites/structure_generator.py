@@ -166,7 +166,8 @@ class StructureGenerator(Generator):
             level = both
         if count and not has_comma and self.chance(0.03):
             alias = self.pick(RELATIONS)
-            return f"({text}) {alias}", Level([(alias, level.star)], level.star)
+            # PostgreSQL gets a full join as a subquery. See `for_postgres`.
+            return f"({'/* full */ ' * ('FULL' in text)}{text}) {alias}", Level([(alias, level.star)], level.star)
         return text, level
 
     def rows(self, scope, depth):
