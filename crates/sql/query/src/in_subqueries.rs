@@ -5,12 +5,17 @@
 
 use std::sync::Arc;
 
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, JoinType, Result};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison, SetQuantifier};
-use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator};
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator, Subquery,
+};
 
 use crate::correlated_subqueries::is_correlated;
+use crate::functions::optional;
+use crate::node_rule::{NodeRule, rewrite_matching};
+use crate::subquery_order::columns;
 use crate::walk_plan::{transform_expr, transform_plan};
 
 pub(crate) fn respect_nulls(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -68,10 +73,47 @@ fn is_nullable(test: &InSubquery, schema: &DFSchema) -> bool {
         || test.subquery.subquery.schema().fields().iter().any(|field| field.is_nullable())
 }
 
-fn as_any(InSubquery { expr, mut subquery, negated }: InSubquery) -> Result<Expr> {
+fn as_any(InSubquery { expr, subquery, negated }: InSubquery) -> Result<Expr> {
     // Both sides may read the same table.
-    let item = subquery.subquery.schema().columns().into_iter().map(|item| Expr::Column(item).alias("daybook_item"));
-    subquery.subquery = Arc::new(LogicalPlanBuilder::from(subquery.subquery).project(item)?.build()?);
+    let subquery = with_item(subquery, |item| item)?;
     let any = Expr::SetComparison(SetComparison::new(expr, subquery, Operator::Eq, SetQuantifier::Any));
     Ok(if negated { Expr::Not(Box::new(any)) } else { any })
 }
+
+/// Gives the column of `own` another value, and a name that no table has.
+fn with_item(own: Subquery, value: fn(Expr) -> Expr) -> Result<Subquery> {
+    let item = columns(&own.subquery).into_iter().map(|item| value(item).alias("daybook_item"));
+    Ok(Subquery { subquery: Arc::new(LogicalPlanBuilder::from(own.subquery).project(item)?.build()?), ..own })
+}
+
+/// DataFusion's join for NOT IN looks for NULLs only if it reads a nullable column. If only the operand is nullable, as `nullif(id, 1)`
+/// is, this makes the column of the subquery nullable. Must run directly before the join is built.
+pub(crate) const NULLABLE_OPERANDS: NodeRule = NodeRule("nullable_operands", |node| {
+    let LogicalPlan::Filter(filter) = &node else { return Ok(Transformed::no(node)) };
+    let schema = Arc::clone(filter.input.schema());
+    let is_overlooked = |test: &InSubquery| {
+        let of_operand =
+            test.expr.column_refs().into_iter().filter_map(|column| schema.qualified_field_from_column(column).ok());
+        let mut fields = of_operand.map(|(_, field)| field).chain(test.subquery.subquery.schema().fields());
+        test.negated && fields.all(|field| !field.is_nullable()) && is_nullable(test, &schema)
+    };
+    rewrite_matching(node, &|part| matches!(part, Expr::InSubquery(test) if is_overlooked(test)), &|value| {
+        value.transform_down(|part| match part {
+            Expr::InSubquery(mut test) if is_overlooked(&test) => {
+                test.subquery = with_item(test.subquery, |item| optional().call(vec![item]))?;
+                Ok(Transformed::yes(Expr::InSubquery(test)))
+            }
+            part => Ok(Transformed::no(part)),
+        })
+    })
+});
+
+/// That join also looks for NULLs only in its key. It has none if the operand was simplified to a constant, so this lets its
+/// condition match NULLs. Must run directly after the keys are extracted.
+pub(crate) const NOT_IN_WITHOUT_KEY: NodeRule = NodeRule("not_in_without_key", |node| match node {
+    LogicalPlan::Join(join) if join.null_aware && join.on.is_empty() => {
+        let filter = join.filter.map(Expr::is_not_false);
+        Ok(Transformed::yes(LogicalPlan::Join(Join { filter, null_aware: false, ..join })))
+    }
+    node => Ok(Transformed::no(node)),
+});

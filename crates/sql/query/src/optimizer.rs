@@ -19,6 +19,7 @@ use crate::computed_lists::COMPUTED_LISTS;
 use crate::dependencies::{DISTINCT_AS_AGGREGATE, WholeKeysOnly};
 use crate::filter_constants::NormalizedFirst;
 use crate::guarded_calls::GUARDED_CALLS;
+use crate::in_subqueries::{NOT_IN_WITHOUT_KEY, NULLABLE_OPERANDS};
 use crate::node_rule::{NodeRule, rewrite_matching};
 use crate::provider::external;
 use crate::subquery_order::PastPlaceholders;
@@ -31,7 +32,11 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
     for rule in Optimizer::new().rules {
         match rule.name() {
             "eliminate_cross_join" => rules.push(Arc::new(Restricted { rule, skips: has_inner_join_of_nulls })),
-            "extract_equijoin_predicate" => rules.push(Arc::new(Restricted { rule, skips: joins_nulls })),
+            "decorrelate_predicate_subquery" => rules.extend([Arc::new(NULLABLE_OPERANDS) as Rule, rule]),
+            "extract_equijoin_predicate" => {
+                rules.push(Arc::new(Restricted { rule, skips: joins_nulls }));
+                rules.push(Arc::new(NOT_IN_WITHOUT_KEY));
+            }
             "eliminate_limit" => rules.push(Arc::new(Restricted { rule, skips: is_barrier })),
             "eliminate_group_by_constant" => rules.push(Arc::new(Restricted { rule, skips: repeats_a_key_name })),
             "push_down_filter" => rules.push(Arc::new(Restricted {

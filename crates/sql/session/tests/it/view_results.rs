@@ -26,6 +26,11 @@ async fn views_store_the_rows_of_postgres() {
         ("SELECT id FROM z WHERE id > 1 AND ln(id - 1) > 0.5", "3"),
         ("SELECT count(b.*) FROM z LEFT JOIN b USING (id)", "2"),
         ("SELECT id FROM z WHERE id NOT IN (SELECT id FROM b) OR id = 1", "1"),
+        (
+            "SELECT n FROM (SELECT coalesce(k, 0) AS n FROM m) s WHERE nullif(n, 2) NOT IN (SELECT count(*) FROM z)",
+            "1; 4",
+        ),
+        ("SELECT count(*) FROM z WHERE coalesce(7, id) NOT IN (SELECT id FROM b)", "0"),
         ("SELECT k FROM m WHERE round(amount, 1) > 2.25", "2; 3"),
         ("SELECT avg(k), sum(amount / 2) FROM m", "2.5000000000000000|6.87500000000000000000"),
         ("SELECT sum(amount), count(DISTINCT k) FROM m", "13.75|4"),
