@@ -53,7 +53,7 @@ class StructureGenerator(Generator):
             return self.single(scope, depth - 1)
         one, other = self.name(scope), self.name(scope)
         return self.pick([one] * 8 + [f"({one} + {other})", f"({one} % 3)", f"(- {one})", f"coalesce({one}, {other}, 0)", f"({self.rng.randint(0, 3)} + 0)",
-                                      f"CASE WHEN {one} IS NULL THEN 1 ELSE {other} END"])
+                                      f"CASE WHEN {one} IS NULL THEN 1 ELSE {other} END", self.pick([f"nullif({one}, 1)", f"coalesce(2, {one})"])])
 
     def total(self, scope):
         # An aggregate of outer columns alone would belong to the outer query.
