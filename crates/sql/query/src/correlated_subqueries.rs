@@ -291,6 +291,23 @@ fn join(
     Ok(Some((joined.build()?, value)))
 }
 
+/// Makes each uncorrelated scalar subquery fail if it has several rows. A view joins it to the outer rows, which would be repeated.
+pub(crate) fn check_single_rows(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let mut checked = |part| match part {
+        Expr::ScalarSubquery(mut own) if !has_one_row(&own.subquery) && !is_correlated(&own.subquery) => {
+            let columns = own.subquery.schema().columns();
+            let value = columns.iter().map(|value| Expr::Column(value.clone()).alias("value"));
+            let rows = counted(LogicalPlanBuilder::from(own.subquery).project(value)?, 0)?;
+            let value = single_row().call(vec![ident("rows"), ident("value")]);
+            own.subquery =
+                Arc::new(rows.project(columns.iter().map(|column| value.clone().alias(&column.name)))?.build()?);
+            Ok(Transformed::yes(Expr::ScalarSubquery(own)))
+        }
+        part => Ok(Transformed::no(part)),
+    };
+    Ok(transform_plan(plan, &mut |node| node.map_expressions(|value| transform_expr(value, &mut checked)))?.data)
+}
+
 /// Keeps one row for each combination of the first `keys` columns, and adds the number of its `rows`.
 fn counted(results: LogicalPlanBuilder, keys: usize) -> Result<LogicalPlanBuilder> {
     let keys: Vec<_> = results.schema().columns().into_iter().take(keys).map(Expr::Column).collect();

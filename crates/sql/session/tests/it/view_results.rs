@@ -31,6 +31,8 @@ async fn views_store_the_rows_of_postgres() {
             "1; 4",
         ),
         ("SELECT count(*) FROM z WHERE coalesce(7, id) NOT IN (SELECT id FROM b)", "0"),
+        ("SELECT id FROM (SELECT id, (SELECT k FROM m) AS unused FROM z) s", "1; 2; 3"),
+        ("SELECT (SELECT x FROM z WHERE id = 2), (SELECT y FROM b WHERE id = 3)", "q|NULL"),
         ("SELECT k FROM m WHERE round(amount, 1) > 2.25", "2; 3"),
         ("SELECT avg(k), sum(amount / 2) FROM m", "2.5000000000000000|6.87500000000000000000"),
         ("SELECT sum(amount), count(DISTINCT k) FROM m", "13.75|4"),
@@ -110,4 +112,15 @@ async fn a_sum_of_more_than_38_digits_stalls_the_view() {
     client.done("CREATE MATERIALIZED VIEW v AS SELECT sum(9.9e35::numeric(38, 2)) FROM orders").await;
     let error = client.error("SELECT * FROM v").await;
     assert!(format!("{error:?}").contains("overflows numeric"), "{error:?}");
+}
+
+#[tokio::test]
+async fn a_second_row_of_a_scalar_subquery_stalls_the_view() {
+    let (node, topic, mut client) = Node::with_orders().await;
+    let query = "SELECT id FROM orders WHERE id > (SELECT id FROM orders WHERE customer = 'bob')";
+    client.done(&format!("CREATE MATERIALIZED VIEW v AS {query}")).await;
+    assert_eq!(client.sorted("SELECT * FROM v").await, ["3"]);
+    node.order(topic, 0, "bob", "1.00").await;
+    let error = client.error("SELECT * FROM v").await;
+    assert!(format!("{error:?}").contains("more than one row"), "{error:?}");
 }
