@@ -161,10 +161,6 @@ impl QueryContext {
             .and_then(function_scans::distinguish)
             .and_then(|plan| shared_rows::mark(plan, destination))
             .and_then(correlated_subqueries::join_subqueries)
-            .and_then(|plan| match destination {
-                Destination::MaterializedView => correlated_subqueries::check_single_rows(plan),
-                _ => Ok(plan),
-            })
             .and_then(shared_rows::unmark_single)
             .map_err(to_sql_error)
     }

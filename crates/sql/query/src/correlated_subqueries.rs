@@ -10,6 +10,7 @@ mod outer;
 mod pull_up;
 mod size;
 mod ties;
+mod uncorrelated;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use free_columns::free_columns;
 pub(crate) use free_columns::{in_subqueries, subquery_mut};
 use outer::{Outer, Rows, conditions, key};
 use pull_up::{is_for_datafusion, is_plain, is_simple};
+pub(crate) use uncorrelated::JoinUncorrelated;
 
 use crate::functions::single_row;
 use crate::shared_rows::is_volatile;
@@ -38,6 +40,9 @@ use crate::walk_plan::{transform_expr, transform_plan};
 
 /// A condition with more terms is not split, because each term adds a level to the rebuilt expression.
 const SPLIT_TERMS_MAX: usize = 100;
+
+/// Joins one scalar subquery, or declines to. The arguments and the result are those of [`join`].
+type Joiner<'a> = &'a mut dyn FnMut(&LogicalPlan, &LogicalPlan, &Subquery) -> Result<Option<(LogicalPlan, Expr)>>;
 
 /// Joins the correlated subqueries of `plan` to their outer rows.
 pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -163,9 +168,14 @@ fn without_subqueries(node: LogicalPlan, joined: &mut usize, plain: Plain) -> Re
         let sorted = sorted_by_subqueries(sort, projection, joined)?;
         return Ok(sorted.map_or_else(|| Transformed::no(node), Transformed::yes));
     }
+    with_joins(node, &mut |input, rows, subquery| join(input, rows, subquery, joined, plain))
+}
+
+/// Replaces the scalar subqueries of `node` by values that `join` adds to its input.
+fn with_joins(node: LogicalPlan, join: Joiner<'_>) -> Result<Transformed<LogicalPlan>> {
     let [before] = node.inputs()[..] else { return Ok(Transformed::no(node)) };
     let (columns, mut input, mut values) = (node.schema().columns(), Arc::new(before.clone()), node.expressions());
-    if !with_values(&node, &mut values, &mut input, joined, plain)? {
+    if !with_values(&node, &mut values, &mut input, join)? {
         return Ok(Transformed::no(node));
     }
     let rebuilt = node.with_new_exprs(values, vec![Arc::unwrap_or_clone(input)])?;
@@ -182,24 +192,23 @@ fn with_values(
     node: &LogicalPlan,
     values: &mut [Expr],
     input: &mut Arc<LogicalPlan>,
-    joined: &mut usize,
-    plain: Plain,
+    join: Joiner<'_>,
 ) -> Result<bool> {
-    let (already, names, rows) = (*joined, NamePreserver::new(node), Arc::clone(input));
+    let (mut has_any, names, rows) = (false, NamePreserver::new(node), Arc::clone(input));
     for value in values {
         let name = names.save(value);
         let rewritten = transform_expr(std::mem::take(value), &mut |part| {
             let Expr::ScalarSubquery(subquery) = &part else { return Ok(Transformed::no(part)) };
-            let Some((with_value, value)) = join(input, &rows, subquery, *joined, plain)? else {
+            let Some((with_value, value)) = join(input, &rows, subquery)? else {
                 return Ok(Transformed::no(part));
             };
             *input = Arc::new(with_value);
-            *joined += 1;
+            has_any = true;
             Ok(Transformed::yes(value))
         })?;
         *value = name.restore(rewritten.data);
     }
-    Ok(*joined > already)
+    Ok(has_any)
 }
 
 /// An expression is joined once, because the keys of `DISTINCT ON` must stay equal to its first sort keys.
@@ -209,7 +218,9 @@ fn distinct_on(node: &LogicalPlan, own: &DistinctOn, joined: &mut usize) -> Resu
         written.extend((!written.contains(&value)).then_some(value));
     }
     let (mut values, mut own) = (written.clone(), own.clone());
-    if !with_values(node, &mut values, &mut own.input, joined, Plain::Join)? {
+    if !with_values(node, &mut values, &mut own.input, &mut |input, rows, subquery| {
+        join(input, rows, subquery, joined, Plain::Join)
+    })? {
         return Ok(None);
     }
     let (values, names): (HashMap<_, _>, _) = (written.into_iter().zip(values).collect(), NamePreserver::new(node));
@@ -227,13 +238,12 @@ fn sorted_by_subqueries(sort: &Sort, projection: &Projection, joined: &mut usize
     let orders = sort.expr.iter().map(|order| {
         let expr = transform_expr(order.expr.clone(), &mut |part| {
             let Expr::ScalarSubquery(subquery) = &part else { return Ok(Transformed::no(part)) };
-            let Some((with_value, value)) = join(&input, &projection.input, subquery, *joined, Plain::Join)? else {
+            let name = format!("daybook_order{joined}");
+            let Some((with_value, value)) = join(&input, &projection.input, subquery, joined, Plain::Join)? else {
                 return Ok(Transformed::no(part));
             };
             input = with_value;
-            let name = format!("daybook_order{joined}");
             columns.push(value.alias(&name));
-            *joined += 1;
             Ok(Transformed::yes(Expr::Column(Column::from_name(name))))
         })?;
         Ok(order.with_expr(expr.data))
@@ -259,7 +269,7 @@ fn join(
     input: &LogicalPlan,
     rows: &LogicalPlan,
     subquery: &Subquery,
-    number: usize,
+    joined: &mut usize,
     plain: Plain,
 ) -> Result<Option<(LogicalPlan, Expr)>> {
     let plan = &*subquery.subquery;
@@ -269,8 +279,9 @@ fn join(
     if columns.len() + further == 0 || is_plain && is_single || columns.is_empty() && !is_single {
         return Ok(None);
     }
-    let side = format!("daybook_value{number}");
-    let value = plan.schema().columns().into_iter().map(|value| Expr::Column(value).alias("value"));
+    let number = *joined;
+    *joined += 1;
+    let (side, value) = (format!("daybook_value{number}"), value_of(plan));
     let results = if columns.is_empty() {
         // The references belong to a query further out and are handled there.
         LogicalPlanBuilder::from(plan.clone()).project(value)?
@@ -279,33 +290,31 @@ fn join(
         let keys = outer.own().enumerate().map(|(at, own)| own.alias(key(number, at)));
         LogicalPlanBuilder::from(outer.with(plan)?).project(keys.chain(value))?
     };
-    let results = if is_single { results } else { counted(results, columns.len())? };
-    let results = results.alias(side.as_str())?.build()?;
-    let of_side = |name: &str| Expr::Column(Column::new(Some(side.as_str()), name));
-    let mut on: Vec<_> = same(&columns, &side, number).collect();
+    join_results(input, results, &side, same(&columns, &side, number).collect(), is_single).map(Some)
+}
+
+/// The column of a scalar subquery, under the name that [`join_results`] reads.
+fn value_of(plan: &LogicalPlan) -> impl Iterator<Item = Expr> + use<> {
+    plan.schema().columns().into_iter().map(|value| Expr::Column(value).alias("value"))
+}
+
+/// Joins `results` under the name `side`. They have one key for each condition in `on`, and then the value. The returned expression
+/// fails for a row with several results, unless `is_single` says that there is no such row.
+fn join_results(
+    input: &LogicalPlan,
+    results: LogicalPlanBuilder,
+    side: &str,
+    mut on: Vec<Expr>,
+    is_single: bool,
+) -> Result<(LogicalPlan, Expr)> {
+    let results = if is_single { results } else { counted(results, on.len())? };
+    let of_side = |name: &str| Expr::Column(Column::new(Some(side), name));
     if on.is_empty() {
         on.push(lit(true));
     }
-    let joined = LogicalPlanBuilder::from(input.clone()).join_on(results, JoinType::Left, on)?;
+    let joined = LogicalPlanBuilder::from(input.clone()).join_on(results.alias(side)?.build()?, JoinType::Left, on)?;
     let value = if is_single { of_side("value") } else { single_row().call(vec![of_side("rows"), of_side("value")]) };
-    Ok(Some((joined.build()?, value)))
-}
-
-/// Makes each uncorrelated scalar subquery fail if it has several rows. A view joins it to the outer rows, which would be repeated.
-pub(crate) fn check_single_rows(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let mut checked = |part| match part {
-        Expr::ScalarSubquery(mut own) if !has_one_row(&own.subquery) && !is_correlated(&own.subquery) => {
-            let columns = own.subquery.schema().columns();
-            let value = columns.iter().map(|value| Expr::Column(value.clone()).alias("value"));
-            let rows = counted(LogicalPlanBuilder::from(own.subquery).project(value)?, 0)?;
-            let value = single_row().call(vec![ident("rows"), ident("value")]);
-            own.subquery =
-                Arc::new(rows.project(columns.iter().map(|column| value.clone().alias(&column.name)))?.build()?);
-            Ok(Transformed::yes(Expr::ScalarSubquery(own)))
-        }
-        part => Ok(Transformed::no(part)),
-    };
-    Ok(transform_plan(plan, &mut |node| node.map_expressions(|value| transform_expr(value, &mut checked)))?.data)
+    Ok((joined.build()?, value))
 }
 
 /// Keeps one row for each combination of the first `keys` columns, and adds the number of its `rows`.

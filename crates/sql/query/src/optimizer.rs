@@ -16,6 +16,7 @@ use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
 use crate::SqlError;
 use crate::computed_lists::COMPUTED_LISTS;
+use crate::correlated_subqueries::JoinUncorrelated;
 use crate::dependencies::{DISTINCT_AS_AGGREGATE, WholeKeysOnly};
 use crate::filter_constants::NormalizedFirst;
 use crate::guarded_calls::GUARDED_CALLS;
@@ -33,6 +34,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
         match rule.name() {
             "eliminate_cross_join" => rules.push(Arc::new(Restricted { rule, skips: has_inner_join_of_nulls })),
             "decorrelate_predicate_subquery" => rules.extend([Arc::new(NULLABLE_OPERANDS) as Rule, rule]),
+            "scalar_subquery_to_join" => rules.extend([Arc::new(JoinUncorrelated) as Rule, rule]),
             "extract_equijoin_predicate" => {
                 rules.push(Arc::new(Restricted { rule, skips: joins_nulls }));
                 rules.push(Arc::new(NOT_IN_WITHOUT_KEY));

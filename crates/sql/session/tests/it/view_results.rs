@@ -32,6 +32,8 @@ async fn views_store_the_rows_of_postgres() {
         ),
         ("SELECT count(*) FROM z WHERE coalesce(7, id) NOT IN (SELECT id FROM b)", "0"),
         ("SELECT id FROM (SELECT id, (SELECT k FROM m) AS unused FROM z) s", "1; 2; 3"),
+        ("SELECT id, (SELECT k FROM m) FROM z WHERE id < 0", ""),
+        ("SELECT CASE WHEN id > 0 THEN id ELSE (SELECT k FROM m) END FROM z", "1; 2; 3"),
         ("SELECT (SELECT x FROM z WHERE id = 2), (SELECT y FROM b WHERE id = 3)", "q|NULL"),
         ("SELECT k FROM m WHERE round(amount, 1) > 2.25", "2; 3"),
         ("SELECT avg(k), sum(amount / 2) FROM m", "2.5000000000000000|6.87500000000000000000"),
