@@ -62,7 +62,9 @@ class StructureGenerator(Generator):
         return call + f" FILTER (WHERE {self.test(Scope(scope.levels[-1:], scope.tables), 0)})" * self.chance(0.1)
 
     def single(self, scope, depth):
-        """A subquery with one column and at most one row."""
+        """A subquery with one column. Few of them can have several rows."""
+        if self.chance(0.06):
+            return self.unlimited(scope)
         if self.chance(0.12):
             return self.element(scope)
         if self.chance(0.4):
@@ -74,6 +76,18 @@ class StructureGenerator(Generator):
             return f"(SELECT {self.number(inner)} FROM {table} {alias} WHERE {alias}.id = {self.name(inner, 1)})"
         text, _ = self.statement(scope, depth, 1, is_open=True)
         return f"({text} ORDER BY 1{self.direction()} LIMIT 1)"
+
+    def unlimited(self, scope):
+        """A scalar subquery whose number of rows depends on the data."""
+        table, alias = self.pick("rst"), self.pick(RELATIONS)
+        inner = inside(scope, Level([(alias, scope.tables[table])], scope.tables[table]))
+        return f"(SELECT {self.pick(['', 'DISTINCT '])}{self.number(inner)} FROM {table} {alias} WHERE {self.name(inner, 0)} = {self.pick([self.rng.randint(0, 5), self.name(inner, 1)])})"
+
+    def needed(self, tables):
+        """A query that needs the value of such a subquery for every row, so that it must fail if PostgreSQL does."""
+        table = self.pick("rst")
+        value = self.unlimited(Scope([Level([("x0", tables[table])], tables[table])], tables))
+        return self.pick([f"SELECT x0.id, {value} AS v FROM {table} x0", f"SELECT x0.id FROM {table} x0 WHERE x0.id > {value}", f"SELECT sum(x0.id + {value}) FROM {table} x0"])
 
     def element(self, scope):
         """A value that depends on the order of rows that PostgreSQL does not need to sort."""
@@ -303,6 +317,8 @@ class StructureGenerator(Generator):
         tables = {table: [name for name, *_ in columns] for table, columns in self.tables.items()}
         if self.chance(0.1):
             return Query(self.bounds(), False)
+        if self.chance(0.03):
+            return Query(self.needed(tables), True)
         if self.chance(0.03):
             branches = [self.branch(Scope([], tables), self.rng.randint(0, 9)) for _ in range(self.pick([2, 3]))]
             return Query(f"SELECT * FROM ({' UNION ALL '.join(branches)}) x(a) LIMIT {self.rng.randint(1, 9)} OFFSET {self.pick([0, 0, 25])}", False)
