@@ -299,7 +299,7 @@ fn value_of(plan: &LogicalPlan) -> impl Iterator<Item = Expr> + use<> {
 }
 
 /// Joins `results` under the name `side`. They have one key for each condition in `on`, and then the value. The returned expression
-/// fails for a row with several results, unless `is_single` says that there is no such row.
+/// fails for a row with several results, unless `is_single` rules that out.
 fn join_results(
     input: &LogicalPlan,
     results: LogicalPlanBuilder,
