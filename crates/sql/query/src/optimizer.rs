@@ -81,6 +81,8 @@ pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Syn
     // This finds columns by their unqualified names, so it can take `a.id` for `b.id`. The logical rule has already moved
     // the filters, and no scan accepts a physical one.
     rules.retain(|rule| !rule.name().starts_with("FilterPushdown"));
+    // This answers an aggregate from the statistics of constant rows, in which NULL counts as a distinct value.
+    rules.retain(|rule| rule.name() != "aggregate_statistics");
     // This omits rows that `lag` with a negative offset reads.
     rules.retain(|rule| rule.name() != "LimitPushPastWindows");
     let joins = rules.iter().position(|rule| rule.name() == "join_selection");

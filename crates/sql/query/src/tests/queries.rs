@@ -139,3 +139,10 @@ fn a_subquery_can_build_an_array_of_uuids() {
         assert_eq!(rows(&format!("SELECT {value}")), [format!("{{{id}}}")]);
     }
 }
+
+#[test]
+fn null_is_not_a_distinct_value_of_constant_rows() {
+    for from in ["(SELECT NULL::int AS a FROM (VALUES (0), (1)) v) s", "t RIGHT JOIN (VALUES (0), (1)) v ON false"] {
+        assert_eq!(rows(&format!("SELECT count(DISTINCT a), count(*) FROM {from}")), ["0|2"], "{from}");
+    }
+}
