@@ -116,6 +116,9 @@ fn a_key_names_a_result_column_before_a_column_of_an_enclosing_query() {
     for (subquery, wanted) in [
         ("SELECT x.a FROM n x, n y ORDER BY a DESC LIMIT 1", "3"),
         ("SELECT x.a AS a FROM n x, n y ORDER BY a DESC LIMIT 1", "3"),
+        ("SELECT +x.a AS a FROM n x, n y ORDER BY a DESC LIMIT 1", "3"),
+        ("SELECT DISTINCT x.a AS a FROM n x, n y ORDER BY a DESC LIMIT 1", "3"),
+        ("SELECT DISTINCT x.a AS a FROM n x, n y ORDER BY x.a DESC LIMIT 1", "3"),
         ("SELECT a FROM n x JOIN n y USING (a) ORDER BY a DESC LIMIT 1", "3"),
         ("SELECT id FROM (SELECT x.* FROM n x, n y ORDER BY a DESC LIMIT 1) s", "2"),
         ("SELECT count(*) FROM (SELECT DISTINCT ON (a) x.a FROM n x, n y) s", "3"),

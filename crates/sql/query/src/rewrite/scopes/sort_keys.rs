@@ -4,10 +4,9 @@
 use std::collections::{HashMap, HashSet};
 
 use datafusion::sql::sqlparser::ast::{
-    Distinct, Expr, OrderByExpr, Query, Select, SelectItem, SetExpr, TableAliasColumnDef, TableFactor,
+    Distinct, Expr, OrderByExpr, Query, Select, SelectItem, SetExpr, TableAliasColumnDef, TableFactor, UnaryOperator,
 };
 
-use super::positions::without_parentheses;
 use super::{Scope, bare_name, column_name, folded, item_name, keys, quoted};
 use crate::SqlError;
 use crate::ast::parse_query;
@@ -20,11 +19,8 @@ pub(super) fn qualify(select: &mut Select, order: &mut [OrderByExpr], scope: &Sc
     let items = select.projection.iter().flat_map(|item| scope.expanded(item).unwrap_or_else(|| vec![item.clone()]));
     let columns = items.filter_map(|item| {
         let name = item_name(&item)?;
-        let (SelectItem::UnnamedExpr(mut value) | SelectItem::ExprWithAlias { expr: mut value, .. }) = item else {
-            return None;
-        };
-        without_parentheses(&mut value);
-        (column_name(&value)? == name && !scope.is_outer(&value)).then_some((name, value))
+        let value = unrenamed_column(&item).filter(|value| !scope.is_outer(value))?;
+        Some((name, value.clone()))
     });
     let columns: HashMap<_, _> = columns.collect();
     for key in keys(&mut select.distinct, order) {
@@ -34,13 +30,25 @@ pub(super) fn qualify(select: &mut Select, order: &mut [OrderByExpr], scope: &Sc
     }
 }
 
+/// The column that `item` returns under its own name. The planner drops the alias of such an item, and any parentheses and `+`.
+fn unrenamed_column(item: &SelectItem) -> Option<&Expr> {
+    let (SelectItem::UnnamedExpr(value) | SelectItem::ExprWithAlias { expr: value, .. }) = item else { return None };
+    let mut value = value;
+    while let Expr::Nested(inner) | Expr::UnaryOp { op: UnaryOperator::Plus, expr: inner } = value {
+        value = inner;
+    }
+    (column_name(value)? == item_name(item)?).then_some(value)
+}
+
 /// Renames the output columns that hide an input column from a sort key. Returns whether there are any.
 pub(super) fn hide_aliases(select: &mut Select, order: &mut [OrderByExpr], scope: &Scope, is_retry: bool) -> bool {
     if matches!(select.distinct, Some(Distinct::Distinct)) {
         // Every sort key must be an output column, so no input column is hidden.
         for key in order.iter_mut().filter(|key| bare_name(&key.expr).is_none()) {
             let alias = select.projection.iter().find_map(|item| match item {
-                SelectItem::ExprWithAlias { expr, alias } if *expr == key.expr => Some(alias),
+                SelectItem::ExprWithAlias { expr, alias } if *expr == key.expr && unrenamed_column(item).is_none() => {
+                    Some(alias)
+                }
                 _ => None,
             });
             if let Some(alias) = alias {
