@@ -28,7 +28,8 @@ use datafusion::datasource::cte_worktable::CteWorkTable;
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    Aggregate, Distinct, Expr, Join, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, TableScan, Union,
+    Aggregate, Distinct, Expr, Join, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, TableScan, TableSource,
+    Union,
 };
 
 use crate::correlated_subqueries::is_correlated;
@@ -75,6 +76,8 @@ struct Typing {
     outer: Vec<DFSchemaRef>,
     /// The names and columns of the enclosing recursive queries.
     recursive: Vec<(String, SchemaRef)>,
+    /// The planner's work tables, each with its typed replacement. Copies of a query are recognized by their common sources.
+    work_tables: Vec<[Arc<dyn TableSource>; 2]>,
 }
 
 impl Typing {
@@ -144,17 +147,23 @@ impl Typing {
         }
     }
 
-    fn scan(&self, scan: TableScan) -> Result<LogicalPlan> {
-        let work_table = || {
-            let provider = source_as_provider(&scan.source).ok()?;
-            let name = provider.downcast_ref::<CteWorkTable>()?.name();
-            let (_, schema) = self.recursive.iter().rfind(|(own, _)| own == name)?;
-            Some(provider_as_source(Arc::new(CteWorkTable::new(name, Arc::clone(schema)))))
-        };
-        match stand_in::original(&*scan.source).or_else(work_table) {
+    fn scan(&mut self, scan: TableScan) -> Result<LogicalPlan> {
+        match stand_in::original(&*scan.source).or_else(|| self.work_table(&scan.source)) {
             Some(source) => LogicalPlanBuilder::scan(scan.table_name, source, scan.projection)?.build(),
             None => Ok(LogicalPlan::TableScan(scan)),
         }
+    }
+
+    fn work_table(&mut self, source: &Arc<dyn TableSource>) -> Option<Arc<dyn TableSource>> {
+        if let Some([_, typed]) = self.work_tables.iter().find(|[known, _]| Arc::ptr_eq(known, source)) {
+            return Some(Arc::clone(typed));
+        }
+        let provider = source_as_provider(source).ok()?;
+        let name = provider.downcast_ref::<CteWorkTable>()?.name();
+        let (_, schema) = self.recursive.iter().rfind(|(own, _)| own == name)?;
+        let typed = provider_as_source(Arc::new(CteWorkTable::new(name, Arc::clone(schema))));
+        self.work_tables.push([Arc::clone(source), Arc::clone(&typed)]);
+        Some(typed)
     }
 
     fn join(&mut self, mut join: Join) -> Result<LogicalPlan> {

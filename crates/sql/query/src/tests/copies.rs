@@ -48,6 +48,7 @@ fn all_references_to_a_with_query_share_its_choice() {
         "SELECT row_number() OVER (ORDER BY b) AS a FROM t",
         "SELECT string_agg(b, '') AS a FROM t",
         "SELECT sum(c::float8) AS a FROM t",
+        "WITH RECURSIVE r(a) AS (SELECT a FROM t UNION ALL SELECT a + 1 FROM r WHERE a < 3) SELECT a FROM r LIMIT 2",
     ] {
         // The first reference also passes on its sort keys.
         let query = format!("WITH w AS ({named}) SELECT a FROM w WHERE a IN (SELECT a FROM w)");
