@@ -8,7 +8,7 @@ use datafusion::arrow::array::{
 use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::compute::{SortOptions, cast, nullif, take};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Int64Type};
-use datafusion::common::Result;
+use datafusion::common::{Result, ScalarValue};
 use datafusion::execution::SessionStateDefaults;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
@@ -130,12 +130,15 @@ fn doubles(array: &ArrayRef) -> Result<Vec<Option<f64>>> {
 /// first, because these functions would copy them.
 fn add_element(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<ArrayRef> {
     for value in &mut args.args {
-        if let ColumnarValue::Array(lists) = value
-            && lists.data_type().is_nested()
-            && lists.null_count() > 0
-        {
-            let rows: UInt32Array = (0..lists.len()).map(|row| lists.is_valid(row).then_some(row as u32)).collect();
-            *lists = take(lists, &rows, None)?;
+        match value {
+            ColumnarValue::Array(lists) if lists.data_type().is_nested() && lists.null_count() > 0 => {
+                let rows: UInt32Array = (0..lists.len()).map(|row| lists.is_valid(row).then_some(row as u32)).collect();
+                *lists = take(lists, &rows, None)?;
+            }
+            ColumnarValue::Scalar(constant) if constant.is_null() => {
+                *constant = ScalarValue::try_new_null(&constant.data_type())?;
+            }
+            _ => {}
         }
     }
     original(inner, args)
