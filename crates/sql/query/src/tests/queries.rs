@@ -150,6 +150,6 @@ fn null_is_not_a_distinct_value_of_constant_rows() {
 #[test]
 fn an_element_that_is_added_to_a_constant_null_array_is_its_only_one() {
     let null = "nullif(ARRAY[7::bigint], ARRAY[7::bigint])";
-    assert_eq!(value(&format!("array_append({null}, 1::bigint)")), "{1}");
+    assert_eq!(rows(&format!("SELECT array_append({null}, 1::bigint)")), ["{1}"]);
     assert_eq!(rows(&format!("SELECT array_prepend(a, {null}) FROM t")), ["{1}", "{2}", "{NULL}"]);
 }
