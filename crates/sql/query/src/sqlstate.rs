@@ -30,6 +30,12 @@ fn from_datafusion(error: &DataFusionError) -> SqlError {
         DataFusionError::SchemaError(error, _) => from_schema(error),
         DataFusionError::ArrowError(error, _) => from_arrow(error),
         DataFusionError::SQL(error, _) => SqlError::syntax(strip(&error.to_string())),
+        DataFusionError::NotImplemented(message)
+            if message.starts_with("Unsupported LIMIT") || message.starts_with("Unsupported OFFSET") =>
+        {
+            SqlError::unsupported("LIMIT and OFFSET must be constants or parameters")
+                .with_hint("filter on row_number() OVER (ORDER BY …) instead")
+        }
         DataFusionError::NotImplemented(message) if message.contains("OuterReferenceColumn") => {
             SqlError::unsupported("this form of correlated subquery is not supported yet").with_hint(
                 "rewrite it as a join; for the first rows of each group, filter on row_number() OVER (PARTITION BY …)",

@@ -77,3 +77,11 @@ fn long_statements_are_planned() {
     };
     std::thread::Builder::new().stack_size(crate::STACK_BYTES).spawn(plan).expect("a thread").join().expect("plans");
 }
+
+#[test]
+fn a_subquery_as_limit_or_offset_is_refused_in_plain_words() {
+    for clause in ["LIMIT", "OFFSET"] {
+        let found = error(&format!("SELECT a FROM t {clause} (SELECT max(a) FROM t)"));
+        assert_eq!((found.sqlstate, &*found.message), ("0A000", "LIMIT and OFFSET must be constants or parameters"));
+    }
+}
