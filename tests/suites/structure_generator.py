@@ -241,8 +241,7 @@ class StructureGenerator(Generator):
     def recursive(self, scope, name):
         (start, _), (step, value) = self.statement(scope, 0, 1), self.names(2)
         table = self.pick([table for table in scope.tables if table != name])
-        # Daybook does not check the types of a WITH query that nothing reads, so the second term must not be wider than the first.
-        edge = f"SELECT x0.{step} + 1, y0.{self.pick(scope.tables[table])}::int FROM {name} x0 JOIN {table} y0 ON x0.{value} = y0.{self.pick(scope.tables[table])}"
+        edge = f"SELECT x0.{step} + 1, y0.{self.pick(scope.tables[table])} FROM {name} x0 JOIN {table} y0 ON x0.{value} = y0.{self.pick(scope.tables[table])}"
         rest = self.pick([edge, f"SELECT {step} + 1, {value} % 2 FROM {name} x0"])
         return f"({step}, {value}) AS (SELECT 0, * FROM ({start}) x0 UNION{self.pick(['', ' ALL'])} {rest} WHERE x0.{step} < 2)", [step, value]
 

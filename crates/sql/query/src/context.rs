@@ -109,7 +109,12 @@ impl QueryContext {
 
     /// The plan of a parsed query. `parameters` are the types of `$1`, `$2`, … as far as they are known.
     pub fn plan_query(&self, query: Query, parameters: &[Option<FieldRef>]) -> Result<LogicalPlan, SqlError> {
-        self.plan_for(Destination::Client, &query, parameters)
+        let plan = self.plan_for(Destination::Client, &query, parameters)?;
+        match rewrite::with_unread_queries(query).map(|all| self.plan_for(Destination::Client, &all, parameters)) {
+            // Only errors of grouping and types count. An unread query may use what Daybook cannot run.
+            Some(Err(error)) if matches!(error.sqlstate, "42803" | "42804" | "42846" | "42883") => Err(error),
+            _ => Ok(plan),
+        }
     }
 
     pub(crate) fn plan_for(

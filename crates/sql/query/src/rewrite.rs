@@ -18,6 +18,7 @@ mod scopes;
 mod subqueries;
 mod synonyms;
 mod times;
+mod unread;
 
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
@@ -39,6 +40,7 @@ pub(crate) use result_names::without_marks;
 pub use result_names::{column_names, output_name};
 pub(crate) use scopes::resolve_names;
 pub(crate) use subqueries::{IN_RELATION, OPTIONAL};
+pub(crate) use unread::with_unread_queries;
 
 /// `may_repeat` allows a column to have the same name as one expanded from a wildcard whose columns are not known yet.
 pub(crate) fn rewrite(query: &mut Query, may_repeat: bool, destination: Destination) -> Result<(), SqlError> {

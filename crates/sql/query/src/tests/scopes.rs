@@ -1,6 +1,6 @@
 //! Names that more than one level of a query has.
 
-use super::{context, rows_in};
+use super::{context, rows, rows_in};
 
 /// Each query can read `n`, and gives its rows or its SQLSTATE.
 pub(super) fn check(table: &[(&str, &str)]) {
@@ -136,4 +136,20 @@ fn a_sort_key_is_the_result_column_of_a_table_that_hides_an_outer_one() {
         ("SELECT (SELECT n.a FROM n, n AS m ORDER BY a DESC LIMIT 1) FROM n", "3;3;3"),
         ("SELECT count(*) FROM n, LATERAL (SELECT DISTINCT ON (a) n.* FROM n, n AS m ORDER BY a) s", "9"),
     ]);
+}
+
+#[test]
+fn a_with_query_that_nothing_reads_is_checked() {
+    let ungrouped = "SELECT (SELECT t.a) FROM t GROUP BY b";
+    for (query, sqlstate) in [
+        (format!("WITH r AS ({ungrouped}) SELECT 1"), "42803"),
+        (format!("WITH r AS ({ungrouped}), s AS (SELECT * FROM r) SELECT 1 FETCH FIRST 1 ROW ONLY"), "42803"),
+        (format!("WITH s AS (SELECT * FROM t), t AS ({ungrouped}) SELECT * FROM s"), "42803"),
+        (format!("WITH r AS ({ungrouped}) SELECT * FROM (WITH r AS (SELECT 1) SELECT * FROM r) s"), "42803"),
+        ("SELECT (WITH \"R\" AS (SELECT a = b) SELECT 1) FROM t".to_owned(), "42804"),
+        ("WITH RECURSIVE r(n) AS (SELECT 1 UNION SELECT n + 1::bigint FROM r) SELECT 1".to_owned(), "42804"),
+    ] {
+        assert_eq!(context("UTC").plan(&query).expect_err(&query).sqlstate, sqlstate, "{query}");
+    }
+    assert_eq!(rows("WITH r AS (SELECT a / 0 FROM t) SELECT a FROM t ORDER BY a LIMIT 1"), ["1"]);
 }
