@@ -25,6 +25,7 @@ use crate::node_rule::{NodeRule, rewrite_matching};
 use crate::provider::external;
 use crate::subquery_order::PastPlaceholders;
 use crate::typing::has_node;
+use crate::union_names::ByPosition;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 
@@ -39,6 +40,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
                 rules.push(Arc::new(Restricted { rule, skips: joins_nulls }));
                 rules.push(Arc::new(NOT_IN_WITHOUT_KEY));
             }
+            "propagate_empty_relation" => rules.push(Arc::new(ByPosition(rule))),
             "eliminate_limit" => rules.push(Arc::new(Restricted { rule, skips: is_barrier })),
             "eliminate_group_by_constant" => rules.push(Arc::new(Restricted { rule, skips: repeats_a_key_name })),
             "push_down_filter" => rules.push(Arc::new(Restricted {

@@ -1,30 +1,55 @@
-//! Gives the first branch of a union the column names of the union.
-//!
-//! A physical union takes its names from its first branch. They differ from the logical ones if the optimizer has removed
-//! an empty branch before it.
+//! Gives a branch of a union the column names of the union when the optimizer removes the empty branches before it.
 
 use std::sync::Arc;
 
-use datafusion::common::Result;
 use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{LogicalPlan, Projection};
+use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
 use crate::subquery_order::columns;
 use crate::walk_plan::transform_plan;
 
+/// A physical union takes its names from its first branch.
 pub(crate) fn restore(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     transform_plan(plan, &mut |node| {
         let LogicalPlan::Union(mut union) = node else { return Ok(Transformed::no(node)) };
-        let fields = union.schema.fields();
-        let is_renamed = |branch: &&mut Arc<LogicalPlan>| {
-            branch.schema().fields().iter().zip(fields).any(|(own, wanted)| own.name() != wanted.name())
-        };
-        let Some(first) = union.inputs.first_mut().filter(is_renamed) else {
-            return Ok(Transformed::no(LogicalPlan::Union(union)));
-        };
-        let values = columns(first).into_iter().zip(union.schema.iter());
-        let values = values.map(|(value, (table, field))| value.alias_qualified(table.cloned(), field.name()));
-        *first = Arc::new(LogicalPlan::Projection(Projection::try_new(values.collect(), Arc::clone(first))?));
-        Ok(Transformed::yes(LogicalPlan::Union(union)))
+        let is_renamed = union.inputs.first_mut().map_or(Ok(false), |first| rename(first, &union.schema))?;
+        Ok(Transformed::new_transformed(LogicalPlan::Union(union), is_renamed))
     })
+}
+
+/// Wraps the rule that removes empty branches. If one branch remains, that rule selects its columns by name, not by position.
+#[derive(Debug)]
+pub(crate) struct ByPosition(pub Arc<dyn OptimizerRule + Send + Sync>);
+
+impl OptimizerRule for ByPosition {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.0.apply_order()
+    }
+
+    fn rewrite(&self, mut plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        let is_empty = |branch: &LogicalPlan| matches!(branch, LogicalPlan::EmptyRelation(own) if !own.produce_one_row);
+        if let LogicalPlan::Union(union) = &mut plan
+            && let [only] = &mut union.inputs.iter_mut().filter(|branch| !is_empty(branch)).collect::<Vec<_>>()[..]
+        {
+            rename(only, &union.schema)?;
+        }
+        self.0.rewrite(plan, config)
+    }
+}
+
+/// Returns whether `branch` had other names than `schema`.
+fn rename(branch: &mut Arc<LogicalPlan>, schema: &DFSchema) -> Result<bool> {
+    if branch.schema().fields().iter().zip(schema.fields()).all(|(own, wanted)| own.name() == wanted.name()) {
+        return Ok(false);
+    }
+    let values = columns(branch).into_iter().zip(schema.iter());
+    let values = values.map(|(value, (table, field))| value.alias_qualified(table.cloned(), field.name()));
+    *branch = Arc::new(LogicalPlan::Projection(Projection::try_new(values.collect(), Arc::clone(branch))?));
+    Ok(true)
 }
