@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, JoinType, Result};
+use datafusion::common::{DFSchema, ExprSchema, JoinType, Result};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison, SetQuantifier};
 use datafusion::logical_expr::{
     BinaryExpr, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator, Subquery,
@@ -86,16 +86,15 @@ fn with_item(own: Subquery, value: fn(Expr) -> Expr) -> Result<Subquery> {
     Ok(Subquery { subquery: Arc::new(LogicalPlanBuilder::from(own.subquery).project(item)?.build()?), ..own })
 }
 
-/// DataFusion's join for NOT IN looks for NULLs only if it reads a nullable column. If only the operand is nullable, as `nullif(id, 1)`
-/// is, this makes the column of the subquery nullable. Must run directly before the join is built.
+/// DataFusion's join for NOT IN looks for NULLs only if it reads a nullable column. If the operand is nullable without reading one, as
+/// `nullif(id, 1)` is, this makes the column of the subquery nullable. It does so even if the schema of the subquery already says that,
+/// because the schema is not updated when constants are folded. Must run directly before the join is built.
 pub(crate) const NULLABLE_OPERANDS: NodeRule = NodeRule("nullable_operands", |node| {
     let LogicalPlan::Filter(filter) = &node else { return Ok(Transformed::no(node)) };
     let schema = Arc::clone(filter.input.schema());
     let is_overlooked = |test: &InSubquery| {
-        let of_operand =
-            test.expr.column_refs().into_iter().filter_map(|column| schema.qualified_field_from_column(column).ok());
-        let mut fields = of_operand.map(|(_, field)| field).chain(test.subquery.subquery.schema().fields());
-        test.negated && fields.all(|field| !field.is_nullable()) && is_nullable(test, &schema)
+        let mut read = test.expr.column_refs().into_iter().filter_map(|column| schema.field_from_column(column).ok());
+        test.negated && read.all(|field| !field.is_nullable()) && test.expr.nullable(&schema).unwrap_or(true)
     };
     rewrite_matching(node, &|part| matches!(part, Expr::InSubquery(test) if is_overlooked(test)), &|value| {
         value.transform_down(|part| match part {
