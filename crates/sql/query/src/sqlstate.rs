@@ -160,7 +160,9 @@ fn from_plan(message: &str) -> SqlError {
     if lower.contains("table") && lower.contains("not found") {
         return SqlError::new("42P01", message);
     }
-    if lower.contains("no function matches") || lower.contains("does not support") {
+    let no_function =
+        ["no function matches", "does not support", "for comparison operation", "cannot coerce arithmetic"];
+    if no_function.iter().any(|words| lower.contains(words)) {
         return SqlError::new("42883", message);
     }
     if lower.contains("group by") || lower.contains("must be part of") || lower.contains("aggregate") {

@@ -235,14 +235,21 @@ impl Typing {
                 self.subquery(subquery)?;
                 self.outer.pop();
             }
-            if self.is_strict {
-                refusals::expression(&part, schema)?;
-            }
-            let part = json::operators(padded::operands(part, schema)?, schema)?;
-            let part = json::annotated(expressions::typed(part, schema)?, schema)?;
-            Ok(Transformed::yes(lists::hidden(uuids::annotated(part, schema))))
+            let needs_operator = refusals::needs_operator(&part);
+            let typed = self.part(part, schema);
+            if needs_operator { typed.map_err(refusals::missing_operator) } else { typed }.map(Transformed::yes)
         })?;
         Ok(typed.data)
+    }
+
+    /// The operands and subqueries of `part` already have their final types.
+    fn part(&self, part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
+        if self.is_strict {
+            refusals::expression(&part, schema)?;
+        }
+        let part = json::operators(padded::operands(part, schema)?, schema)?;
+        let part = json::annotated(expressions::typed(part, schema)?, schema)?;
+        Ok(lists::hidden(uuids::annotated(part, schema)))
     }
 }
 

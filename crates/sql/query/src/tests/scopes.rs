@@ -146,7 +146,7 @@ fn a_with_query_that_nothing_reads_is_checked() {
         (format!("WITH r AS ({ungrouped}), s AS (SELECT * FROM r) SELECT 1 FETCH FIRST 1 ROW ONLY"), "42803"),
         (format!("WITH s AS (SELECT * FROM t), t AS ({ungrouped}) SELECT * FROM s"), "42803"),
         (format!("WITH r AS ({ungrouped}) SELECT * FROM (WITH r AS (SELECT 1) SELECT * FROM r) s"), "42803"),
-        ("SELECT (WITH \"R\" AS (SELECT a = b) SELECT 1) FROM t".to_owned(), "42804"),
+        ("SELECT (WITH \"R\" AS (SELECT a = b) SELECT 1) FROM t".to_owned(), "42883"),
         ("WITH RECURSIVE r(n) AS (SELECT 1 UNION SELECT n + 1::bigint FROM r) SELECT 1".to_owned(), "42804"),
     ] {
         assert_eq!(context("UTC").plan(&query).expect_err(&query).sqlstate, sqlstate, "{query}");

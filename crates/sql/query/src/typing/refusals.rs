@@ -5,7 +5,7 @@ use std::iter::once;
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::common::{DFSchema, Result};
+use datafusion::common::{DFSchema, DataFusionError, Result};
 use datafusion::logical_expr::expr::{InSubquery, ScalarFunction, SetComparison, WindowFunctionParams};
 use datafusion::logical_expr::{BinaryExpr, Distinct, Expr, LogicalPlan, Operator, SortExpr, Unnest, WindowFrameBound};
 use daybook_value::interval_of_text;
@@ -13,6 +13,7 @@ use daybook_value::interval_of_text;
 use super::columns;
 use super::json::is_open;
 use super::numbers::{digits, type_of};
+use crate::SqlError;
 use crate::constants::is_comparison;
 use crate::functions::{Type, check_texts, failure};
 
@@ -74,7 +75,9 @@ pub(super) fn expression(expr: &Expr, schema: &DFSchema) -> Result<()> {
         expr.apply_children(|operand| whole_subscript(operand, schema))?;
     }
     match expr {
-        Expr::BinaryExpr(BinaryExpr { left, op, right }) if is_comparison(*op) => compared([kind(left), kind(right)]),
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if is_comparison(*op) => {
+            compared([kind(left), kind(right)]).and_then(|()| same_numbers(&[kind(left), kind(right)]))
+        }
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Modulo, right }) => {
             [left, right].into_iter().try_for_each(|side| accept("%", kind(side), |kind| !is_float(kind)))
         }
@@ -93,7 +96,7 @@ pub(super) fn expression(expr: &Expr, schema: &DFSchema) -> Result<()> {
         Expr::Case(own) => {
             let mut tests = own.when_then_expr.iter().map(|(test, _)| kind(test));
             match &own.expr {
-                Some(value) => compared(tests.chain([kind(value)]))?,
+                Some(value) => compared(tests.chain([kind(value)])).map_err(missing_operator)?,
                 None => tests.try_for_each(|test| accept("WHEN", test, |kind| *kind == Type::Bool))?,
             }
             alike(own.when_then_expr.iter().map(|(_, then)| then).chain(&own.else_expr).map(|value| kind(value)))
@@ -142,6 +145,38 @@ pub(super) fn compared(kinds: impl IntoIterator<Item = Type>) -> Result<()> {
     alike(kinds)
 }
 
+/// The operators of arrays do not convert elements. The width of an integer is ignored, because a constant has none yet.
+fn same_numbers(kinds: &[Type]) -> Result<()> {
+    let is_number = |kind: &Type| matches!(element(kind), Type::Int | Type::Numeric | Type::Real | Type::Float);
+    match kinds {
+        [one @ Type::Array(_), other @ Type::Array(_)]
+            if is_number(one) && is_number(other) && element(one) != element(other) =>
+        {
+            Err(failure("42883", format!("types {one} and {other} cannot be compared; add a cast")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether PostgreSQL looks for an operator or a function that fits the operands of `expr`, and not for their common type.
+pub(super) fn needs_operator(expr: &Expr) -> bool {
+    match expr {
+        Expr::BinaryExpr(_) | Expr::Between(_) | Expr::InList(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => true,
+        Expr::ScalarFunction(call) => call.name() == "nullif" || SEARCHING.contains(&call.name()),
+        _ => false,
+    }
+}
+
+/// Gives a mismatch of types the SQLSTATE of an operator that does not exist.
+pub(super) fn missing_operator(mut error: DataFusionError) -> DataFusionError {
+    if let DataFusionError::External(own) = &mut error
+        && let Some(own) = own.downcast_mut::<SqlError>().filter(|own| own.sqlstate == "42804")
+    {
+        own.sqlstate = "42883";
+    }
+    error
+}
+
 /// The types that are stored as strings have no common type with any other.
 pub(super) fn alike(kinds: impl IntoIterator<Item = Type>) -> Result<()> {
     let mut kinds = kinds.into_iter().filter(|kind| *element(kind) != Type::Null);
@@ -176,7 +211,7 @@ fn function(call: &ScalarFunction, schema: &DFSchema) -> Result<()> {
             Err(failure("0A000", "this comparison of the elements of an interval[] is not supported; use unnest"))
         }
         _ if SEARCHING.contains(&name) && is_nested => one_dimension("searching"),
-        _ if SEARCHING.contains(&name) => compared(kinds.into_iter().take(2)),
+        _ if SEARCHING.contains(&name) => same_numbers(&kinds).and_then(|()| compared(kinds.into_iter().take(2))),
         _ => arguments(name, &call.args, schema),
     }
 }

@@ -33,7 +33,7 @@ async fn unmaintainable_views_report_the_position() {
     let error = client.error("CREATE MATERIALIZED VIEW v AS SELECT nothing FROM orders").await;
     assert_eq!((error.sqlstate, error.position), ("42703", Some(38)), "{error:?}");
     assert_eq!(client.error("CREATE MATERIALIZED VIEW v AS SELECT id, id FROM orders").await.sqlstate, "42701");
-    assert_eq!(client.error("CREATE MATERIALIZED VIEW v AS SELECT customer > 1 FROM orders").await.sqlstate, "42804");
+    assert_eq!(client.error("CREATE MATERIALIZED VIEW v AS SELECT customer > 1 FROM orders").await.sqlstate, "42883");
     assert_eq!(client.error("CREATE VIEW v AS SELECT * FROM daybook.topics").await.sqlstate, "0A000");
     assert_eq!(client.error("CREATE MATERIALIZED VIEW pg_x AS SELECT id FROM orders").await.sqlstate, "42939");
     assert_eq!(
