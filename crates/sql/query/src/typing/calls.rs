@@ -83,6 +83,13 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
             for (value, _) in compared.into_iter().filter(|(value, _)| has_key(&type_of(value, schema))) {
                 *value = comparison_key(take(value));
             }
+            // `ALL` searches for a NULL, which the analyzer cannot convert to every type of key.
+            if let ("array_position", [array, value, ..]) = (name, &mut args[..])
+                && type_of(value, schema).is_null()
+                && *element(&kinds[0]) == NUMERIC
+            {
+                *value = cast(take(value), element(&type_of(array, schema)).clone());
+            }
         }
         "array_remove_all" | "array_replace_all" => {
             unify(&mut operands(&mut *args, schema))?;
