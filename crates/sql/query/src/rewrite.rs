@@ -138,6 +138,7 @@ impl Pass for Rewriter {
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         subqueries::exists_with_offset(expr);
         synonyms::prefix_operator(expr);
+        synonyms::type_of_constant(expr);
         self.typed += usize::from(is_typed(expr));
         if self.typed > TYPED_MAX {
             let message = format!("casts and arrays are nested more than {TYPED_MAX} levels deep");

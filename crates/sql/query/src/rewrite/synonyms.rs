@@ -6,8 +6,9 @@ use datafusion::sql::sqlparser::ast::{
     ObjectNamePart, Query, SetExpr, TimezoneInfo, UnaryOperator, Value,
 };
 
-use super::call;
-use super::literals::string;
+use super::literals::{string, text};
+use super::result_names::last;
+use super::{arguments, call};
 
 const FUNCTIONS: [(&str, &str); 9] = [
     // Without the `_all` suffix, these affect only the first match.
@@ -80,11 +81,30 @@ pub(super) fn prefix_operator(expr: &mut Expr) {
         UnaryOperator::PGSquareRoot => call("sqrt", double()),
         UnaryOperator::PGCubeRoot => call("cbrt", double()),
         UnaryOperator::BitwiseNot => {
-            let all_bits = cast(super::literals::text("-1"), DataType::SmallInt(None));
+            let all_bits = cast(text("-1"), DataType::SmallInt(None));
             super::rows::binary((**value).clone(), BinaryOperator::PGBitwiseXor, all_bits)
         }
         _ => return,
     };
+}
+
+/// A string constant and NULL have no type yet. This must run before casts are rewritten, because some of them leave only the string.
+pub(super) fn type_of_constant(expr: &mut Expr) {
+    let Expr::Function(function) = expr else { return };
+    if last(&function.name).as_deref() == Some("pg_typeof")
+        && let [value] = &arguments::values(function)[..]
+        && is_untyped(value)
+    {
+        *expr = cast(text("unknown"), DataType::Text);
+    }
+}
+
+fn is_untyped(expr: &Expr) -> bool {
+    match expr {
+        Expr::Nested(inner) => is_untyped(inner),
+        Expr::Value(own) if matches!(own.value, Value::Null | Value::DollarQuotedString(_)) => true,
+        _ => string(expr).is_some(),
+    }
 }
 
 fn with_two_arguments(name: &str, first: &Expr, second: &Expr) -> Option<Expr> {

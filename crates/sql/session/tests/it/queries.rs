@@ -87,6 +87,13 @@ async fn parameters_are_described_and_bound() {
 }
 
 #[tokio::test]
+async fn a_constant_without_a_cast_has_no_type() {
+    let (_node, _topic, mut client) = Node::with_orders().await;
+    let query = "SELECT pg_typeof('a'), pg_typeof((NULL)), pg_typeof('a'::text), pg_typeof(x) FROM (SELECT 'a' AS x) s";
+    assert_eq!(client.rows(query).await, ["unknown|unknown|text|text"]);
+}
+
+#[tokio::test]
 async fn columns_keep_the_names_and_types_clients_expect() {
     let (_node, _topic, mut client) = Node::with_orders().await;
     let schema =
