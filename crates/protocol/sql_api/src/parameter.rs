@@ -13,8 +13,7 @@ use daybook_session::SqlError;
 use postgres_types::Type;
 
 use crate::data_row::Format;
-
-pub use decimal::fit_decimal;
+use decimal::fit_decimal;
 
 /// SQLSTATE for an invalid text representation.
 const INVALID_TEXT: &str = "22P02";
@@ -41,7 +40,7 @@ pub fn decode(bound: Bound<'_>, wanted: &DataType, time_zone: &str) -> Result<Sc
         Format::Text => text::decode(bound.pg_type, utf8(bytes)?, time_zone)?,
         Format::Binary => binary::decode(bound.pg_type, bytes, time_zone)?,
     };
-    if keeps_scale(&value, wanted) || value.data_type() == *wanted {
+    if keeps_scale(bound.pg_type, wanted) || value.data_type() == *wanted {
         return Ok(value);
     }
     match fit_decimal(&value, wanted) {
@@ -53,18 +52,9 @@ pub fn decode(bound: Bound<'_>, wanted: &DataType, time_zone: &str) -> Result<Sc
 }
 
 /// Whether a decimal, or an array of them, is passed on with its own scale.
-fn keeps_scale(value: &ScalarValue, wanted: &DataType) -> bool {
+fn keeps_scale(pg_type: &Type, wanted: &DataType) -> bool {
     // These precisions stand for `numeric` without a precision.
-    let is_unbounded = |kind: &DataType| matches!(kind, DataType::Decimal128(37.., _));
-    match (value.data_type(), wanted) {
-        (ref kind @ DataType::List(ref own), DataType::List(item))
-            if own.data_type().is_decimal() && item.data_type().is_decimal() =>
-        {
-            let again = value.cast_to(wanted).and_then(|fitted| fitted.cast_to(kind));
-            is_unbounded(item.data_type()) || !again.is_ok_and(|again| again == *value)
-        }
-        (kind, _) => kind.is_decimal() && is_unbounded(wanted),
-    }
+    *pg_type == Type::NUMERIC_ARRAY || *pg_type == Type::NUMERIC && matches!(wanted, DataType::Decimal128(37.., _))
 }
 
 fn utf8(bytes: &[u8]) -> Result<&str, SqlError> {

@@ -185,6 +185,7 @@ impl QueryContext {
             rewrite::add_labels(&mut query);
         }
         rewrite::arrays_as_calls(&mut query);
+        rewrite::cast_numeric_arrays(&mut query, parameters);
         crate::dependencies::hide_from_planner(&mut query);
         let planner = SqlToRel::new_with_options(&provider, parser_options());
         let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());

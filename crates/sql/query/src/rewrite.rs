@@ -35,6 +35,7 @@ use crate::{SqlError, operator_chains};
 pub(crate) use arrays::arrays_as_calls;
 pub(crate) use labels::add_labels;
 pub(crate) use literals::array_elements;
+pub(crate) use parameters::cast_numeric_arrays;
 pub use parameters::cast_parameters;
 pub(crate) use result_names::without_marks;
 pub use result_names::{column_names, output_name};

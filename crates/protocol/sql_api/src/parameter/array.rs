@@ -3,10 +3,10 @@
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_session::{SqlError, to_sql_error};
-use daybook_value::data_type_of;
+use daybook_value::{NUMERIC, Numeric, data_type_of};
 use postgres_types::Type;
 
-use super::{decimal::fit_decimal, invalid_binary, invalid_text, text, unsupported};
+use super::{invalid_binary, invalid_text, text, unsupported};
 
 pub(super) fn array_of_text(
     pg_type: &Type,
@@ -117,18 +117,27 @@ pub(super) fn array_of_binary(
     if rest.is_empty() { list(element, items, time_zone) } else { Err(invalid()) }
 }
 
-fn list(element: &Type, items: Vec<Option<ScalarValue>>, time_zone: &str) -> Result<ScalarValue, SqlError> {
-    // The decimals of one array have one scale, which is the largest of theirs.
-    let decimals = items.iter().flatten().map(ScalarValue::data_type).filter(DataType::is_decimal);
-    let data_type = decimals.max().or_else(|| data_type_of(element, time_zone)).ok_or_else(|| unsupported(element))?;
-    let items = items.into_iter().map(|item| match item {
-        None => ScalarValue::try_from(&data_type).map_err(to_sql_error),
-        Some(item) => match fit_decimal(&item, &data_type) {
-            Some(fitted) if fitted.data_type() == data_type => Ok(fitted),
-            Some(_) => Err(SqlError::new("22003", format!("{item} has too many digits for an array of numeric"))),
-            None => Ok(item),
-        },
-    });
-    let items = items.collect::<Result<Vec<_>, _>>()?;
+fn list(element: &Type, mut items: Vec<Option<ScalarValue>>, time_zone: &str) -> Result<ScalarValue, SqlError> {
+    let mut decimals = items.iter().flatten().map(ScalarValue::data_type).filter(DataType::is_decimal);
+    let data_type = match decimals.next() {
+        // An array of decimals has only one scale.
+        Some(first) if decimals.any(|other| other != first) => {
+            items.iter_mut().flatten().try_for_each(as_numeric)?;
+            NUMERIC
+        }
+        first => first.or_else(|| data_type_of(element, time_zone)).ok_or_else(|| unsupported(element))?,
+    };
+    let items = items.into_iter().map(|item| item.map_or_else(|| ScalarValue::try_from(&data_type), Ok));
+    let items = items.collect::<Result<Vec<_>, _>>().map_err(to_sql_error)?;
     Ok(ScalarValue::List(ScalarValue::new_list(&items, &data_type, true)))
+}
+
+/// Converts a decimal to the type in which each value has its own scale.
+fn as_numeric(item: &mut ScalarValue) -> Result<(), SqlError> {
+    if let ScalarValue::Decimal128(Some(digits), _, scale) = *item {
+        let encoded = Numeric::new(digits, scale.into()).encode();
+        let encoded = encoded.map_err(|error| SqlError::new(error.sqlstate(), error.to_string()))?;
+        *item = ScalarValue::LargeBinary(Some(encoded));
+    }
+    Ok(())
 }

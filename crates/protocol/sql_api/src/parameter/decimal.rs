@@ -49,7 +49,7 @@ pub(super) fn parse_decimal(text: &str) -> Result<ScalarValue, SqlError> {
 
 /// Converts a decimal to `wanted` if that is lossless, and otherwise leaves it unchanged. Returns `None` unless both
 /// types are decimal.
-pub fn fit_decimal(value: &ScalarValue, wanted: &DataType) -> Option<ScalarValue> {
+pub(super) fn fit_decimal(value: &ScalarValue, wanted: &DataType) -> Option<ScalarValue> {
     let (ScalarValue::Decimal128(Some(unscaled), _, scale), DataType::Decimal128(precision, wanted_scale)) =
         (value, wanted)
     else {

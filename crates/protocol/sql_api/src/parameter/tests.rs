@@ -57,13 +57,12 @@ fn a_decimal_keeps_its_digits_whatever_was_described() {
 }
 
 #[test]
-fn an_array_of_decimals_is_never_rounded() {
-    let of = |precision, scale| DataType::new_list(DataType::Decimal128(precision, scale), true);
-    let read = |input, wanted| text(&Type::NUMERIC_ARRAY, input, &wanted).unwrap().data_type();
-    assert_eq!(read("{1.50,2}", of(3, 1)), of(3, 1));
-    assert_eq!(read("{1.54,2}", of(3, 1)), of(38, 2));
-    assert_eq!(read("{100}", of(3, 1)), of(38, 0));
-    assert_eq!(read("{1.50,NULL}", of(38, 10)), of(38, 2));
+fn each_element_of_an_array_of_decimals_keeps_its_scale() {
+    let of = |kind| DataType::new_list(kind, true);
+    let read = |input| text(&Type::NUMERIC_ARRAY, input, &of(DataType::Decimal128(3, 1))).unwrap().data_type();
+    assert_eq!(read("{1.54,2}"), of(daybook_value::NUMERIC));
+    assert_eq!(read("{100}"), of(DataType::Decimal128(38, 0)));
+    assert_eq!(read("{1.50,NULL}"), of(DataType::Decimal128(38, 2)));
 }
 
 #[test]

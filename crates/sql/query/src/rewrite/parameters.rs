@@ -1,25 +1,53 @@
-//! Parameter types declared by casts.
+//! Parameter types declared by casts, and the casts that the planner needs.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{DataType, ExactNumberInfo, Expr, Query, Value};
+use datafusion::arrow::datatypes::FieldRef;
+use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, DataType, ExactNumberInfo, Expr, Query, Value, ValueWithSpan};
+use daybook_value::NUMERIC;
 
-use crate::visit_expressions;
+use super::synonyms;
+use crate::typing::element;
+use crate::walk_ast::{Pass, walk};
+use crate::{SqlError, visit_expressions};
 
 /// The types to which parameters are cast, by their numbers: `$1::uuid` says that the first is a uuid.
 pub fn cast_parameters(query: &Query) -> BTreeMap<usize, DataType> {
     let mut casts = BTreeMap::new();
     visit_expressions(&mut query.clone(), &mut |expr| {
         if let Expr::Cast { expr, data_type, .. } = expr
-            && let Expr::Value(value) = &**expr
-            && let Value::Placeholder(name) = &value.value
-            && let Some(number) = name.strip_prefix('$').and_then(|number| number.parse().ok())
+            && let Some(number) = number(expr)
             && let Some(data_type) = unbounded(data_type)
         {
             casts.entry(number).or_insert(data_type);
         }
     });
     casts
+}
+
+/// Casts each parameter that is an array of `numeric` to its own type. Without a cast, the planner takes its elements for bytes.
+pub(crate) fn cast_numeric_arrays(query: &mut Query, parameters: &[Option<FieldRef>]) {
+    let _ = walk(query, &mut CastNumericArrays(parameters));
+}
+
+struct CastNumericArrays<'a>(&'a [Option<FieldRef>]);
+
+impl Pass for CastNumericArrays<'_> {
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        let field = number(expr).and_then(|number| self.0.get(number.checked_sub(1)?)?.as_ref());
+        if field.is_some_and(|field| *element(field.data_type()) == NUMERIC) {
+            let array = ArrayElemTypeDef::SquareBracket(DataType::Numeric(ExactNumberInfo::None).into(), None);
+            *expr = synonyms::cast(expr.clone(), DataType::Array(array));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// The number of the parameter that `expr` is.
+fn number(expr: &Expr) -> Option<usize> {
+    let Expr::Value(ValueWithSpan { value: Value::Placeholder(name), .. }) = expr else { return None };
+    name.strip_prefix('$')?.parse().ok()
 }
 
 /// Removes length and precision, which parameter types do not have. Catalog name types become text.
