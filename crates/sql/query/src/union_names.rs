@@ -19,7 +19,8 @@ pub(crate) fn restore(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     })
 }
 
-/// Wraps the rule that removes empty branches. If one branch remains, that rule selects its columns by name, not by position.
+/// Wraps the rule that removes empty branches. This and later rules look for the columns of the union by name in the first
+/// branch that remains.
 #[derive(Debug)]
 pub(crate) struct ByPosition(pub Arc<dyn OptimizerRule + Send + Sync>);
 
@@ -35,9 +36,10 @@ impl OptimizerRule for ByPosition {
     fn rewrite(&self, mut plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
         let is_empty = |branch: &LogicalPlan| matches!(branch, LogicalPlan::EmptyRelation(own) if !own.produce_one_row);
         if let LogicalPlan::Union(union) = &mut plan
-            && let [only] = &mut union.inputs.iter_mut().filter(|branch| !is_empty(branch)).collect::<Vec<_>>()[..]
+            && union.inputs.iter().any(|branch| is_empty(branch))
+            && let Some(first) = union.inputs.iter_mut().find(|branch| !is_empty(branch))
         {
-            rename(only, &union.schema)?;
+            rename(first, &union.schema)?;
         }
         self.0.rewrite(plan, config)
     }
