@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::binary::binary;
+use crate::ports::reserved_address;
 use crate::process::{Process, Server, StartError};
 
 /// `daybook serve` with a data directory, addresses and settings.
@@ -19,7 +20,7 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// Ports are picked by the system until [`Self::at`] fixes them.
+    /// Ports are picked by the system until [`Self::reserve_ports`] or [`Self::at`] fixes them.
     pub fn on(data: &Path) -> Self {
         Self {
             data: data.to_owned(),
@@ -37,6 +38,12 @@ impl Launch {
         let variable = format!("DAYBOOK_{}", key.replace('.', "_").to_ascii_uppercase());
         self.environment.push((variable, value.to_owned()));
         self
+    }
+
+    /// Chooses ports for a server that restarts at the same addresses. Another socket could take a port that the system has picked.
+    #[must_use]
+    pub fn reserve_ports(self) -> Self {
+        Self { kafka: reserved_address(), http: reserved_address(), sql: reserved_address(), ..self }
     }
 
     /// Reuses an earlier server's addresses, so that clients can reconnect.

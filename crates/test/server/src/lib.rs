@@ -10,6 +10,7 @@ mod guard;
 mod http;
 mod launch;
 mod output;
+mod ports;
 mod process;
 mod ready;
 mod s3;

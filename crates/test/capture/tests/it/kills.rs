@@ -63,7 +63,7 @@ async fn tables_match_after_either_side_is_killed() {
     let Some(postgres) = Postgres::start(&["max_connections=50"]) else { return };
     postgres.run("pgbench", &["--initialize", "--quiet", "--scale=1", "postgres"]);
     let data = tempfile::tempdir().unwrap();
-    let mut server: Server = Launch::on(data.path()).start().unwrap();
+    let mut server: Server = Launch::on(data.path()).reserve_ports().start().unwrap();
     let here = daybook(&server).await;
     here.batch_execute(&create_source(&postgres, "")).await.unwrap();
     for (table, _) in TABLES {

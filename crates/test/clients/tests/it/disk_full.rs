@@ -53,7 +53,8 @@ fn acknowledged_records_survive_a_full_disk() {
         return;
     }
     let data = TempDir::new().unwrap();
-    let launch = launch(&data).set("wal.segment_bytes", "1048576").set("checkpoint.wal_bytes", "2097152");
+    let launch =
+        launch(&data).reserve_ports().set("wal.segment_bytes", "1048576").set("checkpoint.wal_bytes", "2097152");
     // Without the trap the system would end a process that meets the limit.
     let server = launch.spawn_after("trap '' XFSZ").unwrap().wait_ready().unwrap();
     let address = server.kafka().to_owned();
@@ -76,7 +77,6 @@ fn acknowledged_records_survive_a_full_disk() {
 
     // Free space alone does not resume writes, because the failed write left the disk in an unknown state.
     limit_files(&server, None);
-    let launch = launch.at(&server);
     let exit = server.terminate();
     assert!(exit.status.success(), "{:?}: {}", exit.status, exit.stderr);
     let server = launch.start().unwrap();

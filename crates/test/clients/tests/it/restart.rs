@@ -25,9 +25,8 @@ enum End {
     Killed,
 }
 
-/// Ends the server and starts one on the same directory and addresses.
+/// Ends the server and starts one on the same directory. `launch` has reserved its ports.
 fn again(server: Server, launch: &Launch, end: End) -> Server {
-    let launch = launch.clone().at(&server);
     match end {
         End::Stopped => {
             let exit = server.terminate();
@@ -46,7 +45,7 @@ fn topics_records_and_offsets_are_kept() {
         return;
     }
     let data = TempDir::new().unwrap();
-    let launch = launch(&data);
+    let launch = launch(&data).reserve_ports();
     let mut server = launch.start().unwrap();
     let address = server.kafka().to_owned();
     create_topic(&address, "kept", 3, &[("max.message.bytes", "123456")]).unwrap();
@@ -110,7 +109,7 @@ fn existing_clients_continue() {
         return;
     }
     let data = TempDir::new().unwrap();
-    let launch = launch(&data);
+    let launch = launch(&data).reserve_ports();
     let mut server = launch.start().unwrap();
     let address = server.kafka().to_owned();
     create_topic(&address, "flow", 1, &[]).unwrap();
@@ -159,7 +158,7 @@ fn a_batch_sent_again_after_a_restart_is_known() {
         return;
     }
     let data = TempDir::new().unwrap();
-    let launch = launch(&data);
+    let launch = launch(&data).reserve_ports();
     let mut server = launch.start().unwrap();
     let address = server.kafka().to_owned();
     create_topic(&address, "resent", 1, &[]).unwrap();

@@ -114,13 +114,13 @@ impl Campaign {
     async fn carry_out(self, data: &TempDir, kills: u32, seed: u64) -> Result<(), String> {
         // Use the smallest allowed sizes, so that files roll and checkpoints run constantly.
         let launch = Launch::on(data.path())
+            .reserve_ports()
             .set("wal.sync", self.sync)
             .set("wal.segment_bytes", "1048576")
             .set("checkpoint.wal_bytes", "1048576")
             .set("checkpoint.interval_ms", "100")
             .set("log.level", "info,daybook_shard=debug");
         let mut server = launch.start().map_err(|error| error.to_string())?;
-        let launch = launch.at(&server);
         let shared = Arc::new(make_places(server.kafka()).await?);
         let mut clients = Clients::new(seed, shared.places.len() as u32);
         let mut rng = StdRng::seed_from_u64(seed);

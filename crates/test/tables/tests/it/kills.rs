@@ -55,7 +55,7 @@ const VIEWS: [(&str, &str); 4] = [
 async fn a_view_is_its_query_whenever_the_server_is_killed() {
     let kills = std::env::var("DAYBOOK_TABLES_KILLS").ok().map_or(KILLS, |kills| kills.parse().unwrap());
     let data = tempfile::tempdir().unwrap();
-    let launch = Launch::on(data.path());
+    let launch = Launch::on(data.path()).reserve_ports();
     let mut server = launch.start().unwrap();
     let database = Database::connect(&server).await;
     database.create_topic("bookings", 3).await;
@@ -76,9 +76,8 @@ async fn a_view_is_its_query_whenever_the_server_is_killed() {
         }
         if kill < kills {
             tokio::time::sleep(Duration::from_millis(rng.random_range(0..400))).await;
-            let next = launch.clone().at(&server);
             server.kill();
-            server = next.start().unwrap();
+            server = launch.start().unwrap();
         }
     }
     stop.store(true, Ordering::Relaxed);
