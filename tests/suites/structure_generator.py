@@ -294,6 +294,19 @@ class StructureGenerator(Generator):
         on = f"x.a {self.pick(['=', 'IS NOT DISTINCT FROM'])} y.{self.pick('aab')}" + f" AND {condition(*names)}" * self.chance(0.4)
         return f"SELECT x.*, y.a AS c, y.b AS d FROM ({left}) x {join} JOIN ({rows()}) y ON {on} WHERE {condition(*names)}"
 
+    def permuted(self):
+        """A set operation whose branches have the same column names in different orders. Some branches have no rows."""
+        def rows(depth):
+            if depth > 0:
+                return f"({rows(self.rng.randrange(depth))}) {self.pick(['UNION', 'UNION', 'UNION ALL', 'EXCEPT'])} ({rows(self.rng.randrange(depth))})"
+            values = self.rng.sample(["1", "2", "id", "a", "a + 1"], 3)
+            items = ", ".join(f"{value} AS {name}" for value, name in zip(values, self.rng.sample("abc", 3)))
+            return f"SELECT {self.pick(['', 'DISTINCT '])}{items} FROM {self.pick('rs')}{self.pick(['', '', ' WHERE false'])}"
+
+        text = rows(self.pick([1, 2, 3]))
+        where = f" WHERE {self.pick('abc')} {self.pick(OPERATORS)} {self.pick(['1', '2', 'a'])}" * self.chance(0.5)
+        return f"SELECT {self.pick(['*', 'c, a', 'DISTINCT b', 'min(a) AS a, max(b) AS b'])} FROM ({text}) x{where}"
+
     def statement(self, scope, depth, width=None, is_open=False):
         """A query with `width` columns. If it `is_open`, the caller adds ORDER BY."""
         if depth > 0 and width in (None, 1) and self.chance(0.02):
@@ -317,6 +330,8 @@ class StructureGenerator(Generator):
         tables = {table: [name for name, *_ in columns] for table, columns in self.tables.items()}
         if self.chance(0.1):
             return Query(self.bounds(), False)
+        if self.chance(0.03):
+            return Query(self.permuted(), False)
         if self.chance(0.03):
             return Query(self.needed(tables), True)
         if self.chance(0.03):
