@@ -216,9 +216,14 @@ impl QueryContext {
         optimizer::optimize(&state, plan, self.deadline).map_err(to_sql_error)
     }
 
+    /// Returns the error of a constant in an optimized plan, such as `1 / 0`. PostgreSQL reports it even if no row reaches it.
+    pub fn check_constants(&self, optimized: &LogicalPlan) -> Result<(), SqlError> {
+        crate::failing_constants::check(optimized, self.state.execution_props()).map_err(to_sql_error)
+    }
+
     /// The physical plan of an optimized one.
     pub async fn physical(&self, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        crate::failing_constants::check(optimized, self.state.execution_props()).map_err(to_sql_error)?;
+        self.check_constants(optimized)?;
         let plan = crate::nested_keys::as_columns(optimized.clone()).map_err(to_sql_error)?.data;
         let plan = crate::union_names::restore(plan).map_err(to_sql_error)?.data;
         let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SharedPlanner::default())]);

@@ -17,6 +17,7 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{BinaryExpr, Expr, FetchType, LogicalPlan, Operator, SkipType, TableScan, ident};
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
+use daybook_query::QueryContext;
 use daybook_types::Lsn;
 use daybook_view::ViewHandle;
 
@@ -58,9 +59,13 @@ enum LookupStage {
 
 impl KeyLookup {
     /// Returns `None` unless `plan` only filters, projects and limits the rows of one key of one view, and has parameters
-    /// only in that key.
-    pub fn compile(plan: &LogicalPlan, parameters: &[FieldRef], session: &SessionState) -> Option<Self> {
-        let compile = |input: &LogicalPlan| Self::compile(input, parameters, session);
+    /// only in that key. A plan with a constant that fails is left to the physical planner, which reports it.
+    pub fn compile(plan: &LogicalPlan, parameters: &[FieldRef], context: &QueryContext) -> Option<Self> {
+        Self::of_plan(plan, parameters, context.state()).filter(|_| context.check_constants(plan).is_ok())
+    }
+
+    fn of_plan(plan: &LogicalPlan, parameters: &[FieldRef], session: &SessionState) -> Option<Self> {
+        let compile = |input: &LogicalPlan| Self::of_plan(input, parameters, session);
         let (mut lookup, stage) = match plan {
             LogicalPlan::TableScan(scan) => return Self::of_scan(scan, parameters, session),
             LogicalPlan::SubqueryAlias(alias) => return compile(&alias.input),

@@ -155,7 +155,7 @@ pub(crate) fn plan(
             (context.optimize(&plan)?, output::schema(plan.schema().as_arrow()))
         }
     };
-    let lookup = KeyLookup::compile(&plan, &parameters, context.state());
+    let lookup = KeyLookup::compile(&plan, &parameters, &context);
     let notices = crate::omitted_records::of_uncaptured_tables(&uses.definitions, &names.definitions);
     Ok(Planned { plan, schema, parameters, uses, notices, keep, lookup })
 }

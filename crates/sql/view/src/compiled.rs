@@ -50,6 +50,13 @@ impl Compiled {
         Ok(Self { plan, context, inputs, uses })
     }
 
+    /// Like [`Self::plan`], but also refuses a constant that fails. An existing view with one runs until a row reaches it.
+    pub fn plan_new(select: &str, definitions: Arc<Definitions>) -> Result<Self, SqlError> {
+        let compiled = Self::plan(select, definitions)?;
+        compiled.context.check_constants(&compiled.plan)?;
+        Ok(compiled)
+    }
+
     /// The result's columns and key. The error names any part that cannot be maintained.
     pub fn shape(&self) -> Result<Shape, SqlError> {
         let dataflow = self.dataflow(StateTables::in_memory()).map_err(refused)?;

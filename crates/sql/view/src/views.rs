@@ -108,7 +108,7 @@ impl Views {
     /// Like [`Self::check`], over definitions that need not be in the log yet.
     pub fn check_with(&self, create: &CreateView, definitions: Arc<Definitions>) -> Result<Checked, SqlError> {
         let view = ViewDefinition::of(create, self.inner.options.retain)?;
-        let compiled = Compiled::plan(&view.select, definitions)?;
+        let compiled = Compiled::plan_new(&view.select, definitions)?;
         let Shape { schema, key, operators } = compiled.shape()?;
         let catalog = self.inner.shard.catalog();
         let mut topics = Vec::new();
@@ -137,7 +137,7 @@ impl Views {
 
     /// Runs a SELECT as a view until the returned value is dropped. The view is first built from the log.
     pub fn temporary(&self, select: &str) -> Result<TemporaryView, SqlError> {
-        let compiled = Compiled::plan(select, self.inner.shard.definitions())?;
+        let compiled = Compiled::plan_new(select, self.inner.shard.definitions())?;
         let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
         let name = format!("{TEMPORARY} {number}");
         let dir = self.inner.dir.join(TEMPORARY).join(number.to_string());

@@ -276,7 +276,7 @@ async fn positioned(
     }
     let bound = bind(planned, parameters)?;
     // A lookup with parameters outside its key can only be compiled with their values.
-    match KeyLookup::compile(&bound, &[], context.state()).and_then(|lookup| lookup.rows(lsn, &[])) {
+    match KeyLookup::compile(&bound, &[], context).and_then(|lookup| lookup.rows(lsn, &[])) {
         Some(rows) => Ok(Positioned::Found(rows)),
         None => context.physical(&bound).await.map(Positioned::Plan),
     }

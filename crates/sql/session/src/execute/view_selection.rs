@@ -38,6 +38,7 @@ impl Selection {
         let view = views.pop()??;
         let plan = optimize_for_maintenance(plan.ok()?.data, context.state()).ok()?;
         let plan = daybook_query::finish_view_plan(plan).ok()?;
+        context.check_constants(&plan).ok()?;
         let source = |scan: &TableScan| {
             (view_of(scan)?.name() == view.name()).then_some(Source {
                 id: SourceId(0),
