@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thiserror::Error;
 
-use crate::history::{Actual, Attempt, Event, History, Observed, Outcome, Request, TopicRecord};
+use crate::history::{Actual, Attempt, Event, History, Observation, Observed, Outcome, Request, TopicRecord};
 use crate::lanes::{Operation, is_linearizable};
 use crate::places;
 use crate::promises::{StoredEvents, check, locate};
@@ -73,6 +73,9 @@ pub struct Summary {
     pub busiest_tag: usize,
 }
 
+/// The tick at which the final contents are read.
+const FINAL_READ: u64 = u64::MAX - 1;
+
 type StreamOperation = Operation<StreamOp, StreamRet>;
 type TagOperation = Operation<TagOp, TagRet>;
 
@@ -82,29 +85,46 @@ pub fn check_history(history: &History) -> Result<Summary, Violation> {
     let stored_events = locate(history)?;
     check(history, &stored_events)?;
     let mut summary = count(history, &stored_events);
-    let mut objects = Objects::default();
-    for attempt in &history.attempts {
+    let mut objects = Objects::of_final_log(history, &stored_events);
+    for attempt in &attempts_with_effect(history, &stored_events) {
         let request = &history.requests[attempt.request as usize];
         objects.add(attempt, request, &stored_events[attempt.request as usize]);
     }
     objects.add_looks(history);
-    objects.add_ends(history, &stored_events);
+    objects.add_ends();
     summary.streams = objects.streams.len();
     summary.tags = objects.tags.len();
     summary.busiest_stream = objects.streams.values().map(Vec::len).max().unwrap_or(0);
     summary.busiest_tag = objects.tags.values().map(Vec::len).max().unwrap_or(0);
     for (stream, operations) in objects.streams {
-        if !is_linearizable(StreamModel::default(), &operations) {
+        if !is_linearizable::<StreamModel>(&operations) {
             let stream = stream.to_owned();
             return Err(Violation::Stream { stream, operations: listed(&operations) });
         }
     }
     for (tag, operations) in objects.tags {
-        if !is_linearizable(TagModel::default(), &operations) {
+        if !is_linearizable::<TagModel>(&operations) {
             return Err(Violation::Tag { tag: tag.to_owned(), operations: listed(&operations) });
         }
     }
     Ok(summary)
+}
+
+/// The answered attempts, and for each stored request that none of them wrote, its first unanswered attempt.
+///
+/// That attempt can have taken effect at any time before the final reads, which includes the times of the later ones.
+/// Other unanswered attempts had no effect, so any response that depends on them is a violation.
+fn attempts_with_effect(history: &History, stored_events: &StoredEvents<'_>) -> Vec<Attempt> {
+    let (mut unanswered, mut attempts): (Vec<_>, Vec<_>) =
+        history.attempts.iter().cloned().partition(|attempt| attempt.outcome == Outcome::Unknown);
+    let has_written = |attempt: &&Attempt| {
+        matches!(attempt.outcome, Outcome::Appended { repeated: false, .. } | Outcome::Produced { .. })
+    };
+    let mut written: BTreeSet<_> = attempts.iter().filter(has_written).map(|attempt| attempt.request).collect();
+    unanswered.sort_by_key(|attempt| attempt.begin);
+    unanswered.retain(|attempt| !stored_events[attempt.request as usize].is_empty() && written.insert(attempt.request));
+    attempts.extend(unanswered.into_iter().map(|attempt| Attempt { end: FINAL_READ - 1, ..attempt }));
+    attempts
 }
 
 /// Operations by the object they are on.
@@ -112,14 +132,32 @@ pub fn check_history(history: &History) -> Result<Summary, Violation> {
 struct Objects<'a> {
     streams: BTreeMap<&'a str, Vec<StreamOperation>>,
     tags: BTreeMap<&'a str, Vec<TagOperation>>,
+    /// The version and the request of each event in the final log, in order.
+    final_streams: BTreeMap<&'a str, Vec<(u64, u32)>>,
+    /// The position of each event in the final log, in order.
+    final_tags: BTreeMap<&'a str, Vec<u64>>,
 }
 
 impl<'a> Objects<'a> {
-    fn add(&mut self, attempt: &Attempt, request: &'a Request, events: &[&Event]) {
-        // An unanswered request that is not stored had no effect. Any response that depends on it is a violation.
-        if attempt.outcome == Outcome::Unknown && events.is_empty() {
-            return;
+    fn of_final_log(history: &'a History, stored_events: &StoredEvents<'a>) -> Self {
+        let mut objects = Self::default();
+        for ((request, number), events) in history.requests.iter().zip(0_u32..).zip(stored_events) {
+            for event in events {
+                if let (Some(stream), Some(version)) = (&event.stream, event.version) {
+                    objects.final_streams.entry(stream).or_default().push((version, number));
+                }
+                if let Some(tag) = &request.tag {
+                    objects.final_tags.entry(tag).or_default().push(event.position);
+                }
+            }
         }
+        objects.final_streams.values_mut().for_each(|events| events.sort_unstable());
+        objects.final_tags.values_mut().for_each(|positions| positions.sort_unstable());
+        objects
+    }
+
+    fn add(&mut self, attempt: &Attempt, request: &'a Request, events: &[&Event]) {
+        let Attempt { begin, end, .. } = *attempt;
         let mut written = 0;
         for (place, part) in request.streams.iter().enumerate() {
             let span = written;
@@ -130,30 +168,29 @@ impl<'a> Objects<'a> {
                 expected: part.expected,
                 events: part.events,
                 knows_repeats: !request.by_kafka,
-                found,
             };
             let op = if part.events > 0 { append } else { StreamOp::Check(part.expected) };
             let (op, ret) = match &attempt.outcome {
                 // A duplicate gives no information about streams that were only checked.
                 Outcome::Appended { repeated: true, .. } | Outcome::Unknown if part.events == 0 => continue,
-                Outcome::Unknown => (op, None),
-                Outcome::Appended { .. } if part.events == 0 => (op, Some(StreamRet::Fits)),
+                Outcome::Appended { .. } if part.events == 0 => (op, StreamRet::Fits),
                 Outcome::Appended { spans, repeated, .. } => {
                     let first = spans.get(span).map(|span| span.first_version);
-                    (op, Some(StreamRet::Appended { first, repeated: Some(*repeated) }))
+                    (op, StreamRet::Appended { first, repeated: *repeated })
                 }
-                Outcome::Produced { .. } => (op, Some(StreamRet::Appended { first: found, repeated: Some(false) })),
-                Outcome::Refused => (op, Some(StreamRet::Conflict { next: None })),
+                Outcome::Produced { .. } | Outcome::Unknown => {
+                    (op, StreamRet::Appended { first: found, repeated: false })
+                }
+                Outcome::Refused => (op, StreamRet::Conflict { next: None }),
                 Outcome::Conflict(conflicts) => match conflicts.iter().find(|(stream, _)| *stream == place) {
-                    Some((_, actual)) => (op, Some(StreamRet::Conflict { next: Some(events_of(*actual)) })),
+                    Some((_, actual)) => (op, StreamRet::Conflict { next: Some(events_of(*actual)) }),
                     // This stream was checked at the same moment and matched.
-                    None => (StreamOp::Check(part.expected), Some(StreamRet::Fits)),
+                    None => (StreamOp::Check(part.expected), StreamRet::Fits),
                 },
                 // It was refused for another reason.
                 Outcome::ConditionFailed { .. } => continue,
             };
-            let ret = ret.map(|ret| (attempt.end, ret));
-            self.streams.entry(&part.stream).or_default().push(Operation { begin: attempt.begin, op, ret });
+            self.streams.entry(&part.stream).or_default().push(Operation { begin, end, op, ret });
         }
         self.add_tag(attempt, request, events);
     }
@@ -167,63 +204,49 @@ impl<'a> Objects<'a> {
         let mut positions: Vec<u64> = events.iter().map(|event| event.position).collect();
         positions.sort_unstable();
         let ret = match &attempt.outcome {
-            Outcome::Unknown => None,
-            Outcome::Appended { repeated, .. } => Some(TagRet::Appended { repeated: *repeated }),
-            Outcome::Produced { .. } => Some(TagRet::Appended { repeated: false }),
-            Outcome::ConditionFailed { position } => Some(TagRet::Refused { position: *position }),
+            Outcome::Appended { repeated, .. } => TagRet::Appended { repeated: *repeated },
+            Outcome::Produced { .. } | Outcome::Unknown => TagRet::Appended { repeated: false },
+            Outcome::ConditionFailed { position } => TagRet::Refused { position: *position },
             // Refused before the tag was looked at.
             Outcome::Conflict(_) | Outcome::Refused => return,
         };
-        let op = TagOp::Append { request: attempt.request, after, positions };
-        let ret = ret.map(|ret| (attempt.end, ret));
-        self.tags.entry(tag).or_default().push(Operation { begin: attempt.begin, op, ret });
+        let all = self.final_tags.get(tag.as_str()).map_or(&[][..], Vec::as_slice);
+        let preceding = all.partition_point(|position| Some(position) < positions.first());
+        let op = TagOp::Append { request: attempt.request, after, positions, preceding };
+        self.tags.entry(tag).or_default().push(Operation { begin: attempt.begin, end: attempt.end, op, ret });
     }
 
     fn add_looks(&mut self, history: &'a History) {
-        for look in &history.looks {
-            match &look.at {
+        for &Observation { begin, end, ref at } in &history.looks {
+            match at {
                 Observed::Stream { stream, last_version } => {
-                    let next = last_version.map_or(0, |version| version + 1);
-                    let ret = Some((look.end, StreamRet::Looked { next }));
-                    let operation = Operation { begin: look.begin, op: StreamOp::Observation, ret };
-                    self.streams.entry(stream).or_default().push(operation);
+                    let ret = StreamRet::Looked { next: last_version.map_or(0, |version| version + 1) };
+                    self.streams.entry(stream).or_default().push(Operation {
+                        begin,
+                        end,
+                        op: StreamOp::Observation,
+                        ret,
+                    });
                 }
                 Observed::Tag { tag, last_position } => {
-                    let ret = Some((look.end, TagRet::Looked { last: *last_position }));
-                    let operation = Operation { begin: look.begin, op: TagOp::Observation, ret };
-                    self.tags.entry(tag).or_default().push(operation);
+                    let ret = TagRet::Looked { last: *last_position };
+                    self.tags.entry(tag).or_default().push(Operation { begin, end, op: TagOp::Observation, ret });
                 }
             }
         }
     }
 
     /// Adds the final contents as reads after all other operations.
-    fn add_ends(&mut self, history: &History, stored_events: &StoredEvents<'_>) {
-        const BEGIN: u64 = u64::MAX - 1;
-        let mut streams: BTreeMap<&str, Vec<(u64, u32)>> = BTreeMap::new();
-        let mut tags: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-        for ((request, number), events) in history.requests.iter().zip(0_u32..).zip(stored_events) {
-            for event in events {
-                if let (Some(stream), Some(version)) = (&event.stream, event.version) {
-                    streams.entry(stream).or_default().push((version, number));
-                }
-                if let Some(tag) = &request.tag {
-                    tags.entry(tag).or_default().push(event.position);
-                }
-            }
-        }
+    fn add_ends(&mut self) {
+        let (begin, end) = (FINAL_READ, FINAL_READ + 1);
         for (stream, operations) in &mut self.streams {
-            let mut log = streams.remove(stream).unwrap_or_default();
-            log.sort_unstable();
-            let log = log.into_iter().map(|(_, request)| request).collect();
-            let ret = Some((u64::MAX, StreamRet::All(log)));
-            operations.push(Operation { begin: BEGIN, op: StreamOp::ReadAll, ret });
+            let log = self.final_streams.remove(stream).unwrap_or_default();
+            let ret = StreamRet::All(log.into_iter().map(|(_, request)| request).collect());
+            operations.push(Operation { begin, end, op: StreamOp::ReadAll, ret });
         }
         for (tag, operations) in &mut self.tags {
-            let mut positions = tags.remove(tag).unwrap_or_default();
-            positions.sort_unstable();
-            let ret = Some((u64::MAX, TagRet::All(positions)));
-            operations.push(Operation { begin: BEGIN, op: TagOp::ReadAll, ret });
+            let ret = TagRet::All(self.final_tags.remove(tag).unwrap_or_default());
+            operations.push(Operation { begin, end, op: TagOp::ReadAll, ret });
         }
     }
 }
@@ -239,8 +262,8 @@ fn events_of(actual: Actual) -> u64 {
 fn listed<Op: std::fmt::Debug, Ret: std::fmt::Debug>(operations: &[Operation<Op, Ret>]) -> String {
     let mut lines: Vec<_> = operations
         .iter()
-        .map(|Operation { begin, op, ret }| {
-            let answer = ret.as_ref().map_or("no answer".to_owned(), |(end, ret)| format!("at {end} {ret:?}"));
+        .map(|Operation { begin, end, op, ret }| {
+            let answer = if *end == FINAL_READ - 1 { "no answer".to_owned() } else { format!("at {end} {ret:?}") };
             (*begin, format!("\n  at {begin} {op:?}: {answer}"))
         })
         .collect();

@@ -1,18 +1,15 @@
 //! The sequential model of a stream: the requests whose events it contains, in order.
 
-use stateright::semantics::SequentialSpec;
-
 use crate::history::Expected;
+use crate::lanes::Model;
 
 /// The number of trailing events searched for a duplicate when no exact version is expected; see `docs/event-store.md`.
 const IDEMPOTENCE_WINDOW: usize = 512;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamModel {
     /// The request of each event.
     log: Vec<u32>,
-    /// An unanswered operation was ordered at an impossible point, so no further step is valid.
-    is_dead_end: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -23,8 +20,6 @@ pub enum StreamOp {
         events: u32,
         /// Whether duplicates are detected by event id.
         knows_repeats: bool,
-        /// The version of its first event in the final log.
-        found: Option<u64>,
     },
     /// The expectation alone.
     Check(Expected),
@@ -34,10 +29,10 @@ pub enum StreamOp {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamRet {
-    /// Unreported values are `None`.
+    /// `first` is the version of the first event. An append without one is never valid.
     Appended {
         first: Option<u64>,
-        repeated: Option<bool>,
+        repeated: bool,
     },
     /// It is as expected.
     Fits,
@@ -78,35 +73,12 @@ impl StreamModel {
     }
 }
 
-impl SequentialSpec for StreamModel {
+impl Model for StreamModel {
     type Op = StreamOp;
     type Ret = StreamRet;
 
-    /// A call that does not come from `is_valid_step` is for an unanswered operation.
-    fn invoke(&mut self, op: &StreamOp) -> StreamRet {
-        let next = self.next();
-        let ret = self.step(op);
-        if let (StreamOp::Append { found, .. }, ret) = (op, &ret) {
-            // The append is stored at that version, so no other is possible. The tester also tries omitting it.
-            let is_there = match ret {
-                StreamRet::Appended { repeated: Some(false), .. } => *found == Some(next),
-                StreamRet::Appended { .. } => true,
-                _ => false,
-            };
-            self.is_dead_end |= !is_there;
-        }
-        ret
-    }
-
     fn is_valid_step(&mut self, op: &StreamOp, ret: &StreamRet) -> bool {
-        if self.is_dead_end {
-            return false;
-        }
         match (self.step(op), ret) {
-            (
-                StreamRet::Appended { first: is_first, repeated: is_repeated },
-                StreamRet::Appended { first, repeated },
-            ) => (first.is_none() || *first == is_first) && (repeated.is_none() || *repeated == is_repeated),
             (StreamRet::Conflict { next: is_next }, StreamRet::Conflict { next }) => next.is_none() || *next == is_next,
             (is, ret) => is == *ret,
         }
@@ -116,18 +88,18 @@ impl SequentialSpec for StreamModel {
 impl StreamModel {
     fn step(&mut self, op: &StreamOp) -> StreamRet {
         match *op {
-            StreamOp::Append { request, expected, events, knows_repeats, .. } => {
+            StreamOp::Append { request, expected, events, knows_repeats } => {
                 let fits = self.fits(expected);
                 let may_repeat = knows_repeats && (!fits || expected == Expected::Any);
                 if let Some(first) = self.repeat(request, expected).filter(|_| may_repeat) {
-                    return StreamRet::Appended { first: Some(first), repeated: Some(true) };
+                    return StreamRet::Appended { first: Some(first), repeated: true };
                 }
                 if !fits {
                     return StreamRet::Conflict { next: Some(self.next()) };
                 }
                 let first = self.next();
                 self.log.extend((0..events).map(|_| request));
-                StreamRet::Appended { first: Some(first), repeated: Some(false) }
+                StreamRet::Appended { first: Some(first), repeated: false }
             }
             StreamOp::Check(expected) if self.fits(expected) => StreamRet::Fits,
             StreamOp::Check(_) => StreamRet::Conflict { next: Some(self.next()) },

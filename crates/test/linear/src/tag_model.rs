@@ -1,13 +1,11 @@
 //! The sequential model of a tag: the positions of its events.
 
-use stateright::semantics::SequentialSpec;
+use crate::lanes::Model;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TagModel {
     /// Of each event, its request and its position.
     log: Vec<(u32, u64)>,
-    /// See the stream's model.
-    is_dead_end: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -17,6 +15,8 @@ pub enum TagOp {
         request: u32,
         after: After,
         positions: Vec<u64>,
+        /// The number of events that have the tag and precede these in the final log.
+        preceding: usize,
     },
     Observation,
     ReadAll,
@@ -60,40 +60,23 @@ impl TagModel {
         }
     }
 
-    fn append(&mut self, request: u32, positions: &[u64]) -> bool {
-        let is_after = positions.first().is_some_and(|first| self.last().is_none_or(|last| last < *first));
-        self.log.extend(positions.iter().map(|position| (request, *position)));
-        is_after
-    }
-
     fn has(&self, request: u32) -> bool {
         self.log.iter().any(|(stored, _)| *stored == request)
     }
 }
 
-impl SequentialSpec for TagModel {
+impl Model for TagModel {
     type Op = TagOp;
     type Ret = TagRet;
 
-    /// A call that does not come from `is_valid_step` is for an unanswered operation.
-    fn invoke(&mut self, op: &TagOp) -> TagRet {
-        if let TagOp::Append { request, after, positions } = op
-            && !self.has(*request)
-        {
-            self.is_dead_end |= !self.fits(*after) || !self.append(*request, positions);
-        }
-        // No client observed this result.
-        TagRet::Appended { repeated: false }
-    }
-
     fn is_valid_step(&mut self, op: &TagOp, ret: &TagRet) -> bool {
-        if self.is_dead_end {
-            return false;
-        }
         match (op, ret) {
             (TagOp::Append { request, .. }, TagRet::Appended { repeated: true }) => self.has(*request),
-            (TagOp::Append { request, after, positions }, TagRet::Appended { repeated: false }) => {
-                !self.has(*request) && self.fits(*after) && self.append(*request, positions)
+            (TagOp::Append { request, after, positions, preceding }, TagRet::Appended { repeated: false }) => {
+                let is_valid =
+                    !positions.is_empty() && self.log.len() == *preceding && !self.has(*request) && self.fits(*after);
+                self.log.extend(positions.iter().map(|position| (*request, *position)));
+                is_valid
             }
             (TagOp::Append { request, after, .. }, TagRet::Refused { position }) => {
                 let is_match = self.log.iter().any(|(_, stored)| stored == position);

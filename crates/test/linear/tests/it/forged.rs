@@ -233,6 +233,30 @@ fn a_look_into_the_past() {
     assert!(matches!(violation_of(&model), Violation::Tag { .. }));
 }
 
+/// A search through the orders of these operations would not end.
+#[test]
+fn many_overlapping_operations() {
+    let mut model = ModelStore::default();
+    let request = Request { tag: Some("tag:1".into()), ..one("order-1", Expected::Any) };
+    for number in 0..40 {
+        let outcome = model.write(&request);
+        // Later writes were sent earlier, and each was first sent without an effect.
+        let attempt = |begin, end, outcome| Attempt { request: number, begin, end, outcome };
+        let sent = 100 - u64::from(number);
+        model.history.attempts.extend([attempt(sent, 101, Outcome::Unknown), attempt(100 + sent, 1000, outcome)]);
+        let stream = Observed::Stream { stream: "order-1".into(), last_version: number.checked_sub(20).map(u64::from) };
+        for at in [stream, Observed::Tag { tag: "tag:1".into(), last_position: None }] {
+            model.history.looks.push(Observation { begin: 200 + sent, end: 1000, at });
+        }
+    }
+    check_history(&model.history).unwrap();
+    model.tick = 1000;
+    model.look(Observed::Tag { tag: "tag:1".into(), last_position: Some(38) });
+    assert!(matches!(violation_of(&model), Violation::Tag { .. }));
+    model.look(Observed::Stream { stream: "order-1".into(), last_version: Some(38) });
+    assert!(matches!(violation_of(&model), Violation::Stream { .. }));
+}
+
 /// A client observed an event that was lost after a kill.
 #[test]
 fn an_observed_event_that_is_lost() {
