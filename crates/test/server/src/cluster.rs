@@ -33,15 +33,16 @@ impl Cluster {
     /// Starts a new member, waits until it is ready, and returns its node id.
     pub fn add(&mut self) -> u32 {
         let data = self.template.data().join(format!("member-{}", self.launches.len() + 1));
-        self.add_with(self.template.clone().with_data(&data))
+        let launch = self.template.clone().with_data(&data);
+        // A member remembers its ports, and takes others if they are in use. The first may remain a single node, which does not.
+        self.add_with(if self.launches.is_empty() { launch.reserve_ports() } else { launch })
     }
 
     /// Like [`Self::add`], with the directory, addresses and settings of `launch`.
     pub fn add_with(&mut self, launch: Launch) -> u32 {
         let node = self.launches.len() as u32 + 1;
         let server = started(&launch.clone().set("cluster.join", &self.addresses(Server::cluster)));
-        // A member remembers its ports. The first may remain a single node, which does not.
-        self.launches.insert(node, if node == 1 { launch.at(&server) } else { launch });
+        self.launches.insert(node, launch);
         self.running.insert(node, server);
         node
     }
