@@ -187,11 +187,13 @@ impl QueryContext {
         rewrite::arrays_as_calls(&mut query);
         rewrite::cast_numeric_arrays(&mut query, parameters);
         crate::dependencies::hide_from_planner(&mut query);
+        let with = correlated_subqueries::WithNames::of(&mut query);
         let planner = SqlToRel::new_with_options(&provider, parser_options());
         let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
         planner
             .sql_statement_to_plan_with_context(Statement::Query(Box::new(query)), &mut context)
             .and_then(grouped_subqueries::read_grouped_operands)
+            .and_then(|plan| correlated_subqueries::refuse_shared_random_values(plan, &with))
             .map_err(to_sql_error)
     }
 
@@ -216,7 +218,7 @@ impl QueryContext {
         optimizer::optimize(&state, plan, self.deadline).map_err(to_sql_error)
     }
 
-    /// Returns the error of a constant in an optimized plan, such as `1 / 0`. PostgreSQL reports it even if no row reaches it.
+    /// Returns the error of a constant in an optimized plan, such as `1 / 0.0`. PostgreSQL reports it even if no row reaches it.
     pub fn check_constants(&self, optimized: &LogicalPlan) -> Result<(), SqlError> {
         crate::failing_constants::check(optimized, self.state.execution_props()).map_err(to_sql_error)
     }

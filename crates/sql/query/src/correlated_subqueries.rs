@@ -8,6 +8,7 @@ mod free_columns;
 mod join_conditions;
 mod outer;
 mod pull_up;
+mod random_values;
 mod size;
 mod ties;
 mod uncorrelated;
@@ -31,6 +32,7 @@ use free_columns::free_columns;
 pub(crate) use free_columns::{in_subqueries, subquery_mut};
 use outer::{Outer, Rows, conditions, key};
 use pull_up::{is_for_datafusion, is_plain, is_simple};
+pub(crate) use random_values::{WithNames, refuse_shared_random_values};
 pub(crate) use uncorrelated::JoinUncorrelated;
 
 use crate::functions::single_row;

@@ -61,7 +61,7 @@ pub(super) fn marked(name: &str, at: usize) -> String {
     format!("{name}{MARK}{at}")
 }
 
-pub(super) fn folded(ident: &Ident) -> String {
+pub(crate) fn folded(ident: &Ident) -> String {
     if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() }
 }
 

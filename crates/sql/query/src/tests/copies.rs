@@ -41,6 +41,28 @@ fn outer_rows_do_not_share_the_random_values_of_a_subquery() {
 }
 
 #[test]
+fn a_part_of_a_correlated_subquery_has_one_random_value_only_if_it_has_in_postgres() {
+    let query = |with, value| format!("{with} SELECT count(DISTINCT {value}) FROM generate_series(1, 4) AS g");
+    for value in [
+        "(SELECT x FROM (SELECT random() AS x) s WHERE g > 0)",
+        "(SELECT g + a FROM t WHERE random() < 0.5 LIMIT 1)",
+        "ARRAY(SELECT g + x FROM (SELECT random() AS x FROM t) s)",
+        "true IN (SELECT x < 0.5 FROM (SELECT random() AS x) s WHERE g > 0)",
+    ] {
+        let error = rows_in(&context("UTC"), &query("", value)).expect_err("a refusal");
+        assert!(error.message.contains("random values in a part"), "{value}: {error:?}");
+    }
+    for (with, value) in [
+        ("WITH w AS (SELECT random() AS x)", "(SELECT x FROM w AS s WHERE g > 0)"),
+        ("", "(WITH w AS (SELECT random() AS x) SELECT x FROM w WHERE g > 0)"),
+        ("", "(SELECT (SELECT random()) WHERE g > 0)"),
+        ("", "(SELECT x FROM (SELECT random() AS x) s)"),
+    ] {
+        assert_eq!(rows(&query(with, value)), ["1"], "{value}");
+    }
+}
+
+#[test]
 fn all_references_to_a_with_query_share_its_choice() {
     for named in [
         "SELECT a FROM t ORDER BY b LIMIT 2",

@@ -1,0 +1,66 @@
+//! Refuses random values that all outer rows of a correlated subquery would share.
+//!
+//! PostgreSQL usually computes them again for each outer row. It computes a WITH query or an uncorrelated subquery only once.
+
+use std::collections::HashSet;
+use std::ops::ControlFlow;
+
+use datafusion::common::Result;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::sql::sqlparser::ast::Query;
+
+use super::is_correlated;
+use crate::SqlError;
+use crate::provider::external;
+use crate::rewrite::folded;
+use crate::shared_rows::is_volatile;
+use crate::walk_ast::{Pass, walk};
+
+/// The names of the WITH queries of a statement. A plan shows them only as aliases.
+#[derive(Default)]
+pub(crate) struct WithNames(HashSet<String>);
+
+impl WithNames {
+    pub fn of(query: &mut Query) -> Self {
+        let mut names = Self::default();
+        // The pass never fails.
+        let _ = walk(query, &mut names);
+        names
+    }
+}
+
+impl Pass for WithNames {
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
+        self.0.extend(query.with.iter().flat_map(|with| &with.cte_tables).map(|named| folded(&named.alias.name)));
+        ControlFlow::Continue(())
+    }
+}
+
+/// Fails with SQLSTATE 0A000 if a correlated subquery has a volatile step that does not depend on the outer row.
+pub(crate) fn refuse_shared_random_values(plan: LogicalPlan, with: &WithNames) -> Result<LogicalPlan> {
+    plan.apply_with_subqueries(|node| {
+        if let LogicalPlan::Subquery(own) = node
+            && has_shared_values(&own.subquery, with)?
+            && is_correlated(&own.subquery)
+        {
+            let message = "a correlated subquery has random values in a part that does not refer to the outer row";
+            let hint =
+                "move that part to a WITH query to compute it once, or refer to the outer row in its WHERE clause";
+            return Err(external(SqlError::unsupported(message).with_hint(hint)));
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(plan)
+}
+
+fn has_shared_values(subquery: &LogicalPlan, with: &WithNames) -> Result<bool> {
+    let end = subquery.apply(|node| {
+        Ok(match node {
+            LogicalPlan::SubqueryAlias(own) if with.0.contains(own.alias.table()) => TreeNodeRecursion::Jump,
+            _ if is_volatile(node) && !is_correlated(node) => TreeNodeRecursion::Stop,
+            _ => TreeNodeRecursion::Continue,
+        })
+    })?;
+    Ok(end == TreeNodeRecursion::Stop)
+}
