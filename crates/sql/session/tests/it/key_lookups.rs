@@ -28,7 +28,7 @@ async fn a_lookup_gives_the_rows_of_a_scan() {
         assert_eq!(client.rows_of(&format!("EXPLAIN {query}"), &parameters).await.unwrap()[0], "KeyLookup", "{query}");
     }
     assert_eq!(client.error("SELECT 1 / (k - 1) FROM kept WHERE k = 1 AND customer = 'ann'").await.sqlstate, "22012");
-    assert_eq!(client.error("SELECT 1 / 0.0 FROM kept WHERE k = 1 AND customer = 'nobody'").await.sqlstate, "22012");
+    assert_eq!(client.error("SELECT 1 / 0.0 FROM kept WHERE k = 1 AND customer = 'absent'").await.sqlstate, "22012");
 }
 
 #[tokio::test]

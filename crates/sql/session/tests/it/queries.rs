@@ -122,7 +122,7 @@ async fn mistakes_have_codes_places_and_hints() {
         ("SELECT * FROM ordrs", "42P01", Some(15)),
         ("SELECT 1; SELECT cstomer FROM orders", "42703", Some(18)),
         ("SELECT 1 / 0", "22012", None),
-        ("CREATE MATERIALIZED VIEW v AS SELECT 1 / 0.0 AS a FROM orders WHERE customer = 'nobody'", "22012", None),
+        ("CREATE MATERIALIZED VIEW v AS SELECT 1 / 0.0 AS a FROM orders WHERE customer = 'absent'", "22012", None),
         ("SUBSCRIBE (SELECT 1 / 0.0 AS a FROM spend WHERE n = 99)", "22012", None),
         ("INSERT INTO orders VALUES (1)", "25006", Some(1)),
         ("SELECT * FROM events('nothing')", "42P01", None),
