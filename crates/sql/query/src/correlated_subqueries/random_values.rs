@@ -1,6 +1,6 @@
 //! Refuses random values that all outer rows of a correlated subquery would share.
 //!
-//! PostgreSQL usually computes them again for each outer row. It computes a WITH query or an uncorrelated subquery only once.
+//! PostgreSQL usually computes them again for each outer row. It computes an uncorrelated WITH query or subquery only once.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::LogicalPlan;
-use datafusion::sql::sqlparser::ast::Query;
+use datafusion::sql::sqlparser::ast::{Query, TableFactor};
 
 use super::is_correlated;
 use crate::SqlError;
@@ -19,7 +19,11 @@ use crate::walk_ast::{Pass, walk};
 
 /// The names of the WITH queries of a statement. A plan shows them only as aliases.
 #[derive(Default)]
-pub(crate) struct WithNames(HashSet<String>);
+pub(crate) struct WithNames {
+    defined: HashSet<String>,
+    /// The aliases in FROM, which can be those of other relations.
+    aliases: HashSet<String>,
+}
 
 impl WithNames {
     pub fn of(query: &mut Query) -> Self {
@@ -28,11 +32,23 @@ impl WithNames {
         let _ = walk(query, &mut names);
         names
     }
+
+    fn identifies_a_query(&self, alias: &str) -> bool {
+        self.defined.contains(alias) && !self.aliases.contains(alias)
+    }
 }
 
 impl Pass for WithNames {
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
-        self.0.extend(query.with.iter().flat_map(|with| &with.cte_tables).map(|named| folded(&named.alias.name)));
+        self.defined.extend(query.with.iter().flat_map(|with| &with.cte_tables).map(|named| folded(&named.alias.name)));
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
+        if let TableFactor::Derived { alias: Some(alias), .. } | TableFactor::Table { alias: Some(alias), .. } = factor
+        {
+            self.aliases.insert(folded(&alias.name));
+        }
         ControlFlow::Continue(())
     }
 }
@@ -46,7 +62,7 @@ pub(crate) fn refuse_shared_random_values(plan: LogicalPlan, with: &WithNames) -
         {
             let message = "a correlated subquery has random values in a part that does not refer to the outer row";
             let hint =
-                "move that part to a WITH query to compute it once, or refer to the outer row in its WHERE clause";
+                "move that part to its own WITH query to compute it once, or refer to the outer row in its WHERE clause";
             return Err(external(SqlError::unsupported(message).with_hint(hint)));
         }
         Ok(TreeNodeRecursion::Continue)
@@ -57,7 +73,9 @@ pub(crate) fn refuse_shared_random_values(plan: LogicalPlan, with: &WithNames) -
 fn has_shared_values(subquery: &LogicalPlan, with: &WithNames) -> Result<bool> {
     let end = subquery.apply(|node| {
         Ok(match node {
-            LogicalPlan::SubqueryAlias(own) if with.0.contains(own.alias.table()) => TreeNodeRecursion::Jump,
+            LogicalPlan::SubqueryAlias(own) if with.identifies_a_query(own.alias.table()) && !is_correlated(node) => {
+                TreeNodeRecursion::Jump
+            }
             _ if is_volatile(node) && !is_correlated(node) => TreeNodeRecursion::Stop,
             _ => TreeNodeRecursion::Continue,
         })

@@ -47,6 +47,8 @@ fn a_part_of_a_correlated_subquery_has_one_random_value_only_if_it_has_in_postgr
         "(SELECT x FROM (SELECT random() AS x) s WHERE g > 0)",
         "(SELECT g + a FROM t WHERE random() < 0.5 LIMIT 1)",
         "ARRAY(SELECT g + x FROM (SELECT random() AS x FROM t) s)",
+        "(WITH w AS (SELECT g, x FROM (SELECT random() AS x) s) SELECT x FROM w)",
+        "(WITH s AS (SELECT 1) SELECT x FROM (SELECT random() AS x) s WHERE g > 0)",
         "true IN (SELECT x < 0.5 FROM (SELECT random() AS x) s WHERE g > 0)",
     ] {
         let error = rows_in(&context("UTC"), &query("", value)).expect_err("a refusal");
