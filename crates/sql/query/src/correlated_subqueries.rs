@@ -24,8 +24,8 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::logical_plan::FetchType;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
-    Distinct, DistinctOn, Expr, ExprFunctionExt, Filter, Join, LogicalPlan, LogicalPlanBuilder, Operator, Projection,
-    Sort, Subquery, binary_expr, ident, lit,
+    Distinct, DistinctOn, Expr, ExprFunctionExt, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection, Sort,
+    Subquery, ident, lit,
 };
 
 use free_columns::free_columns;
@@ -121,8 +121,7 @@ fn with_simple_tests(node: LogicalPlan, joined: &mut usize) -> Result<Transforme
         }
         let outer = Outer::new(&input, columns, *joined, Rows::of(&subquery.subquery))?;
         *joined += 1;
-        let rows =
-            LogicalPlanBuilder::from(outer.with(&subquery.subquery)?).filter(outer.is_current(input.schema())?)?;
+        let rows = LogicalPlanBuilder::from(outer.with(&subquery.subquery)?).filter(outer.is_current())?;
         subquery.subquery =
             rows.project(subquery.subquery.schema().columns().into_iter().map(Expr::Column))?.build()?.into();
         Ok(Transformed::yes(part))
@@ -284,15 +283,15 @@ fn join(
     let number = *joined;
     *joined += 1;
     let (side, value) = (format!("daybook_value{number}"), value_of(plan));
-    let results = if columns.is_empty() {
+    let (results, on) = if columns.is_empty() {
         // The references belong to a query further out and are handled there.
-        LogicalPlanBuilder::from(plan.clone()).project(value)?
+        (LogicalPlanBuilder::from(plan.clone()).project(value)?, vec![])
     } else {
-        let outer = Outer::new(rows, columns.clone(), number, Rows::of(plan))?;
+        let outer = Outer::new(rows, columns, number, Rows::of(plan))?;
         let keys = outer.own().enumerate().map(|(at, own)| own.alias(key(number, at)));
-        LogicalPlanBuilder::from(outer.with(plan)?).project(keys.chain(value))?
+        (LogicalPlanBuilder::from(outer.with(plan)?).project(keys.chain(value))?, outer.matches(&side).collect())
     };
-    join_results(input, results, &side, same(&columns, &side, number).collect(), is_single).map(Some)
+    join_results(input, results, &side, on, is_single).map(Some)
 }
 
 /// The column of a scalar subquery, under the name that [`join_results`] reads.
@@ -354,10 +353,9 @@ fn lateral(join: &Join, number: usize) -> Result<Option<LogicalPlan>> {
         let rows = condition.map_or(Ok(rows.clone()), |condition| rows.filter(condition))?;
         return Ok(Some(rows.build()?));
     }
-    let outer = Outer::new(&join.left, columns.clone(), number, Rows::of(&subquery.subquery))?;
+    let outer = Outer::new(&join.left, columns, number, Rows::of(&subquery.subquery))?;
     let results = outer.renamed(outer.with(&subquery.subquery)?, join.right.schema())?;
-    let condition =
-        same(&columns, &format!("daybook_outer{number}"), number).chain(conditions(join)).collect::<Vec<_>>();
+    let condition = outer.matches(&format!("daybook_outer{number}")).chain(conditions(join)).collect::<Vec<_>>();
     let joined = LogicalPlanBuilder::from((*join.left).clone()).join_on(results, join.join_type, condition)?;
     Ok(Some(joined.project(of_join)?.build()?))
 }
@@ -378,14 +376,6 @@ fn references(plan: &LogicalPlan, input: &LogicalPlan) -> (Vec<Column>, usize) {
         }
     }
     (columns, further)
-}
-
-/// Equality conditions between `columns` and their key columns in `relation`.
-fn same<'s>(columns: &'s [Column], relation: &'s str, number: usize) -> impl Iterator<Item = Expr> + 's {
-    columns.iter().enumerate().map(move |(at, column)| {
-        let other = Expr::Column(Column::new(Some(relation), key(number, at)));
-        binary_expr(Expr::Column(column.clone()), Operator::IsNotDistinctFrom, other)
-    })
 }
 
 /// Whether the query provably returns at most one row.

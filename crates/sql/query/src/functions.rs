@@ -49,8 +49,9 @@ pub(crate) use expand_array::{positions, rectangular};
 pub use input::bytea_of_text;
 pub(crate) use input::uuid_input;
 pub(crate) use keys::{
-    chosen_by_key, comparison_key, float_of_sortable, has_key, has_sort_key, interval_of_sortable, representative,
-    row_hash, sort_key, sortable_float, sortable_interval, sorted_elements,
+    chosen_by_key, comparison_key, exact_key, float_of_sortable, has_key, has_sort_key, interval_of_sortable,
+    representative, representative_in_set, row_hash, sort_key, sortable_float, sortable_interval, sorted_elements,
+    value_of_exact_key,
 };
 pub(crate) use lengths::PADDED_KEY;
 pub(crate) use number_casts::{number_cast, numeric_failure, numerics_of};

@@ -66,7 +66,7 @@ fn provide(subquery: &mut Subquery, rows: &LogicalPlan, joined: &mut usize) -> R
         read.dedup();
         let outer = Outer::new(rows, read, *joined, Rows::Distinct)?;
         *joined += 1;
-        with_copy(node, &outer, rows).map(Transformed::yes)
+        with_copy(node, &outer).map(Transformed::yes)
     })?;
     if provided.transformed {
         subquery.outer_ref_columns = provided.data.all_out_ref_exprs();
@@ -93,8 +93,8 @@ fn distant_columns(node: &LogicalPlan) -> Vec<Column> {
 }
 
 /// Makes `node` read the current outer row from a copy, which is joined to its input.
-fn with_copy(node: LogicalPlan, outer: &Outer, rows: &LogicalPlan) -> Result<LogicalPlan> {
-    let (input, current) = (node.inputs()[0].clone(), outer.is_current(rows.schema())?);
+fn with_copy(node: LogicalPlan, outer: &Outer) -> Result<LogicalPlan> {
+    let (input, current) = (node.inputs()[0].clone(), outer.is_current());
     let both = LogicalPlanBuilder::from(input.clone()).cross_join(outer.rows().clone())?;
     let names = NamePreserver::new(&node);
     let values = node.expressions().into_iter().map(|value| {
@@ -124,11 +124,8 @@ fn redirect(plan: LogicalPlan, outer: &Outer) -> Result<LogicalPlan> {
         let names = NamePreserver::new(&node);
         node.map_expressions(|value| {
             let name = names.save(&value);
-            let redirected = transform_expr(value, &mut |part| match (outer.copy_of(&part), part) {
-                (Some(copy), Expr::OuterReferenceColumn(field, _)) => {
-                    Ok(Transformed::yes(Expr::OuterReferenceColumn(field, copy)))
-                }
-                (_, part) => Ok(Transformed::no(part)),
+            let redirected = transform_expr(value, &mut |part| {
+                Ok(outer.copy_of(&part, Expr::OuterReferenceColumn).map_or(Transformed::no(part), Transformed::yes))
             })?;
             Ok(redirected.update_data(|value| name.restore(value)))
         })

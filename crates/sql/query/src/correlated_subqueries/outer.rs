@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::FieldRef;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, DFSchema, JoinType, NullEquality, Result, ScalarValue, TableReference, not_impl_err};
 use datafusion::functions_aggregate::expr_fn::count;
@@ -19,13 +20,14 @@ use datafusion::logical_expr::{
 
 use super::free_columns::free_columns;
 use super::{has_random_values, size};
-use crate::functions::single_outer_row;
+use crate::functions::{exact_key, single_outer_row, value_of_exact_key};
 use crate::shared_rows::check_repeatable;
 use crate::walk_plan::transform_expr;
 
 const KEY_PREFIX: &str = "daybook_key";
 
 /// The rows that a subquery is computed for.
+#[derive(Clone)]
 pub(super) struct Outer {
     /// Distinguishes these rows from those of other subqueries.
     number: usize,
@@ -33,6 +35,8 @@ pub(super) struct Outer {
     name: String,
     /// The same columns, as the subquery refers to them.
     columns: Vec<Column>,
+    /// Their fields in the outer query. Unless `rows` has each outer row, it holds their [`exact_key`].
+    fields: Vec<FieldRef>,
     rows: LogicalPlan,
 }
 
@@ -56,7 +60,12 @@ impl Outer {
     pub fn new(input: &LogicalPlan, columns: Vec<Column>, number: usize, rows: Rows) -> Result<Self> {
         size::check(input)?;
         let name = format!("daybook_outer{number}");
-        let named = columns.iter().enumerate().map(|(at, column)| Expr::Column(column.clone()).alias(key(number, at)));
+        let fields = columns.iter().map(|column| Ok(Arc::clone(input.schema().qualified_field_from_column(column)?.1)));
+        let fields = fields.collect::<Result<Vec<_>>>()?;
+        let named = columns.iter().zip(&fields).enumerate().map(|(at, (column, field))| {
+            let value = Expr::Column(column.clone());
+            if rows == Rows::Each { value } else { exact_key(value, field.data_type()) }.alias(key(number, at))
+        });
         let values = LogicalPlanBuilder::from(input.clone()).project(named)?;
         let values = match rows {
             Rows::Each => values,
@@ -68,7 +77,7 @@ impl Outer {
                 counted.filter(single_outer_row().call(vec![ident("rows")]))?.project(keys)?
             }
         };
-        Ok(Self { rows: values.alias(name.as_str())?.build()?, number, name, columns })
+        Ok(Self { rows: values.alias(name.as_str())?.build()?, number, name, columns, fields })
     }
 
     /// The outer columns, as named in the result of [`Outer::with`].
@@ -80,14 +89,21 @@ impl Outer {
         &self.rows
     }
 
-    /// A correlated condition that selects the current outer row, whose columns are in `schema`.
-    pub fn is_current(&self, schema: &DFSchema) -> Result<Expr> {
-        let same = self.own().zip(&self.columns).map(|(own, column)| {
-            let outer =
-                Expr::OuterReferenceColumn(Arc::clone(schema.qualified_field_from_column(column)?.1), column.clone());
-            Ok(binary_expr(own, Operator::IsNotDistinctFrom, outer))
+    /// A correlated condition that selects the current outer row.
+    pub fn is_current(&self) -> Expr {
+        let same = self.own().zip(self.columns.iter().zip(&self.fields)).map(|(own, (column, field))| {
+            let outer = Expr::OuterReferenceColumn(Arc::clone(field), column.clone());
+            binary_expr(own, Operator::IsNotDistinctFrom, exact_key(outer, field.data_type()))
         });
-        Ok(conjunction(same.collect::<Result<Vec<_>>>()?).unwrap_or(lit(true)))
+        conjunction(same).unwrap_or(lit(true))
+    }
+
+    /// The conditions that join the rows of the outer query to the results in `relation`.
+    pub fn matches<'s>(&'s self, relation: &'s str) -> impl Iterator<Item = Expr> + 's {
+        self.columns.iter().zip(&self.fields).enumerate().map(|(at, (own, field))| {
+            let own = exact_key(Expr::Column(own.clone()), field.data_type());
+            binary_expr(own, Operator::IsNotDistinctFrom, column(relation, self.number, at))
+        })
     }
 
     /// Equality conditions between the outer columns and their copies in `other`.
@@ -104,17 +120,23 @@ impl Outer {
         free_columns(plan, before).iter().filter(|column| self.columns.contains(column)).count()
     }
 
-    /// The column of these rows that `expr` refers to, if it is an outer reference.
-    pub fn copy_of(&self, expr: &Expr) -> Option<Column> {
-        let Expr::OuterReferenceColumn(_, column) = expr else { return None };
+    /// The value in these rows that `expr` refers to, if it is an outer reference. `read` makes a reference to a column.
+    pub fn copy_of(&self, expr: &Expr, read: fn(FieldRef, Column) -> Expr) -> Option<Expr> {
+        let Expr::OuterReferenceColumn(field, column) = expr else { return None };
         let at = self.columns.iter().position(|known| known == column)?;
-        Some(Column::new(Some(self.name.as_str()), key(self.number, at)))
+        let copy = Column::new(Some(self.name.as_str()), key(self.number, at));
+        let (stored, kind) = (self.rows.schema().field(at), self.fields[at].data_type());
+        Some(if stored.data_type() == kind {
+            read(Arc::clone(field), copy)
+        } else {
+            value_of_exact_key(read(Arc::clone(stored), copy), kind)
+        })
     }
 
     /// Replaces outer references in `expr` with ordinary columns.
     pub fn inside(&self, expr: &Expr) -> Result<Expr> {
         let moved = transform_expr(expr.clone(), &mut |part| {
-            Ok(self.copy_of(&part).map_or(Transformed::no(part), |copy| Transformed::yes(Expr::Column(copy))))
+            Ok(self.copy_of(&part, |_, copy| Expr::Column(copy)).map_or(Transformed::no(part), Transformed::yes))
         })?;
         Ok(moved.data)
     }
@@ -315,12 +337,7 @@ impl Outer {
         if join.join_type == JoinType::Inner && !self.is_meant_by(&join.left) {
             return join_with(self.with(&join.right)?, (*join.left).clone(), condition)?.project(columns())?.build();
         }
-        let right = Self {
-            number: self.number,
-            name: format!("{}_right", self.name),
-            columns: self.columns.clone(),
-            rows: self.rows.clone(),
-        };
+        let right = Self { name: format!("{}_right", self.name), ..self.clone() };
         let of_right = right.renamed(self.with(&join.right)?, join.right.schema())?;
         let same = self.same_as(&right.name).chain(condition).collect::<Vec<_>>();
         join_with(self.with(&join.left)?, of_right, same)?.project(columns())?.build()

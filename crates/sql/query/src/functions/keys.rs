@@ -8,13 +8,15 @@ use datafusion::arrow::array::{
     UInt32Array, UInt64Array, make_comparator,
 };
 use datafusion::arrow::compute::kernels::{numeric::add, zip::zip};
-use datafusion::arrow::compute::{SortOptions, cast, nullif, take};
+use datafusion::arrow::compute::{SortOptions, cast, is_null, nullif, take};
 use datafusion::arrow::datatypes::{
     DataType, Field, FieldRef, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
 };
 use datafusion::arrow::row::{RowConverter, SortField};
 use datafusion::common::{Result, ScalarValue};
-use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, Signature, SortExpr, Volatility, lit};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ScalarFunctionArgs, Signature, SortExpr, Volatility, expr_fn, lit,
+};
 use daybook_value::{NUMERIC, Numeric};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -151,6 +153,18 @@ pub(crate) fn representative(key: Expr, value: Expr) -> Expr {
     )
 }
 
+/// Returns `value`, or NULL if `key` is NULL, as it is in a grouping set without that member.
+pub(crate) fn representative_in_set(key: Expr, value: Expr) -> Expr {
+    call(
+        "representative_in_set",
+        vec![key, value],
+        |args, _| Ok(Arc::new(args.arg_fields[1].as_ref().clone().with_nullable(true))),
+        |args, _| {
+            Ok(ColumnarValue::Array(nullif(&args.args[1].to_array(args.number_rows)?, &is_null(&first(&args)?)?)?))
+        },
+    )
+}
+
 /// The key followed by the interval itself, for `min` and `max`.
 pub(crate) fn sortable_interval(interval: Expr) -> Expr {
     call(
@@ -212,6 +226,15 @@ pub(crate) fn float_of_sortable(key: Expr) -> Expr {
             Ok(ColumnarValue::Array(Arc::new(values)))
         },
     )
+}
+
+/// A key for groupings and joins from which [`value_of_exact_key`] restores `value`. They would turn a float's -0 into 0.
+pub(crate) fn exact_key(value: Expr, kind: &DataType) -> Expr {
+    if kind.is_floating() { sortable_float(expr_fn::cast(value, DataType::Float64)) } else { value }
+}
+
+pub(crate) fn value_of_exact_key(key: Expr, kind: &DataType) -> Expr {
+    if kind.is_floating() { expr_fn::cast(float_of_sortable(key), kind.clone()) } else { key }
 }
 
 /// Converts between a sign with a magnitude and two's complement order, in both directions.

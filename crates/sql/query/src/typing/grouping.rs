@@ -8,7 +8,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{Column, Result};
+use datafusion::common::{Column, DFSchema, Result};
 use datafusion::functions_aggregate::count::count_all;
 use datafusion::functions_aggregate::min_max::{min, min_udaf};
 use datafusion::logical_expr::expr::WindowFunction;
@@ -18,7 +18,7 @@ use super::aggregates::Calls;
 use super::expressions::{key, needs_key};
 use super::numbers::narrowed;
 use super::{columns, json, named, project};
-use crate::functions::{comparison_key, representative};
+use crate::functions::{comparison_key, representative, representative_in_set};
 
 pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let mut names = node.schema.columns();
@@ -30,36 +30,36 @@ pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     }
     let (group_names, call_names) = names.split_at(names.len() - node.aggr_expr.len());
     let has_sets = matches!(node.group_expr[..], [Expr::GroupingSet(_)]);
-    if has_sets {
-        precompute_sets(&mut node)?;
-    }
+    let mut keyed = precompute_sets(&mut node)?;
     merge_distinct_arguments(&mut node, has_sets)?;
     let schema = Arc::clone(node.input.schema());
     let mut calls = Calls::new(&schema);
-    let mut representatives = Vec::new();
     for (at, (group, name)) in node.group_expr.iter_mut().zip(group_names).enumerate().filter(|_| !has_sets) {
         let value = narrowed(take(group));
         *group = if needs_key(&value, &schema) {
-            representatives
-                .push((at, calls.value(min(value.clone()), &Column::from_name(format!("daybook_first{at}")))?));
-            let key = if json::is_jsonb(&value, &schema) { json::key(value) } else { comparison_key(value) };
-            key.alias(format!("daybook_group{at}"))
+            keyed.push((at, value.clone()));
+            group_key(value, &schema).alias(format!("daybook_group{at}"))
         } else {
             named((value, name.clone()))
         };
+    }
+    let mut representatives = Vec::new();
+    for (at, value) in keyed {
+        representatives.push((at, calls.value(min(value), &Column::from_name(format!("daybook_first{at}")))?));
     }
     let results = node.aggr_expr.into_iter().zip(call_names).map(|(call, name)| calls.value(call, name));
     let results = results.collect::<Result<Vec<_>>>()?;
     let rows = has_sets.then(|| calls.value(count_all(), &Column::from_name("daybook_rows"))).transpose()?;
     let plan = LogicalPlan::Aggregate(Aggregate::try_new(node.input, node.group_expr, calls.parts)?);
     let mut values: Vec<_> = columns(&plan).into_iter().take(group_names.len()).chain(results).collect();
+    for (at, first) in representatives {
+        let key = take(&mut values[at]);
+        values[at] = if has_sets { representative_in_set(key, first) } else { representative(key, first) };
+    }
     // DataFusion assumes that a constant or sorted key remains so, although totals add NULLs, and omits sorts by it.
     // It assumes nothing about a value that depends on an aggregate.
     if let Some(rows) = rows {
         values[..group_names.len()].iter_mut().for_each(|key| *key = representative(rows.clone(), take(key)));
-    }
-    for (at, first) in representatives {
-        values[at] = representative(take(&mut values[at]), first);
     }
     if !has_sets && plan.schema().columns() == names && values == columns(&plan) {
         Ok(plan)
@@ -88,21 +88,23 @@ pub(super) fn distinct(input: Arc<LogicalPlan>) -> Result<LogicalPlan> {
     Ok(LogicalPlan::Distinct(Distinct::All(input)))
 }
 
+fn group_key(value: Expr, schema: &DFSchema) -> Expr {
+    if json::is_jsonb(&value, schema) { json::key(value) } else { comparison_key(value) }
+}
+
 /// The members of grouping sets are matched by equality, so later rules cannot rewrite them. This makes them columns.
-fn precompute_sets(node: &mut Aggregate) -> Result<()> {
-    let [Expr::GroupingSet(sets)] = &node.group_expr[..] else { return Ok(()) };
+/// Returns the members that are replaced by their keys, with their positions.
+fn precompute_sets(node: &mut Aggregate) -> Result<Vec<(usize, Expr)>> {
+    let [Expr::GroupingSet(sets)] = &node.group_expr[..] else { return Ok(vec![]) };
     let members: Vec<_> = sets.distinct_expr().into_iter().cloned().collect();
-    for member in members {
-        let column = match &member {
-            _ if needs_key(&member, node.input.schema()) => merged(&mut node.input, &member, &[])?,
-            Expr::Column(_) => continue,
-            _ => {
-                let name = next_name(&node.input);
-                let values = columns(&node.input).into_iter().chain([narrowed(member.clone()).alias(&name)]);
-                node.input = Arc::new(LogicalPlanBuilder::from(Arc::clone(&node.input)).project(values)?.build()?);
-                Expr::Column(Column::from_name(name))
-            }
-        };
+    let mut keyed = Vec::new();
+    for (at, member) in members.into_iter().enumerate() {
+        let mut column = as_column(&mut node.input, member.clone())?;
+        if needs_key(&column, node.input.schema()) {
+            keyed.push((at, column.clone()));
+            let key = group_key(column, node.input.schema());
+            column = as_column(&mut node.input, key)?;
+        }
         let is_grouping =
             |call: &&mut Expr| matches!(call, Expr::AggregateFunction(call) if call.func.name() == "grouping");
         for user in node.group_expr.iter_mut().chain(node.aggr_expr.iter_mut().filter(is_grouping)) {
@@ -111,7 +113,7 @@ fn precompute_sets(node: &mut Aggregate) -> Result<()> {
                 .data;
         }
     }
-    Ok(())
+    Ok(keyed)
 }
 
 /// Gives equal arguments of a DISTINCT aggregate the same bytes.
@@ -144,6 +146,16 @@ fn merged(input: &mut Arc<LogicalPlan>, value: &Expr, groups: &[Expr]) -> Result
     call.params.partition_by = groups.iter().chain([value]).cloned().collect();
     let name = next_name(input);
     *input = Arc::new(window(Window::try_new(vec![Expr::from(call).alias(&name)], Arc::clone(input))?)?);
+    Ok(Expr::Column(Column::from_name(name)))
+}
+
+fn as_column(input: &mut Arc<LogicalPlan>, value: Expr) -> Result<Expr> {
+    if matches!(value, Expr::Column(_)) {
+        return Ok(value);
+    }
+    let name = next_name(input);
+    let values = columns(input).into_iter().chain([narrowed(value).alias(&name)]);
+    *input = Arc::new(LogicalPlanBuilder::from(Arc::clone(input)).project(values)?.build()?);
     Ok(Expr::Column(Column::from_name(name)))
 }
 
