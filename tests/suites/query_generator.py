@@ -18,17 +18,21 @@ def choices(text):
 
 TYPES = {"int": choices("int; int; bigint; smallint"), "num": choices("numeric; numeric(10,2); numeric(18,4); numeric(38,18); numeric(50,3)"),
          "float": choices("float8; float8; real"), "text": ["text"], "bool": ["boolean"], "date": ["date"], "time": ["timestamp"],
-         "span": ["interval"], "ints": ["int[]"], "json": ["jsonb"]}
+         "zoned": ["timestamptz"], "span": ["interval"], "ints": ["int[]"], "json": ["jsonb"]}
 # Sums of these floats are exact in any order.
 VALUES = {"int": [0, 1, 1, 2, 2, 3, 5, -1, -7, 10, 100], "num": "0 0.00 1 1.0 1.00 1.5 2.50 -2.5 0.125 3.14159 -0.005 10 99.995 12345.678".split(),
           "float": "0 -0 1 1.5 2.5 -2.5 0.25 3 -8 100".split(), "text": ["", "a", "A", "ab", "abc", "b", "a b", " a ", "abab", "10", "a,b", "%", "a_c", "€→"],
           "bool": [True, False], "date": "2024-02-29 2024-01-31 2023-12-31 2024-03-01 1999-01-01".split(),
-          "time": choices("2024-02-29 00:00:00; 2024-01-31 23:59:59.5; 2023-12-31 12:30:00; 1969-07-20 20:17:40"),
+          "time": choices("2024-02-29 00:00:00; 2024-01-31 23:59:59.5; 2023-12-31 12:30:00; 1969-07-20 20:17:40; 2024-10-27 02:30:00; 2024-03-10 02:30:00"),
+          # Around the hours that Berlin and New York skip or repeat.
+          "zoned": choices("""2024-03-30 01:30:00+00; 2024-03-31 01:00:00+00; 2024-10-27 00:30:00+00; 2024-10-27 01:30:00+00; 2024-02-10 02:30:00-05
+              2024-11-03 01:30:00-04; 2024-02-29 00:00:00+00; 2024-02-29 00:00:00+01; 2023-12-31 23:30:00.5+00; 1969-07-20 20:17:40+00"""),
           "span": choices("1 day; 24:00:00; 1 mon; 30 days; 00:00:00; -01:30:00; 1 year 2 mons 3 days; 36:00:00"),
           "ints": [[], [1], [1, 2], [2, 1], [1, None], [3, 3, 0]], "json": [{}, {"a": 1}, {"a": 2.5, "b": "x"}, {"a": None}, [1, "a"], {"b": {"a": 3}}]}
 EXTREMES = {"smallint": [32767, -32768], "int": [2**31 - 1, -2**31], "bigint": [2**63 - 1, -2**63, 2**53 + 1], "numeric": ["NaN", "1e30", "1e-25", "Infinity"],
             "numeric(38,18)": ["9.5e19"], "float8": ["NaN", "Infinity", "-Infinity"], "real": ["NaN"]}
-KINDS = ["int"] * 4 + ["num"] * 4 + ["text"] * 3 + ["float", "float", "bool", "date", "time", "span", "ints"]
+KINDS = ["int"] * 4 + ["num"] * 4 + ["text"] * 3 + ["float", "float", "bool", "date", "time", "zoned", "zoned", "span", "ints"]
+ZONES = ["UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata"]
 NORMALIZED = {"num": "trim_scale({})", "float": "({} + 0)", "span": "justify_interval({})"}
 OPERATORS = ["=", "=", "<>", "<", "<=", ">", ">="]
 
@@ -43,7 +47,8 @@ TEMPLATES = {kind: choices(text) for kind, text in {
         - <num>; abs(<num>); round(<num>); round(<num>, <small>); trunc(<num>, <small>); ceil(<num>); floor(<num>); sign(<num>); <int>::numeric
         <num>::numeric(12,1); <float>::numeric; sqrt(abs(<num>)); ln(abs(<num>) + 0.5); log(abs(<num>) + 2); exp(<num> % 5); power(<num>, 2)
         power(abs(<num>), 0.3); coalesce(<num>, <int>); CASE WHEN <bool> THEN <num> ELSE 0 END; div(<num>, 2); <num>::text::numeric
-        extract(year FROM <date>); extract(second FROM <time>); extract(dow FROM <time>); extract(epoch FROM <span>); (<json> ->> 'a')::numeric""",
+        extract(year FROM <date>); extract(second FROM <time>); extract(dow FROM <time>); extract(epoch FROM <span>); (<json> ->> 'a')::numeric
+        extract(hour FROM <zoned>); extract(epoch FROM <zoned>); extract(timezone FROM <zoned>)""",
     "float": """<float> + <float>; <float> - <int>; <float> * <num>; <float> / nullif(<float>, 0); <int> / <float>; - <float>; abs(<float>); round(<float>)
         floor(<float>); ceil(<int>); trunc(<float>); sqrt(abs(<float>)); <int>::float8; <num>::float8; <num>::real; power(<float>, 2); sign(<float>)
         coalesce(<float>, <num>); date_part('month', <time>)""",
@@ -52,15 +57,20 @@ TEMPLATES = {kind: choices(text) for kind, text in {
         lpad(<text>, <small>, <text>); repeat(<text>, <small>); split_part(<text>, <text>, 2); concat(<K>, <text>); concat_ws(<text>, <K>, <int>); md5(<text>)
         translate(<text>, <text>, <text>); regexp_replace(<text>, <regex>, '[\\1|\\&]', 'g'); regexp_match(<text>, <regex>)::text; substring(<text> FROM <regex>)
         regexp_split_to_array(<text>, <regex>)::text; array_to_string(<ints>, ','); string_to_array(<text>, <text>)::text; <json> ->> 'b'; <text>::char(3) || '|'
-        ROW(<K>, <text>)::text; ARRAY[<num>, <int>]::text; to_jsonb(<K>)::text; format('%s %L', <K>, <text>); to_char(<time>, 'YYYY-MM-DD HH24'); to_char(<num>, '99990.99')""",
+        ROW(<K>, <text>)::text; ARRAY[<num>, <int>]::text; to_jsonb(<K>)::text; format('%s %L', <K>, <text>); to_char(<time>, 'YYYY-MM-DD HH24'); to_char(<num>, '99990.99')
+        to_char(<zoned>, 'IYYY-IW Dy HH24:MI OF'); <zoned>::time::text""",
     "bool": """<K> <op> <K>; <K> <op> <K>; <K> <op> <K>; <int> <op> <num>; <float> <op> <num>; <int> <op> <float>; <date> <op> <time>; <bool> AND <bool>; <bool> OR <bool>
         <bool> AND <bool>; <bool> OR <bool>; NOT <bool>; <K> IS NULL; <K> IS NOT NULL; <K> IS DISTINCT FROM <K>; <K> IS NOT DISTINCT FROM <K>; <bool> IS NOT TRUE
         <K> BETWEEN <K> AND <K>; <K> NOT BETWEEN <K> AND <K>; <K> IN (<K>, <K>); <K> IN (<constant>, <constant>, <constant>, <constant>); <K> NOT IN (<constant>, <constant>)
         <text> LIKE <text> || '%'; <text> ILIKE '%a_'; <text> NOT LIKE '%'; <text> ~ <regex>; <text> !~* <regex>; starts_with(<text>, <text>); <int> <op> ANY (<ints>)
-        <int> <op> ALL (<ints>); <ints> @> <ints>; <ints> && <ints>; (<K>, <int>) <op> (<K>, <int>); <json> ? 'a'; <text>::char(3) = 'a'""",
-    "date": "<date> + <small>; <date> - <small>; <time>::date",
-    "time": "<time> + <span>; <time> - <span>; <date> + <span>; date_trunc('month', <time>); date_trunc('week', <time>); <date>::timestamp",
-    "span": "<time> - <time>; <span> + <span>; - <span>; <span> * <small>; <span> / 4; age(<time>, <time>)",
+        <int> <op> ALL (<ints>); <ints> @> <ints>; <ints> && <ints>; (<K>, <int>) <op> (<K>, <int>); <json> ? 'a'; <text>::char(3) = 'a'
+        <zoned> <op> <time>; <date> <op> <zoned>; <zoned> IN (<time>, <date>)""",
+    "date": "<date> + <small>; <date> - <small>; <time>::date; <zoned>::date",
+    "time": "<time> + <span>; <time> - <span>; <date> + <span>; date_trunc('month', <time>); date_trunc('week', <time>); <date>::timestamp; <zoned>::timestamp; <zoned> AT TIME ZONE <zone>",
+    "zoned": """<zoned> + <span>; <zoned> - <span>; <time>::timestamptz; <date>::timestamptz; <time> AT TIME ZONE <zone>; date_trunc('hour', <zoned>); date_trunc('day', <zoned>)
+        date_trunc('week', <zoned>, <zone>); date_trunc('month', <date>); date_bin('90 minutes', <zoned>, '1960-01-01'); coalesce(<zoned>, <time>); greatest(<date>, <zoned>)
+        to_timestamp(<int>::int); <time>::text::timestamptz""",
+    "span": "<time> - <time>; <span> + <span>; - <span>; <span> * <small>; <span> / 4; age(<time>, <time>); <zoned> - <zoned>; <zoned> - <time>; age(<zoned>, <zoned>)",
     "ints": "ARRAY[<int>::int, <small>]; <ints> || <ints>; array_append(<ints>, <int>::int); array_remove(<ints>, <small>); (<ints>)[<small>:<small>]",
     "json": "<json> -> 'b'; jsonb_build_object('a', <int>)",
 }.items()}
@@ -127,7 +137,7 @@ class Generator:
         """All `<K>` and `<constant>` of a template have the same kind."""
         shared = self.kind(scope)
         special = {"op": lambda: self.pick(OPERATORS), "small": lambda: f"({self.rng.randint(-1, 3)})", "constant": lambda: self.constant(shared),
-                   "regex": lambda: f"'{self.pick(['', '', '^'])}{self.regex()}{self.pick(['', '', '$'])}'"}
+                   "zone": lambda: f"'{self.pick(ZONES)}'", "regex": lambda: f"'{self.pick(['', '', '^'])}{self.regex()}{self.pick(['', '', '$'])}'"}
         kinds = {"T": own, "K": shared}
         return re.sub(r"<(\w+)>", lambda hole: special[hole[1]]() if hole[1] in special else self.value(kinds.get(hole[1], hole[1]), scope, depth), template)
 
@@ -178,7 +188,7 @@ class Generator:
         return self.derived(*self.select(depth - 1)) if depth > 0 and self.chance(0.3) else self.table()
 
     def link(self, left, right, operators):
-        pairs = [(a, b) for a, one in left for b, other in right if one == other != "json" or {one, other} == {"int", "num"}]
+        pairs = [(a, b) for a, one in left for b, other in right if one == other != "json" or {one, other} in ({"int", "num"}, {"date", "zoned"})]
         return f" {self.pick(operators)} ".join(self.pick(pairs)) if pairs else "true"
 
     def correlated(self, outer):
