@@ -1,6 +1,7 @@
 //! Query semantics: results must match PostgreSQL's values and output format.
 
 mod answers;
+mod comparisons;
 mod copies;
 mod correlated;
 mod errors;

@@ -74,6 +74,12 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
         "coalesce" | "nvl" | "make_array" | "array_append" | "array_prepend" | "array_concat" => {
             unify(&mut operands(args, schema))?
         }
+        // Dates and timestamps have operators for mixed types, so the result keeps the type of the first argument.
+        "nullif" if matches!(&kinds[..], [DataType::Date32 | DataType::Timestamp(..), other] if other.is_temporal() && *other != kinds[0]) =>
+        {
+            let is_equal = expressions::typed(args[0].clone().eq(take(&mut args[1])), schema)?;
+            return when(is_equal.is_not_true(), take(&mut args[0])).end().map(Some);
+        }
         "greatest" | "least" | "nullif" => return choice(call, schema).map(Some),
         // The session infers the type of the parameter in `x = ANY($1)` from this call, and plans again.
         "array_has" if matches!(&args[..], [Expr::Placeholder(array), _] if array.field.is_none()) => {}
