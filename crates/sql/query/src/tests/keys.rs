@@ -1,4 +1,4 @@
-//! Positions and repeated keys in ORDER BY, GROUP BY and DISTINCT ON.
+//! The keys of ORDER BY, GROUP BY, DISTINCT ON and correlated subqueries.
 
 use super::scopes::check;
 
@@ -48,5 +48,47 @@ fn a_group_key_is_not_unique_after_a_join_or_unnest() {
         (&format!("SELECT DISTINCT a FROM {repeated} ORDER BY 1"), "1;2;3"),
         (&format!("SELECT k FROM {repeated} ORDER BY a, k DESC LIMIT 2"), "1;-1"),
         (&format!("SELECT count(*) FROM (SELECT a FROM {repeated} GROUP BY a, k) z"), "6"),
+    ]);
+}
+
+#[test]
+fn a_grouping_set_shows_a_value_of_its_own_rows() {
+    check(&[
+        (
+            "SELECT id, x FROM (VALUES (1, 1.0), (2, 1.00)) z(id, x) GROUP BY ROLLUP (id, x) HAVING id > 0 ORDER BY 1, 2",
+            "1|1.0;1|NULL;2|1.00;2|NULL",
+        ),
+        (
+            "SELECT f FROM (VALUES (1, '-0'::real), (2, '0'::real)) z(id, f) GROUP BY CUBE (id, f) HAVING id > 0 ORDER BY id, f",
+            "-0;NULL;0;NULL",
+        ),
+    ]);
+}
+
+#[test]
+fn a_correlated_subquery_sees_the_sign_of_zero() {
+    check(&[
+        (
+            "SELECT (SELECT max(f::text || a) FROM n) FROM (VALUES (1, '-0'::real), (2, '0'::real)) z(id, f) ORDER BY id",
+            "-03;03",
+        ),
+        (
+            "SELECT (SELECT (SELECT f::text FROM n LIMIT 1) FROM n LIMIT 1) FROM (VALUES (1, '-0'::real), (2, '0'::real)) z(id, f) ORDER BY id",
+            "-0;0",
+        ),
+    ]);
+}
+
+#[test]
+fn a_recursive_union_is_refused_if_equal_values_can_differ() {
+    check(&[
+        (
+            "SELECT * FROM (WITH RECURSIVE r(x) AS (SELECT interval '1 day' UNION SELECT interval '24 h' FROM r) SELECT * FROM r) s",
+            "0A000",
+        ),
+        (
+            "SELECT * FROM (WITH RECURSIVE r(x) AS (SELECT '1'::jsonb UNION SELECT '1.0'::jsonb FROM r) SELECT * FROM r) s",
+            "0A000",
+        ),
     ]);
 }

@@ -319,7 +319,7 @@ fn sorted(order: &[SortExpr]) -> impl Iterator<Item = &Expr> {
     order.iter().map(|key| &key.expr)
 }
 
-fn element(kind: &Type) -> &Type {
+pub(super) fn element(kind: &Type) -> &Type {
     if let Type::Array(item) = kind { element(item) } else { kind }
 }
 

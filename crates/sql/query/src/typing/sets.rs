@@ -121,6 +121,19 @@ impl Typing {
                 ));
             }
         }
+        if query.is_distinct
+            && let Some(kind) = first
+                .schema()
+                .fields()
+                .iter()
+                .map(|field| Type::of_field(field))
+                .find(|kind| matches!(refusals::element(kind), Type::Interval | Type::Json | Type::Jsonb))
+        {
+            return Err(failure(
+                "0A000",
+                format!("a recursive UNION cannot compare {kind}; cast it to text, or use UNION ALL"),
+            ));
+        }
         let converted = |term: &Arc<LogicalPlan>| {
             let values = columns(term).into_iter().zip(schema.fields());
             with_values(
