@@ -12,6 +12,7 @@ mod json;
 mod lists;
 mod numbers;
 mod padded;
+mod pairs;
 mod parameters;
 mod refusals;
 mod sets;
@@ -246,6 +247,9 @@ impl Typing {
     fn part(&self, part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
         if self.is_strict {
             refusals::expression(&part, schema)?;
+        }
+        if let Some(separated) = pairs::separated(&part, schema, &|pair| self.part(pair, schema))? {
+            return Ok(separated);
         }
         let part = json::operators(padded::operands(part, schema)?, schema)?;
         let part = json::annotated(expressions::typed(part, schema)?, schema)?;

@@ -1,11 +1,12 @@
 //! `ANY` and `ALL` over the constant or the constructor of an array, and `BETWEEN SYMMETRIC`, as several comparisons.
 
 use datafusion::sql::sqlparser::ast::BinaryOperator::{And, Eq, NotEq, Or};
-use datafusion::sql::sqlparser::ast::Expr;
+use datafusion::sql::sqlparser::ast::{Expr, Value};
 
 use super::literals::{array, string};
 use super::rows::{binary, check_repeatable, combined};
 use crate::SqlError;
+use crate::walk_ast::{EachExpr, walk};
 
 /// The parser wraps `BETWEEN SYMMETRIC` in a call.
 fn symmetric(expr: &mut Expr) -> Result<(), SqlError> {
@@ -26,8 +27,13 @@ pub(super) fn by_elements(expr: &mut Expr) -> Result<(), SqlError> {
     let is_all = matches!(expr, Expr::AllOp { .. });
     let (connective, tests): (_, Vec<_>) = match &*expr {
         Expr::AnyOp { left, compare_op, right, .. } | Expr::AllOp { left, compare_op, right } => {
-            let Some(list) = elements(right)? else { return Ok(()) };
-            if !list.is_empty() && *compare_op == if is_all { NotEq } else { Eq } {
+            let Some(mut list) = elements(right)? else { return Ok(()) };
+            // The array gives its elements one type, which separate comparisons would not.
+            if list.len() > 1 && reads_a_column(&mut list) {
+                return Ok(());
+            }
+            // IN would round fractions beside a `real`.
+            if !list.is_empty() && !list.iter().any(is_fraction) && *compare_op == if is_all { NotEq } else { Eq } {
                 *expr = Expr::InList { expr: left.clone(), list, negated: is_all };
                 return Ok(());
             }
@@ -53,6 +59,23 @@ pub(super) fn by_elements(expr: &mut Expr) -> Result<(), SqlError> {
     };
     *expr = Expr::Nested(combined(tests, &connective).into());
     Ok(())
+}
+
+fn reads_a_column(list: &mut Vec<Expr>) -> bool {
+    let mut found = false;
+    let _ = walk(
+        list,
+        &mut EachExpr(&mut |part| found |= matches!(part, Expr::Identifier(_) | Expr::CompoundIdentifier(_))),
+    );
+    found
+}
+
+fn is_fraction(value: &Expr) -> bool {
+    match value {
+        Expr::UnaryOp { expr, .. } => is_fraction(expr),
+        Expr::Value(own) => matches!(&own.value, Value::Number(digits, _) if digits.contains('.')),
+        _ => false,
+    }
 }
 
 fn elements(value: &Expr) -> Result<Option<Vec<Expr>>, SqlError> {

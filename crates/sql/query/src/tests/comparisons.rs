@@ -6,3 +6,34 @@ use super::scopes::check;
 fn nullif_keeps_the_type_of_a_date() {
     check(&[("SELECT nullif(date '2024-01-01' + id, timestamp '2024-01-03') FROM n", "2024-01-02;NULL;2024-01-04")]);
 }
+
+#[test]
+fn each_pair_has_its_own_type() {
+    check(&[
+        (
+            "SELECT d BETWEEN '2024-01-01 10:00' AND at FROM (VALUES (date '2024-01-01', timestamp '2025-01-01')) z(d, at)",
+            "true",
+        ),
+        (
+            "SELECT d NOT IN ('2024-01-01 10:00', at) FROM (VALUES (date '2024-01-01', timestamp '2025-01-01')) z(d, at)",
+            "false",
+        ),
+        (
+            "SELECT CASE i WHEN f THEN 1 WHEN i - 1 THEN 2 ELSE 3 END FROM (VALUES (0.1::real, 0::float8, 9007199254740993)) z(r, f, i)",
+            "3",
+        ),
+        (
+            "SELECT i BETWEEN f AND i - 1, r IN (0.1, 0.2, f) FROM (VALUES (0.1::real, 0::float8, 9007199254740993)) z(r, f, i)",
+            "false|true",
+        ),
+        ("SELECT 0.1::real = ANY (ARRAY[0.1, 0.2])", "false"),
+    ]);
+}
+
+#[test]
+fn the_elements_of_an_array_have_one_type() {
+    check(&[(
+        "SELECT i = ANY (ARRAY[i - 1, f]), i > ALL (ARRAY[i - 1, f]) FROM (VALUES (0::float8, 9007199254740993)) z(f, i)",
+        "true|false",
+    )]);
+}

@@ -1,0 +1,66 @@
+//! `BETWEEN`, `IN` and `CASE x`, which compare one value with several others.
+//!
+//! PostgreSQL chooses a type for each pair. In `day BETWEEN '2024-01-01 10:00' AND now()`, the string is a date.
+
+use std::mem::take;
+
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::{Between, Case, Expr};
+
+use super::refusals::kind;
+use crate::functions::Type;
+
+/// Separate comparisons, if their types differ. Otherwise `None`, because scans and the optimizer make use of the whole form.
+/// `typed` is called for each new comparison.
+pub(super) fn separated(expr: &Expr, schema: &DFSchema, typed: &dyn Fn(Expr) -> Result<Expr>) -> Result<Option<Expr>> {
+    let negate = |test: Expr, negated: bool| if negated { !test } else { test };
+    Ok(match expr {
+        Expr::Between(Between { expr: value, negated, low, high }) if is_mixed(value, [&**low, &**high], schema) => {
+            let (low, high) = (value.clone().gt_eq((**low).clone()), value.clone().lt_eq((**high).clone()));
+            Some(negate(typed(low)?.and(typed(high)?), *negated))
+        }
+        Expr::InList(own)
+            if own.list.len() > 1
+                && own.list.iter().any(Expr::any_column_refs)
+                && (kind(&own.expr, schema) == Type::Real || is_mixed(&own.expr, &own.list, schema)) =>
+        {
+            // The constants become one array. Beside a `real` it is a `real[]`, although a single number would be a double.
+            let (others, constants): (Vec<_>, Vec<_>) = own.list.iter().cloned().partition(Expr::any_column_refs);
+            let lists = [constants].into_iter().chain(others.into_iter().map(|item| vec![item]));
+            let tests = lists.filter(|list| !list.is_empty()).map(|list| typed(own.expr.clone().in_list(list, false)));
+            Some(negate(any(tests.collect::<Result<_>>()?), own.negated))
+        }
+        Expr::Case(Case { expr: Some(value), when_then_expr: branches, else_expr })
+            if !value.is_volatile() && is_mixed(value, branches.iter().map(|(test, _)| &**test), schema) =>
+        {
+            let mut branches = branches.clone();
+            for (test, _) in &mut branches {
+                **test = typed((**value).clone().eq(take(&mut **test)))?;
+            }
+            Some(typed(Expr::Case(Case::new(None, branches, else_expr.clone())))?)
+        }
+        _ => None,
+    })
+}
+
+/// Whether one type for all pairs could change a result.
+fn is_mixed<'a>(value: &Expr, others: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> bool {
+    let own = kind(value, schema);
+    let mut kinds = others.into_iter().map(|other| match (own.clone(), kind(other, schema)) {
+        // Integers are converted to `numeric` without loss.
+        (Type::Int, Type::Int | Type::Numeric | Type::Null) | (Type::Null, Type::Int) => Type::Numeric,
+        (Type::Real | Type::Float, Type::Int | Type::Numeric)
+        | (Type::Int | Type::Numeric, Type::Real | Type::Float) => Type::Float,
+        (one, other) => one.max(other),
+    });
+    kinds.next().is_some_and(|first| kinds.any(|other| other != first))
+}
+
+/// A balanced tree, because a list can be too long for the stack.
+fn any(mut tests: Vec<Expr>) -> Expr {
+    if tests.len() < 2 {
+        return tests.pop().unwrap_or_default();
+    }
+    let rest = tests.split_off(tests.len() / 2);
+    any(tests).or(any(rest))
+}
