@@ -1,20 +1,22 @@
-//! DataFusion's aggregates, corrected where they lose digits or the order of their values. Names and types are unchanged.
+//! DataFusion's aggregates, corrected where they lose digits or the order of their values. Names are unchanged.
 
 mod moving;
 mod numeric_sum;
 mod spread;
 mod wide_sum;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::execution::FunctionRegistry;
 use datafusion::execution::session_state::SessionState;
+use datafusion::functions_aggregate::average::avg_udaf;
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, Signature,
+    Accumulator, AggregateUDF, AggregateUDFImpl, Coercion, GroupsAccumulator, ReversedUDAF, Signature, TypeSignature,
+    TypeSignatureClass, Volatility,
 };
 
 use crate::subquery_order::ORDERED_AGGREGATES;
@@ -83,7 +85,12 @@ impl AggregateUDFImpl for Accurate {
     }
 
     fn signature(&self) -> &Signature {
-        self.0.inner().signature()
+        // The typing pass replaces an average of intervals by sums.
+        static OF_AVG: LazyLock<Signature> = LazyLock::new(|| {
+            let interval = TypeSignature::Coercible(vec![Coercion::new_exact(TypeSignatureClass::Interval)]);
+            Signature::one_of(vec![avg_udaf().signature().type_signature.clone(), interval], Volatility::Immutable)
+        });
+        if self.name() == "avg" { &OF_AVG } else { self.0.inner().signature() }
     }
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
@@ -91,7 +98,10 @@ impl AggregateUDFImpl for Accurate {
     }
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        self.0.inner().return_type(types)
+        match (self.name(), types) {
+            ("avg", [kind @ DataType::Interval(_)]) => Ok(kind.clone()),
+            _ => self.0.inner().return_type(types),
+        }
     }
 
     fn is_nullable(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Query semantics: results must match PostgreSQL's values and output format.
 
+mod aggregates;
 mod answers;
 mod comparisons;
 mod copies;

@@ -21,7 +21,7 @@ use super::{json, named, parameters};
 use crate::aggregates::{NUMERIC_SUM, accurate, spread};
 use crate::functions::{
     Type, checked_operator, failure, float_of_sortable, has_sort_key, interval_of_sortable, number_cast, numeric_call,
-    rectangular, sortable_float, sortable_interval, sorted_elements, sum_of_array, uuid_input,
+    overloaded, rectangular, sortable_float, sortable_interval, sorted_elements, sum_of_array, uuid_input,
 };
 
 /// A sum has this many more digits than its argument.
@@ -97,6 +97,9 @@ impl<'a> Calls<'a> {
             }
             ("ntile", _) => return Ok(cast(self.part(call, column), Int32)),
             ("sum", Some(Class::Integer | Class::Exact)) => return self.sum(&call, value, is_distinct, column),
+            ("sum" | "avg", _) if given == Type::Interval && !is_distinct => {
+                return self.of_intervals(&name, &call, value, column);
+            }
             ("sum" | "avg", Some(Class::Real | Class::Double)) => {
                 // This gives the NaN that results from opposite infinities the sign of all other NaNs.
                 let total = checked_operator("times", self.part(call, column), lit(1.0_f64), &Float64)?;
@@ -113,7 +116,7 @@ impl<'a> Calls<'a> {
                 ));
             }
             ("avg" | "var" | "var_pop" | "stddev" | "stddev_pop", Some(Class::Integer | Class::Exact)) => {
-                let part = |role: &str| Column::from_name(format!("{role} for {}", column.name));
+                let part = |role: &str| part_of(column, role);
                 let sum = self.sum(&call, value.clone(), is_distinct, &part("sum"))?;
                 let count = self.part(like(&call, count_udaf(), value.clone()), &part("count"));
                 if name == "avg" {
@@ -147,10 +150,7 @@ impl<'a> Calls<'a> {
         }
         if name == "regr_r2" {
             // A horizontal line fits perfectly.
-            let slope = self.part(
-                with_function(&call, accurate(regr_slope_udaf())),
-                &Column::from_name(format!("slope for {}", column.name)),
-            );
+            let slope = self.part(with_function(&call, accurate(regr_slope_udaf())), &part_of(column, "slope"));
             let fit = self.part(call, column);
             return when(fit.clone().is_null().and(slope.is_not_null()), lit(1.0_f64)).otherwise(fit);
         }
@@ -173,6 +173,20 @@ impl<'a> Calls<'a> {
         })
     }
 
+    /// `name` is `sum` or `avg`. DataFusion's sum would wrap around after 292 years in the field of the time.
+    fn of_intervals(&mut self, name: &str, call: &Expr, value: Expr, column: &Column) -> Result<Expr> {
+        let mut totals = Vec::new();
+        for field in ["daybook_months", "daybook_days", "daybook_micros"] {
+            let part = overloaded(field, "UTC").call(vec![value.clone()]);
+            totals.push(self.sum(call, part, false, &part_of(column, field))?);
+        }
+        if name == "sum" {
+            return Ok(overloaded("daybook_interval_sum", "UTC").call(totals));
+        }
+        totals.push(self.part(like(call, count_udaf(), value), &part_of(column, "count")));
+        Ok(overloaded("daybook_interval_avg", "UTC").call(totals))
+    }
+
     fn part(&mut self, call: Expr, column: &Column) -> Expr {
         // The optimizer would move a repeated window call into a projection, which cannot compute it.
         let is_same = |part: &&Expr| **part == call || matches!(part, Expr::Alias(alias) if *alias.expr == call);
@@ -182,6 +196,11 @@ impl<'a> Calls<'a> {
         self.parts.push(named((call, column.clone())));
         Expr::Column(column.clone())
     }
+}
+
+/// The name of a call from which `column` is computed.
+fn part_of(column: &Column, role: &str) -> Column {
+    Column::from_name(format!("{role} for {}", column.name))
 }
 
 /// Another function and argument with the filter, window and DISTINCT of `call`.

@@ -106,6 +106,9 @@ pub(super) fn expression(expr: &Expr, schema: &DFSchema) -> Result<()> {
         Expr::ScalarFunction(call) => function(call, schema),
         Expr::AggregateFunction(call) => {
             let params = &call.params;
+            if params.distinct {
+                distinct(call.func.name(), params.args.first().map(kind))?;
+            }
             keys(sorted(&params.order_by).chain(params.args.iter().filter(|_| params.distinct)), schema)?;
             arguments(call.func.name(), &params.args, schema)
         }
@@ -214,6 +217,18 @@ fn function(call: &ScalarFunction, schema: &DFSchema) -> Result<()> {
         _ if SEARCHING.contains(&name) => same_numbers(&kinds).and_then(|()| compared(kinds.into_iter().take(2))),
         _ => arguments(name, &call.args, schema),
     }
+}
+
+/// DataFusion would ignore DISTINCT for a pair of values, and would not detect an overflow of intervals.
+fn distinct(name: &str, first: Option<Type>) -> Result<()> {
+    let is_of_pairs = ["corr", "covar", "regr_"].iter().any(|start| name.starts_with(start));
+    if is_of_pairs || matches!(name, "sum" | "avg") && first == Some(Type::Interval) {
+        return Err(failure(
+            "0A000",
+            format!("DISTINCT is not supported in this call of {name}; remove duplicates in a subquery"),
+        ));
+    }
+    Ok(())
 }
 
 fn arguments(name: &str, values: &[Expr], schema: &DFSchema) -> Result<()> {

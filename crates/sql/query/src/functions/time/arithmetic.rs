@@ -43,6 +43,16 @@ pub(super) const TABLE: Table = &[
         0.0 => Err(SqlError::new("22012", "division by zero")),
         divisor => scaled(Span::of(row, 0), &|part| part / divisor),
     }),
+    // An aggregate adds each field separately.
+    ("daybook_months(interval) int", |row| Ok(Span::of(row, 0).months.into())),
+    ("daybook_days(interval) int", |row| Ok(Span::of(row, 0).days.into())),
+    ("daybook_micros(interval) bigint", |row| Ok(Span::of(row, 0).micros.into())),
+    ("daybook_interval_sum(numeric, numeric, numeric) interval", |row| {
+        totals(row).and_then(|span| interval(span.months, span.days, span.micros))
+    }),
+    ("daybook_interval_avg(numeric, numeric, numeric, float8) interval", |row| {
+        scaled(totals(row)?, &|part| part / row.float(3))
+    }),
     ("justify_hours(interval) interval", |row| {
         let span = Span::of(row, 0);
         let (days, micros) = in_days(Span { months: 0, ..span });
@@ -77,6 +87,11 @@ pub(super) const TABLE: Table = &[
 
 fn sum(left: Span, right: Span) -> Answer {
     interval(left.months + right.months, left.days + right.days, left.micros + right.micros)
+}
+
+fn totals(row: &Row<'_>) -> Answer<Span> {
+    let field = |at| row.text(at).parse::<i64>().map_err(|_| out_of_range("interval"));
+    Ok(Span { months: field(0)?, days: field(1)?, micros: field(2)? })
 }
 
 fn in_days(span: Span) -> (i64, i64) {
