@@ -26,7 +26,8 @@ pub(crate) use spread::spread;
 use wide_sum::WideSum;
 
 /// The aggregates that add up their arguments, besides `regr_…`.
-const SUMMING: [&str; 9] = ["sum", "avg", "var", "var_pop", "stddev", "stddev_pop", "covar_samp", "covar_pop", "corr"];
+const SUMMING: [&str; 10] =
+    ["sum", "bit_xor", "avg", "var", "var_pop", "stddev", "stddev_pop", "covar_samp", "covar_pop", "corr"];
 
 pub(crate) fn register(state: &mut SessionState) {
     let corrected = state.aggregate_functions().iter().filter(|(name, _)| {
@@ -64,7 +65,8 @@ impl AggregateUDFImpl for Accurate {
     }
 
     fn create_sliding_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        if args.return_field.data_type().is_floating() {
+        // `bit_xor` would be 0 instead of NULL after its last value has left the frame.
+        if args.return_field.data_type().is_floating() || self.name() == "bit_xor" {
             return Ok(Box::new(Recomputed::new(Arc::clone(&self.0), &args)));
         }
         let Some(return_field) = self.wide(&args.return_field) else { return self.0.create_sliding_accumulator(args) };
@@ -113,7 +115,8 @@ impl AggregateUDFImpl for Accurate {
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
-        self.0.inner().groups_accumulator_supported(args)
+        // `bit_xor` would ignore DISTINCT.
+        !(self.name() == "bit_xor" && args.is_distinct) && self.0.inner().groups_accumulator_supported(args)
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {

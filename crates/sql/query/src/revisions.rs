@@ -29,6 +29,11 @@ pub fn revised_functions(plan: &LogicalPlan) -> BTreeSet<String> {
                     .replace("timezone", "timezone2"),
             );
         }
+        if let Expr::WindowFunction(call) = expr
+            && call.fun.name() == "bit_xor"
+        {
+            names.insert(call.fun.name().to_owned());
+        }
         if let Expr::AggregateFunction(call) = expr
             && call.params.distinct
             && call.params.order_by.iter().any(|key| !key.asc)

@@ -20,3 +20,13 @@ fn a_sum_of_intervals_does_not_wrap_around() {
 fn distinct_is_not_ignored() {
     check(&[("SELECT covar_pop(DISTINCT a / 2, a / 2), count(a) FROM n", "0A000")]);
 }
+
+#[test]
+fn a_correlation_of_large_values_keeps_its_digits() {
+    check(&[("SELECT corr(id + 1e9, a + 1e9)::numeric(5,4) FROM n GROUP BY id > 0", "0.5000")]);
+}
+
+#[test]
+fn bit_xor_of_no_values_is_null() {
+    check(&[("SELECT bit_xor(nullif(a, 3)) OVER (ORDER BY id ROWS CURRENT ROW) FROM n", "1;NULL;2")]);
+}

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType::{Float32, Float64, Int16, Int32, Interval};
 use datafusion::common::{Column, DFSchema, Result, ScalarValue};
+use datafusion::functions::expr_fn::{nullif, sqrt};
 use datafusion::functions_aggregate::array_agg::array_agg_udaf;
 use datafusion::functions_aggregate::count::count_udaf;
 use datafusion::functions_aggregate::min_max::{max_udaf, min_udaf};
-use datafusion::functions_aggregate::regr::regr_slope_udaf;
+use datafusion::functions_aggregate::regr::{regr_slope_udaf, regr_sxx_udaf, regr_sxy_udaf, regr_syy_udaf};
 use datafusion::functions_aggregate::sum::sum_udaf;
 use datafusion::logical_expr::expr::{WindowFunction, WindowFunctionDefinition};
 use datafusion::logical_expr::{AggregateUDF, Expr, WindowFrameBound, WindowFrameUnits, cast, lit, when};
@@ -148,6 +149,9 @@ impl<'a> Calls<'a> {
                 }
             }
         }
+        if name == "corr" {
+            return self.correlation(&call, column);
+        }
         if name == "regr_r2" {
             // A horizontal line fits perfectly.
             let slope = self.part(with_function(&call, accurate(regr_slope_udaf())), &part_of(column, "slope"));
@@ -185,6 +189,15 @@ impl<'a> Calls<'a> {
         }
         totals.push(self.part(like(call, count_udaf(), value), &part_of(column, "count")));
         Ok(overloaded("daybook_interval_avg", "UTC").call(totals))
+    }
+
+    /// DataFusion's `corr` loses all digits of large values in a group, and returns NULL for NaN.
+    fn correlation(&mut self, call: &Expr, column: &Column) -> Result<Expr> {
+        let [xy, xx, yy] = [regr_sxy_udaf(), regr_sxx_udaf(), regr_syy_udaf()].map(|function| {
+            let name = part_of(column, function.name());
+            self.part(with_function(call, accurate(function)), &name)
+        });
+        checked_operator("divided", xy, sqrt(nullif(xx, lit(0.0_f64)) * nullif(yy, lit(0.0_f64))), &Float64)
     }
 
     fn part(&mut self, call: Expr, column: &Column) -> Expr {
