@@ -30,3 +30,34 @@ fn a_correlation_of_large_values_keeps_its_digits() {
 fn bit_xor_of_no_values_is_null() {
     check(&[("SELECT bit_xor(nullif(a, 3)) OVER (ORDER BY id ROWS CURRENT ROW) FROM n", "1;NULL;2")]);
 }
+
+#[test]
+fn the_bounds_of_a_range_are_not_rounded() {
+    check(&[
+        (
+            "SELECT count(*) OVER (ORDER BY date '2024-01-01' + id RANGE BETWEEN '1 h' FOLLOWING AND '25 h' FOLLOWING) FROM n",
+            "1;1;0",
+        ),
+        ("SELECT count(*) OVER (ORDER BY r RANGE 0.1 PRECEDING) FROM (VALUES (0::real), (0.1::real)) z(r)", "1;1"),
+    ]);
+}
+
+#[test]
+fn an_offset_that_cannot_be_applied_is_refused() {
+    check(&[
+        ("SELECT count(*) OVER (ORDER BY date '2024-01-01' + id RANGE 2 PRECEDING) FROM n", "0A000"),
+        ("SELECT count(*) OVER (ORDER BY date '2024-01-01' + id RANGE '-1 h' PRECEDING) FROM n", "22013"),
+        ("SELECT count(*) OVER (ORDER BY date 'infinity' + id RANGE '1 day' PRECEDING) FROM n", "22008"),
+        ("SELECT lag(id, NULL::int) OVER (ORDER BY id) FROM n", "0A000"),
+    ]);
+}
+
+#[test]
+fn text_has_no_distance() {
+    check(&[("SELECT count(*) OVER (ORDER BY a::text RANGE 1 PRECEDING) FROM n", "42883")]);
+}
+
+#[test]
+fn an_offset_can_be_computed_from_constants() {
+    check(&[("SELECT lag(id, 1 + 1) OVER (ORDER BY id) FROM n", "NULL;NULL;1")]);
+}

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::DataType::{Float32, Float64, Int16, Int32, Interval};
+use datafusion::arrow::datatypes::DataType::{Date32, Float32, Float64, Int16, Int32, Interval, Timestamp};
 use datafusion::common::{Column, DFSchema, Result, ScalarValue};
 use datafusion::functions::expr_fn::{nullif, sqrt};
 use datafusion::functions_aggregate::array_agg::array_agg_udaf;
@@ -244,7 +244,9 @@ fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
             return Err(failure("22016", "argument of nth_value must be greater than zero"));
         }
         (name @ ("lag" | "lead" | "nth_value"), Some(offset))
-            if offset.any_column_refs() || type_of(offset, schema).is_null() =>
+            if offset.any_column_refs()
+                || matches!(offset, Expr::Cast(own) if type_of(&own.expr, schema).is_null())
+                || type_of(offset, schema).is_null() =>
         {
             return Err(failure("0A000", format!("the second argument of {name} must be a constant integer")));
         }
@@ -281,14 +283,22 @@ fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
         // The same rows, without arithmetic on the key.
         frame.units = WindowFrameUnits::Groups;
     }
-    if has_distance
-        && let [order] = &mut params.order_by[..]
-        && type_of(&order.expr, schema).is_integer()
-    {
-        // A bound that overflows would include the rows whose key is NULL.
-        order.expr = cast(order.expr.clone(), decimal(38, 0));
+    if has_distance && let [order] = &mut params.order_by[..] {
+        order.expr = range_key(order.expr.clone(), schema);
     }
     order_keys(&mut params.order_by, schema);
     params.partition_by.iter_mut().for_each(|value| key(value, schema));
     Ok(())
+}
+
+/// DataFusion computes the bounds of a frame in the type of the key. They must not be rounded, and must not overflow, because
+/// the frame would then extend to the end of the partition.
+fn range_key(key: Expr, schema: &DFSchema) -> Expr {
+    match type_of(&key, schema) {
+        kind if kind.is_integer() => cast(key, decimal(38, 0)),
+        Float32 => cast(key, Float64),
+        Timestamp(_, Some(zone)) => overloaded("daybook_range_key", &zone).call(vec![key]),
+        Date32 | Timestamp(..) => overloaded("daybook_range_key", "UTC").call(vec![key]),
+        _ => key,
+    }
 }

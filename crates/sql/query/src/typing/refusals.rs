@@ -7,8 +7,11 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, DataFusionError, Result};
 use datafusion::logical_expr::expr::{InSubquery, ScalarFunction, SetComparison, WindowFunctionParams};
-use datafusion::logical_expr::{BinaryExpr, Distinct, Expr, LogicalPlan, Operator, SortExpr, Unnest, WindowFrameBound};
-use daybook_value::interval_of_text;
+use datafusion::logical_expr::{
+    BinaryExpr, Distinct, Expr, LogicalPlan, Operator, SortExpr, Unnest, WindowFrameBound, WindowFrameUnits,
+};
+use daybook_value::calendar::DAY_MICROS;
+use daybook_value::{NUMERIC, interval_of_text};
 
 use super::columns;
 use super::json::is_open;
@@ -17,6 +20,8 @@ use crate::SqlError;
 use crate::constants::is_comparison;
 use crate::functions::{Type, check_texts, failure};
 
+/// 100,000 years, as intervals are compared. With a longer offset, the bound of a frame could overflow.
+const OFFSET_DAYS_MAX: i64 = 36_000_000;
 /// The first argument of these is a string.
 const OF_TEXT: &[&str] = &[
     "ascii",
@@ -262,6 +267,14 @@ fn frame(window: &WindowFunctionParams, schema: &DFSchema) -> Result<()> {
                 format!("the offset {offset} has more decimal places than the sort key; cast the key"),
             ));
         }
+        if !key.is_numeric()
+            && key != NUMERIC
+            && window.window_frame.units == WindowFrameUnits::Range
+            && !bound.is_unbounded()
+        {
+            accept("RANGE with an offset", Type::of(&key), Type::is_temporal)?;
+            time_offset(&offset)?;
+        }
         // DataFusion misplaces a bound that falls into an hour that the zone skips or repeats.
         if matches!(&key, DataType::Timestamp(_, Some(zone)) if !is_fixed(zone))
             && interval_of_text(&offset, "second").is_ok_and(|length| length.months != 0 || length.days != 0)
@@ -272,6 +285,18 @@ fn frame(window: &WindowFunctionParams, schema: &DFSchema) -> Result<()> {
                  write the offset in hours, cast the sort key to timestamp, or SET TIME ZONE 'UTC'",
             ));
         }
+    }
+    Ok(())
+}
+
+fn time_offset(offset: &str) -> Result<()> {
+    let Some(length) = interval_of_text(offset, "second").ok().filter(|_| offset.parse::<f64>().is_err()) else {
+        return Err(failure("0A000", format!("the offset {offset} of a time needs a unit; write '{offset} days'")));
+    };
+    let days =
+        i64::from(length.months) * 30 + i64::from(length.days) + length.nanoseconds.div_euclid(DAY_MICROS * 1000);
+    if !(0..=OFFSET_DAYS_MAX).contains(&days) {
+        return Err(failure("22013", format!("the offset {offset} of a frame must be between 0 and 100,000 years")));
     }
     Ok(())
 }

@@ -9,6 +9,8 @@ use crate::functions::overloads::{Answer, Datum, Row, Table};
 
 /// A series is built in memory.
 const SERIES_ROWS_MAX: usize = 10_000_000;
+/// About 100,000 years. DataFusion treats the bound of a frame as absent if it is after the year 262142.
+const RANGE_KEY_DAYS_MAX: i64 = 36_500_000;
 
 pub(super) const TABLE: Table = &[
     ("operator+(interval, interval) interval", |row| sum(Span::of(row, 0), Span::of(row, 1))),
@@ -43,6 +45,8 @@ pub(super) const TABLE: Table = &[
         0.0 => Err(SqlError::new("22012", "division by zero")),
         divisor => scaled(Span::of(row, 0), &|part| part / divisor),
     }),
+    ("daybook_range_key(date) timestamp", |row| range_key(midnight(row.int(0)))),
+    ("daybook_range_key(timestamp) timestamp; daybook_range_key(timestamptz) timestamptz", |row| range_key(row.int(0))),
     // An aggregate adds each field separately.
     ("daybook_months(interval) int", |row| Ok(Span::of(row, 0).months.into())),
     ("daybook_days(interval) int", |row| Ok(Span::of(row, 0).days.into())),
@@ -92,6 +96,14 @@ fn sum(left: Span, right: Span) -> Answer {
 fn totals(row: &Row<'_>) -> Answer<Span> {
     let field = |at| row.text(at).parse::<i64>().map_err(|_| out_of_range("interval"));
     Ok(Span { months: field(0)?, days: field(1)?, micros: field(2)? })
+}
+
+fn range_key(time: i64) -> Answer {
+    if (time / DAY_MICROS).abs() > RANGE_KEY_DAYS_MAX {
+        return Err(SqlError::new("22008", "the sort key of a RANGE frame with an offset is infinite or too large")
+            .with_hint("exclude infinite values with isfinite"));
+    }
+    Ok(time.into())
 }
 
 fn in_days(span: Span) -> (i64, i64) {
