@@ -16,7 +16,7 @@ const NESTING_MAX: usize = 64;
 pub fn parse_statement(text: &str) -> Result<Statement, SqlError> {
     let dialect = Postgres(PostgreSqlDialect {});
     let tokens = Tokenizer::new(&dialect, text).tokenize_with_location();
-    let tokens = tokens.map_err(|error| syntax(text, &error.into()))?;
+    let tokens = with_signs(tokens.map_err(|error| syntax(text, &error.into()))?);
     operator_chains::refuse_long(&tokens)?;
     refuse_misread(&tokens)?;
     let mut parser = Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
@@ -38,6 +38,28 @@ pub fn parse_query(text: &str) -> Result<Query, SqlError> {
         Statement::Query(query) => Ok(*query),
         _ => Err(SqlError::syntax("a SELECT is expected here")),
     }
+}
+
+/// Separates a sign from the operator before it. The tokenizer reads `>-` in `a>-1` as one operator.
+fn with_signs(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    use Token::{Arrow, Gt, GtEq, LongArrow, Minus, Neq, Plus, ShiftLeft, ShiftRight};
+    let mut all = Vec::with_capacity(tokens.len());
+    for own in tokens {
+        if let Token::CustomBinaryOperator(name) = &own.token
+            && let Some(start) = name.strip_suffix(['+', '-'])
+            && let Some(operator) = [Arrow, Gt, GtEq, LongArrow, Minus, Neq, ShiftLeft, ShiftRight]
+                .into_iter()
+                .find(|known| known.to_string() == start)
+        {
+            all.extend(
+                [operator, if name.ends_with('+') { Plus } else { Minus }]
+                    .map(|token| TokenWithSpan::new(token, own.span)),
+            );
+        } else {
+            all.push(own);
+        }
+    }
+    all
 }
 
 /// The parser would read `12abc` as `12 AS abc`.

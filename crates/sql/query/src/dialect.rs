@@ -48,6 +48,10 @@ impl Dialect for Postgres {
     /// `a IS DISTINCT FROM b AND c` ends before the AND.
     fn parse_infix(&self, parser: &mut Parser<'_>, expr: &Expr, precedence: u8) -> Option<Result<Expr, ParserError>> {
         use Keyword::{BETWEEN, DISTINCT, FROM, IS, NOT, SYMMETRIC};
+        if is_at_isnull(parser) {
+            parser.advance_token();
+            return Some(Ok(Expr::IsNull(Box::new(expr.clone()))));
+        }
         let negated = parser.parse_keywords(&[NOT, BETWEEN, SYMMETRIC]);
         if negated || parser.parse_keywords(&[BETWEEN, SYMMETRIC]) {
             return Some(parser.parse_between(expr.clone(), negated).map(|test| call("between_symmetric", vec![test])));
@@ -92,7 +96,19 @@ impl Dialect for Postgres {
     }
 
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
-        self.0.get_next_precedence(parser)
+        let precedence = match &parser.peek_token_ref().token {
+            Token::Tilde
+            | Token::TildeAsterisk
+            | Token::ExclamationMarkTilde
+            | Token::ExclamationMarkTildeAsterisk
+            | Token::DoubleTilde
+            | Token::DoubleTildeAsterisk
+            | Token::ExclamationMarkDoubleTilde
+            | Token::ExclamationMarkDoubleTildeAsterisk => Precedence::PgOther,
+            _ if is_at_isnull(parser) => Precedence::Is,
+            _ => return self.0.get_next_precedence(parser),
+        };
+        Some(Ok(self.prec_value(precedence)))
     }
 
     fn prec_value(&self, precedence: Precedence) -> u8 {
@@ -111,6 +127,11 @@ impl Dialect for Postgres {
         supports_create_table_like_parenthesized supports_select_wildcard_with_alias supports_comma_separated_trim
         supports_xml_expressions supports_comment_optimizer_hint
     }
+}
+
+/// The parser would read `ISNULL` as an alias.
+fn is_at_isnull(parser: &Parser<'_>) -> bool {
+    matches!(&parser.peek_token_ref().token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
 }
 
 /// Reads `VARIADIC x`, `TRIM(BOTH FROM x)`, `INTERVAL(2) '…'`, `name '…'` and `jsonpath '…'`.

@@ -196,10 +196,7 @@ impl Pass for Rewriter {
             }
             // Only collations that sort by bytes are accepted.
             Expr::Collate { expr: inner, .. } => *expr = std::mem::replace(inner, Expr::value(Value::Null)),
-            Expr::BinaryOp { op, right, .. } => {
-                plain_operator(op);
-                synonyms::negative_index(op, right);
-            }
+            Expr::BinaryOp { op, .. } => plain_operator(op),
             Expr::InSubquery { .. } => subqueries::row_in(expr),
             Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
                 let is_other = |escape: &mut ValueWithSpan| escape.value != Value::SingleQuotedString("\\".to_owned());

@@ -13,6 +13,7 @@ mod planning;
 mod queries;
 mod scopes;
 mod subqueries;
+mod syntax;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -176,18 +176,6 @@ pub(super) fn cast(expr: Expr, data_type: DataType) -> Expr {
     Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, format: None, array: false }
 }
 
-/// `x->-1`, which is read as an operator of its own, as `x -> -1`.
-pub(super) fn negative_index(op: &mut BinaryOperator, right: &mut Expr) {
-    let BinaryOperator::Custom(name) = &*op else { return };
-    *op = match name.as_str() {
-        "->-" => BinaryOperator::Arrow,
-        "->>-" => BinaryOperator::LongArrow,
-        _ => return,
-    };
-    let index = std::mem::replace(right, Expr::value(Value::Null));
-    *right = Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(index) };
-}
-
 /// Clauses after a parenthesized query belong to that query, so `(SELECT … LIMIT 3) ORDER BY a` sorts before it limits.
 pub(super) fn merge_parenthesized(query: &mut Query) {
     let SetExpr::Query(inner) = &mut *query.body else { return };
