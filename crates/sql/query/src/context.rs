@@ -108,7 +108,8 @@ impl QueryContext {
     }
 
     /// The plan of a parsed query. `parameters` are the types of `$1`, `$2`, … as far as they are known.
-    pub fn plan_query(&self, query: Query, parameters: &[Option<FieldRef>]) -> Result<LogicalPlan, SqlError> {
+    pub fn plan_query(&self, mut query: Query, parameters: &[Option<FieldRef>]) -> Result<LogicalPlan, SqlError> {
+        rewrite::refuse_ignored(&mut query, &self.state)?;
         let plan = self.plan_for(Destination::Client, &query, parameters)?;
         match rewrite::with_unread_queries(query).map(|all| self.plan_for(Destination::Client, &all, parameters)) {
             // Only errors of grouping and types count. An unread query may use what Daybook cannot run.

@@ -175,12 +175,6 @@ fn relation_names(table: &TableWithJoins, names: &mut Vec<String>) {
 
 fn check_call(function: &mut Function) -> Result<(), SqlError> {
     let name = last(&function.name).unwrap_or_default();
-    if function.over.is_some() && super::from::is_row_function(&function.name) {
-        return Err(SqlError::new(
-            "42809",
-            format!("OVER specified, but {name} is not a window function nor an aggregate function"),
-        ));
-    }
     if function.over.is_some()
         || matches!(&*name, "coalesce" | "count" | "min" | "max" | "sum" | "avg")
         || name.ends_with("_agg")

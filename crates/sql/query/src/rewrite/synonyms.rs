@@ -23,6 +23,17 @@ const FUNCTIONS: [(&str, &str); 9] = [
     ("variance", "var_samp"),
 ];
 
+const JSON_AGGREGATES: [&str; 4] = ["jsonb_agg", "json_agg", "jsonb_object_agg", "json_object_agg"];
+const ORDERED_SETS: [&str; 3] = ["mode", "percentile_disc", "percentile_cont"];
+
+/// The function that gets the clauses of a call, such as FILTER.
+pub(super) fn planned_name(name: &str) -> &str {
+    if JSON_AGGREGATES.contains(&name) || ORDERED_SETS.contains(&name) {
+        return "array_agg";
+    }
+    FUNCTIONS.iter().find(|(known, _)| *known == name).map_or(name, |(_, other)| other)
+}
+
 /// Renames the function, or returns an expression that replaces the call.
 pub(super) fn function(function: &mut Function) -> Option<Expr> {
     let [part] = &mut function.name.0[..] else { return None };
@@ -33,10 +44,10 @@ pub(super) fn function(function: &mut Function) -> Option<Expr> {
     if own == "localtimestamp" {
         return Some(cast(call("now", vec![]), DataType::Timestamp(None, TimezoneInfo::None)));
     }
-    if let "jsonb_agg" | "json_agg" | "jsonb_object_agg" | "json_object_agg" = &*own {
+    if JSON_AGGREGATES.contains(&&*own) {
         return gathered(function, &own);
     }
-    if let "mode" | "percentile_disc" | "percentile_cont" = &*own {
+    if ORDERED_SETS.contains(&&*own) {
         return ordered_set(function, &own);
     }
     let FunctionArguments::List(list) = &mut function.args else { return None };

@@ -10,3 +10,18 @@ fn operators_are_read_as_in_postgres() {
         ("SELECT 'a' ~ 'a' || 'x', true = 'a' ~ 'a'", "truex|true"),
     ]);
 }
+
+#[test]
+fn the_clauses_of_an_aggregate_are_refused_for_other_functions() {
+    check(&[
+        ("SELECT round(sum(a)) FILTER (WHERE id = 1) FROM n", "42809"),
+        ("SELECT abs(sum(a)) OVER () FROM n GROUP BY id", "42809"),
+        ("SELECT mod(DISTINCT a, 2) FROM n", "42809"),
+        ("SELECT every(a = 1) FILTER (WHERE id = 1), jsonb_agg(a ORDER BY a) FROM n", "true|[1, 2, 3]"),
+    ]);
+}
+
+#[test]
+fn a_string_is_not_an_alias() {
+    check(&[("SELECT 'a'\n'b'", "42601")]);
+}

@@ -1,0 +1,57 @@
+//! Refuses syntax that the planner would ignore. Stored views are not checked, so that they continue to run.
+
+use std::ops::ControlFlow;
+
+use datafusion::execution::session_state::SessionState;
+use datafusion::sql::sqlparser::ast::{Expr, Function, FunctionArguments, Query, Select, SelectItem};
+
+use super::result_names::last;
+use super::synonyms::planned_name;
+use crate::SqlError;
+use crate::walk_ast::{Pass, walk};
+
+pub(crate) fn refuse_ignored(query: &mut Query, functions: &SessionState) -> Result<(), SqlError> {
+    walk(query, &mut Ignored(functions)).break_value().map_or(Ok(()), Err)
+}
+
+struct Ignored<'a>(&'a SessionState);
+
+impl Pass for Ignored<'_> {
+    /// PostgreSQL joins two strings on adjacent lines. The parser takes the second for an alias.
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
+        for item in &select.projection {
+            if let SelectItem::ExprWithAlias { alias, .. } = item
+                && alias.quote_style == Some('\'')
+            {
+                let error = SqlError::syntax(format!("syntax error at or near \"{alias}\""));
+                return ControlFlow::Break(error.with_hint("join strings with ||, and put a name in double quotes"));
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        if let Expr::Function(call) = expr
+            && let Some(clause) = aggregate_clause(call)
+            && let Some(name) = last(&call.name)
+            && !self.0.aggregate_functions().contains_key(planned_name(&name))
+            && !self.0.window_functions().contains_key(&name)
+        {
+            let message = format!("{clause} specified, but {name} is not a known aggregate or window function");
+            let hint = format!("check the name, or move {clause} to the call of the aggregate");
+            return ControlFlow::Break(SqlError::new("42809", message).with_hint(hint));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn aggregate_clause(call: &Function) -> Option<&'static str> {
+    match &call.args {
+        _ if call.over.is_some() => Some("OVER"),
+        _ if call.filter.is_some() => Some("FILTER"),
+        _ if !call.within_group.is_empty() => Some("WITHIN GROUP"),
+        FunctionArguments::List(list) if list.duplicate_treatment.is_some() => Some("DISTINCT or ALL"),
+        FunctionArguments::List(list) if !list.clauses.is_empty() => Some("ORDER BY"),
+        _ => None,
+    }
+}
