@@ -37,3 +37,12 @@ fn the_elements_of_an_array_have_one_type() {
         "true|false",
     )]);
 }
+
+#[test]
+fn operands_of_a_wrong_type_are_refused() {
+    check(&[
+        ("SELECT ARRAY[1] IN (ARRAY[1.0])", "42883"),
+        ("SELECT repeat('a', 2.5)", "42883"),
+        ("SELECT 1 << 1.5", "42883"),
+    ]);
+}

@@ -91,8 +91,14 @@ pub(super) fn expression(expr: &Expr, schema: &DFSchema) -> Result<()> {
             kinds if kinds.contains(&Type::Bytea) => alike(kinds),
             _ => Ok(()),
         },
+        Expr::BinaryExpr(BinaryExpr {
+            op: Operator::BitwiseShiftLeft | Operator::BitwiseShiftRight, right, ..
+        }) => accept("a shift", kind(right), |kind| *kind == Type::Int),
         Expr::Between(own) => compared([kind(&own.expr), kind(&own.low), kind(&own.high)]),
-        Expr::InList(own) => compared(once(&*own.expr).chain(&own.list).map(kind)),
+        Expr::InList(own) => {
+            compared(once(&*own.expr).chain(&own.list).map(kind))?;
+            own.list.iter().try_for_each(|item| same_numbers(&[kind(&own.expr), kind(item)]))
+        }
         Expr::InSubquery(InSubquery { expr, subquery, .. })
         | Expr::SetComparison(SetComparison { expr, subquery, .. }) => compared(
             subquery.subquery.schema().fields().iter().take(1).map(|item| Type::of_field(item)).chain([kind(expr)]),
@@ -209,6 +215,7 @@ fn function(call: &ScalarFunction, schema: &DFSchema) -> Result<()> {
         ("round" | "trunc", [value, _]) if is_float(value) => {
             Err(failure("42883", format!("{name} with a number of places does not accept {value}; cast it to numeric")))
         }
+        ("repeat", [_, count]) if !matches!(count, Type::Int | Type::Null) => accept(name, count.clone(), |_| false),
         ("array_dims", _) => Err(failure("0A000", "array_dims is not supported; use array_length")),
         ("array_to_string", [array, ..]) => accept(name, array.clone(), |kind| *element(kind) != Type::Bytea),
         ("array_slice", _) if is_nested && is_call(&call.args[0], name) => one_dimension("a second slice"),
