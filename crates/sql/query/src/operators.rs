@@ -81,7 +81,7 @@ fn function(op: &BinaryOperator, left: &Expr, kinds: &[DataType; 2]) -> Option<&
     })
 }
 
-/// A string constant takes the type of the other operand. So does a parameter that is appended to an array.
+/// A string constant takes the type of the other operand. So does a parameter or NULL that is appended to an array.
 fn read_constant(value: &mut Expr, op: &BinaryOperator, other: &DataType) {
     // The elements of an array keep their own scales.
     let array = if element(other).is_decimal() { with_element(other, &STAND_IN) } else { other.clone() };
@@ -89,6 +89,9 @@ fn read_constant(value: &mut Expr, op: &BinaryOperator, other: &DataType) {
         && matches!((op, other), (StringConcat, DataType::List(_)))
     {
         *open = Some(Arc::new(Field::new("", array.clone(), true)));
+    }
+    if matches!((&*value, op, other), (Expr::Literal(ScalarValue::Null, _), StringConcat, DataType::List(_))) {
+        *value = cast(value.clone(), array.clone());
     }
     let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = value else { return };
     *value = match Type::of(other) {

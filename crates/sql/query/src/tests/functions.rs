@@ -1,6 +1,6 @@
 //! Functions and casts, compared with the answers of PostgreSQL 15 in the text files beside this one.
 
-use super::{context, rows_in};
+use super::{context, rows_in, value};
 use crate::revised_functions;
 
 #[test]
@@ -78,4 +78,10 @@ fn only_calls_with_changed_results_are_revised() {
     ] {
         assert_eq!((revised(changed).len(), revised(unchanged).len()), (1, 0), "{changed}");
     }
+}
+
+#[test]
+fn operands_of_a_concatenation_have_the_types_of_postgres() {
+    assert_eq!(value("ARRAY[1] || NULL"), "{1}");
+    assert_eq!(value(r"concat('\x41'::bytea, 'b')"), r"\x41b");
 }

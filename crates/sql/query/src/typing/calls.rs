@@ -16,7 +16,9 @@ use super::numbers::{
     type_of, unify,
 };
 use super::{element, with_element};
-use crate::functions::{chosen_by_key, comparison_key, failure, has_key, numeric_call, rectangular, round_to_even};
+use crate::functions::{
+    chosen_by_key, comparison_key, converted, failure, has_key, numeric_call, rectangular, round_to_even,
+};
 
 /// These return or write their arguments, whatever the type. So do the functions for JSON.
 const ANY_TYPE: &[&str] = &[
@@ -112,6 +114,9 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
             }
         }
         "concat" | "concat_ws" | "array_to_string" | "quote_literal" | "quote_nullable" => {
+            for (value, _) in args.iter_mut().zip(&kinds).filter(|(_, kind)| **kind == DataType::Binary) {
+                *value = converted(value, &Utf8).unwrap_or_default();
+            }
             args.iter_mut().try_for_each(|value| as_text(value, schema))?;
         }
         "generate_series"
