@@ -69,10 +69,10 @@ impl ScalarUDFImpl for Corrected {
 
     fn coerce_types(&self, arguments: &[DataType]) -> Result<Vec<DataType>> {
         if self.name() == "array_has" {
-            // DataFusion refuses decimals of different types, which the typing pass converts.
+            // DataFusion refuses a decimal beside another number type, which the typing pass converts.
             if let [DataType::List(item), value] = arguments
-                && item.data_type().is_decimal()
-                && value.is_decimal()
+                && (item.data_type().is_decimal() && value.is_numeric()
+                    || item.data_type().is_numeric() && value.is_decimal())
             {
                 return Ok(arguments.to_vec());
             }

@@ -46,3 +46,11 @@ fn operands_of_a_wrong_type_are_refused() {
         ("SELECT 1 << 1.5", "42883"),
     ]);
 }
+
+#[test]
+fn any_accepts_an_array_of_another_number_type() {
+    check(&[(
+        "SELECT id = ANY (ARRAY[a, 2.0]), 0.1::real = ANY (ARRAY[a, 0.1]) FROM n",
+        "true|false;true|false;false|false",
+    )]);
+}

@@ -87,6 +87,11 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
         "array_has" if matches!(&args[..], [Expr::Placeholder(array), _] if array.field.is_none()) => {}
         "array_has" | "array_has_all" | "array_has_any" | "array_position" | "array_positions" => {
             let mut compared = operands(args.iter_mut().take(2), schema);
+            // `= ANY` is an operator, which compares a `real` with another number as a double.
+            if name == "array_has" && number_types(&mut compared)?.is_some_and(|kinds| for_operator(&kinds) == Float64)
+            {
+                convert_all(&mut compared, &Float64)?;
+            }
             unify(&mut compared)?;
             for (value, _) in compared.into_iter().filter(|(value, _)| has_key(&type_of(value, schema))) {
                 *value = comparison_key(take(value));
