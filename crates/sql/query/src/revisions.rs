@@ -63,6 +63,7 @@ fn is_revised(call: &ScalarFunction, node: &LogicalPlan) -> bool {
         "array_element" => may_be(1, |subscript| subscript.starts_with('-')),
         "array_remove_all" => may_be(1, |element| element == "NULL"),
         "daybook_text" => has(0, |kind| kind.is_floating() || kind.is_nested()),
+        "split_part" => may_be(1, |delimiter| delimiter.len() > 1) && may_be(2, |at| at.starts_with('-')),
         "encode" => may_be(1, |format| format == "base64"),
         "format" => {
             may_be(0, |template| template.contains(['L', 'I']))

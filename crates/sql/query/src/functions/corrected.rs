@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, BooleanArray, ListArray, StringArray, UInt32Array, make_comparator,
+    Array, ArrayRef, AsArray, BooleanArray, Int64Array, ListArray, StringArray, UInt32Array, make_comparator,
 };
 use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::arrow::compute::{SortOptions, cast, nullif, take};
@@ -38,6 +38,7 @@ fn correction(name: &str) -> Option<Correction> {
         "array_has_all" | "array_has_any" => array_contains,
         "array_element" | "array_slice" | "lpad" | "rpad" => not_negative,
         "signum" => sign,
+        "split_part" => split_part,
         "trunc" => truncate,
         "array_length" => array_length,
         "array_remove_all" => array_remove,
@@ -175,6 +176,22 @@ fn array_contains(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRe
         (lists.is_valid(row) && wanted.is_valid(row)).then_some(holds)
     });
     Ok(Arc::new(results.collect::<BooleanArray>()))
+}
+
+/// Delimiters are found from the start, also if fields are counted from the end. That matters if they overlap.
+fn split_part(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    if !matches!(args.args[2], ColumnarValue::Scalar(ScalarValue::Int64(Some(0..)))) {
+        let (texts, delimiters) = (texts_of(&args, 0)?, texts_of(&args, 1)?);
+        let positions = cast(&args.args[2].to_array(args.number_rows)?, &DataType::Int64)?;
+        let from_start =
+            texts.iter().zip(&delimiters).zip(positions.as_primitive::<Int64Type>()).map(|((text, delimiter), at)| {
+                let (text, delimiter, at) = (text?, delimiter?, at?);
+                let fields = if delimiter.is_empty() { 1 } else { text.split(delimiter).count() as i64 };
+                Some(if (-fields..0).contains(&at) { fields + 1 + at } else { at })
+            });
+        args.args[2] = ColumnarValue::Array(Arc::new(from_start.collect::<Int64Array>()));
+    }
+    original(inner, args)
 }
 
 /// A negative subscript or length has the effect of zero. It does not count from the end.

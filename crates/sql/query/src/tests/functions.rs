@@ -85,3 +85,8 @@ fn operands_of_a_concatenation_have_the_types_of_postgres() {
     assert_eq!(value("ARRAY[1] || NULL"), "{1}");
     assert_eq!(value(r"concat('\x41'::bytea, 'b')"), r"\x41b");
 }
+
+#[test]
+fn overlapping_delimiters_are_found_from_the_start() {
+    assert_eq!(value("split_part('a---b', '--', -1), split_part('a---b', '--', -3)"), "-b|");
+}
