@@ -54,7 +54,7 @@ TEMPLATES = {kind: choices(text) for kind, text in {
         coalesce(<float>, <num>); date_part('month', <time>)""",
     "text": """<text> || <text>; <text> || <num>; <int> || <text>; <K>::text; upper(<text>); lower(<text>); initcap(<text>); btrim(<text>); ltrim(<text>, <text>)
         left(<text>, <small>); right(<text>, <small>); substr(<text>, <small>); substr(<text>, <small>, 2); replace(<text>, <text>, <text>); reverse(<text>)
-        lpad(<text>, <small>, <text>); repeat(<text>, <small>); split_part(<text>, <text>, 2); concat(<K>, <text>); concat_ws(<text>, <K>, <int>); md5(<text>)
+        lpad(<text>, <small>, <text>); repeat(<text>, <small>); split_part(<text>, <text>, <small>); concat(<K>, <text>); concat_ws(<text>, <K>, <int>); md5(<text>)
         translate(<text>, <text>, <text>); regexp_replace(<text>, <regex>, '[\\1|\\&]', 'g'); regexp_match(<text>, <regex>)::text; substring(<text> FROM <regex>)
         regexp_split_to_array(<text>, <regex>)::text; array_to_string(<ints>, ','); string_to_array(<text>, <text>)::text; <json> ->> 'b'; <text>::char(3) || '|'
         ROW(<K>, <text>)::text; ARRAY[<num>, <int>]::text; to_jsonb(<K>)::text; format('%s %L', <K>, <text>); to_char(<time>, 'YYYY-MM-DD HH24'); to_char(<num>, '99990.99')
@@ -64,8 +64,9 @@ TEMPLATES = {kind: choices(text) for kind, text in {
         <K> BETWEEN <K> AND <K>; <K> NOT BETWEEN <K> AND <K>; <K> IN (<K>, <K>); <K> IN (<constant>, <constant>, <constant>, <constant>); <K> NOT IN (<constant>, <constant>)
         <text> LIKE <text> || '%'; <text> ILIKE '%a_'; <text> NOT LIKE '%'; <text> ~ <regex>; <text> !~* <regex>; starts_with(<text>, <text>); <int> <op> ANY (<ints>)
         <int> <op> ALL (<ints>); <ints> @> <ints>; <ints> && <ints>; (<K>, <int>) <op> (<K>, <int>); <json> ? 'a'; <text>::char(3) = 'a'
-        <zoned> <op> <time>; <date> <op> <zoned>; <zoned> IN (<time>, <date>)""",
-    "date": "<date> + <small>; <date> - <small>; <time>::date; <zoned>::date",
+        <zoned> <op> <time>; <date> <op> <zoned>; <zoned> IN (<time>, <date>); <int> BETWEEN <float> AND <num>; <float> NOT IN (<num>, <int>, <float>)
+        <time> BETWEEN <date> AND <zoned>; CASE <int> WHEN <float> THEN true WHEN <int> THEN false END; <int> = ANY (ARRAY[<num>, <int>])""",
+    "date": "<date> + <small>; <date> - <small>; <time>::date; <zoned>::date; nullif(<date>, <time>)",
     "time": "<time> + <span>; <time> - <span>; <date> + <span>; date_trunc('month', <time>); date_trunc('week', <time>); <date>::timestamp; <zoned>::timestamp; <zoned> AT TIME ZONE <zone>",
     "zoned": """<zoned> + <span>; <zoned> - <span>; <time>::timestamptz; <date>::timestamptz; <time> AT TIME ZONE <zone>; date_trunc('hour', <zoned>); date_trunc('day', <zoned>)
         date_trunc('week', <zoned>, <zone>); date_trunc('month', <date>); date_bin('90 minutes', <zoned>, '1960-01-01'); coalesce(<zoned>, <time>); greatest(<date>, <zoned>)
@@ -77,7 +78,7 @@ TEMPLATES = {kind: choices(text) for kind, text in {
 # `@` is the place of FILTER and OVER.
 AGGREGATES = [choice.split(" ", 1) for choice in choices("""int count(*)@; int count(<K>)@; int sum(<int>::int)@; num sum(<int>::bigint)@; num sum(<num>)@; num sum(<num>)@
     num avg(<int>)@; num avg(<num>)@; num var_samp(<num>)@; num stddev_pop(<int>)@; bool bool_and(<bool>)@; bool bool_or(<bool>)@; int sum(CASE WHEN <bool> THEN 1 ELSE 0 END)@
-    float sum(<int>::smallint::float8 / 4)@; float avg(<int>::smallint::float8)@; span sum(<span>)@""")]
+    float sum(<int>::smallint::float8 / 4)@; float avg(<int>::smallint::float8)@; span sum(<span>)@; span avg(<span>)@; int bit_xor(<int>::int)@""")]
 GROUP_AGGREGATES = [choice.split(" ", 1) for choice in choices("""int count(DISTINCT <K>)@; num trim_scale(sum(DISTINCT <num>)@); num avg(DISTINCT <int>)@
     text string_agg(DISTINCT <text>, ',')@; ints array_agg(DISTINCT <int>::int)@; int percentile_disc(0.5) WITHIN GROUP (ORDER BY <int> + 0)@
     float percentile_cont(0.25) WITHIN GROUP (ORDER BY <int> + 0)@; text mode() WITHIN GROUP (ORDER BY <text>)@""")]
