@@ -28,8 +28,9 @@ pub(super) fn by_elements(expr: &mut Expr) -> Result<(), SqlError> {
     let (connective, tests): (_, Vec<_>) = match &*expr {
         Expr::AnyOp { left, compare_op, right, .. } | Expr::AllOp { left, compare_op, right } => {
             let Some(mut list) = elements(right)? else { return Ok(()) };
-            // The array gives its elements one type, which separate comparisons would not.
-            if list.len() > 1 && reads_a_column(&mut list) {
+            // The array gives its elements one type, which separate comparisons would not. Only they
+            // can give a type to a string or a parameter.
+            if !is_open(left) && list.len() > 1 && reads_a_column(&mut list) {
                 return Ok(());
             }
             // IN would round fractions beside a `real`.
@@ -59,6 +60,10 @@ pub(super) fn by_elements(expr: &mut Expr) -> Result<(), SqlError> {
     };
     *expr = Expr::Nested(combined(tests, &connective).into());
     Ok(())
+}
+
+fn is_open(value: &Expr) -> bool {
+    string(value).is_some() || matches!(value, Expr::Value(own) if matches!(own.value, Value::Placeholder(_)))
 }
 
 fn reads_a_column(list: &mut Vec<Expr>) -> bool {

@@ -54,3 +54,8 @@ fn any_accepts_an_array_of_another_number_type() {
         "true|false;true|false;false|false",
     )]);
 }
+
+#[test]
+fn a_string_takes_the_type_of_the_elements() {
+    check(&[("SELECT '2' = ANY (ARRAY[id, a]) FROM n", "false;true;true")]);
+}
