@@ -59,3 +59,8 @@ fn any_accepts_an_array_of_another_number_type() {
 fn a_string_takes_the_type_of_the_elements() {
     check(&[("SELECT '2' = ANY (ARRAY[id, a]) FROM n", "false;true;true")]);
 }
+
+#[test]
+fn a_column_of_values_cannot_have_texts_and_numbers() {
+    check(&[("VALUES (1.5), (upper('2'))", "42804"), ("VALUES ('01'), (2)", "1;2")]);
+}

@@ -61,6 +61,15 @@ impl Typing {
     pub(super) fn values(&mut self, Values { schema, mut values }: Values) -> Result<LogicalPlan> {
         let empty = Arc::new(DFSchema::empty());
         for value in values.iter_mut().flatten() {
+            // This cast is the planner's, see `as_written`.
+            if self.is_strict
+                && let Expr::Cast(own) = value
+            {
+                let kinds = [refusals::kind(&own.expr, &empty), Type::of(own.field.data_type())];
+                if kinds.iter().any(|kind| (Type::Int..=Type::Numeric).contains(kind)) {
+                    refusals::alike(kinds)?;
+                }
+            }
             *value = self.expr(as_written(take(value), &empty), &empty)?;
         }
         let mut fields = Vec::new();
