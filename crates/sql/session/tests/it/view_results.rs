@@ -37,6 +37,8 @@ async fn views_store_the_rows_of_postgres() {
         ("SELECT (SELECT x FROM z WHERE id = 2), (SELECT y FROM b WHERE id = 3)", "q|NULL"),
         ("SELECT k FROM m WHERE round(amount, 1) > 2.25", "2; 3"),
         ("SELECT avg(k), sum(amount / 2) FROM m", "2.5000000000000000|6.87500000000000000000"),
+        ("SELECT avg(k * interval '1 day')::text, sum(k * interval '1 h')::text FROM m", "2 days 12:00:00|10:00:00"),
+        ("SELECT count(*) OVER (ORDER BY date '2024-01-01' + id::int RANGE '25 h' PRECEDING) FROM z", "1; 2; 2"),
         ("SELECT sum(amount), count(DISTINCT k) FROM m", "13.75|4"),
         ("SELECT * FROM (SELECT k FROM m ORDER BY k DESC) s LIMIT 2", "3; 4"),
         ("SELECT string_agg(x, ',') FROM (SELECT x FROM z ORDER BY id DESC) s", "r,q,p"),
