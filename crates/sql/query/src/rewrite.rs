@@ -41,6 +41,7 @@ pub(crate) use parameters::cast_numeric_arrays;
 pub use parameters::cast_parameters;
 pub use result_names::{column_names, output_name};
 pub(crate) use result_names::{folded, without_marks};
+pub(crate) use rows::repeated_random_value;
 pub(crate) use scopes::resolve_names;
 pub(crate) use subqueries::{IN_RELATION, OPTIONAL};
 pub(crate) use unread::with_unread_queries;

@@ -15,6 +15,7 @@ mod padded;
 mod pairs;
 mod parameters;
 mod refusals;
+mod repeated;
 mod sets;
 mod stand_in;
 mod times;

@@ -7,7 +7,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::logical_expr::{Expr, LogicalPlan, Subquery};
 
 type Transform<'a, T> = &'a mut dyn FnMut(T) -> Result<Transformed<T>>;
 
@@ -53,4 +53,15 @@ pub(crate) fn rewrite(
         node.map_data(LogicalPlan::recompute_schema)
     })?;
     Ok(rewritten.data)
+}
+
+/// The subquery of `value` itself, not one of its operands.
+pub(crate) fn subquery(value: &Expr) -> Option<&Subquery> {
+    match value {
+        Expr::ScalarSubquery(own) => Some(own),
+        Expr::Exists(test) => Some(&test.subquery),
+        Expr::InSubquery(test) => Some(&test.subquery),
+        Expr::SetComparison(test) => Some(&test.subquery),
+        _ => None,
+    }
 }

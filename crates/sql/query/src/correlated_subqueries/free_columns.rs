@@ -9,6 +9,8 @@ use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::utils::find_out_reference_exprs;
 use datafusion::logical_expr::{Expr, LogicalPlan, Subquery};
 
+use crate::walk_plan::subquery;
+
 /// `before` has the relations that precede `plan` in its FROM clause. A column can be listed more than once.
 pub(super) fn free_columns(plan: &LogicalPlan, before: &[&DFSchema]) -> Vec<Column> {
     let mut columns = match plan {
@@ -54,16 +56,6 @@ pub(crate) fn in_subqueries(value: &Expr) -> Vec<Column> {
 
 pub(super) fn has_subquery(value: &Expr) -> bool {
     value.exists(|part| Ok(subquery(part).is_some())).unwrap_or(true)
-}
-
-fn subquery(value: &Expr) -> Option<&Subquery> {
-    match value {
-        Expr::ScalarSubquery(subquery)
-        | Expr::Exists(Exists { subquery, .. })
-        | Expr::InSubquery(InSubquery { subquery, .. })
-        | Expr::SetComparison(SetComparison { subquery, .. }) => Some(subquery),
-        _ => None,
-    }
 }
 
 pub(crate) fn subquery_mut(value: &mut Expr) -> Option<&mut Subquery> {

@@ -91,13 +91,18 @@ fn check_query(query: &mut Query) -> Result<(), SqlError> {
     Ok(())
 }
 
+pub(super) fn is_random_call(expr: &Expr) -> bool {
+    let Expr::Function(call) = expr else { return false };
+    matches!(last(&call.name).as_deref(), Some("random" | "gen_random_uuid" | "uuid")) && call.args.to_string() == "()"
+}
+
 /// A WITH query is computed once for each reference, so each would get other random values.
 fn check_random(query: &mut Query) -> Result<(), SqlError> {
     let mut random: Vec<String> = Vec::new();
     for named in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
         let mut is_random = random.iter().any(|name| reads(&mut *named.query, name));
         crate::visit_expressions(&mut named.query, &mut |expr| {
-            is_random |= matches!(expr, Expr::Function(call) if matches!(last(&call.name).as_deref(), Some("random" | "gen_random_uuid")));
+            is_random |= is_random_call(expr);
         });
         random.extend(is_random.then(|| folded(&named.alias.name)));
     }

@@ -64,3 +64,30 @@ fn a_string_takes_the_type_of_the_elements() {
 fn a_column_of_values_cannot_have_texts_and_numbers() {
     check(&[("VALUES (1.5), (upper('2'))", "42804"), ("VALUES ('01'), (2)", "1;2")]);
 }
+
+#[test]
+fn a_random_operand_is_not_computed_twice() {
+    check(&[
+        ("SELECT nullif(date '2024-01-01' + random()::int, timestamp '2024-01-02')", "0A000"),
+        ("SELECT nullif(to_jsonb(random()::int), '1')", "0A000"),
+        ("SELECT (random()::int, 1) <= (1, 1)", "0A000"),
+        ("SELECT random()::text LIKE ANY (ARRAY['0%', '1%'])", "0A000"),
+        ("SELECT random() < ALL (ARRAY[0.5, 0.6])", "0A000"),
+        ("SELECT id FROM n WHERE random()::int IN (SELECT id - 1 FROM n)", "0A000"),
+        (
+            "SELECT count(*) FROM (SELECT random()::int AS x FROM generate_series(1, 99)) s WHERE (x, 1) <= (1, 1) AND x IN (SELECT id - 1 FROM n)",
+            "99",
+        ),
+    ]);
+}
+
+#[test]
+fn nested_copies_of_an_operand_are_limited() {
+    for form in [
+        "CASE @ WHEN 1 THEN 1 WHEN 2 THEN 2 WHEN 3 THEN 3 WHEN pi() THEN 4 END",
+        "(SELECT CASE @ WHEN 1 THEN 1 WHEN 2 THEN 2 WHEN 3 THEN 3 WHEN pi() THEN 4 END)",
+    ] {
+        let nested = (0..8).fold("1".to_owned(), |inner, _| form.replace('@', &inner));
+        check(&[(&format!("SELECT {nested}"), "54001")]);
+    }
+}

@@ -15,6 +15,7 @@ use super::numbers::{
     Class, class, common, convert, convert_all, decimal, digits, for_operator, is_untyped, narrowed, number_types,
     type_of, unify,
 };
+use super::repeated::check_repeatable;
 use super::{element, with_element};
 use crate::functions::{
     chosen_by_key, comparison_key, converted, failure, has_key, numeric_call, rectangular, round_to_even,
@@ -57,6 +58,7 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
         }
         "pg_typeof" => args.iter_mut().for_each(|value| *value = narrowed(take(value))),
         "array_ndims" if args.len() == 1 => {
+            check_repeatable(&args[0], 2)?;
             let has_elements = cardinality(args[0].clone()).gt(lit(0));
             return when(has_elements, call.func.call(take(args))).end().map(Some);
         }
@@ -79,6 +81,7 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
         // Dates and timestamps have operators for mixed types, so the result keeps the type of the first argument.
         "nullif" if matches!(&kinds[..], [DataType::Date32 | DataType::Timestamp(..), other] if other.is_temporal() && *other != kinds[0]) =>
         {
+            check_repeatable(&args[0], 2)?;
             let is_equal = expressions::typed(args[0].clone().eq(take(&mut args[1])), schema)?;
             return when(is_equal.is_not_true(), take(&mut args[0])).end().map(Some);
         }
@@ -114,6 +117,7 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
             }
             // These functions compare bits, so each zero needs a call of its own.
             if let Some(value) = args.get(1).filter(|value| type_of(value, schema).is_floating()).cloned() {
+                args[1..].iter().try_for_each(|value| check_repeatable(value, 4))?;
                 args[0] = call.func.call(args.clone());
                 args[1] = when(value.clone().eq(lit(0)), -value.clone()).otherwise(value)?;
             }

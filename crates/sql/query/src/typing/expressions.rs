@@ -17,11 +17,14 @@ use super::numbers::{
     Class, Operand, class, common, convert, convert_all, decimal, digits, for_operator, needs_own_cast, number_types,
     type_of, unify,
 };
+use super::repeated::check_repeatable;
 use super::{STAND_IN, calls, columns, element, json, parameters, times, uuids, with_element};
 use crate::constants::{is_comparison, read_strings};
 use crate::functions::{
     checked_operator, converted, failure, has_key, has_sort_key, numeric_call, overloaded, sort_key,
 };
+use crate::provider::external;
+use crate::rewrite::repeated_random_value;
 
 /// The operands of `expr` already have their final types.
 pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
@@ -82,6 +85,7 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
         // A row is NULL if all its columns are, and NOT NULL if none is.
         Expr::IsNull(row) | Expr::IsNotNull(row) => {
             if let DataType::Struct(fields) = type_of(row, schema) {
+                check_repeatable(row, fields.len())?;
                 let row = (**row).clone();
                 let all = |test: fn(Expr) -> Expr| {
                     fields.iter().map(|field| test(row.clone().field(field.name()))).fold(lit(true), Expr::and)
@@ -188,6 +192,10 @@ pub(super) fn needs_key(value: &Expr, schema: &DFSchema) -> bool {
 }
 
 fn with_subquery(value: &mut Expr, subquery: &mut Subquery, schema: &DFSchema) -> Result<()> {
+    // The join would compute the value for each row of the subquery.
+    if value.is_volatile() {
+        return Err(external(repeated_random_value()));
+    }
     let [item] = &mut columns(&subquery.subquery)[..] else { return Ok(()) };
     let mut both = [(value, schema), (&mut *item, &**subquery.subquery.schema())];
     // The analyzer's own cast would have the name of the column, which a correlated condition may also need.

@@ -9,6 +9,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, lit, whe
 use daybook_value::NUMERIC;
 
 use super::numbers::{Operand, convert};
+use super::repeated::check_repeatable;
 use super::{columns, project, uuids};
 use crate::functions::{Type, bind, failure, overloaded, uuid_input};
 
@@ -45,6 +46,7 @@ pub(super) fn operators(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
                 ));
             }
             ("nullif", [value, other]) if kind(value) == Type::Jsonb => {
+                check_repeatable(value, 2)?;
                 let is_equal = key(value.clone()).eq(key(other.clone()));
                 return when(is_equal.is_not_true(), value.clone()).end();
             }

@@ -8,6 +8,7 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{Between, Case, Expr};
 
 use super::refusals::kind;
+use super::repeated::check_repeatable;
 use crate::functions::Type;
 
 /// Separate comparisons, if their types differ. Otherwise `None`, because scans and the optimizer make use of the whole form.
@@ -16,6 +17,7 @@ pub(super) fn separated(expr: &Expr, schema: &DFSchema, typed: &dyn Fn(Expr) -> 
     let negate = |test: Expr, negated: bool| if negated { !test } else { test };
     Ok(match expr {
         Expr::Between(Between { expr: value, negated, low, high }) if is_mixed(value, [&**low, &**high], schema) => {
+            check_repeatable(value, 2)?;
             let (low, high) = (value.clone().gt_eq((**low).clone()), value.clone().lt_eq((**high).clone()));
             Some(negate(typed(low)?.and(typed(high)?), *negated))
         }
@@ -26,13 +28,15 @@ pub(super) fn separated(expr: &Expr, schema: &DFSchema, typed: &dyn Fn(Expr) -> 
         {
             // The constants become one array. Beside a `real` it is a `real[]`, although a single number would be a double.
             let (others, constants): (Vec<_>, Vec<_>) = own.list.iter().cloned().partition(Expr::any_column_refs);
+            check_repeatable(&own.expr, others.len() + 1)?;
             let lists = [constants].into_iter().chain(others.into_iter().map(|item| vec![item]));
             let tests = lists.filter(|list| !list.is_empty()).map(|list| typed(own.expr.clone().in_list(list, false)));
             Some(negate(any(tests.collect::<Result<_>>()?), own.negated))
         }
         Expr::Case(Case { expr: Some(value), when_then_expr: branches, else_expr })
-            if !value.is_volatile() && is_mixed(value, branches.iter().map(|(test, _)| &**test), schema) =>
+            if is_mixed(value, branches.iter().map(|(test, _)| &**test), schema) =>
         {
+            check_repeatable(value, branches.len())?;
             let mut branches = branches.clone();
             for (test, _) in &mut branches {
                 **test = typed((**value).clone().eq(take(&mut **test)))?;

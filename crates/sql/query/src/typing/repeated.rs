@@ -1,0 +1,33 @@
+//! Limits the rewrites that copy an operand.
+
+use datafusion::common::Result;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::logical_expr::Expr;
+
+use crate::functions::failure;
+use crate::provider::external;
+use crate::rewrite::repeated_random_value;
+use crate::walk_plan::{subquery, visit_plan_expressions};
+
+/// The maximum number of subexpressions in all copies of an operand. Nested copies grow exponentially.
+const COPIED_PARTS_MAX: usize = 10_000;
+
+/// Fails if the copies of `value` could have different results, or would be too large.
+pub(super) fn check_repeatable(value: &Expr, copies: usize) -> Result<()> {
+    let mut parts = 0;
+    let mut count = |part: &Expr| {
+        parts += 1;
+        if part.is_volatile_node() { Err(external(repeated_random_value())) } else { Ok(TreeNodeRecursion::Continue) }
+    };
+    value.apply(|part| {
+        if let Some(inner) = subquery(part) {
+            visit_plan_expressions(&inner.subquery, &mut |_, part| count(part))?;
+        }
+        count(part)
+    })?;
+    // Any number of copies of a column is no larger than the query.
+    if (parts - 1) * copies > COPIED_PARTS_MAX {
+        return Err(failure("54001", "an operand has too many subexpressions; compute it in a subquery in FROM"));
+    }
+    Ok(())
+}
