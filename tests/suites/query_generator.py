@@ -65,7 +65,8 @@ TEMPLATES = {kind: choices(text) for kind, text in {
         <text> LIKE <text> || '%'; <text> ILIKE '%a_'; <text> NOT LIKE '%'; <text> ~ <regex>; <text> !~* <regex>; starts_with(<text>, <text>); <int> <op> ANY (<ints>)
         <int> <op> ALL (<ints>); <ints> @> <ints>; <ints> && <ints>; (<K>, <int>) <op> (<K>, <int>); <json> ? 'a'; <text>::char(3) = 'a'
         <zoned> <op> <time>; <date> <op> <zoned>; <zoned> IN (<time>, <date>); <int> BETWEEN <float> AND <num>; <float> NOT IN (<num>, <int>, <float>)
-        <time> BETWEEN <date> AND <zoned>; CASE <int> WHEN <float> THEN true WHEN <int> THEN false END; <int> = ANY (ARRAY[<num>, <int>])""",
+        <time> BETWEEN <date> AND <zoned>; CASE <int> WHEN <float> THEN true WHEN <int> THEN false END; <int> = ANY (ARRAY[<num>, <int>])
+        <num> <op> ALL (ARRAY[<float>, <num>]); <float> <op> ANY (ARRAY[<num>, <int>]); <date> <op> ANY (ARRAY[<time>, <zoned>]); <span> <op> ALL (ARRAY[<span>, <span>])""",
     "date": "<date> + <small>; <date> - <small>; <time>::date; <zoned>::date; nullif(<date>, <time>)",
     "time": "<time> + <span>; <time> - <span>; <date> + <span>; date_trunc('month', <time>); date_trunc('week', <time>); <date>::timestamp; <zoned>::timestamp; <zoned> AT TIME ZONE <zone>",
     "zoned": """<zoned> + <span>; <zoned> - <span>; <time>::timestamptz; <date>::timestamptz; <time> AT TIME ZONE <zone>; date_trunc('hour', <zoned>); date_trunc('day', <zoned>)

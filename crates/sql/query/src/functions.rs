@@ -16,6 +16,7 @@ mod optional;
 mod ordered_sets;
 mod overloads;
 mod patterns;
+mod quantified;
 mod regexp;
 mod session;
 mod session_window;
@@ -59,6 +60,7 @@ pub(crate) use numbers::round_to_even;
 pub(crate) use numeric::{numeric_call, sum_of_array};
 pub(crate) use optional::{optional, single_outer_row, single_row};
 pub(crate) use overloads::{Type, bind, check_texts, function as overloaded, parameters};
+pub(crate) use quantified::QUANTIFIED;
 pub use session::VERSION;
 #[cfg(test)]
 pub(crate) use text::texts;
@@ -76,6 +78,7 @@ pub(crate) fn register(state: &mut SessionState, settings: &QuerySettings) {
         numbers::functions(),
         optional::functions(),
         ordered_sets::functions(),
+        quantified::functions(),
         session::functions(settings),
         text::functions(),
         time::functions(&settings.time_zone),

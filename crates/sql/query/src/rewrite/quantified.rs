@@ -1,12 +1,13 @@
 //! `ANY` and `ALL` over the constant or the constructor of an array, and `BETWEEN SYMMETRIC`, as several comparisons.
 
-use datafusion::sql::sqlparser::ast::BinaryOperator::{And, Eq, NotEq, Or};
+use datafusion::sql::sqlparser::ast::BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
 use datafusion::sql::sqlparser::ast::{Expr, Value};
 
-use super::literals::{array, string};
-use super::rows::{binary, check_repeatable, combined};
+use super::call;
+use super::literals::{array, string, text};
+use super::rows::{binary, check_repeatable, columns, combined};
 use crate::SqlError;
-use crate::walk_ast::{EachExpr, walk};
+use crate::functions::QUANTIFIED;
 
 /// The parser wraps `BETWEEN SYMMETRIC` in a call.
 fn symmetric(expr: &mut Expr) -> Result<(), SqlError> {
@@ -27,14 +28,13 @@ pub(super) fn by_elements(expr: &mut Expr) -> Result<(), SqlError> {
     let is_all = matches!(expr, Expr::AllOp { .. });
     let (connective, tests): (_, Vec<_>) = match &*expr {
         Expr::AnyOp { left, compare_op, right, .. } | Expr::AllOp { left, compare_op, right } => {
-            let Some(mut list) = elements(right)? else { return Ok(()) };
-            // The array gives its elements one type, which separate comparisons would not. Only they
-            // can give a type to a string or a parameter.
-            if !is_open(left) && list.len() > 1 && reads_a_column(&mut list) {
+            let Some(list) = elements(right)? else { return Ok(()) };
+            if matches!(compare_op, Eq | NotEq | Lt | LtEq | Gt | GtEq) && needs_common_type(left, &list) {
+                let first = vec![text(&compare_op.to_string()), Expr::value(Value::Boolean(is_all)), (**left).clone()];
+                *expr = call(QUANTIFIED, [first, list].concat());
                 return Ok(());
             }
-            // IN would round fractions beside a `real`.
-            if !list.is_empty() && !list.iter().any(is_fraction) && *compare_op == if is_all { NotEq } else { Eq } {
+            if !list.is_empty() && *compare_op == if is_all { NotEq } else { Eq } {
                 *expr = Expr::InList { expr: left.clone(), list, negated: is_all };
                 return Ok(());
             }
@@ -62,25 +62,14 @@ pub(super) fn by_elements(expr: &mut Expr) -> Result<(), SqlError> {
     Ok(())
 }
 
-fn is_open(value: &Expr) -> bool {
-    string(value).is_some() || matches!(value, Expr::Value(own) if matches!(own.value, Value::Placeholder(_)))
-}
-
-fn reads_a_column(list: &mut Vec<Expr>) -> bool {
-    let mut found = false;
-    let _ = walk(
-        list,
-        &mut EachExpr(&mut |part| found |= matches!(part, Expr::Identifier(_) | Expr::CompoundIdentifier(_))),
-    );
-    found
-}
-
-fn is_fraction(value: &Expr) -> bool {
-    match value {
-        Expr::UnaryOp { expr, .. } => is_fraction(expr),
-        Expr::Value(own) => matches!(&own.value, Value::Number(digits, _) if digits.contains('.')),
-        _ => false,
-    }
+/// Whether the typing pass must give the elements one type. Strings take the type of `value` instead, and the planner
+/// infers the type of a parameter only from a comparison.
+fn needs_common_type(value: &Expr, list: &[Expr]) -> bool {
+    let is_null = |item: &Expr| matches!(item, Expr::Value(own) if own.value == Value::Null);
+    let is_parameter = |item: &Expr| matches!(item, Expr::Value(own) if matches!(own.value, Value::Placeholder(_)));
+    list.len() > 1
+        && !list.iter().all(|item| string(item).is_some() || is_null(item))
+        && !list.iter().chain([value]).any(|item| is_parameter(item) || columns(item).is_some())
 }
 
 fn elements(value: &Expr) -> Result<Option<Vec<Expr>>, SqlError> {

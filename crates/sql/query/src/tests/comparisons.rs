@@ -91,3 +91,14 @@ fn nested_copies_of_an_operand_are_limited() {
         check(&[(&format!("SELECT {nested}"), "54001")]);
     }
 }
+
+#[test]
+fn the_type_of_an_array_does_not_depend_on_the_value() {
+    check(&[
+        ("SELECT 0.1::real = ANY (ARRAY[(0.1), 2e-1]), 0.1::real = ANY (ARRAY[0.1, 0.2::real])", "false|true"),
+        ("SELECT 16777216::real <> ALL (ARRAY[16777217, 5])", "true"),
+        ("SELECT 9007199254740993 <= ANY (ARRAY[9007199254740992, 1::float8])", "true"),
+        ("SELECT date '2024-02-29' >= ANY (ARRAY['2024-02-29 10:00', timestamp '2030-01-01'])", "false"),
+        ("SELECT '0.1' = ANY (ARRAY[0.1::real, a::float8]) FROM n WHERE id = 1", "false"),
+    ]);
+}

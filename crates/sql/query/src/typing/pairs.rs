@@ -1,15 +1,18 @@
-//! `BETWEEN`, `IN` and `CASE x`, which compare one value with several others.
+//! `BETWEEN`, `IN`, `ANY`, `ALL` and `CASE x`, which compare one value with several others.
 //!
 //! PostgreSQL chooses a type for each pair. In `day BETWEEN '2024-01-01 10:00' AND now()`, the string is a date.
 
 use std::mem::take;
 
+use datafusion::arrow::datatypes::DataType::Float64;
 use datafusion::common::{DFSchema, Result};
-use datafusion::logical_expr::{Between, Case, Expr};
+use datafusion::logical_expr::{Between, Case, Expr, Operator, binary_expr, lit};
 
+use super::expressions::operands;
+use super::numbers::{convert_all, for_operator, number_types, unify};
 use super::refusals::kind;
 use super::repeated::check_repeatable;
-use crate::functions::Type;
+use crate::functions::{QUANTIFIED, Type};
 
 /// Separate comparisons, if their types differ. Otherwise `None`, because scans and the optimizer make use of the whole form.
 /// `typed` is called for each new comparison.
@@ -31,7 +34,7 @@ pub(super) fn separated(expr: &Expr, schema: &DFSchema, typed: &dyn Fn(Expr) -> 
             check_repeatable(&own.expr, others.len() + 1)?;
             let lists = [constants].into_iter().chain(others.into_iter().map(|item| vec![item]));
             let tests = lists.filter(|list| !list.is_empty()).map(|list| typed(own.expr.clone().in_list(list, false)));
-            Some(negate(any(tests.collect::<Result<_>>()?), own.negated))
+            Some(negate(combined(tests.collect::<Result<_>>()?, Expr::or), own.negated))
         }
         Expr::Case(Case { expr: Some(value), when_then_expr: branches, else_expr })
             if is_mixed(value, branches.iter().map(|(test, _)| &**test), schema) =>
@@ -43,8 +46,33 @@ pub(super) fn separated(expr: &Expr, schema: &DFSchema, typed: &dyn Fn(Expr) -> 
             }
             Some(typed(Expr::Case(Case::new(None, branches, else_expr.clone())))?)
         }
+        Expr::ScalarFunction(call) if call.name() == QUANTIFIED => quantified(&call.args, schema, typed)?,
         _ => None,
     })
+}
+
+/// Unlike those of a list, the elements of an array get their common type without regard to the value.
+fn quantified(arguments: &[Expr], schema: &DFSchema, typed: &dyn Fn(Expr) -> Result<Expr>) -> Result<Option<Expr>> {
+    use Operator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+    let [name, is_all, _, _, ..] = arguments else { return Ok(None) };
+    let operators = [("=", Eq), ("<>", NotEq), ("<", Lt), ("<=", LtEq), (">", Gt), (">=", GtEq)];
+    let Some((_, op)) = operators.into_iter().find(|(own, _)| lit(*own) == *name) else { return Ok(None) };
+    let (is_all, mut list) = (*is_all == lit(true), arguments[2..].to_vec());
+    // Exact numbers compare alike in each of their types, and scans recognize them only without casts.
+    if !list.iter().all(|item| matches!(kind(item, schema), Type::Int | Type::Numeric)) {
+        let mut all = operands(&mut list, schema);
+        unify(&mut all[1..])?;
+        if number_types(&mut all)?.is_some_and(|kinds| for_operator(&kinds) == Float64) {
+            convert_all(&mut all, &Float64)?;
+        }
+    }
+    let value = list.remove(0);
+    if op == if is_all { NotEq } else { Eq } {
+        return typed(value.in_list(list, is_all)).map(Some);
+    }
+    check_repeatable(&value, list.len())?;
+    let tests = list.into_iter().map(|item| typed(binary_expr(value.clone(), op, item)));
+    Ok(Some(combined(tests.collect::<Result<_>>()?, if is_all { Expr::and } else { Expr::or })))
 }
 
 /// Whether one type for all pairs could change a result.
@@ -61,10 +89,10 @@ fn is_mixed<'a>(value: &Expr, others: impl IntoIterator<Item = &'a Expr>, schema
 }
 
 /// A balanced tree, because a list can be too long for the stack.
-fn any(mut tests: Vec<Expr>) -> Expr {
+fn combined(mut tests: Vec<Expr>, join: fn(Expr, Expr) -> Expr) -> Expr {
     if tests.len() < 2 {
         return tests.pop().unwrap_or_default();
     }
     let rest = tests.split_off(tests.len() / 2);
-    any(tests).or(any(rest))
+    join(combined(tests, join), combined(rest, join))
 }

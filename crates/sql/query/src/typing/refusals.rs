@@ -18,7 +18,7 @@ use super::json::is_open;
 use super::numbers::{digits, type_of};
 use crate::SqlError;
 use crate::constants::is_comparison;
-use crate::functions::{Type, check_texts, failure};
+use crate::functions::{QUANTIFIED, Type, check_texts, failure};
 
 /// 100,000 years, as intervals are compared. With a longer offset, the bound of a frame could overflow.
 const OFFSET_DAYS_MAX: i64 = 36_000_000;
@@ -176,7 +176,7 @@ fn same_numbers(kinds: &[Type]) -> Result<()> {
 pub(super) fn needs_operator(expr: &Expr) -> bool {
     match expr {
         Expr::BinaryExpr(_) | Expr::Between(_) | Expr::InList(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => true,
-        Expr::ScalarFunction(call) => call.name() == "nullif" || SEARCHING.contains(&call.name()),
+        Expr::ScalarFunction(call) => matches!(call.name(), "nullif" | QUANTIFIED) || SEARCHING.contains(&call.name()),
         _ => false,
     }
 }
@@ -209,6 +209,7 @@ fn function(call: &ScalarFunction, schema: &DFSchema) -> Result<()> {
     match (name, &kinds[..]) {
         ("coalesce" | "make_array" | "array_append" | "array_prepend" | "array_concat", _) => alike(kinds),
         ("greatest" | "least" | "nullif" | "mode_of", _) => compared(kinds),
+        (QUANTIFIED, _) => compared(kinds.into_iter().skip(2)),
         ("struct", _) if kinds.iter().any(|kind| element(kind).is_json()) => {
             Err(failure("0A000", "a row value cannot contain JSON; use jsonb_build_array"))
         }
