@@ -102,3 +102,8 @@ fn the_type_of_an_array_does_not_depend_on_the_value() {
         ("SELECT '0.1' = ANY (ARRAY[0.1::real, a::float8]) FROM n WHERE id = 1", "false"),
     ]);
 }
+
+#[test]
+fn a_list_of_reals_does_not_round_the_value() {
+    check(&[("SELECT 2.555 IN (2.555, 3::real), 2.555::real IN (2.555, 3)", "false|true")]);
+}

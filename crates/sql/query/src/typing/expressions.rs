@@ -108,7 +108,7 @@ pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
                 parameters::read_texts(&mut all)?;
             }
             if is_array && number_types(&mut all)?.is_some_and(|kinds| common(&kinds, false) == DataType::Float32) {
-                unify(&mut all)?;
+                convert_all(&mut all[1..], &DataType::Float32)?;
             }
             comparable(&mut all)?;
             all.into_iter().for_each(|(value, _)| key(value, schema));
