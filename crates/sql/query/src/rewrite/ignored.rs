@@ -39,7 +39,9 @@ impl Pass for Ignored<'_> {
         {
             let message = format!("{clause} specified, but {name} is not a known aggregate or window function");
             let hint = format!("check the name, or move {clause} to the call of the aggregate");
-            return ControlFlow::Break(SqlError::new("42809", message).with_hint(hint));
+            // `mod` is rewritten as an operator.
+            let exists = name == "mod" || self.0.scalar_functions().contains_key(planned_name(&name));
+            return ControlFlow::Break(SqlError::new(if exists { "42809" } else { "42883" }, message).with_hint(hint));
         }
         ControlFlow::Continue(())
     }

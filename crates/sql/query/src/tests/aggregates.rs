@@ -54,7 +54,7 @@ fn an_offset_that_cannot_be_applied_is_refused() {
 
 #[test]
 fn text_has_no_distance() {
-    check(&[("SELECT count(*) OVER (ORDER BY a::text RANGE 1 PRECEDING) FROM n", "42883")]);
+    check(&[("SELECT count(*) OVER (ORDER BY a::text RANGE 1 PRECEDING) FROM n", "0A000")]);
 }
 
 #[test]

@@ -25,3 +25,8 @@ fn the_clauses_of_an_aggregate_are_refused_for_other_functions() {
 fn a_string_is_not_an_alias() {
     check(&[("SELECT 'a'\n'b'", "42601")]);
 }
+
+#[test]
+fn an_unknown_window_function_does_not_exist() {
+    check(&[("SELECT rnak() OVER () FROM n", "42883")]);
+}

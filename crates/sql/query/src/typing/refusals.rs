@@ -280,7 +280,13 @@ fn frame(window: &WindowFunctionParams, schema: &DFSchema) -> Result<()> {
             && window.window_frame.units == WindowFrameUnits::Range
             && !bound.is_unbounded()
         {
-            accept("RANGE with an offset", Type::of(&key), Type::is_temporal)?;
+            let kind = Type::of(&key);
+            if !kind.is_temporal() {
+                return Err(failure(
+                    "0A000",
+                    format!("RANGE with an offset does not accept {kind}; use ROWS or GROUPS"),
+                ));
+            }
             time_offset(&offset)?;
         }
         // DataFusion misplaces a bound that falls into an hour that the zone skips or repeats.
