@@ -107,3 +107,13 @@ fn the_type_of_an_array_does_not_depend_on_the_value() {
 fn a_list_of_reals_does_not_round_the_value() {
     check(&[("SELECT 2.555 IN (2.555, 3::real), 2.555::real IN (2.555, 3)", "false|true")]);
 }
+
+#[test]
+fn any_and_all_refuse_random_values_and_arrays_of_rows() {
+    check(&[
+        ("SELECT random()::int = ALL ('{0,1}'::int[])", "0A000"),
+        ("SELECT (random()::int, 1) IN (SELECT id, a FROM n)", "0A000"),
+        ("SELECT (1, NULL::int) = ANY (ARRAY[(1, 1), (1, NULL::int)])", "0A000"),
+        ("SELECT count(*) FROM generate_series(1, 99) WHERE random()::int = ANY (ARRAY[0.0, 1.0])", "99"),
+    ]);
+}

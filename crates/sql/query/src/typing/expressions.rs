@@ -23,8 +23,6 @@ use crate::constants::{is_comparison, read_strings};
 use crate::functions::{
     checked_operator, converted, failure, has_key, has_sort_key, numeric_call, overloaded, sort_key,
 };
-use crate::provider::external;
-use crate::rewrite::repeated_random_value;
 
 /// The operands of `expr` already have their final types.
 pub(super) fn typed(mut expr: Expr, schema: &DFSchema) -> Result<Expr> {
@@ -192,10 +190,6 @@ pub(super) fn needs_key(value: &Expr, schema: &DFSchema) -> bool {
 }
 
 fn with_subquery(value: &mut Expr, subquery: &mut Subquery, schema: &DFSchema) -> Result<()> {
-    // The join would compute the value for each row of the subquery.
-    if value.is_volatile() {
-        return Err(external(repeated_random_value()));
-    }
     let [item] = &mut columns(&subquery.subquery)[..] else { return Ok(()) };
     let mut both = [(value, schema), (&mut *item, &**subquery.subquery.schema())];
     // The analyzer's own cast would have the name of the column, which a correlated condition may also need.
