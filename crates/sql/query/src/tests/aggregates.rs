@@ -61,3 +61,22 @@ fn text_has_no_distance() {
 fn an_offset_can_be_computed_from_constants() {
     check(&[("SELECT lag(id, 1 + 1) OVER (ORDER BY id) FROM n", "NULL;NULL;1")]);
 }
+
+#[test]
+fn a_row_has_one_random_value_for_each_call() {
+    check(&[
+        (
+            "SELECT avg(nullif(random()::int, 0)) = 1, avg(2) FILTER (WHERE random() < 0.5) = 2, stddev(random()::int + 1000) < 0.6 FROM generate_series(1, 900)",
+            "true|true|true",
+        ),
+        (
+            "SELECT count(DISTINCT x) FROM (SELECT round(random()::numeric * 9) AS x FROM generate_series(1, 900) GROUP BY 1) s",
+            "10",
+        ),
+        ("SELECT sum(DISTINCT round(random()::numeric * 9)) = 45 FROM generate_series(1, 900)", "true"),
+        (
+            "SELECT bool_and(x = 1) FROM (SELECT avg(nullif(random()::int, 0)) OVER () AS x FROM generate_series(1, 900)) s",
+            "true",
+        ),
+    ]);
+}

@@ -19,6 +19,7 @@ use super::expressions::{key, needs_key};
 use super::numbers::narrowed;
 use super::{columns, json, named, project};
 use crate::functions::{comparison_key, representative, representative_in_set};
+use crate::walk_plan::transform_expr;
 
 pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let mut names = node.schema.columns();
@@ -31,6 +32,9 @@ pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let (group_names, call_names) = names.split_at(names.len() - node.aggr_expr.len());
     let has_sets = matches!(node.group_expr[..], [Expr::GroupingSet(_)]);
     let mut keyed = precompute_sets(&mut node)?;
+    for value in node.group_expr.iter_mut().chain(&mut node.aggr_expr) {
+        precompute_random(&mut node.input, value)?;
+    }
     merge_distinct_arguments(&mut node, has_sets)?;
     let schema = Arc::clone(node.input.schema());
     let mut calls = Calls::new(&schema);
@@ -68,10 +72,13 @@ pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     }
 }
 
-pub(super) fn window(node: Window) -> Result<LogicalPlan> {
+pub(super) fn window(mut node: Window) -> Result<LogicalPlan> {
     let mut values = columns(&node.input);
-    let mut calls = Calls::new(node.input.schema());
     let mut names = node.input.schema().columns();
+    for call in &mut node.window_expr {
+        precompute_random(&mut node.input, call)?;
+    }
+    let mut calls = Calls::new(node.input.schema());
     let call_names = node.schema.columns().split_off(node.schema.fields().len() - node.window_expr.len());
     for (call, name) in node.window_expr.into_iter().zip(call_names) {
         values.push(calls.value(call, &name)?);
@@ -114,6 +121,35 @@ fn precompute_sets(node: &mut Aggregate) -> Result<Vec<(usize, Expr)>> {
         }
     }
     Ok(keyed)
+}
+
+/// Makes each random value in `value` a column of `input`, because a key or a call can become several.
+fn precompute_random(input: &mut Arc<LogicalPlan>, value: &mut Expr) -> Result<()> {
+    match value {
+        _ if !value.is_volatile() => {}
+        Expr::Alias(alias) => precompute_random(input, &mut alias.expr)?,
+        Expr::AggregateFunction(call) => {
+            let params = &mut call.params;
+            let written = params.args.clone();
+            for operand in params.args.iter_mut().chain(params.filter.as_deref_mut()) {
+                precompute_random(input, operand)?;
+            }
+            // A sort key that repeats an argument has the value of that argument.
+            for order in &mut params.order_by {
+                match written.iter().position(|argument| *argument == order.expr) {
+                    Some(at) => order.expr = params.args[at].clone(),
+                    None => precompute_random(input, &mut order.expr)?,
+                }
+            }
+        }
+        _ => {
+            let mut replace = |part: Expr| {
+                if part.is_volatile_node() { as_column(input, part) } else { Ok(part) }.map(Transformed::yes)
+            };
+            *value = transform_expr(take(value), &mut replace)?.data;
+        }
+    }
+    Ok(())
 }
 
 /// Gives equal arguments of a DISTINCT aggregate the same bytes.
