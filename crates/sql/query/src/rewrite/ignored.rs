@@ -3,14 +3,13 @@
 use std::ops::ControlFlow;
 
 use datafusion::execution::session_state::SessionState;
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Function, FunctionArguments, Query, Select, SelectItem};
+use datafusion::sql::sqlparser::ast::{Expr, Function, FunctionArguments, Query, Select, SelectItem};
 
-use super::invalid::is_random_call;
 use super::result_names::last;
-use super::rows::{columns, repeated_random_value};
+use super::rows::columns;
 use super::synonyms::planned_name;
 use crate::SqlError;
-use crate::walk_ast::{EachExpr, Pass, walk};
+use crate::walk_ast::{Pass, walk};
 
 pub(crate) fn refuse_ignored(query: &mut Query, functions: &SessionState) -> Result<(), SqlError> {
     walk(query, &mut Ignored(functions)).break_value().map_or(Ok(()), Err)
@@ -45,31 +44,16 @@ impl Pass for Ignored<'_> {
             let exists = name == "mod" || self.0.scalar_functions().contains_key(planned_name(&name));
             return ControlFlow::Break(SqlError::new(if exists { "42809" } else { "42883" }, message).with_hint(hint));
         }
-        check_quantified(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+        // In an array of rows, PostgreSQL treats NULL as an ordinary value.
+        if let Expr::AnyOp { left, right, .. } | Expr::AllOp { left, right, .. } = expr
+            && !matches!(**right, Expr::Subquery(_))
+            && columns(left).is_some()
+        {
+            let error = SqlError::unsupported("ANY and ALL do not accept an array of rows");
+            return ControlFlow::Break(error.with_hint("use IN"));
+        }
+        ControlFlow::Continue(())
     }
-}
-
-/// Checks `ANY`, `ALL` and `IN (SELECT …)`, most forms of which compute their operands several times.
-fn check_quantified(expr: &mut Expr) -> Result<(), SqlError> {
-    let is_search = matches!(expr, Expr::AnyOp { compare_op: BinaryOperator::Eq, .. });
-    let repeated = match expr {
-        Expr::InSubquery { expr: value, .. } => vec![value],
-        Expr::AnyOp { left, right, .. } | Expr::AllOp { left, right, .. } => match **right {
-            Expr::Subquery(_) => vec![left],
-            // In an array of rows, PostgreSQL treats NULL as an ordinary value.
-            _ if columns(left).is_some() => {
-                return Err(SqlError::unsupported("ANY and ALL do not accept an array of rows").with_hint("use IN"));
-            }
-            _ if is_search => vec![],
-            _ => vec![left, right],
-        },
-        _ => vec![],
-    };
-    let mut is_random = false;
-    for value in repeated {
-        let _ = walk(&mut **value, &mut EachExpr(&mut |part| is_random |= is_random_call(part)));
-    }
-    if is_random { Err(repeated_random_value()) } else { Ok(()) }
 }
 
 fn aggregate_clause(call: &Function) -> Option<&'static str> {

@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::ast::{
     TableWithJoins, Value, VisitMut,
 };
 
+use super::random_values::{self, is_random_call};
 use super::result_names::{folded, last};
 use super::row_function;
 use crate::SqlError;
@@ -34,7 +35,7 @@ impl Pass for Invalid {
                 Err(SqlError::unsupported("TABLESAMPLE is not supported").with_hint("write WHERE random() < 0.1"))
             }
             TableFactor::NestedJoin { table_with_joins, .. } => check_names(std::slice::from_ref(table_with_joins)),
-            _ => Ok(()),
+            _ => random_values::check_numbered(factor),
         })
     }
 
@@ -57,7 +58,7 @@ impl Pass for Invalid {
                 Err(SqlError::unsupported("hexadecimal constants are not supported")
                     .with_hint("write a decimal number, or '\\x1f'::bytea"))
             }
-            _ => Ok(()),
+            _ => random_values::check_quantified(expr),
         })
     }
 }
@@ -91,11 +92,6 @@ fn check_query(query: &mut Query) -> Result<(), SqlError> {
     Ok(())
 }
 
-pub(super) fn is_random_call(expr: &Expr) -> bool {
-    let Expr::Function(call) = expr else { return false };
-    matches!(last(&call.name).as_deref(), Some("random" | "gen_random_uuid" | "uuid")) && call.args.to_string() == "()"
-}
-
 /// A WITH query is computed once for each reference, so each would get other random values.
 fn check_random(query: &mut Query) -> Result<(), SqlError> {
     let mut random: Vec<String> = Vec::new();
@@ -120,6 +116,7 @@ fn check_select(select: &mut Select) -> Result<(), SqlError> {
         return Err(SqlError::syntax("JOIN needs ON or USING").with_hint("write CROSS JOIN to combine all rows"));
     }
     check_names(&select.from)?;
+    random_values::check_beside_sets(select)?;
     // The planner merges equal expressions, although a grouping set can contain one alias and omit the other.
     let GroupByExpr::Expressions(keys, _) = &mut select.group_by else { return Ok(()) };
     if !keys.iter().any(|key| matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_))) {

@@ -3,7 +3,7 @@
 use datafusion::sql::sqlparser::ast::BinaryOperator::{self, And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
 use datafusion::sql::sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, UnaryOperator, Value};
 
-use super::invalid::is_random_call;
+use super::random_values::check_copied;
 use super::result_names::last;
 use crate::SqlError;
 use crate::walk_ast::{EachExpr, walk};
@@ -29,24 +29,13 @@ pub(super) fn by_columns(expr: &mut Expr) -> Result<(), SqlError> {
 
 /// Fails if the values are random, or too large to be copied.
 pub(super) fn check_repeatable(mut values: Vec<Expr>) -> Result<(), SqlError> {
-    let (mut parts, mut is_random) = (0, false);
-    let mut count = |part: &mut Expr| {
-        parts += 1;
-        is_random |= is_random_call(part);
-    };
-    let _ = walk(&mut values, &mut EachExpr(&mut count));
-    if is_random {
-        return Err(repeated_random_value());
-    }
+    check_copied(&mut values)?;
+    let mut parts = 0;
+    let _ = walk(&mut values, &mut EachExpr(&mut |_| parts += 1));
     if parts > REPEATED_PARTS_MAX {
         return Err(SqlError::new("54001", format!("a comparison has more than {REPEATED_PARTS_MAX} subexpressions")));
     }
     Ok(())
-}
-
-pub(crate) fn repeated_random_value() -> SqlError {
-    SqlError::unsupported("a random value is not supported in this operand, which is computed more than once")
-        .with_hint("compute the value in a subquery in FROM")
 }
 
 fn condition(expr: &Expr) -> Option<Expr> {

@@ -30,3 +30,12 @@ fn a_string_is_not_an_alias() {
 fn an_unknown_window_function_does_not_exist() {
     check(&[("SELECT rnak() OVER () FROM n", "42883")]);
 }
+
+#[test]
+fn a_random_value_is_not_shared_or_repeated() {
+    check(&[
+        ("SELECT generate_series(1, 3), random()", "0A000"),
+        ("SELECT DISTINCT ON (1) random()::int FROM n", "0A000"),
+        ("SELECT * FROM n, generate_series(id, (random() * 9)::int) WITH ORDINALITY", "0A000"),
+    ]);
+}

@@ -19,6 +19,8 @@ use super::numbers::{digits, type_of};
 use crate::SqlError;
 use crate::constants::is_comparison;
 use crate::functions::{QUANTIFIED, Type, check_texts, failure};
+use crate::provider::external;
+use crate::rewrite::repeated_random_value;
 
 /// 100,000 years, as intervals are compared. With a longer offset, the bound of a frame could overflow.
 const OFFSET_DAYS_MAX: i64 = 36_000_000;
@@ -65,6 +67,9 @@ pub(super) fn node(node: &LogicalPlan, schema: &DFSchema) -> Result<()> {
         LogicalPlan::Sort(sort) => keys(sorted(&sort.expr), schema),
         LogicalPlan::Aggregate(aggregate) => keys(&aggregate.group_expr, schema),
         LogicalPlan::Distinct(Distinct::All(input)) => keys(&columns(input), schema),
+        LogicalPlan::Distinct(Distinct::On(own)) if own.on_expr.iter().any(Expr::is_volatile) => {
+            Err(external(repeated_random_value()))
+        }
         LogicalPlan::Distinct(Distinct::On(own)) => {
             keys(own.on_expr.iter().chain(own.sort_expr.iter().flat_map(|order| sorted(order))), schema)
         }
