@@ -16,6 +16,7 @@ mod pairs;
 mod parameters;
 mod refusals;
 mod repeated;
+mod sampling;
 mod sets;
 mod stand_in;
 mod times;
@@ -138,7 +139,7 @@ impl Typing {
             }
             LogicalPlan::Filter(mut filter) => {
                 lists::reveal(&mut filter.predicate);
-                Ok(LogicalPlan::Filter(filter))
+                sampling::filter(filter)
             }
             LogicalPlan::Sort(mut sort) => {
                 order_keys(&mut sort.expr, &schema);
@@ -184,6 +185,7 @@ impl Typing {
         }
         let schema = Arc::new(merge_schema(&[&join.left, &join.right]));
         join.filter = join.filter.map(|filter| self.expr(filter, &schema)).transpose()?;
+        join.filter.iter().try_for_each(sampling::check_join)?;
         for (left, right) in &mut join.on {
             let sides = [(&*left, &**join.left.schema()), (&*right, &**join.right.schema())];
             padded::check_alike(sides)?;

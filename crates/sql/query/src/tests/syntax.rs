@@ -39,3 +39,14 @@ fn a_random_value_is_not_shared_or_repeated() {
         ("SELECT * FROM n, generate_series(id, (random() * 9)::int) WITH ORDINALITY", "0A000"),
     ]);
 }
+
+#[test]
+fn a_random_condition_samples_the_rows_of_a_join() {
+    check(&[
+        (
+            "SELECT count(DISTINCT x), count(DISTINCT y) FROM generate_series(1, 60) x, generate_series(1, 60) y WHERE random() < 0.5",
+            "60|60",
+        ),
+        ("SELECT * FROM n JOIN n m ON random() < 0.5", "0A000"),
+    ]);
+}

@@ -124,7 +124,7 @@ fn precompute_sets(node: &mut Aggregate) -> Result<Vec<(usize, Expr)>> {
 }
 
 /// Makes each random value in `value` a column of `input`, because a key or a call can become several.
-fn precompute_random(input: &mut Arc<LogicalPlan>, value: &mut Expr) -> Result<()> {
+pub(super) fn precompute_random(input: &mut Arc<LogicalPlan>, value: &mut Expr) -> Result<()> {
     match value {
         _ if !value.is_volatile() => {}
         Expr::Alias(alias) => precompute_random(input, &mut alias.expr)?,

@@ -1,0 +1,39 @@
+//! Conditions such as `random() < 0.1`, which must be computed for each row of a join.
+//!
+//! They read no column, so the optimizer would move them to one side of the join.
+
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::logical_expr::utils::{conjunction, split_conjunction, split_conjunction_owned};
+use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
+
+use super::grouping::precompute_random;
+use super::{columns, project};
+use crate::functions::failure;
+
+/// The optimizer moves no condition below the projection that computes its random value.
+pub(super) fn filter(mut node: Filter) -> Result<LogicalPlan> {
+    // A correlated condition is computed after the join with the outer rows.
+    if node.predicate.contains_outer() || !split_conjunction(&node.predicate).into_iter().any(is_sample) {
+        return Ok(LogicalPlan::Filter(node));
+    }
+    let (values, names) = (columns(&node.input), node.input.schema().columns());
+    let mut terms = split_conjunction_owned(node.predicate);
+    for term in terms.iter_mut().filter(|term| is_sample(term)) {
+        precompute_random(&mut node.input, term)?;
+    }
+    let filter = Filter::try_new(conjunction(terms).unwrap_or_default(), node.input)?;
+    project(Arc::new(LogicalPlan::Filter(filter)), values, names)
+}
+
+pub(super) fn check_join(condition: &Expr) -> Result<()> {
+    if split_conjunction(condition).into_iter().any(is_sample) {
+        return Err(failure("0A000", "a random condition in ON must read a column; move it to WHERE"));
+    }
+    Ok(())
+}
+
+fn is_sample(term: &Expr) -> bool {
+    term.is_volatile() && !term.any_column_refs() && !term.contains_outer()
+}
