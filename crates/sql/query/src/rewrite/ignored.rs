@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use datafusion::execution::session_state::SessionState;
 use datafusion::sql::sqlparser::ast::{Expr, Function, FunctionArguments, Query, Select, SelectItem};
 
+use super::quantified::elements;
 use super::result_names::last;
 use super::rows::columns;
 use super::synonyms::planned_name;
@@ -44,12 +45,12 @@ impl Pass for Ignored<'_> {
             let exists = name == "mod" || self.0.scalar_functions().contains_key(planned_name(&name));
             return ControlFlow::Break(SqlError::new(if exists { "42809" } else { "42883" }, message).with_hint(hint));
         }
-        // In an array of rows, PostgreSQL treats NULL as an ordinary value.
+        // These would be compared column by column, but in an array of rows, NULL is an ordinary value.
         if let Expr::AnyOp { left, right, .. } | Expr::AllOp { left, right, .. } = expr
-            && !matches!(**right, Expr::Subquery(_))
             && columns(left).is_some()
+            && matches!(elements(right), Ok(Some(_)))
         {
-            let error = SqlError::unsupported("ANY and ALL do not accept an array of rows");
+            let error = SqlError::unsupported("ANY and ALL do not accept an ARRAY[...] of rows");
             return ControlFlow::Break(error.with_hint("use IN"));
         }
         ControlFlow::Continue(())

@@ -72,7 +72,7 @@ fn needs_common_type(value: &Expr, list: &[Expr]) -> bool {
         && !list.iter().chain([value]).any(|item| is_parameter(item) || columns(item).is_some())
 }
 
-fn elements(value: &Expr) -> Result<Option<Vec<Expr>>, SqlError> {
+pub(super) fn elements(value: &Expr) -> Result<Option<Vec<Expr>>, SqlError> {
     match value {
         Expr::Nested(inner) => elements(inner),
         Expr::Array(own) if !own.elem.iter().any(|item| matches!(item, Expr::Array(_))) => Ok(Some(own.elem.clone())),

@@ -117,3 +117,11 @@ fn any_and_all_refuse_random_values_and_arrays_of_rows() {
         ("SELECT count(*) FROM generate_series(1, 99) WHERE random()::int = ANY (ARRAY[0.0, 1.0])", "99"),
     ]);
 }
+
+#[test]
+fn a_column_with_an_array_of_rows_can_be_searched() {
+    check(&[(
+        "SELECT ROW(a, id) = ANY (path) FROM (SELECT id, a, ARRAY[ROW(id, a)] AS path FROM n) s",
+        "true;false;false",
+    )]);
+}
