@@ -14,7 +14,7 @@ use crate::functions::failure;
 
 /// The optimizer moves no condition below the projection that computes its random value.
 pub(super) fn filter(mut node: Filter) -> Result<LogicalPlan> {
-    // A correlated condition is computed after the join with the outer rows.
+    // A correlated condition is not protected. See docs/known-problems.md.
     if node.predicate.contains_outer() || !split_conjunction(&node.predicate).into_iter().any(is_sample) {
         return Ok(LogicalPlan::Filter(node));
     }
